@@ -32,6 +32,9 @@ const (
 	browseBytes = 256 << 10
 )
 
+// errNoStream: the server does not have the stream of a log.
+var errNoStream = fmt.Errorf("read a record: stream not found: %w", backend.ErrUnavailable)
+
 var _ backend.Browser = (*Backend)(nil)
 
 // Browse implements backend.Browser.
@@ -112,7 +115,7 @@ func (b *Backend) batchFrom(ctx context.Context, e *entry, from uint64, most int
 		case <-limited.Done():
 			return nil, adminError("read records", limited.Err())
 		}
-		if m.Header.Get("Status") == "503" { // an older release made the stream, without AllowDirect
+		if m.Header.Get("Status") == "503" { // there is no stream, or an older release made it, without AllowDirect
 			return b.recordsFrom(ctx, e, from, min(most, browseMost))
 		}
 		switch status := m.Header.Get("Status"); status {
@@ -154,12 +157,22 @@ func browsed(e *entry, m *nats.Msg) (*backend.Delivery, error) {
 	return d, nil
 }
 
-// codeNoMessage is the server's error code for a message that does not exist.
-const codeNoMessage = 10037
-
-// nextRecord returns the first record of a log from a sequence on, or nil. It decodes the answer itself, as
-// the client library would decode the headers into a map.
+// nextRecord returns the first record of a log from a sequence on, or nil.
 func (b *Backend) nextRecord(ctx context.Context, e *entry, from uint64) (*backend.Delivery, error) {
+	d, err := b.askForRecord(ctx, e, from)
+	if !errors.Is(err, errNoStream) {
+		return d, err
+	}
+	// A log is in the catalog before its stream is made. Its maker may be at it, or may have died.
+	if stream, err := b.shards[e.shard].stream(ctx); err != nil || stream == nil {
+		return nil, adminError("read a record", err)
+	}
+	return b.askForRecord(ctx, e, from)
+}
+
+// askForRecord is nextRecord in a stream that exists. It decodes the answer itself, as the client library would
+// decode the headers into a map.
+func (b *Backend) askForRecord(ctx context.Context, e *entry, from uint64) (*backend.Delivery, error) {
 	question := []byte(`{"seq":` + strconv.FormatUint(from, 10) + `,"next_by_subj":"` + e.subject + `"}`)
 	answer, err := ask(ctx, b.catalog.requests, b.config.RequestTimeout, func(ctx context.Context) ([]byte, error) {
 		m, err := b.nc.RequestWithContext(ctx, b.config.api()+".STREAM.MSG.GET."+b.names.shardStream(e.shard), question)
@@ -188,6 +201,8 @@ func (b *Backend) nextRecord(ctx context.Context, e *entry, from uint64) (*backe
 		return nil, fmt.Errorf("read a record: %w", errors.Join(err, backend.ErrUnavailable))
 	case told.Error != nil && told.Error.Code == codeNoMessage:
 		return nil, nil
+	case told.Error != nil && told.Error.Code == codeNoStream:
+		return nil, errNoStream
 	case told.Error != nil:
 		return nil, fmt.Errorf("read a record: %w", apiError(told.Error.Code, told.Error.Text))
 	}

@@ -15,6 +15,8 @@ import (
 // (nats-server, server/errors.json).
 const (
 	codeInsufficientResources = 10023
+	codeNoMessage             = 10037
+	codeNoStream              = 10059
 	codeNoSpace               = 10047
 	codeTooLarge              = 10054
 	codeStoreFailed           = 10077

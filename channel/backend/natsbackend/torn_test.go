@@ -1,6 +1,8 @@
 package natsbackend
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -63,6 +65,57 @@ func TestAServerKilledAsItMadeAConsumerLeavesNothingOfIt(t *testing.T) {
 	b = connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: dir})})
 	if d := receive(t, subscribe(t, b, log, "g", backend.Options{})); string(d.Data) != "accepted" {
 		t.Fatalf("received %q", d.Data)
+	}
+}
+
+// The catalog has a side log before the log's stream is made. After a kill in between the log is empty, and takes records.
+func TestASideLogWhoseStreamWasHalfMadeIsEmpty(t *testing.T) {
+	t.Parallel()
+	dir, s, b, e := serverWithLog(t)
+	side := sideLogInAnotherShard(b, e)
+	if _, _, err := b.ensureEntry(ctxOf(t), backend.Log{Name: side}, b.catalog.read); err != nil {
+		t.Fatal(err)
+	}
+	files := streamFiles(dir, b.names.shardStream(b.names.shardOf(side)))
+	closeBackend(t, b)
+	stopServer(t, s)
+	if err := os.MkdirAll(filepath.Join(files, "msgs"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	b = connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: dir})})
+	for want := range 2 {
+		shown := 0
+		if err := b.Browse(ctxOf(t), side, backend.Position{}, func(*backend.Delivery) bool { shown++; return true }); err != nil || shown != want {
+			t.Fatalf("%d records are shown, want %d: %v", shown, want, err)
+		}
+		publish(t, b, side, "accepted")
+	}
+}
+
+// Its records may come back, so the log is not taken for empty.
+func TestBrowsingASideLogWhoseStreamIsGoneNamesTheRemedy(t *testing.T) {
+	t.Parallel()
+	_, _, b, e := serverWithLog(t)
+	side := sideLogInAnotherShard(b, e)
+	if err := backend.EnsureSideLog(ctxOf(t), b, side); err != nil {
+		t.Fatal(err)
+	}
+	publish(t, b, side, "accepted")
+	if err := b.js.DeleteStream(ctxOf(t), b.names.shardStream(b.names.shardOf(side))); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Browse(ctxOf(t), side, backend.Position{}, func(*backend.Delivery) bool { return true }); !errors.Is(err, errGone) {
+		t.Errorf("Browse: %v", err)
+	}
+}
+
+// sideLogInAnotherShard returns the name of a side log of e that is not in the stream of e.
+func sideLogInAnotherShard(b *Backend, e entry) string {
+	for i := 0; ; i++ {
+		if side := backend.SideLog(e.Name, "g", fmt.Sprint("parts-", i)); b.names.shardOf(side) != e.shard {
+			return side
+		}
 	}
 }
 

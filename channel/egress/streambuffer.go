@@ -178,9 +178,10 @@ type bufferReader struct {
 	at   int64 // bytes handed out
 
 	// mu guards rest, as net/http may close a body while it is being read.
-	mu   sync.Mutex
-	rest io.ReadCloser // of buffer.stored, once the buffer has no more
-	part []byte        // for reading rest
+	mu     sync.Mutex
+	closed bool
+	rest   io.ReadCloser // of buffer.stored, once the buffer has no more
+	part   []byte        // for reading rest
 }
 
 func (r *bufferReader) Read(p []byte) (int, error) {
@@ -235,6 +236,9 @@ func (r *bufferReader) await(most int64) (part []byte, stored int64, err error) 
 func (r *bufferReader) readStored(n int64) ([]byte, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.closed {
+		return nil, context.Canceled
+	}
 	if r.rest == nil {
 		rest, err := r.of.stored.Open(r.ctx)
 		if err != nil {
@@ -259,7 +263,7 @@ func (r *bufferReader) Close() error {
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.rest == nil {
+	if r.closed = true; r.rest == nil {
 		return nil
 	}
 	return r.rest.Close()

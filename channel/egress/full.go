@@ -110,8 +110,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		req.SetBasicAuth(u.Username(), password)
 	}
 	var kept atomic.Bool
-	var sent upload
-	req = req.WithContext(whileUnanswered(ctx, &kept, &sent, most, end))
+	sent := newUpload()
+	req = req.WithContext(whileUnanswered(ctx, &kept, sent, most, end))
 	// RoundTrip and not Client.Do: redirects are not followed.
 	resp, err := transport.RoundTrip(req)
 	if kept.Load() && r.Quiet <= 0 && brokeOff(err) && m.broken() == nil && ctx.Err() == nil {
@@ -143,6 +143,12 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	}
 	res := c.fullResult(ctx, e, r, t, resp)
 	res.Moved += t.sending
+	if res.Err == nil && res.Reply == nil && !resp.Close {
+		sent.await(ctx) // the step may have accepted the event before it has read the data
+		if broken := m.broken(); broken != nil {
+			return sendFailed(r.Target, broken)
+		}
+	}
 	return res
 }
 

@@ -13,7 +13,7 @@ import (
 
 // largeWriter is a connection that writes a body in larger parts than net/http, or without a copy
 // if its bytes are in memory. Writing in parts of 32 KiB is much of the cost of a large payload.
-type largeWriter struct{ *net.TCPConn }
+type largeWriter struct{ *lingeringConn }
 
 // copySize is the size of the parts of a body that is not in memory.
 const copySize = 128 << 10
@@ -30,7 +30,7 @@ func (c *Client) dialFull(ctx context.Context, network, addr string) (net.Conn, 
 	}
 	conn, err := shortage.Dial(ctx, c.Dial, network, addr)
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		return largeWriter{tcp}, err
+		return largeWriter{&lingeringConn{TCPConn: tcp}}, err
 	}
 	return conn, err
 }
@@ -47,6 +47,9 @@ func (c *Client) dialOnce(ctx context.Context, network, addr string) (net.Conn, 
 // ReadFrom implements io.ReaderFrom, which net/http uses where there is no TLS.
 func (w largeWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	if l, ok := r.(*io.LimitedReader); ok { // net/http's, of the announced length
+		if body, ok := l.R.(attemptBody); ok {
+			defer w.linger(body.attempt())()
+		}
 		if from, ok := l.R.(*sendingChunks); ok && from.coming() {
 			return w.passComing(from, &l.N)
 		}
@@ -56,7 +59,7 @@ func (w largeWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	}
 	buf, _ := copyBuffers.Get().(*[copySize]byte)
 	defer copyBuffers.Put(buf)
-	return io.CopyBuffer(struct{ io.Writer }{w.TCPConn}, struct{ io.Reader }{r}, buf[:])
+	return io.CopyBuffer(struct{ io.Writer }{w.lingeringConn}, struct{ io.Reader }{r}, buf[:])
 }
 
 // passComing is pass for an answer that is still coming. If it does not come whole, the connection is reset: some

@@ -64,7 +64,7 @@ func (o *outgoing) open(ctx context.Context) (io.ReadCloser, error) {
 		return http.NoBody, nil
 	}
 	if o.stream == nil {
-		return &memoryBody{o.data}, nil
+		return &memoryBody{ofAttempt{ctx}, o.data}, nil
 	}
 	o.failed.Store(nil)
 	payload, err := o.stream.Payload.Open(ctx)
@@ -75,15 +75,26 @@ func (o *outgoing) open(ctx context.Context) (io.ReadCloser, error) {
 	if o.structured {
 		from, _ = event.StructuredStream(o.stream, payload)
 	}
-	s := sending{from, payload, o}
+	s := sending{from, ofAttempt{ctx}, payload, o}
 	if at, ok := from.(event.Chunked); ok {
 		return &sendingChunks{s, at}, nil
 	}
 	return &s, nil
 }
 
+// attemptBody is a body that knows the context of its attempt.
+type attemptBody interface{ attempt() context.Context }
+
+// ofAttempt implements attemptBody.
+type ofAttempt struct{ ctx context.Context }
+
+func (a ofAttempt) attempt() context.Context { return a.ctx }
+
 // memoryBody is a body whose bytes can be written without a copy.
-type memoryBody struct{ rest []byte }
+type memoryBody struct {
+	ofAttempt
+	rest []byte
+}
 
 func (m *memoryBody) Read(p []byte) (int, error) {
 	at, err := m.Next(len(p))
@@ -114,6 +125,7 @@ func (o *outgoing) broken() error {
 // report the connection's error instead.
 type sending struct {
 	io.Reader
+	ofAttempt
 	payload io.Closer
 	of      *outgoing
 }

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 )
@@ -14,15 +15,37 @@ func moving(took time.Duration, n int64) time.Duration {
 	return max(0, min(took, time.Duration(n)*perByte))
 }
 
-// upload measures how long a request takes to be written. The zero value is ready.
-type upload struct{ began, ended atomic.Int64 } // Unix ns
+// upload follows the writing of a request.
+type upload struct {
+	began, ended atomic.Int64  // Unix ns
+	wake         chan struct{} // after ended was set; it has room for one
+}
+
+func newUpload() *upload { return &upload{wake: make(chan struct{}, 1)} }
 
 func (u *upload) begin() {
 	u.ended.Store(0)
 	u.began.Store(time.Now().UnixNano())
 }
 
-func (u *upload) end() { u.ended.Store(time.Now().UnixNano()) }
+func (u *upload) end() {
+	u.ended.Store(time.Now().UnixNano())
+	select {
+	case u.wake <- struct{}{}:
+	default:
+	}
+}
+
+// await returns when the request has been written or has broken off, or ctx ends.
+func (u *upload) await(ctx context.Context) {
+	for u.ended.Load() == 0 {
+		select {
+		case <-u.wake:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
 
 // took returns the time until the request was written, or until now if it still is.
 func (u *upload) took() time.Duration {

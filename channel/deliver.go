@@ -37,6 +37,7 @@ func (t *task) toStep(s *flow.Step) action {
 		if a, ok := t.mayTry(s); !ok {
 			return a
 		}
+		t.in.keepAttempts(&t.at)
 		t.chain.started = time.Now()
 	}
 	if t.wantsTurn(s) {

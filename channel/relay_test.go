@@ -185,6 +185,15 @@ func TestAStepThatFailsAfterReadingEarlyGetsTheWholeEventAgain(t *testing.T) {
 	})
 }
 
+func TestAStepThatRunsAgainForItsAnswerGetsNoNewRetries(t *testing.T) {
+	withEachSize(t, func(w *relayWorld) {
+		failing := ending(http.StatusInternalServerError)
+		w.serve(inTurn(failing, failing, w.answering(), failing), inTurn(failing, ending(http.StatusAccepted)))
+		w.run(2)
+		w.want(pick(w, "s0 3, s1 2", "s0 4, s1 1, sink 1"))
+	})
+}
+
 func TestAStepMayAnswerBeforeItHasReadAll(t *testing.T) {
 	withEachSize(t, func(w *relayWorld) {
 		w.serve(w.inHalves(pauseFor(100*time.Millisecond)), unread(http.StatusAccepted))

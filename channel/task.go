@@ -373,6 +373,14 @@ func (in *input) first() string {
 	return in.r.uid
 }
 
+// keepAttempts notes the failed attempts of the first step before its next attempt. If that succeeds and the chain
+// begins again later, the step has only the retries that were left.
+func (in *input) keepAttempts(at *legState) {
+	if at.tried.Attempts > 0 && at.event == in.head && at.uid == in.first() {
+		in.progress = &flow.Progress{Leg: ToStep, Tried: at.tried}
+	}
+}
+
 // restart begins the chain again, with the current table.
 func (t *task) restart() action {
 	t.begin()

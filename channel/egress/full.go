@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -141,12 +142,12 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		}
 		return sendFailed(r.Target, err)
 	}
-	res := c.fullResult(ctx, e, r, t, resp)
+	res, read := c.fullResult(ctx, e, r, t, resp)
 	res.Moved += t.sending
-	if res.Err == nil && res.Reply == nil && !resp.Close {
-		sent.await(ctx) // the step may have accepted the event before it has read the data
-		if broken := m.broken(); broken != nil {
-			return sendFailed(r.Target, broken)
+	if res.Err == nil && res.Reply == nil && read && !resp.Close && resp.TLS == nil {
+		// The step may have accepted the event before it has read the data: see lingeringConn.
+		if err := cmp.Or(sent.await(ctx), m.broken()); err != nil {
+			return sendFailed(r.Target, err)
 		}
 	}
 	return res
@@ -176,7 +177,7 @@ func whileUnanswered(ctx context.Context, kept *atomic.Bool, body *upload, most 
 			}
 		},
 		WroteHeaders:         func() { sent.Add(1); body.begin() },
-		WroteRequest:         func(httptrace.WroteRequestInfo) { body.end() },
+		WroteRequest:         func(i httptrace.WroteRequestInfo) { body.end(i.Err) },
 		GotConn:              func(i httptrace.GotConnInfo) { kept.Store(i.Reused) },
 		GotFirstResponseByte: func() { kept.Store(false) },
 	})
@@ -188,7 +189,8 @@ func brokeOff(err error) bool {
 	return errors.Is(err, net.ErrClosed) || errors.As(err, &op) && op.Op == "write"
 }
 
-func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times clock, resp *http.Response) Result {
+// fullResult interprets a response. read reports whether its body was read to the end.
+func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times clock, resp *http.Response) (_ Result, read bool) {
 	a := answer{
 		status:     resp.StatusCode,
 		retryAfter: resp.Header.Get("Retry-After"),
@@ -203,7 +205,7 @@ func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times 
 	var err error
 	if mayReply(resp.StatusCode) {
 		if before, err = readBefore(r, fields, resp.Body); err != nil {
-			return sendFailed(r.Target, fmt.Errorf("read response: %w", cause(ctx, err)))
+			return sendFailed(r.Target, fmt.Errorf("read response: %w", cause(ctx, err))), false
 		}
 		length := resp.ContentLength
 		if length >= 0 {
@@ -211,16 +213,16 @@ func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times 
 		}
 		var t replyBody
 		t, err = c.takeBody(ctx, r, times, a.header, resp.Body, length)
-		a.body, a.reply, a.tooBig, moved = t.data, t.reply, t.tooBig, t.moved
+		a.body, a.reply, a.tooBig, moved, read = t.data, t.reply, t.tooBig, t.moved, t.end
 	} else {
-		a.body, _, err = readStart(resp.Body, resp.ContentLength, e.filter)
+		a.body, read, err = readStart(resp.Body, resp.ContentLength, e.filter)
 	}
 	if err != nil {
-		return sendFailed(r.Target, fmt.Errorf("read response: %w", cause(ctx, err)))
+		return sendFailed(r.Target, fmt.Errorf("read response: %w", cause(ctx, err))), false
 	}
 	res := result(a, r.Event)
 	res.Fields, res.Before, res.Moved = fields, before, moved
-	return res
+	return res, read
 }
 
 // errQuiet ends an attempt after Request.Quiet without a sign of life.

@@ -100,3 +100,35 @@ func TestAStepThatAcceptsFirstHasNotGotDataThatCannotBeRead(t *testing.T) {
 		t.Errorf("status %d, %v", res.Status, res.Err)
 	}
 }
+
+func TestAStepThatStillReadsWhenItsAttemptIsEndedHasNotGotTheEvent(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	target := acceptingFirst(t, func(io.Reader) {
+		time.Sleep(200 * time.Millisecond)
+		cancel()
+		<-t.Context().Done()
+	})
+	e := &event.Event{ID: "1", Source: "/s", Type: "t", Data: make([]byte, beyondSockets)}
+	if res := newClient(t, Config{}).Send(ctx, &Request{Target: target, Event: e}, Binary, patience); !errors.Is(res.Err, context.Canceled) {
+		t.Errorf("status %d, %v", res.Status, res.Err)
+	}
+}
+
+// Nobody reads the rest of such an answer, so the step stops reading.
+func TestAStepThatEchoesDataAsNoEventDoesNotUseUpItsTimeout(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, tr transport) {
+		target := tr.serve(t, func(w http.ResponseWriter, r *http.Request) {
+			_ = http.NewResponseController(w).EnableFullDuplex()
+			w.WriteHeader(http.StatusAccepted)
+			_, _ = io.Copy(struct{ io.Writer }{w}, r.Body)
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		e := &event.Event{ID: "1", Source: "/s", Type: "t", Data: make([]byte, beyondSockets)}
+		if res := newClient(t, Config{}).Send(ctx, &Request{Target: target, Event: e}, Binary, time.Hour); res.Err != nil || ctx.Err() != nil {
+			t.Errorf("status %d, %v, %v", res.Status, res.Err, ctx.Err())
+		}
+	})
+}

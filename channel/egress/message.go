@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"sync"
 	"sync/atomic"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -67,19 +68,21 @@ func (o *outgoing) open(ctx context.Context) (io.ReadCloser, error) {
 		return &memoryBody{ofAttempt{ctx}, o.data}, nil
 	}
 	o.failed.Store(nil)
-	payload, err := o.stream.Payload.Open(ctx)
+	reading, cancel := context.WithCancel(ctx)
+	payload, err := o.stream.Payload.Open(reading)
 	if err != nil {
+		cancel()
 		return nil, fmt.Errorf("%w: %w", ErrPayload, err)
 	}
 	var from io.Reader = payload
 	if o.structured {
 		from, _ = event.StructuredStream(o.stream, payload)
 	}
-	s := sending{from, ofAttempt{ctx}, payload, o}
+	s := &sending{ofAttempt: ofAttempt{ctx}, of: o, reading: reading, cancel: cancel, from: from, payload: payload}
 	if at, ok := from.(event.Chunked); ok {
 		return &sendingChunks{s, at}, nil
 	}
-	return &s, nil
+	return s, nil
 }
 
 // attemptBody is a body that knows the context of its attempt.
@@ -124,19 +127,29 @@ func (o *outgoing) broken() error {
 // sending is a request body in transit. It remembers its read errors, because a transport may
 // report the connection's error instead.
 type sending struct {
-	io.Reader
 	ofAttempt
-	payload io.Closer
 	of      *outgoing
+	reading context.Context // of the payload; Close ends it
+	cancel  context.CancelFunc
+
+	// mu guards the payload, as net/http may close a body while it is being read.
+	mu      sync.Mutex
+	from    io.Reader
+	payload io.Closer
 }
 
 func (s *sending) Read(p []byte) (int, error) {
-	n, err := s.Reader.Read(p)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.reading.Err(); err != nil {
+		return 0, err
+	}
+	n, err := s.from.Read(p)
 	return n, s.note(err)
 }
 
 func (s *sending) note(err error) error {
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) &&
+	if err != nil && s.reading.Err() == nil && !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) &&
 		!errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w: %w", ErrPayload, err)
 		s.of.failed.Store(&err)
@@ -144,11 +157,16 @@ func (s *sending) note(err error) error {
 	return err
 }
 
-func (s *sending) Close() error { return s.payload.Close() }
+func (s *sending) Close() error {
+	s.cancel()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.payload.Close()
+}
 
 // sendingChunks is a sending whose bytes can be written without a copy.
 type sendingChunks struct {
-	sending
+	*sending
 	chunks event.Chunked
 }
 
@@ -159,6 +177,11 @@ func (s *sendingChunks) coming() bool {
 }
 
 func (s *sendingChunks) Next(most int) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.reading.Err(); err != nil {
+		return nil, err
+	}
 	p, err := s.chunks.Next(most)
 	return p, s.note(err)
 }

@@ -18,6 +18,7 @@ func moving(took time.Duration, n int64) time.Duration {
 // upload follows the writing of a request.
 type upload struct {
 	began, ended atomic.Int64  // Unix ns
+	whole        atomic.Bool   // it has ended without an error
 	wake         chan struct{} // after ended was set; it has room for one
 }
 
@@ -28,7 +29,8 @@ func (u *upload) begin() {
 	u.began.Store(time.Now().UnixNano())
 }
 
-func (u *upload) end() {
+func (u *upload) end(err error) {
+	u.whole.Store(err == nil)
 	u.ended.Store(time.Now().UnixNano())
 	select {
 	case u.wake <- struct{}{}:
@@ -36,15 +38,18 @@ func (u *upload) end() {
 	}
 }
 
-// await returns when the request has been written or has broken off, or ctx ends.
-func (u *upload) await(ctx context.Context) {
-	for u.ended.Load() == 0 {
+// await returns when the request has been written or has broken off. It returns an error if ctx has ended it.
+func (u *upload) await(ctx context.Context) error {
+	for u.ended.Load() == 0 && ctx.Err() == nil {
 		select {
 		case <-u.wake:
 		case <-ctx.Done():
-			return
 		}
 	}
+	if u.whole.Load() {
+		return nil
+	}
+	return context.Cause(ctx)
 }
 
 // took returns the time until the request was written, or until now if it still is.

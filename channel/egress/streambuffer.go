@@ -177,11 +177,8 @@ type bufferReader struct {
 	stop func() bool
 	at   int64 // bytes handed out
 
-	// mu guards rest, as net/http may close a body while it is being read.
-	mu     sync.Mutex
-	closed bool
-	rest   io.ReadCloser // of buffer.stored, once the buffer has no more
-	part   []byte        // for reading rest
+	rest io.ReadCloser // of buffer.stored, once the buffer has no more
+	part []byte        // for reading rest
 }
 
 func (r *bufferReader) Read(p []byte) (int, error) {
@@ -234,11 +231,6 @@ func (r *bufferReader) await(most int64) (part []byte, stored int64, err error) 
 
 // readStored reads up to n bytes of the stored data.
 func (r *bufferReader) readStored(n int64) ([]byte, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed {
-		return nil, context.Canceled
-	}
 	if r.rest == nil {
 		rest, err := r.of.stored.Open(r.ctx)
 		if err != nil {
@@ -261,9 +253,7 @@ func (r *bufferReader) Close() error {
 			r.of.reader = nil
 		}
 	})
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed = true; r.rest == nil {
+	if r.rest == nil {
 		return nil
 	}
 	return r.rest.Close()

@@ -14,6 +14,7 @@ import (
 var emptyProperties = []property{
 	{"a broker that comes back empty serves its logs again", emptied},
 	{"a broker that comes back empty does not bring back what was deleted", emptiedAfterDelete},
+	{"a broker that comes back empty shows a side log that another process has made anew", emptiedSideLog},
 }
 
 func (f *fixture) needEmpty() {
@@ -146,4 +147,24 @@ func emptiedAfterDelete(f *fixture) {
 	f.publish(fresh, kept.Name, "fresh")
 	c := f.collect(f.subscribe(fresh, kept.Name, "g"), 2)
 	wantSet(f, "from the log made anew", c.unique(), []string{"after", "fresh"})
+}
+
+// The process that only reads a side log never makes it anew.
+func emptiedSideLog(f *fixture) {
+	f.needEmpty()
+	reader, ok := f.sideKeeper().(backend.Browser)
+	if !ok {
+		f.Skip("the backend cannot browse")
+	}
+	log := backend.Log{Name: newName(), Groups: &backend.Groups{{Name: "g"}}}
+	f.ensureLog(reader, log)
+	side := f.sideLog(reader, log.Name, "g", "parts")
+	f.h.Empty(f.TB)
+	f.publishLost(f.ctx(), reader, log, "after")
+	f.sideLog(f.connect(), log.Name, "g", "parts")
+	shown := 0
+	f.must("Browse", reader.Browse(f.ctx(), side, backend.Position{}, func(*backend.Delivery) bool { shown++; return true }))
+	if shown != 1 {
+		f.Errorf("%d records are shown, want 1", shown)
+	}
 }

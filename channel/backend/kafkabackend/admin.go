@@ -284,6 +284,9 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 // for: the process that made the log may have died before that, and others have published since.
 func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	l, g, err := b.catalog.findGroup(ctx, log, name)
+	if l != nil && !l.Made && l.ownGroup() == name { // it has no topic: its first record makes one
+		return nil, nil, b.catalog.missing(log)
+	}
 	if l == nil || g != nil || l.ownGroup() != name {
 		return l, g, err
 	}

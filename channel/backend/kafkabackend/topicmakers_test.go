@@ -2,6 +2,7 @@ package kafkabackend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -42,6 +43,22 @@ func claimed(t *testing.T, by *Backend) *logEntry {
 	e, err := by.claimLog(ctxOf(t), backend.Log{Name: "test/" + newID()})
 	must(t, err)
 	return e
+}
+
+// To ask the brokers for a topic that was never made would take seconds each time.
+func TestASideLogWhoseMakerDiedIsNotFoundUntilItsFirstRecord(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})
+	side := backend.SideLog(makeLog(t, b, false, "g"), "g", "retry-1m")
+	_, err := b.claimLog(ctxOf(t), backend.Log{Name: side})
+	must(t, err)
+	if _, _, err := b.findGroup(ctxOf(t), side, "g"); !errors.Is(err, backend.ErrNotFound) {
+		t.Errorf("its group: %v", err)
+	}
+	must(t, b.Publish(ctxOf(t), side, &backend.Record{Data: []byte("x")}))
+	if lag, err := b.Lag(ctxOf(t), side, "g"); err != nil || lag.Records != 1 {
+		t.Errorf("lag %+v, %v", lag, err)
+	}
 }
 
 // ensuring is an EnsureLog that waits for another process.

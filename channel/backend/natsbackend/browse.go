@@ -40,6 +40,11 @@ var _ backend.Browser = (*Backend)(nil)
 // Browse implements backend.Browser.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	e, err := b.entryOf(ctx, log)
+	if errors.Is(err, backend.ErrLost) { // another process may have made it anew, and a reader needs no groups
+		if now, failed := b.catalog.read(ctx, log); failed != nil || now.State == live {
+			e, err = now, failed
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("browse: %w", err)
 	}

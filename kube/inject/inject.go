@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -205,7 +206,11 @@ func claimsOf(p *corev1.Pod) (int64, error) {
 	if err != nil || q.Sign() < 0 || q.Value() > 0 && q.Value() < 1<<20 {
 		return 0, fmt.Errorf("annotation %s is %q: want a number of bytes, such as 256Mi, at least 1Mi; or 0 for none", ClaimsAnnotation, text)
 	}
-	return q.Value(), nil
+	if hasClaimsVolume(p) {
+		return q.Value(), nil
+	}
+	// The files count as the pod's memory, and outlast a container that is killed for it.
+	return memoryOf(p, 2*min(q.Value(), math.MaxInt64/2)) / 2, nil
 }
 
 // injection has the settings for putting a sidecar into a pod.
@@ -216,9 +221,9 @@ type injection struct {
 	claims int64
 }
 
-// own reports whether the pod brings the volume for claims.
-func (in *injection) own() bool {
-	return slices.ContainsFunc(in.pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == ClaimsVolume })
+// hasClaimsVolume reports whether the pod brings the volume for claims.
+func hasClaimsVolume(p *corev1.Pod) bool {
+	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == ClaimsVolume })
 }
 
 // port returns the port for the sidecar. No container of the pod is known to use it.
@@ -281,7 +286,7 @@ func (in *injection) container() corev1.Container {
 	no, yes := false, true
 	always := corev1.ContainerRestartPolicyAlways
 	limit := int64(memoryLimit)
-	if !in.own() {
+	if !hasClaimsVolume(in.pod) {
 		limit += in.claims // files in memory count against the container that wrote them
 	}
 	limit = memoryOf(in.pod, limit)
@@ -337,7 +342,7 @@ func (in *injection) volumes() {
 	if in.claims == 0 {
 		return
 	}
-	if !in.own() {
+	if !hasClaimsVolume(in.pod) {
 		s.Volumes = append(s.Volumes, corev1.Volume{Name: ClaimsVolume, VolumeSource: corev1.VolumeSource{
 			EmptyDir: &corev1.EmptyDirVolumeSource{
 				Medium: corev1.StorageMediumMemory, SizeLimit: resource.NewQuantity(in.claims, resource.BinarySI),

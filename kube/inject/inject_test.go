@@ -209,11 +209,11 @@ func TestRoomForClaims(t *testing.T) {
 // Files of a sidecar that died stay in the volume, and keep all containers from starting again if they take what
 // the pod may have.
 func TestAPodsOwnLimitHasRoomForMoreThanClaims(t *testing.T) {
-	for limit, want := range map[string]struct{ claims, memory, limit string }{
-		"64Mi":  {"16777216", "8388608", "64Mi"},
-		"256Mi": {"67108864", "33554432", "224Mi"},
-		"1Gi":   {"268435456", "33554432", "416Mi"},
-		"8Gi":   {"268435456", "33554432", "416Mi"},
+	for limit, want := range map[string]struct{ claims, memory, limit, of100Mi string }{
+		"64Mi":  {"16777216", "8388608", "64Mi", "33554432"},
+		"256Mi": {"67108864", "33554432", "224Mi", "104857600"},
+		"1Gi":   {"268435456", "33554432", "416Mi", "104857600"},
+		"8Gi":   {"268435456", "33554432", "416Mi", "104857600"},
 	} {
 		p := asks()
 		p.Spec.Resources = &corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(limit)}}
@@ -232,7 +232,7 @@ func TestAPodsOwnLimitHasRoomForMoreThanClaims(t *testing.T) {
 		p = asks()
 		p.Annotations[ClaimsAnnotation] = "100Mi"
 		p.Spec.Resources = &corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(limit)}}
-		if got := arg(t, sidecarOf(t, inject(t, p)), "--claim-bytes"); got != "104857600" {
+		if got := arg(t, sidecarOf(t, inject(t, p)), "--claim-bytes"); got != want.of100Mi {
 			t.Errorf("pod of %s: %s bytes of claims, and 100Mi are asked for", limit, got)
 		}
 	}

@@ -2,7 +2,9 @@ package main
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"go.yaml.in/yaml/v3"
 )
 
 // followed are the pages that a reader follows here, each after the pages that it builds on.
@@ -30,7 +34,7 @@ var checkedElsewhere = map[string]string{
 	"docs/joins.md":         "TestWaitsOfJoinsAreShownAndEnded, and the tests of cmd/dispatcher",
 	"docs/replay.md":        "TestDocumentedReplaySendsWhatWasDelivered",
 	"docs/shadow.md":        "TestDocumentedShadowIsCompared",
-	"docs/installing.md":    "the tests of hack/dist",
+	"docs/installing.md":    "the tests of hack/dist, which build a release and render its chart",
 	"docs/answers.md":       "TestDocumentedWebServiceAsksAFlow",
 }
 
@@ -66,7 +70,20 @@ func TestTheManualCanBeFollowed(t *testing.T) {
 	}
 }
 
-// No page has an example that is in no test, except commands for a cluster, of which the syntax is checked.
+func checkYAML(t *testing.T, page, block string) {
+	t.Helper()
+	for documents := yaml.NewDecoder(strings.NewReader(block)); ; {
+		var document any
+		if err := documents.Decode(&document); err != nil {
+			if !errors.Is(err, io.EOF) {
+				t.Errorf("%s: %v in\n%s", page, err, block)
+			}
+			return
+		}
+	}
+}
+
+// No page has an example that is in no test, except commands and YAML for a cluster, of which the syntax is checked.
 func TestEveryExampleIsInATest(t *testing.T) {
 	paths, err := filepath.Glob("../../docs/*.md")
 	if err != nil || len(paths) == 0 {
@@ -80,6 +97,9 @@ func TestEveryExampleIsInATest(t *testing.T) {
 				if out, err := exec.Command("bash", "-n", "-c", m[2]).CombinedOutput(); err != nil {
 					t.Errorf("%s: %s%s", name, m[2], out)
 				}
+			}
+			if m[1] == "yaml" {
+				checkYAML(t, name, m[2])
 			}
 			if !tested && (m[1] == "sh" && !notHere.MatchString(m[2]) || fileName.MatchString(m[2])) {
 				t.Errorf("no test runs this example of %s: add the page to followed\n%s", name, m[2])

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -45,6 +46,35 @@ func documented(t *testing.T) (all []right) {
 		t.Fatalf("%d rights are documented: %v", len(all), all)
 	}
 	return all
+}
+
+func TestTheDocumentedCommandsGrantTheDocumentedRights(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../../docs/permissions.md")
+	must(t, err)
+	var granted []right
+	for line := range strings.Lines(string(page)) {
+		words := strings.Fields(line)
+		if len(words) < 3 || words[0] != "acls" {
+			continue
+		}
+		r := right{resource: strings.TrimPrefix(words[1], "--"), name: strings.Trim(words[2], "'"), pattern: "literal"}
+		if r.resource == "cluster" {
+			r.name = "kafka-cluster"
+		}
+		for i, option := range words[:len(words)-1] {
+			switch option {
+			case "--resource-pattern-type":
+				r.pattern = words[i+1]
+			case "--operation":
+				r.operation = words[i+1]
+				granted = append(granted, r)
+			}
+		}
+	}
+	if want := documented(t); !slices.Equal(granted, want) {
+		t.Errorf("the commands grant %v, and the table has %v", granted, want)
+	}
 }
 
 func (r *right) parse(t *testing.T) (of kmsg.ACLResourceType, pattern kmsg.ACLResourcePatternType, operation kmsg.ACLOperation) {

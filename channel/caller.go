@@ -39,7 +39,8 @@ type answerer struct {
 	at  *legState
 	out *writer
 
-	owed *callers.Owed // to be stored before the record is settled; nil for nearly all
+	owed  *callers.Owed // to be stored before the record is settled; nil for nearly all
+	tried *callers.Owed // by storeEarly
 }
 
 // answerCaller tells the caller of the answer of s, nil for none, if that ends the flow. It returns the answer as
@@ -87,8 +88,19 @@ func (an *answerer) unusableAnswer(s *flow.Step, res egress.Result) {
 
 func (an *answerer) tellCaller(s *flow.Step, a callers.Answer) {
 	calls, caller := an.r.d.calls, flow.ContextOf(an.at.event).Caller
-	if an.owed = nil; calls != nil && (!calls.Hand(caller, a) || caller.Named) {
+	// A request that cannot read the answer's payload sends its caller to the stored answer.
+	if an.owed = nil; calls != nil && (!calls.Hand(caller, a) || caller.Named || a.Event != nil && a.Event.Payload != nil) {
 		an.owed = &callers.Owed{Caller: caller, Channel: s.Channel, Answer: a}
+	}
+}
+
+// storeEarly makes one attempt to store the answer before the flow's reply or a sink is called, which may take long.
+func (an *answerer) storeEarly() {
+	if an.tried == an.owed {
+		return
+	}
+	if an.tried = an.owed; an.r.d.answers.TryPut(an.r.work, an.owed) {
+		an.owed = nil
 	}
 }
 

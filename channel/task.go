@@ -376,7 +376,7 @@ func (in *input) first() string {
 // keepAttempts notes the failed attempts of the first step before its next attempt. If that succeeds and the chain
 // begins again later, the step has only the retries that were left.
 func (in *input) keepAttempts(at *legState) {
-	if at.tried.Attempts > 0 && at.event == in.head && at.uid == in.first() {
+	if at.tried.Attempts > 0 && in.claim == nil && at.uid == in.first() {
 		in.progress = &flow.Progress{Leg: ToStep, Tried: at.tried}
 	}
 }
@@ -440,6 +440,9 @@ func (t *task) nextLeg(s *flow.Step) action {
 		if t.at.needsPassedData() {
 			return t.rerun()
 		}
+	}
+	if t.caller.owed != nil && t.in.ahead == nil {
+		t.caller.storeEarly()
 	}
 	if s.Editing && t.at.leg == ToReply {
 		return t.at.waitForOthers()

@@ -71,11 +71,18 @@ func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	return first, err
 }
 
+// TryPut makes one attempt to store an answer, unless the last answer was lost, and reports whether it is stored.
+func (s *Notes) TryPut(ctx context.Context, o *Owed) bool {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	return !s.failing.Load() && s.put(ctx, o) == nil
+}
+
 func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 	note := answerNote{Failure: o.Answer.Failure}
 	if note.Failure != nil { // after a crash an event may run again, and fail although it was done
-		if a, err := s.Answer(ctx, o.Caller); err == nil && a.Failure == nil {
-			return nil
+		if a, err := s.Answer(ctx, o.Caller); err == nil && a.Failure == nil || errors.Is(err, event.ErrPayloadUnavailable) {
+			return err
 		}
 	}
 	if o.Answer.Event != nil {

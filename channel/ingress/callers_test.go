@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/ingress"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
 const token = "0123456789abcdef0123456789"
@@ -112,6 +114,33 @@ func TestACallerGetsTheAnswerOfTheLastStep(t *testing.T) {
 			f.wantWaiting(0)
 			f.wantBudgetFree()
 		})
+	}
+}
+
+func TestALargeAnswerThatCannotBeReadJustNowIsAtItsLocation(t *testing.T) {
+	data := bytesOf(1, 1<<20)
+	f := answering(t, func(w http.ResponseWriter, _ *http.Request) { answerWith(w, "image/png", data) }, func(s *setup) { s.bytes = 4 << 20 })
+	f.payloads.SetPlan(func(op faultstore.Op, _ string) error {
+		if op == faultstore.Open {
+			return errors.New("timeout")
+		}
+		return nil
+	})
+	a := f.post("it", headers("Prefer", "wait=30"))
+	location := a.header.Get("Location")
+	if a.status != http.StatusAccepted || location == "" {
+		t.Fatalf("got %d, %v", a.status, a.header)
+	}
+	f.payloads.SetPlan(nil)
+	if a = f.get(location, "Prefer", "wait=30"); a.status != http.StatusOK || a.text != string(data) {
+		t.Errorf("got %d, %.80q", a.status, a.text)
+	}
+	names, err := f.payloads.Payloads(t.Context())
+	for _, name := range names {
+		err = errors.Join(err, f.payloads.Delete(t.Context(), name))
+	}
+	if a = f.get(location); err != nil || a.status != http.StatusGone {
+		t.Errorf("without its data: %d, %.80q, %v", a.status, a.text, err)
 	}
 }
 

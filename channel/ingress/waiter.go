@@ -82,7 +82,7 @@ func (w *waiter) outcome(ctx context.Context) *http.Response {
 	case errors.Is(err, callers.ErrUnknown):
 		return problemResponse(http.StatusNotFound, "no event with this token was accepted or answered within the last 24 hours", nil)
 	case err != nil:
-		return w.storeAway()
+		return w.storeAway(ctx)
 	case f != nil:
 		return problemResponse(http.StatusBadGateway, "step "+f.Step+": "+f.Reason, f)
 	case w.answer.Event == nil:
@@ -93,10 +93,12 @@ func (w *waiter) outcome(ctx context.Context) *http.Response {
 
 // storeAway returns the response for an answer that cannot be read now. A POST gets a 202: its event is accepted, and
 // must not be sent again.
-func (w *waiter) storeAway() *http.Response {
+func (w *waiter) storeAway(ctx context.Context) *http.Response {
 	r := problemResponse(http.StatusServiceUnavailable, "the payload store, where answers are, is unavailable: ask again", nil)
 	if !w.asks {
-		r = textResponse(http.StatusAccepted, "the event is accepted, but its answer cannot be read from the payload store")
+		w.call.Accepted(ctx)
+		r = textResponse(http.StatusAccepted, "the event is accepted, but its answer cannot be read from the payload store: GET "+w.location)
+		r.Header.Set("Location", w.location)
 	}
 	r.Header.Set("Retry-After", strconv.Itoa(int(retryAfterFull/time.Second)))
 	return r
@@ -114,7 +116,7 @@ func (w *waiter) eventResponse(ctx context.Context, e *event.Event) *http.Respon
 	if errors.Is(err, event.ErrPayloadGone) {
 		return problemResponse(http.StatusGone, "the data of the answer is no longer in the payload store", nil)
 	} else if err != nil {
-		return w.storeAway()
+		return w.storeAway(ctx)
 	}
 	r.Body, r.ContentLength = data, e.Size()
 	if structured {

@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/budget"
@@ -111,6 +112,9 @@ func (t *task) call(s *flow.Step) egress.Result {
 func (t *task) fail(s *flow.Step, dest string, res egress.Result) action {
 	if t.at.inputUnknown && (s.DeadLetter != nil || t.r.d.letters.Keeps(s.Channel)) || egress.Passed(t.at.event) {
 		return t.rerun() // the event that is to be a dead letter was not kept
+	}
+	if key, ok := join.ParseKey(flow.ContextOf(t.at.event).Late.Key); ok && t.r.d.answersLate(s) {
+		t.r.d.noteLink(t.r.work, s, key, LinkOver) // the step may have given it away
 	}
 	t.at.endLink()
 	if !t.at.branchFailed(s, res) && !t.at.outerBranchFailed(t.view, res) {

@@ -334,6 +334,17 @@ func TestATriggerJoinsEventsByTheirKey(t *testing.T) {
 	})
 }
 
+func TestATriggerThatJoinsJoinedEventsDoesNotJoinItsOwn(t *testing.T) {
+	joinTest(t, func(w *world) {
+		table := joiningTrigger(join.Spec{Within: time.Hour})
+		table[1].Join.Types[1] = join.Type
+		w.apply(table...)
+		w.publish("broker", ofOrder("1", "paid", "a"))
+		w.publish("broker", ofOrder("2", join.Type, "a"))
+		w.wantJoined(time.Minute, "a 1 2")
+	})
+}
+
 func TestWaitsAreListedAndEndedByHand(t *testing.T) {
 	joinTest(t, func(w *world) {
 		w.apply(joiningTrigger(join.Spec{Within: time.Hour})...)

@@ -48,6 +48,9 @@ type JoinObserver interface {
 func (t *task) goOnJoined(s *flow.Step) action {
 	c := t.in.claim
 	if c.Reason == join.Dropped {
+		if t.r.d.answersLate(s) {
+			t.r.d.noteLink(t.r.work, s, c.Key, LinkOver)
+		}
 		return endAs(Completed)
 	}
 	whole, err := t.in.readWhole(s)

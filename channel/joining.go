@@ -74,7 +74,7 @@ func (t *task) atJoin(s *flow.Step) (action, bool) {
 func (t *task) triggerPart(s *flow.Step) (action, bool) {
 	e := t.at.event
 	slot := slices.Index(s.Join.Types, e.Type)
-	if slot < 0 || s.StoppedHere() || untilDue(e) > 0 {
+	if slot < 0 || s.IsJoined(e) || s.StoppedHere() || untilDue(e) > 0 {
 		return action{}, false // mostly it is a joined event
 	}
 	value := s.Join.KeyOf(e)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -27,6 +28,8 @@ const (
 	joinTick = 250 * time.Millisecond
 	// joinTrim is how often it settles records of the journal.
 	joinTrim = 5 * time.Second
+	// joinQuiet is how long no record has to come for the inbox to count as empty.
+	joinQuiet = time.Second
 	// joinMoving is the pause before a process tries to lead again while the side logs move to another backend.
 	joinMoving = time.Second
 )
@@ -38,6 +41,23 @@ type joinTerm struct {
 	leader backend.Leader
 	term   uint64
 	ctx    context.Context // ends with the term
+
+	reached atomic.Pointer[inboxPosition]
+}
+
+// inboxPosition says how far the leader has read the inbox.
+type inboxPosition struct {
+	stored time.Time // of the last record received
+	begun  time.Time // when that record got its task; zero while it waits for room
+}
+
+// horizon returns the time up to which waits may end: a part that was stored before its deadline counts, however
+// long it has been in the inbox.
+func (j *joinTerm) horizon(now time.Time) time.Time {
+	if p := j.reached.Load(); p.stored.Before(now) && (p.begun.IsZero() || now.Sub(p.begun) < joinQuiet) {
+		return p.stored
+	}
+	return now
 }
 
 func (j *joinTerm) holds() bool {
@@ -91,7 +111,8 @@ func (r *runner) runJoin() {
 
 // leadJoin waits for a term, and returns why that has ended.
 func (r *runner) leadJoin() (err error) {
-	if r.sub, err = r.d.Backend.Subscribe(r.fetch, r.source, r.uid, backend.Options{Window: cap(r.slots), Buffer: fetchBuffer}); err != nil {
+	// With one record more than the window takes, the leader sees that the inbox has a backlog.
+	if r.sub, err = r.d.Backend.Subscribe(r.fetch, r.source, r.uid, backend.Options{Window: cap(r.slots) + 1, Buffer: fetchBuffer}); err != nil {
 		return err
 	}
 	defer r.sub.Close()
@@ -113,6 +134,7 @@ func (r *runner) leadJoin() (err error) {
 		return err
 	}
 	r.backoff.Reset()
+	j.reached.Store(&inboxPosition{begun: time.Now()})
 	var end context.CancelCauseFunc
 	j.ctx, end = context.WithCancelCause(r.fetch)
 	r.session = j.ctx
@@ -155,9 +177,12 @@ func (j *joinTerm) receive(rec *backend.Delivery) (err error) {
 				return err
 			}
 		}
+		stored := rec.Stored
+		j.reached.Store(&inboxPosition{stored: stored})
 		if err := j.begin(input{sub: j.r.sub, rec: rec}); err != nil {
 			return err
 		}
+		j.reached.Store(&inboxPosition{stored: stored, begun: time.Now()})
 	}
 }
 
@@ -204,7 +229,7 @@ func (j *joinTerm) endDue(by time.Time) error {
 			}
 			continue
 		}
-		c := j.Next(by)
+		c := j.Next(j.horizon(by))
 		if c == nil {
 			return nil
 		}

@@ -158,7 +158,7 @@ type LinkState string
 const (
 	LinkOpen     LinkState = ""
 	LinkAnswered LinkState = "answered"
-	LinkOver     LinkState = "over" // time was up, or the wait was ended by hand
+	LinkOver     LinkState = "over" // time was up, the step has failed, or the wait was ended by hand
 )
 
 func linkNote(key join.Key) string { return "late-" + key.String() }

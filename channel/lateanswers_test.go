@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -173,6 +175,90 @@ func TestAWaitForALateAnswerIsEndedByHand(t *testing.T) {
 		w.sleep(61 * time.Minute)
 		w.wantAt("http://s2", "released[]")
 		w.wantLetters()
+		for _, link := range w.links("http://s1") {
+			if state := w.open(link).State; state != channel.LinkOver {
+				t.Errorf("a link is %q", state)
+			}
+		}
+	})
+}
+
+func TestTheLinkOfAStepThatHasFailedForGoodIsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := lateWorld(t)
+		defer w.stop()
+		w.step("http://s1", status(400, "no"))
+		w.publish("c0", ev("1"))
+		if state := w.open(w.links("http://s1")[0]).State; state != channel.LinkOver {
+			t.Errorf("the link is %q", state)
+		}
+	})
+}
+
+func TestAnswersThatCameInTimeCountHoweverLongTheyWaitInTheInbox(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const events = 3 * channel.DefaultWindow
+		w, _ := lateWorld(t)
+		defer w.stop()
+		w.world.step("http://s2", after(2*time.Minute, accept))
+		for i := range events {
+			w.publish("c0", ev(fmt.Sprint(i)))
+		}
+		links := w.links("http://s1")
+		w.sleep(28 * time.Minute)
+		for _, link := range links {
+			w.answer(link, ev("late"))
+		}
+		w.sleep(time.Hour)
+		if n := len(w.called("http://s2")); n != events {
+			t.Errorf("%d of %d answers have gone on", n, events)
+		}
+	})
+}
+
+func TestAReplayedEventGetsANewLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := lateWorld(t, func(c []*channel.Channel) {
+			c[1].Retain, c[1].Subscriptions[0].Policy.Delay = 24*time.Hour, 10*time.Second
+		})
+		defer w.stop()
+		w.step("http://s1", func(r *egress.Request) egress.Result {
+			w.world.step("http://s1", accept)
+			return status(500, "")(r)
+		})
+		w.publish("c1", ev("1"))
+		first := w.links("http://s1")[0]
+		w.answer(first, ev("late"))
+		w.sleep(time.Minute)
+		w.replay(channel.ReplayChoice{}, nil, 0)
+		if links := w.links("http://s1"); len(links) != 3 || links[2] == first {
+			t.Errorf("want two attempts with one link and a replay with another, got %q", links)
+		}
+	})
+}
+
+// The empty inbox of a paused step does not move with the journal.
+func TestAWaitEndsAfterItsLogsHaveMovedDuringAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
+		defer all.Close(t.Context())
+		table := sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.AnswersWithin = time.Hour })
+		m := &movers{T: t, swaps: []*swapbackend.Backend{all}, table: table}
+		m.must(errors.Join(all.Add("a", membackend.New(membackend.Options{})), all.Add("b", membackend.New(membackend.Options{}))))
+		w := newPayloadWorld(t, func(c *channel.Config) { c.Backend = all })
+		defer w.stop()
+		w.backend = all
+		w.step("http://s0", accept)
+		w.apply(table...)
+		w.publish("c0", ev("1"))
+		w.sleep(time.Minute)
+		w.apply(pausing(table, table[0].Subscriptions[0].UID)...)
+		w.sleep(time.Minute)
+		m.move("b")
+		w.sleep(time.Minute)
+		w.apply(table...)
+		w.sleep(2 * time.Hour)
+		w.wantLetters("no answer within 1h0m0s")
 	})
 }
 

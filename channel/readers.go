@@ -85,7 +85,7 @@ func (d *Dispatcher) readSides(names ...string) {
 // startSide runs a side log of the subscription, unless it is run already or is not for waiting
 // events. It is called with d.mu held.
 func (r *runner) startSide(purpose string) {
-	if purpose == sidelog.JoinInbox {
+	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal { // a move leaves an empty inbox behind
 		r.startJoin()
 		return
 	}

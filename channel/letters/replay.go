@@ -151,7 +151,9 @@ func (r *replay) log(ctx context.Context, c *ReplayChoice, l *deliveredLog) erro
 
 // one sends an event. It returns an error only if the next one would fail as well.
 func (r *replay) one(ctx context.Context, s *flow.Step, steps flow.Steps, e *event.Event) error {
-	e = flow.WithoutCaller(e.With(r.mark)) // its caller has had the answer
+	run := flow.ContextOf(e)
+	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // its caller has had the answer, and its link is spent
+	e = run.On(e.With(r.mark))
 	var err error
 	if r.to != nil {
 		err = r.post(ctx, s, e)

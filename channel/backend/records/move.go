@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// moveAtOnce limits how many records of a log move at a time; an ordered log moves one record at a time.
-const moveAtOnce = 64
+// MoveAtOnce limits how many records of a log move at a time; an ordered log moves one record at a time.
+const MoveAtOnce = 64
 
 // Group is a group of a log, with the side logs that it has.
 type Group struct {
@@ -67,7 +67,7 @@ func (m *Move) Run(ctx context.Context, b backend.Backend) error {
 
 // one moves the records of a group in one log.
 func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string, growing bool) error {
-	o := Options{AtOnce: moveAtOnce}
+	o := Options{AtOnce: MoveAtOnce}
 	if from.Ordered {
 		o.AtOnce = 1
 	}

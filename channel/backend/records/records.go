@@ -74,6 +74,8 @@ type Options struct {
 	Most int64 // 0: any number
 	// AtOnce limits how many records are carried at a time. 0: one after the other, in their order.
 	AtOnce int
+	// ByKey carries records with a Key one after the other, whatever AtOnce is: the log is Ordered.
+	ByKey bool
 	// Time limits for how long records are received. 0: until all have come.
 	Time time.Duration
 }
@@ -128,7 +130,8 @@ func Carry(
 		receiving, cancel = context.WithTimeout(ending, o.Time)
 	}
 	defer cancel()
-	for left > 0 {
+	var failed error
+	for left > 0 && failed == nil {
 		var d *backend.Delivery
 		if d, err = next(receiving, b, log, group, s); d == nil {
 			break
@@ -137,7 +140,7 @@ func Carry(
 			continue
 		}
 		left--
-		carried.Go(func() error {
+		carry := func() error {
 			if receiving.Err() != nil {
 				return nil // it ended while the record waited for its turn
 			}
@@ -149,10 +152,15 @@ func Carry(
 				return nil
 			}
 			return err
-		})
+		}
+		if o.ByKey && d.Key != "" {
+			failed = carry()
+		} else {
+			carried.Go(carry)
+		}
 	}
 	timeIsUp := receiving.Err() != nil
-	if failed := carried.Wait(); failed != nil {
+	if failed = cmp.Or(carried.Wait(), failed); failed != nil {
 		return failed
 	}
 	switch {

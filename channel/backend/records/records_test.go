@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -264,4 +265,35 @@ func TestRecordsAreShownAndStay(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRecordsWithAKeyKeepTheirOrderWhileOthersAreCarriedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 100
+		_, b := newLogs(t, n)
+		for i := range n {
+			if err := b.Publish(t.Context(), from, &backend.Record{Key: "k", Data: []byte(strconv.Itoa(i))}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var keyed []int
+		var lastWithout atomic.Int64
+		began, full := time.Now(), errors.New("full")
+		err := records.Carry(t.Context(), b, from, group, records.Options{AtOnce: n, ByKey: true}, func(_ context.Context, d *backend.Delivery) error {
+			i, _ := strconv.Atoi(string(d.Data))
+			time.Sleep(time.Duration(n-i) * time.Millisecond) // the first takes longest
+			switch {
+			case d.Key == "":
+				lastWithout.Store(int64(time.Since(began)))
+			case i == n/2:
+				return full
+			default:
+				keyed = append(keyed, i)
+			}
+			return nil
+		})
+		if !errors.Is(err, full) || len(keyed) != n/2 || !slices.IsSorted(keyed) || time.Duration(lastWithout.Load()) > n*time.Millisecond {
+			t.Errorf("%v after %v; those without a key took %v", err, keyed, time.Duration(lastWithout.Load()))
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -209,7 +210,8 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 // carryOne carries the records that a group has in a log on a member into a side log, for a while, and returns
 // how many are left.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, log, side, group string) (left int64, err error) {
-	err = records.Carry(ctx, m, log, group, records.Options{Time: carryTime}, func(_ context.Context, d *backend.Delivery) error {
+	o := records.Options{Time: carryTime, AtOnce: records.MoveAtOnce, ByKey: strings.HasSuffix(side, backend.OrderedSuffix)}
+	err = records.Carry(ctx, m, log, group, o, func(_ context.Context, d *backend.Delivery) error {
 		return b.store(ctx, side, d)
 	})
 	if err != nil {

@@ -210,7 +210,11 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 // carryOne carries the records that a group has in a log on a member into a side log, for a while, and returns
 // how many are left.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, log, side, group string) (left int64, err error) {
-	o := records.Options{Time: carryTime, AtOnce: records.MoveAtOnce, ByKey: strings.HasSuffix(side, backend.OrderedSuffix)}
+	o := records.Options{Time: carryTime}
+	// An ordered side log needs order by key alone. In the others the first record is the oldest, or the first to be due.
+	if strings.HasSuffix(side, backend.OrderedSuffix) {
+		o.AtOnce, o.ByKey = records.MoveAtOnce, true
+	}
 	err = records.Carry(ctx, m, log, group, o, func(_ context.Context, d *backend.Delivery) error {
 		return b.store(ctx, side, d)
 	})

@@ -64,6 +64,17 @@ func carryAll(t *testing.T, read bool) {
 	if settled > 5 {
 		t.Errorf("the move waited for %d records that are not due", settled)
 	}
+	// Its reader waits for the first record, which has to stay the first to be due.
+	next := 0
+	err := p.Browse(ctx, side, backend.Position{}, func(d *backend.Delivery) bool {
+		if string(d.Data) == fmt.Sprint(next) {
+			next++
+		}
+		return true
+	})
+	if err != nil || !read && next != records {
+		t.Errorf("%d of %d records are in their order: %v", next, records, err)
+	}
 }
 
 // While a log moves, some records of its side logs are on either member. All are shown, also in pages.

@@ -146,7 +146,11 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	res.Moved += t.sending
 	if res.Err == nil && res.Reply == nil && read && !resp.Close && resp.TLS == nil {
 		// The step may have accepted the event before it has read the data: see lingeringConn.
-		if err := cmp.Or(sent.await(ctx), m.broken()); err != nil {
+		ended := sent.await(ctx)
+		if errors.Is(ended, context.DeadlineExceeded) {
+			ended = nil // it has had its time, and its word counts
+		}
+		if err := cmp.Or(ended, m.broken()); err != nil {
 			return sendFailed(r.Target, err)
 		}
 	}

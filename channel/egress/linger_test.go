@@ -68,12 +68,17 @@ func TestAStepThatAcceptsFirstAndReadsLaterGetsAllTheData(t *testing.T) {
 
 func TestAStepThatAcceptsAndNeverReadsHasAccepted(t *testing.T) {
 	t.Parallel()
-	for name, then := range map[string]func(io.Reader){
-		"it hangs up": func(io.Reader) { time.Sleep(200 * time.Millisecond) },
-		"it stays":    func(io.Reader) { <-t.Context().Done() },
+	stay := func(io.Reader) { <-t.Context().Done() }
+	for name, c := range map[string]struct {
+		then    func(io.Reader)
+		timeout time.Duration
+	}{
+		"it hangs up":           {func(io.Reader) { time.Sleep(200 * time.Millisecond) }, time.Hour},
+		"it stays":              {stay, time.Hour},
+		"its timeout is sooner": {stay, lingerStall},
 	} {
 		e := &event.Event{ID: "1", Source: "/s", Type: "t", Data: make([]byte, beyondSockets)}
-		res := newClient(t, Config{}).Send(t.Context(), &Request{Target: acceptingFirst(t, then), Event: e}, Binary, time.Hour)
+		res := newClient(t, Config{}).Send(t.Context(), &Request{Target: acceptingFirst(t, c.then), Event: e}, Binary, c.timeout)
 		if res.Err != nil || res.Status != http.StatusAccepted {
 			t.Errorf("%s: status %d, %v", name, res.Status, res.Err)
 		}

@@ -220,6 +220,10 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 	}
 	for _, r := range held {
 		for _, sub := range r.groups() {
+			if l.state.isAdopted(r.channel, sub) {
+				return &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf(
+					"the address of its step %s was lost with the data folder: name it in the files again, and its events are delivered", sub.Name)}
+			}
 			if to := sub.Reply; to != nil && to.Channel != "" && l.state.channel(to.Channel) == nil {
 				return &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf(
 					"its step %s answers to channel %s, which was removed, too: name the flow in the files again, and its events are delivered", sub.Name, to.Channel)}

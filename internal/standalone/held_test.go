@@ -379,3 +379,37 @@ func TestSomebodyDecidesAboutEventsOfARemovedFlow(t *testing.T) {
 		})
 	}
 }
+
+// adopt goes on as a process does that has nothing but the broker's copy of the state.
+func (w *world) adopt() {
+	w.l.mu.Lock()
+	defer w.l.mu.Unlock()
+	w.l.state.adopt(w.l.state.copyFor(""))
+}
+
+func TestEventsOfASubscriptionThatWasRemovedWithTheDataFolderWaitForIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.step("http://y", unavailable)
+		w.mustApply(branches(false, "x", "y"))
+		w.publish("fan", "e")
+		w.adopt()
+		w.mustApply(branches(false, "x"))
+		after(drainTime + time.Minute)
+		all, err := w.l.Removed(t.Context())
+		if err != nil || len(all) != 1 || all[0].Events != 1 {
+			t.Fatalf("%+v wait, %v", all, err)
+		}
+		// The copy has no addresses.
+		if err := w.l.Decide(t.Context(), all[0].Name, true); err == nil || !strings.Contains(err.Error(), "in the files again") {
+			t.Errorf("deliver: %v", err)
+		}
+		after(time.Minute)
+		got := w.ids("http://y")
+		w.mustApply(branches(false, "x", "y"))
+		if after(time.Hour); len(*got) != 1 {
+			t.Errorf("y has got %q", *got)
+		}
+	})
+}

@@ -3,15 +3,27 @@ package standalone
 import (
 	"context"
 	"errors"
+	"maps"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
 // keepOrdering has a start go on with the order that the channels' logs were made with. An edit that changes
-// spec.ordering is refused while a process runs, but a start that ends for that would deliver nothing.
+// spec.ordering is refused while a process runs, but a start that ends for that would deliver nothing. Later
+// edits are not refused for what the start has let pass.
 func (l *reconciler) keepOrdering(ctx context.Context, want *channel.Table) error {
 	known := byLog(&l.state.Table)
+	if l.dispatcher.Epoch() > 0 {
+		for _, c := range want.Channels {
+			if old := known[c.Log().Name]; old != nil && l.misordered[c.Log().Name] {
+				c.Ordered = old.Ordered
+			}
+		}
+		maps.DeleteFunc(l.misordered, func(log string, _ bool) bool { return known[log] == nil })
+		return nil
+	}
+	l.misordered = make(map[string]bool)
 	for _, c := range want.Channels {
 		log, ordered := c.Log().Name, c.Ordered
 		if old := known[log]; old != nil {
@@ -26,7 +38,7 @@ func (l *reconciler) keepOrdering(ctx context.Context, want *channel.Table) erro
 		if ordered == c.Ordered {
 			continue
 		}
-		c.Ordered = ordered
+		c.Ordered, l.misordered[log] = ordered, true
 		now := "Unordered"
 		if ordered {
 			now = "PerKey"

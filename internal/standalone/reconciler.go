@@ -43,12 +43,13 @@ type reconciler struct {
 	discard   bool
 	discarded prometheus.Counter
 
-	mu      sync.Mutex // held while the table changes
-	state   *state
-	tally   *tally
-	moves   map[string]chan bool     // by the UID of the subscription
-	running sync.WaitGroup           // moves
-	sides   func() ([]string, error) // the names of all side logs, of one look at removals
+	mu         sync.Mutex // held while the table changes
+	state      *state
+	tally      *tally
+	misordered map[string]bool          // logs whose spec.ordering was not obeyed at the start
+	moves      map[string]chan bool     // by the UID of the subscription
+	running    sync.WaitGroup           // moves
+	sides      func() ([]string, error) // the names of all side logs, of one look at removals
 }
 
 // apply brings the logs, groups and the dispatcher's table in line with the table that build makes with
@@ -63,10 +64,8 @@ func (l *reconciler) apply(
 		return err
 	}
 	want = l.state.identify(want)
-	if l.dispatcher.Epoch() == 0 {
-		if err := l.keepOrdering(ctx, want); err != nil {
-			return err
-		}
+	if err := l.keepOrdering(ctx, want); err != nil {
+		return err
 	}
 	if err := l.state.partition(want, l.defaultPartitions()); err != nil {
 		return err

@@ -82,6 +82,9 @@ func (l *reconciler) next(ctx context.Context, r removal, growing bool) (lifecyc
 	}
 	switch {
 	case is == lifecycle.Held && r.sub != nil:
+		if err := l.makeLeftovers(ctx, r); err != nil { // an adopted subscription is held without them
+			return is, err
+		}
 		f.Left = !l.moved(ctx, r)
 		return is.Next(f), nil
 	case is == lifecycle.Held && (growing || !l.tally.due(r)):

@@ -68,6 +68,14 @@ func (s *state) adopt(c *stateCopy) {
 	}
 }
 
+// isAdopted reports whether only a copy tells of a subscription of c.
+func (s *state) isAdopted(c *channel.Channel, sub *channel.Subscription) bool {
+	if c.Broker { // its subscription has no address anyway
+		return s.isHeld(sub.UID)
+	}
+	return sub.Subscriber == nil && sub.Reply == nil && sub.Calls == ""
+}
+
 // stateLog returns the name of the log on a backend that has the copy of the state, "" if there is none.
 func (l *reconciler) stateLog(home string) string {
 	l.mu.Lock()

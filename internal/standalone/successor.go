@@ -107,6 +107,10 @@ func (s *successor) find(ctx context.Context, wanted *channel.Table, say func(fo
 			return ctx.Err()
 		}
 	}
+	if running := len(logs) - len(read); running > 0 {
+		s.logger.Warn("other processes still run on the broker, and keep their events: this one gets only new events. "+
+			"To replace a process, stop it before its successor starts, or give both the same --key", "processes", running)
+	}
 	return nil
 }
 

@@ -158,6 +158,8 @@ func TestAStartGoesOnWithTheOrderThatTheLogsWereMadeWith(t *testing.T) {
 			if !strings.Contains(again.logs.String(), "spec.ordering cannot change") {
 				t.Error("no word about the ordering")
 			}
+			s.write("other.yaml", sequenceYAML("other", "Always", s.step("other")))
+			again.applied(1)
 		})
 	}
 }

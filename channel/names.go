@@ -94,6 +94,7 @@ const (
 	Redriven     = flow.Redriven
 	Discarded    = flow.Discarded
 	Unretained   = flow.Unretained
+	Replayed     = flow.Replayed
 )
 
 // Why an event failed for good.

@@ -110,6 +110,23 @@ func TestWhatWasDeliveredGoesThroughTheFlowAgain(t *testing.T) {
 	}
 }
 
+func TestAnObserverHearsOfAReplayedEventBeforeItsStepHasIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		defer w.stop()
+		w.step("http://s0", accept)
+		table := retaining(1, channel.Always, time.Hour)
+		w.apply(table...)
+		w.publish("c0", ev("1"))
+		time.Sleep(time.Minute)
+		w.apply(pausing(table, table[0].Subscriptions[0].UID)...)
+		w.replay(channel.ReplayChoice{}, nil, 0)
+		if got := fmt.Sprint(w.endings()); got != "[completed replayed]" {
+			t.Errorf("the endings are %s", got)
+		}
+	})
+}
+
 func TestAReplayToAnAddressPassesTheFlowBy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

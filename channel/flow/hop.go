@@ -174,12 +174,13 @@ const (
 	Redriven                   // was Kept, and was sent again
 	Discarded                  // was Kept, and was dropped by hand
 	Unretained                 // was delivered, and could not be kept to be sent again
+	Replayed                   // was delivered, and was stored for its step again
 )
 
 func (e Ending) String() string {
 	return [...]string{
 		"completed", "replied", "dead-lettered", "dropped", "spilled", "poisoned", "given-back", "set-aside", "kept", "forgotten",
-		"redriven", "discarded", "unretained",
+		"redriven", "discarded", "unretained", "replayed",
 	}[e]
 }
 

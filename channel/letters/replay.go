@@ -188,7 +188,14 @@ func (r *replay) enter(s *flow.Step, steps flow.Steps, e *event.Event) error {
 		return err
 	}
 	rec.Dedup = rand.Text() // a new key, so that no replay is dropped as a duplicate
-	return r.store.enterAgain(s, &rec)
+	began := time.Now()
+	if err := r.store.enterAgain(s, &rec); err != nil {
+		return err
+	}
+	r.store.Observer.End(&flow.End{
+		Ending: flow.Replayed, Log: s.Channel.LogName(), UID: s.UID, Channel: s.Channel, Subscription: s.Subscription, Event: e, Took: time.Since(began),
+	})
+	return nil
 }
 
 // errRefused: an address does not take an event, and may take others.

@@ -99,7 +99,7 @@ const (
 const (
 	Unwanted = "unwanted" // by any Trigger of the Broker
 	Dropped  = "dropped"  // deleted without having been delivered
-	Redriven = "redriven" // the dead letter was sent to its step once more
+	Redriven = "redriven" // the dead letter, or a delivered event, was sent to its step once more
 )
 
 // Failed reports whether the attempt did not succeed.

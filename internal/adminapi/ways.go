@@ -16,6 +16,7 @@ func Ways(hops []Hop) []Event {
 	hops = slices.Clone(hops)
 	slices.SortStableFunc(hops, func(a, b Hop) int { return a.Start.Compare(b.Start) })
 	at := make(map[visit]int)
+	parts := make(map[visit][]int) // the further ways that go on as a joined event, or as an answer to one
 	var ways []Event
 	for i := range hops {
 		h := &hops[i]
@@ -26,22 +27,39 @@ func Ways(hops []Hop) []Event {
 		}
 		if !known || h.Leg == FromOutside {
 			way, ways = len(ways), append(ways, Event{})
+			delete(parts, own.anywhere())
 		}
 		at[own], at[own.anywhere()] = way, way
 		if h.AnswerID != "" {
 			answer := visit{h.AnswerSource, h.AnswerID, own.flow}
+			if other, joined := at[answer]; joined && h.Leg == ToReply && h.For != "" {
+				all := slices.Concat(parts[answer.anywhere()], parts[own.anywhere()], []int{other})
+				slices.Sort(all)
+				parts[answer.anywhere()] = slices.Compact(all)
+			} else if others := parts[own.anywhere()]; others != nil {
+				parts[answer.anywhere()] = others
+			}
 			at[answer], at[answer.anywhere()] = way, way
 		}
-		switch e := &ways[way]; {
-		case h.UnderWay:
-			e.UnderWay = append(e.UnderWay, *h)
-		case len(e.Hops) < maxHops:
-			e.Hops = append(e.Hops, *h)
-		default:
-			e.Cut = true
+		ways[way].add(h)
+		for _, other := range parts[own.anywhere()] {
+			if other != way {
+				ways[other].add(h)
+			}
 		}
 	}
 	return ways
+}
+
+func (e *Event) add(h *Hop) {
+	switch {
+	case h.UnderWay:
+		e.UnderWay = append(e.UnderWay, *h)
+	case len(e.Hops) < maxHops:
+		e.Hops = append(e.Hops, *h)
+	default:
+		e.Cut = true
+	}
 }
 
 // visit is an event in a flow. An event that was sent to several flows goes several ways at once.

@@ -61,3 +61,20 @@ func TestWhichEventsAreMeantArrives(t *testing.T) {
 		t.Error("dead letters are chosen by what chooses among events")
 	}
 }
+
+func TestEachPartOfAJoinGoesOnAsTheJoinedEvent(t *testing.T) {
+	t.Parallel()
+	hops := []Hop{
+		{ID: "paid", Leg: FromOutside},
+		{ID: "packed", Leg: FromOutside},
+		{ID: "paid", Leg: ToReply, For: "key", AnswerID: "joined"},
+		{ID: "packed", Leg: ToReply, For: "key", AnswerID: "joined"},
+		{ID: "packed", Leg: ToStep, Step: "not joined"},
+		{ID: "joined", Leg: ToStep, AnswerID: "shipped"},
+		{ID: "shipped", Leg: ToStep, UnderWay: true},
+	}
+	ways := Ways(hops)
+	if len(ways) != 2 || len(ways[0].Hops) != 3 || len(ways[1].Hops) != 4 || len(ways[0].UnderWay) != 1 || len(ways[1].UnderWay) != 1 {
+		t.Errorf("got %+v", ways)
+	}
+}

@@ -129,16 +129,16 @@ func (s *History) routed(r *channel.Route) {
 	s.add(&h, false)
 }
 
-// ended remembers the ending of a dead letter, or of an event that was dropped instead.
+// ended remembers the ending of a dead letter, of an event that was dropped instead, or a replay.
 func (s *History) ended(e *channel.End) {
 	ending := map[channel.Ending]string{
-		channel.Dropped: adminapi.Dropped, channel.Discarded: adminapi.Dropped, channel.Redriven: adminapi.Redriven,
+		channel.Dropped: adminapi.Dropped, channel.Discarded: adminapi.Dropped, channel.Redriven: adminapi.Redriven, channel.Replayed: adminapi.Redriven,
 	}[e.Ending]
 	if ending == "" || e.Event == nil || e.Subscription == nil || s.set.Load().MaxBytes == 0 {
 		return
 	}
 	start := time.Now()
-	if e.Ending == channel.Redriven {
+	if ending == adminapi.Redriven {
 		start = start.Add(-e.Took) // the step may have the event before its redrive is told of
 	}
 	h := storedHop(e.Channel, e.Event, start)

@@ -254,7 +254,7 @@ func (m *Metrics) End(e *channel.End) {
 	if m.history != nil {
 		m.history.ended(e)
 	}
-	if e.Ending == channel.Redriven || e.Ending == channel.Discarded || e.Ending == channel.Unretained {
+	if e.Ending == channel.Redriven || e.Ending == channel.Replayed || e.Ending == channel.Discarded || e.Ending == channel.Unretained {
 		return // no record was received for it
 	}
 	m.steps.Observe(float64(e.Steps))

@@ -66,7 +66,7 @@ func (w *whereabouts) edited(channel string, since, until time.Time) bool {
 // overtakes ends the stays that a hop shows to be over, although it is made for another subscription.
 func (w *whereabouts) overtakes(h *adminapi.Hop) {
 	here := channelOf(h)
-	if _, again := w.at[subscriptionOf(h)]; again && h.Leg == adminapi.ToStep && h.Travel == adminapi.ShortCircuited {
+	if s, again := w.at[subscriptionOf(h)]; again && h.Leg == adminapi.ToStep && (h.Travel == adminapi.ShortCircuited || s.letter != nil) {
 		w.doubt(here, h.Start, cameTwice)
 	}
 	for at, s := range w.at {
@@ -83,6 +83,8 @@ func (w *whereabouts) overtakes(h *adminapi.Hop) {
 			}
 		case at != subscriptionOf(h) && (!w.certain(s.since) || w.edited(here, s.chain, h.Start)):
 			delete(w.at, at) // in a Sequence an event is at one place
+		case at != subscriptionOf(h) && h.Leg == adminapi.ToStep && h.Travel == adminapi.Stored && s.onlyInMemory():
+			delete(w.at, at) // its chain has begun again
 		}
 	}
 }
@@ -91,6 +93,7 @@ func (w *whereabouts) overtakes(h *adminapi.Hop) {
 const (
 	wasEdited = "its flow was edited while it waited"
 	cameTwice = "it was sent to a step twice under the same id"
+	notJoined = "its join has gone on without a branch"
 	notSeen   = "its way to other steps is not remembered"
 )
 

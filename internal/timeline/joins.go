@@ -34,6 +34,9 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	w.last = nil
 	if strings.HasSuffix(h.Dest, fromJoin) {
 		delete(w.parts, h.For)
+		if w.isAtHost(h) { // the joined event's hops name that step, too, and hide what it still has
+			w.doubt(channelOf(h), h.Start, notJoined)
+		}
 		return true
 	}
 	w.arrived(h)
@@ -42,6 +45,14 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	}
 	w.parts[h.For] = h
 	return true
+}
+
+// isAtHost reports whether the step that hosts a join still has the event when the joined event goes on.
+func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
+	host := subscriptionOf(joined)
+	return w.at[host] != nil || slices.ContainsFunc(w.event.UnderWay, func(h adminapi.Hop) bool {
+		return subscriptionOf(&h) == host && h.Start.Before(joined.Start)
+	})
 }
 
 // inJoins returns the places of the parts that no hop has taken out of their joins.

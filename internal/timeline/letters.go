@@ -37,7 +37,8 @@ func (w *whereabouts) deadLetter(at string, s *stay) adminapi.Now {
 		return w.about(at, w.lost("", s.since)) // it may have been redriven, or be where it is not looked for
 	}
 	if known {
-		n.State, n.Text = adminapi.Gone, "it was a dead letter at "+step+" until it was dropped, or expired"
+		// A dispatcher whose hops are not at hand may have sent it again.
+		n.State, n.Text = adminapi.NotKnown, "since it was a dead letter at "+step+": it was sent again, was dropped or has expired"
 	}
 	return n
 }

@@ -96,6 +96,13 @@ type stay struct {
 	onward   *adminapi.Hop // a step has answered, and the answer goes on
 	letter   *adminapi.Hop // it is stored as a dead letter, after the attempt in failed
 	underWay *adminapi.Hop // an attempt is under way
+
+	spilled bool // it was stored after the attempt in failed
+}
+
+// onlyInMemory reports whether the event has failed in the middle of a chain, and was not stored for that step.
+func (s *stay) onlyInMemory() bool {
+	return s.failed != nil && s.failed.Leg == adminapi.ToStep && s.failed.Travel == adminapi.ShortCircuited && !s.spilled
 }
 
 const inChannel = "channel "
@@ -149,8 +156,10 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		w.ends = append(w.ends, w.about(at, now))
 		return
 	case adminapi.ToSpill:
-		if before == nil || before.failed == nil { // else it waits for its next attempt
+		if before == nil || before.failed == nil {
 			w.at[at] = &stay{since: h.End(), stored: h}
+		} else {
+			before.spilled = true // it waits for its next attempt
 		}
 		return
 	case adminapi.ToStep:

@@ -90,8 +90,8 @@ func TestWhereAnEventIsFollowsFromItsHops(t *testing.T) {
 		{"stored in the middle of a chain", way(now, in, spills), idle, nil, []string{"waiting: for price; 7 events wait there"}},
 		{"failed for good just now", way(now, in, fails), idle, nil, []string{"under way: failed for good at price, and becomes a dead letter; answered 503"}},
 		{"in the store", way(now, in, fails, kept), idle, []adminapi.DeadLetter{other, letter}, []string{"dead: at price; answered 503, after 3 attempts"}},
-		{"no longer in the store", way(now, in, fails, kept), idle, []adminapi.DeadLetter{other}, []string{"dropped: it was a dead letter at price until it was dropped, or expired; answered 503"}},
-		{"an ended circle", way(now, in, onward, circle), idle, []adminapi.DeadLetter{}, []string{"dropped: it was a dead letter at price until it was dropped, or expired; Triggers answer each other in a circle: n/s"}},
+		{"no longer in the store", way(now, in, fails, kept), idle, []adminapi.DeadLetter{other}, []string{"not known: since it was a dead letter at price: it was sent again, was dropped or has expired; answered 503"}},
+		{"an ended circle", way(now, in, onward, circle), idle, []adminapi.DeadLetter{}, []string{"not known: since it was a dead letter at price: it was sent again, was dropped or has expired; Triggers answer each other in a circle: n/s"}},
 		{"dropped", way(now, in, fails, kept, dropped), idle, nil, []string{"dropped: it was a dead letter at price; answered 503"}},
 		{"redriven", way(now, in, fails, kept, redriven), idle, nil, []string{"waiting: for price, to which it was sent again; 7 events wait there"}},
 		{"redriven, and delivered", way(now, in, fails, kept, redriven, call), idle, nil, []string{"done: price answered without an event, which ends the flow; "}},
@@ -223,6 +223,51 @@ func TestAnEventDoesNotWaitInAFlowThatHasNone(t *testing.T) {
 		})
 		if len(got) != 1 || got[0].State != want {
 			t.Errorf("with %d events in its flow it is %+v, want %s", waiting, got, want)
+		}
+	}
+}
+
+// Each of these events is still somewhere, or nowhere, although its last hops suggest otherwise.
+func TestAnEventWithSeveralWaysIsNotToldByTheLastOneAlone(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	at := func(channel string, travel string, edit func(*adminapi.Hop)) adminapi.Hop {
+		h := adminapi.Hop{Leg: adminapi.ToStep, Travel: travel, Channel: channel, Subscription: channel, Step: channel, Dest: "http://" + channel}
+		edit(&h)
+		return h
+	}
+	accepts := func(*adminapi.Hop) {}
+	answers := func(h *adminapi.Hop) { h.Status, h.Answered, h.Onward = 200, true, true }
+	fails := func(h *adminapi.Hop) { h.Status, h.Error, h.Final = 400, "not a success: status 400", true }
+	waits := func(h *adminapi.Hop) { h.Status, h.Error, h.Pause = 503, "not a success: status 503", time.Hour }
+	letter := func(h *adminapi.Hop) { h.Leg, h.Dest = adminapi.ToDeadLetter, "n/"+h.Channel+"//uid/dead-letters" }
+	joined := func(h *adminapi.Hop) { h.Leg, h.Dest, h.For = adminapi.ToReply, "n/"+h.Channel+"//uid"+fromJoin, "key" }
+	replies := func(h *adminapi.Hop) { h.Leg, h.Dest = adminapi.ToReply, "http://reply" }
+	const a, b, branch = "f-kn-sequence-0", "f-kn-sequence-1", "p-kn-parallel-0"
+	steps := []adminapi.Step{
+		{Flow: "n/f", Kind: "Sequence", Channel: "n/" + a, Subscription: "n/" + a, Name: "a"},
+		{Flow: "n/f", Kind: "Sequence", Channel: "n/" + b, Subscription: "n/" + b, Name: "b"},
+		{Flow: "n/p", Kind: "Parallel", Channel: "n/" + branch, Subscription: "n/" + branch, Name: "slow"},
+	}
+	stored, direct := adminapi.Stored, adminapi.ShortCircuited
+	for name, tt := range map[string]struct {
+		hops []adminapi.Hop
+		left Left
+		want string
+	}{
+		"a replay has passed the step whose dead letter it is": {
+			[]adminapi.Hop{at(b, stored, fails), at(b, stored, letter), at(b, stored, accepts)}, Left{DeadLetters: 1}, adminapi.NotKnown,
+		},
+		"the join has gone on without its first branch": {
+			[]adminapi.Hop{at(branch, stored, waits), at(branch, "", joined), at(branch, stored, replies)}, Left{Waiting: 1}, adminapi.NotKnown,
+		},
+		"its chain began again, and ended sooner": {
+			[]adminapi.Hop{at(a, stored, answers), at(b, direct, fails), at(a, stored, accepts)}, Left{}, adminapi.Done,
+		},
+	} {
+		got := Where(way(now, tt.hops...), &Known{Steps: steps, Now: now, Left: func(*adminapi.Step) (Left, bool) { return tt.left, true }})
+		if len(got) != 1 || got[0].State != tt.want {
+			t.Errorf("%s: it is %+v, want %s", name, got, tt.want)
 		}
 	}
 }

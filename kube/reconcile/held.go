@@ -12,10 +12,12 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
+	"knative.dev/pkg/apis"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/adminapi"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
@@ -57,10 +59,6 @@ func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err e
 		return false, err
 	}
 	to := w.heldChannel(p, left.Oldest())
-	if err := watch.CheckSubscriber(to, &to.Spec.Subscribers[0]); err != nil {
-		w.drop(events, "its subscriber cannot be used: "+err.Error(), p)
-		return true, nil
-	}
 	err = w.Direct.Get(ctx, client.ObjectKeyFromObject(to), to)
 	if apierrors.IsNotFound(err) {
 		if err = w.Client.Create(ctx, to); err == nil {
@@ -76,9 +74,27 @@ func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err e
 	if len(to.Status.Positions) != 1 || to.Status.Positions[0].State != v1alpha1.Active || !to.DeletionTimestamp.IsZero() {
 		return false, nil
 	}
-	return w.moveEvents(ctx, &records.Move{
-		From: w.group(w.c, p), To: w.group(to, &to.Status.Positions[0]), Growing: w.c.DeletionTimestamp.IsZero(),
-	}, to)
+	m := &records.Move{From: w.group(w.c, p), To: w.group(to, &to.Status.Positions[0]), Growing: w.c.DeletionTimestamp.IsZero()}
+	if m.From.Ordered && !m.Growing {
+		return w.moveFromEachBackend(ctx, m, to)
+	}
+	return w.moveEvents(ctx, m, to)
+}
+
+// moveFromEachBackend is moveEvents for the ordered log of a deleted channel. Such a log is read on its oldest backend
+// alone, and nobody ends a change of its backend any more.
+func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1alpha1.SidestepChannel) (done bool, err error) {
+	place := w.admin.Place(m.From.Log)
+	defer func() { err = errors.Join(err, w.admin.Set(m.From.Log, place)) }()
+	for _, member := range place.All() {
+		if err := w.admin.Set(m.From.Log, swapbackend.Place{Home: member, Ordered: true, Partitions: place.Partitions}); err != nil {
+			return false, err
+		}
+		if done, err := w.moveEvents(ctx, m, to); err != nil || !done {
+			return false, err
+		}
+	}
+	return true, nil
 }
 
 // holdAll calls hold for all remaining events of a deleted channel.
@@ -99,12 +115,6 @@ func (w *work) holdAll(ctx context.Context) (done bool, err error) {
 		done = done && there
 	}
 	return done, nil
-}
-
-// drop tells of events that nobody can have any more.
-func (w *work) drop(events int64, why string, p *v1alpha1.Position) {
-	w.event(warning, "RecordsDiscarded", "%d events that were left for subscription %s are dropped: %s", events, nameOf(&p.Subscriber), why)
-	w.Discarded.Add(float64(events))
 }
 
 // group returns the group of a position.
@@ -149,9 +159,16 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	}
 	c.Spec = *w.c.Spec.DeepCopy()
 	c.Spec.Broker, c.Spec.Trigger, c.Spec.Partitions, c.Spec.MaxBacklog = nil, nil, 0, 0
-	c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{*watch.Current(w.c, p).DeepCopy()}
+	s := watch.Current(w.c, p).DeepCopy()
+	if watch.CheckSubscriber(c, s) != nil { // it would get no position, and its events could not wait for a mended one
+		s = &eventingduckv1.SubscriberSpec{UID: s.UID, Name: s.Name, Generation: s.Generation, SubscriberURI: apis.HTTP(unusableHost)}
+	}
+	c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{*s}
 	return c
 }
+
+// unusableHost stands in for a subscriber that cannot be used. No such host exists (RFC 2606).
+const unusableHost = "unusable-subscriber.invalid"
 
 // oldestAnnotation is when the oldest event of a held channel was stored at first: its payload is from then.
 const oldestAnnotation = "sidestep.dev/oldest"
@@ -193,6 +210,11 @@ func (w *work) giveBack(ctx context.Context, p *v1alpha1.Position) (done bool, e
 		return false, nil
 	}
 	w.soon(drainPoll)
+	if slices.ContainsFunc(to.Status.Positions, func(is v1alpha1.Position) bool {
+		return is.State == v1alpha1.Moving && is.Subscriber.UID == p.Subscriber.UID
+	}) {
+		return false, nil // more events are to come, and would be deleted with this channel
+	}
 	return w.moveEvents(ctx, &records.Move{
 		From: w.group(w.c, p), To: w.group(to, &to.Status.Positions[at]), Purpose: channel.HeldPurpose,
 	}, to)

@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"knative.dev/pkg/apis"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
@@ -173,14 +174,7 @@ func TestHeldEventsAreDroppedIfSomebodySaysSoOrNobodyDecides(t *testing.T) {
 
 func TestEventsOfAChannelThatKeepsNoDeadLettersAreDropped(t *testing.T) {
 	r := undelivered(t)
-	c := new(v1alpha1.SidestepChannel)
-	if err := r.Client.Get(t.Context(), types.NamespacedName{Namespace: "n", Name: "c"}, c); err != nil {
-		t.Fatal(err)
-	}
-	c.Spec.KeepDeadLetters = "0s"
-	if err := r.Client.Update(t.Context(), c); err != nil {
-		t.Fatal(err)
-	}
+	r.edit(func(c *v1alpha1.SidestepChannel) { c.Spec.KeepDeadLetters = "0s" })
 	if all := r.round(); len(all) > 0 {
 		t.Errorf("still there: %+v", all)
 	}
@@ -221,5 +215,72 @@ func TestEventsOfARemovedSubscriptionLeaveTheChannel(t *testing.T) {
 	}
 	if err := r.Client.Get(t.Context(), client.ObjectKeyFromObject(c), c); apierrors.IsNotFound(err) || len(c.Status.Positions) > 0 {
 		t.Errorf("%v, positions %s", err, show(c.Status.Positions))
+	}
+}
+
+// edit changes the channel c.
+func (r *removal) edit(change func(*v1alpha1.SidestepChannel)) {
+	r.t.Helper()
+	c := new(v1alpha1.SidestepChannel)
+	if err := r.Client.Get(r.t.Context(), types.NamespacedName{Namespace: "n", Name: "c"}, c); err != nil {
+		r.t.Fatal(err)
+	}
+	change(c)
+	status := c.Status
+	if err := r.Client.Update(r.t.Context(), c); err != nil {
+		r.t.Fatal(err)
+	}
+	c.Status = status
+	if err := r.Client.Status().Update(r.t.Context(), c); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// Who has broken a step deletes the flow, and applies it afresh.
+func TestEventsOfASubscriberThatCannotBeUsedAreHeldToo(t *testing.T) {
+	r := undelivered(t)
+	r.edit(func(c *v1alpha1.SidestepChannel) {
+		c.Spec.Subscribers[0].SubscriberURI = &apis.URL{Scheme: "ftp", Host: "x"}
+		c.Status.Positions[0].Subscriber = c.Spec.Subscribers[0]
+	})
+	if h := held(t, r.round()); r.lag("n/"+h.Name, "s") != 3 || *h.Spec.Subscribers[0].Name != "greet" {
+		t.Errorf("%d events are held for %+v", r.lag("n/"+h.Name, "s"), h.Spec.Subscribers)
+	}
+}
+
+func TestHeldEventsDoNotGoBackWhileMoreAreToCome(t *testing.T) {
+	r := undelivered(t)
+	r.round()
+	h := held(t, r.round())
+	c, s := named("c"), sub("another", 1)
+	c.UID, s.Name = "later", h.Spec.Subscribers[0].Name
+	c.Status.Place = &v1alpha1.Place{Home: "a"}
+	c.Status.Positions = []v1alpha1.Position{at(v1alpha1.Moving, h.Spec.Subscribers[0], 0), at(v1alpha1.Active, s, -1)}
+	if err := r.Client.Create(t.Context(), c); err != nil {
+		t.Fatal(err)
+	}
+	r.log("a", "n/c", "another")
+	r.now = r.now.Add(time.Hour)
+	_, _ = r.Reconcile(t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(h)}) // as in round
+	if err := r.Client.Get(t.Context(), client.ObjectKeyFromObject(h), h); err != nil || !h.DeletionTimestamp.IsZero() {
+		t.Errorf("the channel that is being filled is deleted: %v", err)
+	}
+}
+
+func TestAnOrderedChannelThatIsDeletedWhileItMovesHasItsEventsHeld(t *testing.T) {
+	c, s := named("c"), sub("s", 1)
+	c.Spec.Ordering, c.Spec.Subscribers = v1alpha1.PerKey, append(c.Spec.Subscribers, s)
+	c.Status.Backend, c.Status.Place = "embedded", &v1alpha1.Place{Home: "a", Former: []string{"b"}}
+	c.Status.Positions = []v1alpha1.Position{at(v1alpha1.Active, s, -1)}
+	r := remove(t, c)
+	r.stamp()
+	for _, member := range []string{"b", "a"} {
+		r.log(member, "n/c", "s")
+		r.publish(member, "n/c")
+	}
+	r.now = r.deleted.Add(time.Minute)
+	r.round()
+	if all := r.round(); len(all) != 1 || r.lag("n/"+held(t, all).Name, "s") != 2 {
+		t.Errorf("%d channels are there", len(all))
 	}
 }

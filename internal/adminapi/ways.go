@@ -62,6 +62,24 @@ func (e *Event) add(h *Hop) {
 	}
 }
 
+// HopsOf undoes Ways. A hop of a joined event is in the way of each part, and is returned once.
+func HopsOf(ways []Event) (all []Hop) {
+	type identity struct {
+		start                               int64
+		source, id, subscription, leg, dest string
+	}
+	first := make(map[identity]int) // the way that has it
+	for i := range ways {
+		for _, h := range slices.Concat(ways[i].Hops, ways[i].UnderWay) {
+			is := identity{h.Start.UnixNano(), h.Source, h.ID, h.Subscription, h.Leg, h.Dest}
+			if way, known := first[is]; !known || way == i {
+				first[is], all = i, append(all, h)
+			}
+		}
+	}
+	return all
+}
+
 // visit is an event in a flow. An event that was sent to several flows goes several ways at once.
 type visit struct{ source, id, flow string }
 
@@ -95,13 +113,17 @@ func (e *Event) Last() (last time.Time) {
 // End returns when the attempt was over.
 func (h *Hop) End() time.Time { return h.Start.Add(h.Took) }
 
-// Newest returns up to most of the chosen events, the most recently seen first.
+// Newest returns up to most of the chosen events, the most recently seen first. The parts of a join were last seen at
+// the same time, and stay together: the next page begins before that time.
 func (c *Choice) Newest(events []Event, most int) []Event {
 	events = slices.DeleteFunc(events, func(e Event) bool {
 		return !c.Events.Before.IsZero() && !e.Last().Before(c.Events.Before) ||
 			!slices.ContainsFunc(slices.Concat(e.Hops, e.UnderWay), func(h Hop) bool { return c.MeansHop(&h) })
 	})
 	slices.SortStableFunc(events, func(a, b Event) int { return b.Last().Compare(a.Last()) })
+	for most > 0 && most < len(events) && events[most].Last().Equal(events[most-1].Last()) {
+		most++
+	}
 	return events[:min(len(events), most)]
 }
 

@@ -77,4 +77,10 @@ func TestEachPartOfAJoinGoesOnAsTheJoinedEvent(t *testing.T) {
 	if len(ways) != 2 || len(ways[0].Hops) != 3 || len(ways[1].Hops) != 4 || len(ways[0].UnderWay) != 1 || len(ways[1].UnderWay) != 1 {
 		t.Errorf("got %+v", ways)
 	}
+	if n := len(HopsOf(ways)); n != len(hops) {
+		t.Errorf("the ways have %d hops, want %d", n, len(hops))
+	}
+	if n := len(new(Choice).Newest(ways, 1)); n != 2 {
+		t.Errorf("a page has %d of the two parts, and the next one begins behind both", n)
+	}
 }

@@ -105,10 +105,7 @@ func (a *app) recall(ctx context.Context, f *Fleet, choice adminapi.Choice) (all
 			all.Since = s.Since // from then on nothing is missing
 		}
 		all.Bytes, all.MaxBytes, all.Sample = all.Bytes+s.Bytes, all.MaxBytes+s.MaxBytes, max(all.Sample, s.Sample)
-		for i := range s.Events {
-			hops = append(hops, s.Events[i].Hops...)
-			hops = append(hops, s.Events[i].UnderWay...)
-		}
+		hops = append(hops, adminapi.HopsOf(s.Events)...)
 	}
 	all.Events = choice.Newest(adminapi.Ways(hops), cmp.Or(choice.Limit, adminapi.DefaultLimit))
 	return all, nil

@@ -144,7 +144,10 @@ func (s *History) ended(e *channel.End) {
 	h := storedHop(e.Channel, e.Event, start)
 	h.Leg, h.Subscription, h.Step, h.Ending = adminapi.ToDeadLetter, e.Subscription.Name, e.Subscription.StepName(), ending
 	h.Dest, h.Due = e.Channel.Log().Name+"//"+e.UID, nil
-	s.add(&h, true)
+	if e.Ending == channel.Replayed { // nothing has gone wrong
+		h.Leg, h.Dest = adminapi.ToSpill, e.Channel.Log().Name
+	}
+	s.add(&h, e.Ending != channel.Replayed)
 }
 
 // Watch has the history ask d which attempts are under way.

@@ -317,6 +317,16 @@ func TestARedriveComesBeforeItsAttempt(t *testing.T) {
 	}
 }
 
+func TestAReplayIsRememberedAsNoTrouble(t *testing.T) {
+	t.Parallel()
+	m, history := remembering()
+	h := sampleHop(1)
+	m.End(&channel.End{Ending: channel.Replayed, Channel: h.Channel, Subscription: h.Subscription, Event: h.Event})
+	if all := history.Events(adminapi.Choice{}).Events; len(all) != 1 || all[0].Hops[0].Ending != adminapi.Redriven || all[0].Hops[0].Troubled() {
+		t.Errorf("remembered is %+v", all)
+	}
+}
+
 func TestAllRatesAreOfTheSameTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -45,7 +45,7 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 		all := q.findNames(&c, names)
 		q.addRelatives()
 		seen.Events = c.Newest(adminapi.Ways(append(q.hops(), q.attemptsNamed()...)), limit)
-		if all || len(seen.Events) == limit {
+		if all || len(seen.Events) >= limit {
 			return seen
 		}
 	}

@@ -67,8 +67,8 @@ simulate: ## ten thousand histories of the engine with faults, and of the choice
 	$(GO) test -vet=off -count=1 -run BetterOfStaying ./colocate/balance/
 	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -run AFleet ./channel/backend/kafkabackend/
 
-test-long: ## the tests that kill processes, with larger counts, and those of a cluster (about 25 minutes)
-	SIDESTEP_LONG=1 $(GO) test -count=1 -timeout 60m -v -p 1 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/
+test-long: ## the tests that kill processes, with larger counts, and those of a cluster (about an hour)
+	SIDESTEP_LONG=1 $(GO) test -count=1 -timeout 90m -v -p 1 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/
 
 lint: ## format, vet, staticcheck, tidy and generated files
 	@bad=$$($(GO) run $(GOFUMPT) -l $$(git ls-files '*.go')); test -z "$$bad" || { echo "not formatted (gofumpt):"; echo "$$bad"; exit 1; }

@@ -56,7 +56,7 @@ check-rest:
 test-cluster: ## test the controller against a real API server (as root; builds one once, in minutes)
 	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) test -race -vet=off -count=1 -timeout 40m ./kube/livetest/
 
-e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstall (as root; about 40 minutes; EVENTING=v0.51.0 SERVING=v0.51.0: other releases of Knative)
+e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstall (as root; about 90 minutes; EVENTING=v0.51.0 SERVING=v0.51.0: other releases of Knative)
 	hack/e2e
 
 test-upgrade: ## upgrade a cluster from the first release and take it back, under load (KUBECONFIG; as root; about 10 minutes)

@@ -236,7 +236,7 @@ func (r *removal) edit(change func(*v1alpha1.SidestepChannel)) {
 	}
 }
 
-// Who has broken a step deletes the flow, and applies it afresh.
+// A user who has broken a step may delete the flow, and apply it afresh.
 func TestEventsOfASubscriberThatCannotBeUsedAreHeldToo(t *testing.T) {
 	r := undelivered(t)
 	r.edit(func(c *v1alpha1.SidestepChannel) {

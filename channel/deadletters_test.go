@@ -304,3 +304,49 @@ func TestTheOldestDeadLettersGoBeyondALimit(t *testing.T) {
 		}
 	})
 }
+
+// A process that has not stored the dead letters itself estimates their size from the oldest ones.
+func TestAnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *testing.T) {
+	for _, limit := range []int64{0, 200_000_000} {
+		bubble(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
+			w, _ := fullOfLetters(t, limit, nil)
+			defer func() { w.stop() }()
+			w.send("", 140)
+			for i := range 2000 {
+				w.publish("c0", ev(fmt.Sprint("small", i)))
+			}
+			time.Sleep(time.Minute)
+			w.stop()
+			w.start(func(c *channel.Config) { c.Tuning.DeadLetters.Bytes = limit })
+			w.apply(sequence(1, channel.Never, nil)...)
+			time.Sleep(2 * time.Hour)
+			if kept := w.send("more", 1); kept != 2141 {
+				t.Errorf("%d of 2141 are kept", kept)
+			}
+		})
+	}
+}
+
+func TestDeadLettersThatAnotherProcessHasDroppedTakeNoRoom(t *testing.T) {
+	bubble(t, "", func(t *testing.T) {
+		w, _ := fullOfLetters(t, 40_000_000, nil)
+		defer w.stop()
+		w.send("", 78)
+		other := &world{t: t, store: w.store, backend: w.store.Connect(), steps: w.steps}
+		other.start()
+		other.apply(sequence(1, channel.Never, nil)...)
+		if err := other.d.DropLetters(t.Context(), channel.LetterChoice{}, func(channel.LetterProgress) {}); err != nil {
+			t.Fatal(err)
+		}
+		other.stop()
+		for i := range 2000 {
+			e := ev(fmt.Sprint("small", i))
+			e.Data = make([]byte, 3000)
+			w.publish("c0", e)
+		}
+		time.Sleep(2 * time.Hour)
+		if kept := w.backlog("c0", "u0").Kept.Records; kept != 2000 {
+			t.Errorf("%d of 2000 are kept within the limit", kept)
+		}
+	})
+}

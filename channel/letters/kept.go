@@ -31,6 +31,8 @@ type keptLog struct {
 	grown  int64     // bytes added since the last check
 	looked time.Time // when that was
 	known  sizes
+	// counted is how many dead letters there were when the log was last read.
+	counted int64
 	// fill is the part of the room that is used; the step is paused while it has none left.
 	fill   float64
 	warned bool // it was logged that the room is nearly full

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -37,11 +38,13 @@ const (
 	// nearlyFull is how full a share is when a warning is logged. A paused step goes on below roomAgain.
 	nearlyFull = 0.8
 	roomAgain  = 0.9
+)
 
-	// countMost and countMostBytes limit how many dead letters are read to estimate the size of a log that
-	// other processes have filled.
-	countMost      = 100_000
-	countMostBytes = 64 << 20
+// A sample is read to estimate the size of a log that other processes have filled. The whole log is read before a
+// dead letter is removed for its size, or a step is paused.
+var (
+	sample = sizes{records: 100_000, bytes: 64 << 20}
+	whole  = sizes{records: math.MaxInt64, bytes: math.MaxInt64}
 )
 
 // DeadLettersError says that a step is paused because its dead letters fill their room.
@@ -56,7 +59,9 @@ func (e *DeadLettersError) Error() string {
 type sizes struct{ records, bytes int64 }
 
 func (s *sizes) add(records, bytes int64) {
-	s.records, s.bytes = max(0, s.records+records), max(0, s.bytes+bytes)
+	if s.records, s.bytes = s.records+records, max(0, s.bytes+bytes); s.records <= 0 {
+		*s = sizes{}
+	}
 }
 
 // of estimates the size of a number of records.
@@ -191,13 +196,30 @@ func (k *kept) lookAt(ctx context.Context, name string) error {
 			return err
 		}
 	}
-	if limit > 0 {
+	switch {
+	case limit > 0:
 		size, room = 0, 1 // never pause the step: the oldest were removed
+	case k.wouldPause(name, lag.Records, size, room):
+		if size, err = k.count(ctx, name, lag.Records, whole); err != nil {
+			return err
+		}
 	}
 	if err := k.weigh(name, size, room); err != nil {
 		return err
 	}
 	return k.store.carryHeld(ctx, log, uid)
+}
+
+// wouldPause reports whether an estimated size would pause a log's step, or keep it paused although the log has
+// changed since it was read.
+func (k *kept) wouldPause(name string, records, size, room int64) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	l := k.log(name)
+	if l.paused {
+		return records != l.counted && float64(size) >= roomAgain*float64(room)
+	}
+	return size >= room
 }
 
 // share returns how many bytes of dead letters a step of a channel may keep where no limit is set.
@@ -236,28 +258,30 @@ func (k *kept) size(ctx context.Context, name string, records, room int64) (int6
 	if largest := int64(max(1, k.store.Backend.Limits().MaxRecordBytes)); known.mostOf(records) || records < room/largest/2 {
 		return known.of(records), nil
 	}
-	known, err := k.count(ctx, name, records)
-	if err != nil {
-		return 0, err
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.log(name).known = known
-	return known.bytes, nil
+	return k.count(ctx, name, records, sample)
 }
 
-// count reads the dead letters of a log to learn their size. If there are very many, it reads only the first,
-// and estimates the rest.
-func (k *kept) count(ctx context.Context, name string, most int64) (s sizes, err error) {
+// count reads a log that has so many dead letters, and returns their size. It reads up to most, and estimates
+// the rest.
+func (k *kept) count(ctx context.Context, name string, letters int64, most sizes) (int64, error) {
+	var s sizes
 	for rec, err := range records.All(ctx, k.store.Backend, name, backend.Position{}) {
 		if err != nil {
-			return s, err
+			return 0, err
 		}
-		if s.add(1, int64(rec.Size())); s.records >= min(most, countMost) || s.bytes >= countMostBytes {
+		if s.add(1, int64(rec.Size())); s.records >= most.records || s.bytes >= most.bytes {
+			s = sizes{letters, s.of(letters)}
+			break
+		}
+		if s.records >= letters {
 			break
 		}
 	}
-	return sizes{most, s.of(most)}, nil
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	l := k.log(name)
+	l.known, l.counted = s, letters
+	return s.bytes, nil
 }
 
 // errEnough ends the removal of dead letters.
@@ -267,9 +291,17 @@ var errEnough = errors.New("the other dead letters are kept")
 // within its limit. It takes the number and size of the log's dead letters, and returns the
 // remaining number and size.
 func (k *kept) prune(ctx context.Context, name string, letters, size int64, keep time.Duration) (int64, int64, error) {
-	limit, gone := k.limits.Load().Bytes, 0
-	err := k.store.Sides.Carry(ctx, name, records.Options{}, func(_ context.Context, rec *backend.Delivery) error {
-		if time.Since(rec.Stored) <= keep && (limit <= 0 || size <= limit) {
+	limit, gone, counted := k.limits.Load().Bytes, 0, false
+	err := k.store.Sides.Carry(ctx, name, records.Options{}, func(ctx context.Context, rec *backend.Delivery) (err error) {
+		young := time.Since(rec.Stored) <= keep
+		if young && limit > 0 && size > limit && !counted {
+			// As late as possible: another process may just have removed some.
+			if size, err = k.count(ctx, name, letters-int64(gone), whole); err != nil {
+				return err
+			}
+			counted = true
+		}
+		if young && (limit <= 0 || size <= limit) {
 			return errEnough
 		}
 		n := int64(rec.Size())

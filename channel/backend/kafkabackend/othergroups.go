@@ -2,6 +2,7 @@ package kafkabackend
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 // not read yet are not removed:
 //
 //	a position in the topic                            nothing from there on is removed
-//	members that read the topic, but no position yet   nothing is removed
+//	members that read the topic, but no position yet   nothing is removed, and that is said
 //	a group that we cannot see whole                   nothing is removed, and that is said
 //	a share group that nobody uses any more            the same as others, and that is said
 //	none of these                                      the group does not read this topic
@@ -34,6 +35,7 @@ var (
 	errTopicsHidden = errors.New("it reads topics that are hidden from us, maybe also ours, and what it has not read must stay; " +
 		"allow Describe on all topics, or set settled: keep")
 	errRebalancing = errors.New("what it reads is not known while its members change")
+	errNoPosition  = errors.New("it reads a log, and has committed no position in a partition of it; have it commit, or set settled: keep")
 	errUnused      = errors.New("it has read a log, has no members that do so now, and brokers keep its position for ever; delete it if it is over")
 )
 
@@ -79,7 +81,8 @@ func (b *Backend) otherGroups(ctx context.Context) (all []otherGroup, err error)
 	for _, at := range b.cluster.Brokers() {
 		answer, err := at.Call(ctx, &listgroups.Request{})
 		if err != nil {
-			return nil, fmt.Errorf("look for the groups of others: %w", err)
+			// It may have the only copy of a group's positions, also if the cluster no longer lists it.
+			return nil, fmt.Errorf("look for the groups of others (if that broker is gone for good, restart this process): %w", err)
 		}
 		l, _ := answer.(*listgroups.Response)
 		if err := transport.ErrorOf(l.ErrorCode); err != nil {
@@ -125,8 +128,9 @@ func (g *otherGroup) limit(ctx context.Context, upto map[transport.Partition]int
 	unsure = make(map[string]bool)
 	for p, offset := range upto {
 		read := !hidden && bytes.Contains(members, []byte(p.Topic))
-		switch o, ok := at[p]; {
-		case ok && o >= 0:
+		o, committed := at[p]
+		switch {
+		case committed && o >= 0:
 			upto[p] = min(offset, o)
 		case has[p.Topic] || read || hidden:
 			delete(upto, p)
@@ -134,6 +138,8 @@ func (g *otherGroup) limit(ctx context.Context, upto map[transport.Partition]int
 		switch {
 		case hidden && !has[p.Topic]:
 			unsure[p.Topic] = true
+		case (read || has[p.Topic]) && !committed && offset > 0:
+			unsure[p.Topic], why = true, cmp.Or(why, errNoPosition)
 		case g.kind == kindShare && has[p.Topic] && !hidden && !read && upto[p] < offset:
 			unsure[p.Topic], why = true, errUnused
 		}

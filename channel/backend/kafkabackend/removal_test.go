@@ -43,8 +43,11 @@ func removeTwice(t *testing.T, b *Backend) {
 	t.Helper()
 	must(t, b.peers.join(ctxOf(t)))
 	r := newRemover(b)
-	must(t, r.look(ctxOf(t)))
-	must(t, r.look(ctxOf(t)))
+	for range 2 {
+		if err := r.look(ctxOf(t)); !errors.Is(err, errNoPosition) {
+			must(t, err)
+		}
+	}
 }
 
 func TestWhatAllHaveSettledIsRemoved(t *testing.T) {
@@ -89,6 +92,9 @@ func TestWhatAllHaveSettledIsRemoved(t *testing.T) {
 			removeTwice(t, b)
 			if n := firstOf(t, b, log); n != tt.want {
 				t.Errorf("the first record is %d, want %d", n, tt.want)
+			}
+			if tt.want == 0 && b.Growing() == 0 {
+				t.Error("the log does not count as growing")
 			}
 			sub := subscribe(t, b, log, "g", backend.Options{})
 			for _, want := range []string{"6", "8", "9"} {

@@ -195,6 +195,9 @@ func TestPasswordsAndTokensAreLeftOut(t *testing.T) {
 		"https://store/x?sig=0a1b":                             "https://store/x?sig=xxxxx",
 		"basic validation failed: the token has expired":       "basic validation failed: the token has expired",
 		"dial tcp 127.0.0.1:9102: connect: connection refused": "dial tcp 127.0.0.1:9102: connect: connection refused",
+		"open https://hooks.example/_answer/AQx-_1.b now":      "open https://hooks.example/_answer/xxxxx now",
+		"GET http://d/claims/AQxAQxAQxAQxAQxAQxAQx-_1b: 503":   "GET http://d/claims/xxxxx: 503",
+		"GET http://insurer/claims/4711: 503":                  "GET http://insurer/claims/4711: 503",
 		"https://s3/x?X-Amz-Signature=0a1b":                    "https://s3/x?X-Amz-Signature=xxxxx",
 
 		"Server=db;Uid=me;Pwd=hunter2;Port=1":                                     "Server=db;Uid=me;Pwd=xxxxx;Port=1",

@@ -53,7 +53,8 @@ const (
 // Patterns of possible secrets in a text.
 var (
 	userInfo   = regexp.MustCompile(`(://)[^/@\s"']+@`)
-	dataSource = regexp.MustCompile(`[\w.+-]+:[^\s"'@/]+(@(?:tcp|unix)\()`) // of Go's MySQL driver
+	dataSource = regexp.MustCompile(`[\w.+-]+:[^\s"'@/]+(@(?:tcp|unix)\()`)     // of Go's MySQL driver
+	ourLink    = regexp.MustCompile(`(/_answer/)[\w.=-]+|(/claims/)[\w-]{22,}`) // to answer for a step, or to read a payload
 	privateKey = regexp.MustCompile(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(?s:.*?)(?:-----END [A-Z0-9 ]*-----|\z)`)
 	webToken   = regexp.MustCompile(`\beyJ[\w-]+(?:\.[\w-]*){1,4}`)
 	cloudKey   = regexp.MustCompile(`\b(?:A[KS]IA[0-9A-Z]{16}|AIza[\w-]{35}|gh[oprsu]_\w{30,}|github_pat_\w{20,}|glpat-[\w-]{20,}|` +
@@ -74,6 +75,7 @@ func Text(s string) string {
 		s = whole.ReplaceAllString(s, hidden)
 	}
 	s = userInfo.ReplaceAllString(s, "${1}"+hidden+"@")
+	s = ourLink.ReplaceAllString(s, "${1}${2}"+hidden)
 	s = dataSource.ReplaceAllString(s, hidden+"${1}")
 	for _, after := range []*regexp.Regexp{login, cookie, option} {
 		s = after.ReplaceAllString(s, "${1}"+hidden)

@@ -25,7 +25,7 @@ import (
 //	default/greet-0//<uid>/retry-4s  -->  default/waiting-<hash>   deleted once it is empty
 const (
 	// returnedLabel is on such a channel; waitedFor says which channel its events are from.
-	returnedLabel = "sidestep.dev/returned"
+	returnedLabel = watch.ReturnedLabel
 	waitedFor     = "sidestep.dev/waited-for"
 	// returnedReady bounds the wait for the log of one.
 	returnedReady = time.Minute

@@ -119,7 +119,7 @@ type builder struct {
 // index adds c to the maps. A dispatcher refuses a whole table in which two channels have the same host
 // name or subscription: here the older channel gets it.
 func (b *builder) index(c *v1alpha1.SidestepChannel) {
-	if c.Spec.Trigger == nil && !isHeld(c) {
+	if c.Spec.Trigger == nil && !isClosed(c) {
 		host := sequence.Host(c.Namespace, c.Name, b.ClusterDomain)
 		b.byHost[host] = older(b.byHost[host], c)
 		b.byKey[Key(c.Namespace, c.Name)] = c
@@ -148,6 +148,12 @@ func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 }
 
 func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
+
+// ReturnedLabel marks a channel that has the waiting events of another one, for a return to an older release.
+const ReturnedLabel = "sidestep.dev/returned"
+
+// isClosed reports whether c has the step of another channel, but not its filter or EventPolicy.
+func isClosed(c *v1alpha1.SidestepChannel) bool { return isHeld(c) || c.Labels[ReturnedLabel] != "" }
 
 // claim reports whether c delivers to a subscription. It does so once, also if its status names it twice.
 func (b *builder) claim(c *v1alpha1.SidestepChannel, uid types.UID) bool {
@@ -187,7 +193,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 		out.Hosts = nil     // it has no Service
 		f, _ := b.filter(c) // CheckSubscriber tells of it
 		out.Trigger = &channel.Trigger{Broker: t.Broker, Filter: f}
-	} else if isHeld(c) {
+	} else if isClosed(c) {
 		out.Hosts, out.Closed = nil, true
 	} else if owner := b.byHost[host]; owner != c {
 		out.Hosts = nil

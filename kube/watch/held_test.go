@@ -11,8 +11,18 @@ import (
 
 // The channel for a removed Trigger's events has its step, but neither its filter nor its Broker's EventPolicy.
 func TestNoAddressLeadsToTheEventsOfARemovedSubscription(t *testing.T) {
+	wantClosed(t, map[string]string{adminapi.RemovedAnnotation: "pay-kn-trigger"}, nil)
+}
+
+func TestNoAddressLeadsToTheEventsThatWaitForARollback(t *testing.T) {
+	wantClosed(t, nil, map[string]string{ReturnedLabel: "true"})
+}
+
+// wantClosed checks that a channel with these annotations and labels delivers its events, and takes no others.
+func wantClosed(t *testing.T, annotations, labels map[string]string) {
+	t.Helper()
 	held := inNamespace("b", "removed-1", 1, eventingduckv1.SubscriberSpec{UID: "t", SubscriberURI: parsed(t, "http://x")})
-	held.Annotations = map[string]string{adminapi.RemovedAnnotation: "pay-kn-trigger"}
+	held.Annotations, held.Labels = annotations, labels
 	other := inNamespace("a", "c", 1,
 		eventingduckv1.SubscriberSpec{UID: "1", ReplyURI: parsed(t, "http://dispatcher.example/b/removed-1")},
 		eventingduckv1.SubscriberSpec{UID: "2", ReplyURI: parsed(t, "http://"+hostOf("b", "removed-1"))})

@@ -74,6 +74,8 @@ func (x *exchange) wishForAnswer() (w wish, err error) {
 	}
 	r := refusal{status: http.StatusBadRequest}
 	switch {
+	case x.OwnName != nil && x.request.Field("Origin") != "" && !x.OwnName(x.request.Host()):
+		r.text = "a web page gets an answer only if it, or its proxy, calls this address by IP address or as localhost"
 	case x.channel.Broker:
 		r.text = "a Broker gives no answer: post to a Sequence for that"
 	case !x.channel.Answers():

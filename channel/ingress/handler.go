@@ -45,6 +45,9 @@ type Handler struct {
 	Admit func(ctx context.Context, c *channel.Channel, authorization string) (func(*event.Event) error, error)
 	// AdmitLink, if set, may refuse a request for an answer, which needs no other right than its token.
 	AdmitLink func() error
+	// OwnName, if set, reports whether a host name certainly means this server. Web pages get answers only under
+	// such names: any other could be a stranger's that resolves to this server (DNS rebinding).
+	OwnName func(host string) bool
 	// BodyIdle is how long the body of a request may pause, and the reader of a link.
 	// 0: DefaultBodyIdle.
 	BodyIdle time.Duration

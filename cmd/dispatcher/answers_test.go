@@ -31,6 +31,7 @@ func ask(method, url string, body []byte, headers ...string) (status int, text s
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
+	req.Host = req.Header.Get("Host")
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return 0, err.Error()
@@ -224,5 +225,26 @@ func TestDocumentedWebServiceAsksAFlow(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", ports.Replace(blocks(t, here, "sh")[0])).Output()
 	if want := strings.Repeat("A lamp costs 12 EUR.\n", 2); err != nil || string(out) != want {
 		t.Errorf("got %q, %v; want %q", out, err, want)
+	}
+}
+
+// A stranger's page can reach this machine under a name of its own (DNS rebinding).
+func TestAWebPageUnderAnotherNameGetsNoAnswer(t *testing.T) {
+	t.Parallel()
+	step := startEndpoint(t, forgetful(func(*http.Request) string { return "secret" }))
+	url := install(t, sequenceYAML("Always", patient, step), "").start(t)
+	for _, tt := range []struct {
+		host, origin, token string
+		want                int
+	}{
+		{"stranger.example:8080", "http://stranger.example:8080", "", http.StatusAccepted},
+		{"stranger.example:8080", "http://stranger.example:8080", rand.Text(), http.StatusBadRequest},
+		{"localhost:8080", "http://localhost:8080", "", http.StatusOK},
+		{"sidestep:8080", "", "", http.StatusOK},
+	} {
+		status, text := callFlow(url, rand.Text(), nil, "Host", tt.host, "Origin", tt.origin, "Sidestep-Token", tt.token)
+		if status != tt.want || (text == "secret") != (tt.want == http.StatusOK) {
+			t.Errorf("%+v: got %d, %q", tt, status, text)
+		}
 	}
 }

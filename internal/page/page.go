@@ -92,7 +92,7 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 			return
 		}
 		switch {
-		case !p.isNamed(r.Host) && !byProgram(r):
+		case !p.IsNamed(r.Host) && !byProgram(r):
 			refuse(w, otherName)
 		case p.Key != "" && !p.enter(w, r):
 		default:
@@ -157,7 +157,7 @@ func (p *Page) session(w http.ResponseWriter, _ *http.Request) {
 // mine reports whether the page's own script has made a request.
 func (p *Page) mine(r *http.Request) bool {
 	origin, token := r.Header.Values("Origin"), r.Header.Get(tokenHeader)
-	return len(origin) == 1 && (origin[0] == "http://"+r.Host || origin[0] == "https://"+r.Host) && p.isNamed(r.Host) && isSame(token, p.token)
+	return len(origin) == 1 && (origin[0] == "http://"+r.Host || origin[0] == "https://"+r.Host) && p.IsNamed(r.Host) && isSame(token, p.token)
 }
 
 // fromBrowser reports whether a browser has made a request: it says so itself, and no script can
@@ -166,10 +166,10 @@ func fromBrowser(r *http.Request) bool {
 	return r.Header.Get("Sec-Fetch-Mode") != "" || strings.HasPrefix(r.Header.Get("User-Agent"), "Mozilla/")
 }
 
-// isNamed reports whether a host, with or without a port, certainly means this server: an IP address,
+// IsNamed reports whether a host, with or without a port, certainly means this server: an IP address,
 // localhost, or the server's own name. Any other name could be a stranger's that resolves to this server (DNS
 // rebinding), and the stranger's page would have the same origin.
-func (p *Page) isNamed(host string) bool {
+func (p *Page) IsNamed(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}

@@ -80,6 +80,8 @@ type Engine struct {
 	Admit, AdmitTLS Admission
 	// AdmitLink is ingress.Handler.AdmitLink of the server without TLS.
 	AdmitLink func() error
+	// OwnName is ingress.Handler.OwnName.
+	OwnName func(host string) bool
 }
 
 // Settings are a replica's user settings: internal/settings reads them from a file. Zero means the default.

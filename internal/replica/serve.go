@@ -155,6 +155,7 @@ func (r *Replica) handler(admit Admission) *ingress.Handler {
 		MaxEventBytes: r.engine.Backend.Limits().MaxRecordBytes,
 		MaxBodyBytes:  r.engine.Settings.MaxStructuredBytes,
 		Admit:         admit,
+		OwnName:       r.engine.OwnName,
 	}
 	if r.engine.Claims != nil {
 		h.Payloads = r.engine.Claims

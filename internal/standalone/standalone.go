@@ -286,6 +286,7 @@ func (p *process) openEngine(payloads *channel.Claims) error {
 		Settings:  settings.Of(&p.set.Config),
 		HeadStart: p.brokers.headStart(&p.set.Config),
 		Tracer:    p.tracer.Engine(),
+		OwnName:   p.page.IsNamed,
 	})
 	if err != nil {
 		return err

@@ -234,10 +234,13 @@ func TestTheContextFollowsAnAnswerThroughTheDoorOfTheNextChannel(t *testing.T) {
 				t.Errorf("the request has the headers %v", r.Extra)
 				return accept(r)
 			}
-			if _, err := w.d.Continue(ev("another"), r.Extra[0].Value); err == nil {
+			if _, err := w.d.Continue(&channel.Channel{Namespace: "ns"}, ev("another"), r.Extra[0].Value); err == nil {
 				t.Error("the header was taken for another event")
 			}
-			e, err := w.d.Continue(flow.Context{}.On(r.Event), r.Extra[0].Value)
+			if _, err := w.d.Continue(&channel.Channel{Namespace: "other"}, r.Event, r.Extra[0].Value); err == nil {
+				t.Error("the header was taken in another namespace")
+			}
+			e, err := w.d.Continue(&channel.Channel{Namespace: "ns"}, flow.Context{}.On(r.Event), r.Extra[0].Value)
 			if err != nil {
 				t.Error(err)
 			}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -56,6 +57,7 @@ func (t *task) toStep(s *flow.Step) action {
 		return action{}
 	}
 	res := t.call(s)
+	t.at.unrepeatable = s.Unrepeatable
 	if s.Shadow != nil {
 		t.r.d.shadows.Offer(s, t.at.event, &t.hops.hop, &res, t.r.d.timeout(s))
 	}
@@ -203,10 +205,19 @@ func (r *runner) mayPassNow(n *flow.Step, reply *event.Event, ran []string, risk
 	if risk >= time.Duration(r.d.checkpointAfter.Load()) {
 		return false // too much work at risk
 	}
+	if r.isForeign(n.Channel) && r.d.Room(n.Channel) != nil {
+		return false // a failure would store the event there
+	}
 	if r.d.tight(reply) {
 		return false // if trouble came, the event could not be stored
 	}
 	return true
+}
+
+// isForeign reports whether c is in another namespace than the runner's log.
+func (r *runner) isForeign(c *Channel) bool {
+	namespace, _, _ := strings.Cut(r.log, "/")
+	return namespace != c.Namespace
 }
 
 // tight reports whether e, with its progress header, may exceed the backend's record limit.
@@ -339,6 +350,9 @@ func (snd *sender) send(s *flow.Step, leg Leg, target *egress.Target, e *event.E
 	res, referred := snd.attempt(s, leg, target, h.Event, timeout)
 	if res.Reply == nil || res.Err != nil {
 		snd.relay.abort(&snd.out.stored)
+	}
+	if leg == ToStep && s.Unrepeatable {
+		res = withoutWaitForStore(res)
 	}
 	if leg == ToStep && succeededAnyway(s, res) {
 		snd.caller.unusableAnswer(s, res)

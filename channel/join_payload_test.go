@@ -61,7 +61,7 @@ func TestBranchesThatAreEnteredOverHTTPAreJoined(t *testing.T) {
 		for _, name := range []string{"p-0", "p-1"} {
 			w.step("http://"+name, func(r *egress.Request) egress.Result {
 				header := (&event.Event{Attributes: r.Extra}).Get(flow.ContextHeader)
-				e, err := w.d.Continue(flow.Context{}.On(r.Event), header)
+				e, err := w.d.Continue(table[0], flow.Context{}.On(r.Event), header)
 				if err != nil {
 					return egress.Result{Status: 400, Err: err}
 				}

@@ -386,6 +386,29 @@ func TestAnswerThatCannotBeStoredWaitsForTheStore(t *testing.T) {
 	}
 }
 
+func TestAnAnswerThatCannotBeStoredMakesADeadLetterIfItsStepMustNotRunTwice(t *testing.T) {
+	t.Parallel()
+	w := newWire(t)
+	var calls atomic.Int32
+	first := w.server(func(rw http.ResponseWriter, r *http.Request) {
+		if calls.Add(1) == 2 {
+			w.vault.SetPlan(nil)
+		}
+		echo(rw, r.WithContext(context.WithValue(r.Context(), bodyKey{}, randomBytes(2, 1<<20))))
+	})
+	dead := w.server(w.taking(accepted))
+	w.apply(httpFlow(func(_ int, s *channel.Subscription) {
+		s.Policy.Retry, s.Unrepeatable = 0, true
+		s.DeadLetter = &channel.Destination{Target: egress.Target{URL: dead}}
+	}, first, w.server(w.taking(accepted)))...)
+	w.vault.Down(claimcheck.ErrFull)
+	w.publish("c0", ev("1"))
+	if a := w.next("the dead letter"); len(a.data) >= 1<<20 || calls.Load() != 1 {
+		t.Errorf("%d bytes came, after %d calls of the step", len(a.data), calls.Load())
+	}
+	w.settled(1)
+}
+
 // A reference in a step's answer is passed on unchanged, and nobody connects to its address.
 func TestDatarefOfAStepIsNeverFetched(t *testing.T) {
 	t.Parallel()

@@ -283,6 +283,11 @@ func (out *writer) publishFor(triggers string, s *flow.Step, leg Leg, c *Channel
 // store stores e, whose payload is where c may have it.
 func (out *writer) store(s *flow.Step, leg Leg, c *Channel, e *event.Event, extra []backend.Header) (err error) {
 	d := out.r.d
+	if c.Namespace != s.Channel.Namespace { // else one namespace could fill another past its quota
+		if err := d.Room(c); err != nil {
+			return err
+		}
+	}
 	if leg == ToDeadLetter {
 		run := flow.ContextOf(e) // the sink's flow answers neither the caller nor an outer flow
 		run.Caller, run.Returns = flow.Caller{}, ""
@@ -306,10 +311,10 @@ func (out *writer) store(s *flow.Step, leg Leg, c *Channel, e *event.Event, extr
 	return d.append(out.r.work, c.LogName(), &rec)
 }
 
-// Continue returns an event from a request with the Context that another dispatcher has sent in the header
+// Continue returns an event from a request to c with the Context that another dispatcher has sent in the header
 // flow.ContextHeader. The error wraps event.ErrInvalid.
-func (d *Dispatcher) Continue(e *event.Event, header string) (*event.Event, error) {
-	run, err := d.sign.ParseContext(header, e)
+func (d *Dispatcher) Continue(c *Channel, e *event.Event, header string) (*event.Event, error) {
+	run, err := d.sign.ParseContext(header, e, c.Namespace)
 	if errors.Is(err, flow.ErrForged) {
 		return nil, fmt.Errorf("%w: the header %s is for dispatchers alone: leave it out", event.ErrInvalid, flow.ContextHeader)
 	}

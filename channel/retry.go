@@ -2,6 +2,7 @@ package channel
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"time"
@@ -158,6 +159,16 @@ func succeededAnyway(s *flow.Step, res egress.Result) bool {
 // unanswered reports whether a call was sent, and its outcome is unknown.
 func unanswered(res egress.Result) bool {
 	return res.Status == 0 && !errors.Is(res.Err, egress.ErrDial)
+}
+
+// withoutWaitForStore turns an answer that the payload store did not take into a failed attempt. To wait for the
+// store would call the step again and again.
+func withoutWaitForStore(res egress.Result) egress.Result {
+	if !storeDown(res) || res.Status == 0 && !errors.Is(res.Err, egress.ErrReplyNotStored) {
+		return res
+	}
+	err := fmt.Errorf("%w: the payload store is full or away", egress.ErrReplyNotStored)
+	return egress.Result{Status: http.StatusOK, Body: []byte(err.Error()), Err: err}
 }
 
 // storeDown reports whether an attempt failed because of the payload store, and so says nothing

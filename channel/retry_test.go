@@ -128,6 +128,39 @@ func TestAStepThatMustNotRunTwiceIsNotCalledAgainForItsAnswersSake(t *testing.T)
 	})
 }
 
+func TestAStepThatMustNotRunTwiceIsNotCalledAgainAfterAStop(t *testing.T) {
+	for name, answer := range map[string]func(*egress.Request) egress.Result{"its reply": passOn(0), "its dead letter": status(400, "")} {
+		for _, stopAfter := range []time.Duration{time.Second, 2*time.Second + 100*time.Millisecond} {
+			bubble(t, fmt.Sprint(name, " is refused, stop after ", stopAfter), func(t *testing.T) {
+				w := newWorld(t)
+				defer func() { w.stop() }()
+				calls, taken := 0, 0
+				w.step("http://s0", func(q *egress.Request) egress.Result {
+					calls++
+					time.Sleep(2 * time.Second)
+					return answer(q)
+				})
+				w.step("http://dls", status(503, ""))
+				seq := sequence(1, channel.Never, func(_ int, s *channel.Subscription) {
+					toSink(s)
+					s.Unrepeatable, s.Reply, s.Policy = true, s.DeadLetter, egress.Policy{Retry: 3, Delay: 500 * time.Millisecond}
+				})
+				w.apply(seq...)
+				w.publish("c0", ev("1"))
+				time.Sleep(stopAfter)
+				w.stop()
+				w.step("http://dls", func(q *egress.Request) egress.Result { taken++; return accept(q) })
+				w.start()
+				w.apply(seq...)
+				time.Sleep(time.Hour)
+				if calls != 1 || taken != 1 {
+					t.Errorf("the step was called %d times, and the sink took %d events", calls, taken)
+				}
+			})
+		}
+	}
+}
+
 func TestObserversAreToldHowLongAnEventWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

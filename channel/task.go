@@ -128,6 +128,7 @@ type legState struct {
 
 	pod          string      // that gave event back since it is busy
 	spilled      SpillReason // why it was stored in mid-chain, until it has gone on
+	unrepeatable bool        // a step that must not run twice was called: a stop must not forget that
 	inputUnknown bool        // only a pod saw the step's input, or its data was not kept: event must not be stored
 }
 

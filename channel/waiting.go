@@ -80,7 +80,7 @@ func (in *input) holdsUp() bool {
 // movable reports whether the event may wait elsewhere.
 func (in *input) movable(at *legState) bool {
 	switch {
-	case in.r.fetch.Err() != nil && in.trigger == "" && !in.r.suspended.Load():
+	case in.r.fetch.Err() != nil && in.trigger == "" && !in.r.suspended.Load() && !at.unrepeatable:
 		return false // its record is left unsettled
 	case in.r.keyTasks != nil && in.rec.Key != "" && (in.r.session.Err() != nil || !in.r.order.able()):
 		return false // and so are the records of its key that wait behind it
@@ -175,11 +175,11 @@ func (t *task) await(a action) bool {
 	return t.turn || t.r.session.Err() == nil
 }
 
-// leave ends a task that waits when nothing is fetched any more. If that is for a pause, the
-// attempts so far and the step's answer are kept; else the record's next owner begins anew, and may
-// as well do the waiting.
+// leave ends a task that waits when nothing is fetched any more. If that is for a pause, or the step must
+// not run twice, the attempts so far and the step's answer are kept; else the record's next owner begins
+// anew, and may as well do the waiting.
 func (t *task) leave(a action) Ending {
-	if !t.r.suspended.Load() || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
+	if !t.r.suspended.Load() && !t.at.unrepeatable || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
 		a.turnAt != nil && t.at.tried.None() {
 		return GivenBack
 	}

@@ -11,6 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
+// ErrReplyNotStored is in the error of an attempt whose target has answered, but the payload store did not take
+// the answer.
+var ErrReplyNotStored = errors.New("its answer cannot be stored")
+
 // replyBody is the body of a response, as takeBody returns it.
 type replyBody struct {
 	// data is the body if it is all in memory. Otherwise reply is the event made of header and body,
@@ -118,6 +122,9 @@ func (c *Client) store(ctx context.Context, r *Request, reply *event.Event, in e
 	p, err := c.Payloads.Store(ctx, in)
 	if errors.Is(err, event.ErrPayloadTooLarge) {
 		return replyBody{tooBig: fmt.Sprintf("larger than %d bytes", c.Payloads.Limit())}, nil
+	}
+	if errors.Is(err, event.ErrPayloadUnavailable) {
+		err = fmt.Errorf("%w: %w", ErrReplyNotStored, err)
 	}
 	if err != nil {
 		return replyBody{}, err

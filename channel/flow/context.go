@@ -47,7 +47,8 @@ type Origin struct{ Owner, Claim string }
 //
 //	sidestep-context: <fields, as in the query of a URL>;<base64 mac>
 //
-// It is signed together with the event's id and source, as it decides which caller gets an answer.
+// It is signed together with the event's id and source, as it decides which caller gets an answer. In a request it
+// is also signed with the flow's namespace: the flow's author can read it, and must not use it elsewhere.
 // Unknown fields are ignored.
 const ContextHeader = "sidestep-context"
 
@@ -108,22 +109,33 @@ func (c *Context) encode() string {
 	return values.Encode()
 }
 
+// InRecord is the scope of a ContextHeader in a record. In a request the scope is a namespace.
+const InRecord = ""
+
+// signedText returns the text that the signature of a ContextHeader covers.
+func signedText(scope, fields string) string {
+	if scope == InRecord {
+		return ContextHeader + fields
+	}
+	return "request " + scope + " " + fields
+}
+
 // AppendContext adds the header with the Context of e, unless that is the zero value.
-func (s *Signer) AppendContext(headers []backend.Header, e *event.Event) []backend.Header {
+func (s *Signer) AppendContext(headers []backend.Header, e *event.Event, scope string) []backend.Header {
 	c := ContextOf(e)
 	if c == (Context{}) {
 		return headers
 	}
 	text := c.encode()
-	sum := base64.RawURLEncoding.EncodeToString(s.sign(e, ContextHeader+text))
+	sum := base64.RawURLEncoding.EncodeToString(s.sign(e, signedText(scope, text)))
 	return append(headers, backend.Header{Name: ContextHeader, Value: text + ";" + sum})
 }
 
 // ParseContext reads the value of the ContextHeader of e.
-func (s *Signer) ParseContext(value string, e *event.Event) (Context, error) {
+func (s *Signer) ParseContext(value string, e *event.Event, scope string) (Context, error) {
 	text, sum, _ := strings.Cut(value, ";")
 	mac, err := base64.RawURLEncoding.DecodeString(sum)
-	if err != nil || !s.signed(mac, e, ContextHeader+text) {
+	if err != nil || !s.signed(mac, e, signedText(scope, text)) {
 		return Context{}, fmt.Errorf("read header %s: %w", ContextHeader, ErrForged)
 	}
 	values, err := url.ParseQuery(strings.Clone(text)) // value may be part of a server's buffer

@@ -16,7 +16,8 @@ func (c *Channel) Answers() bool {
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:
-		return s.IsBranch() // only joined events go on from there
+		// Only joined events go on from a branch. A filter that was made by hand may lead out of its Parallel.
+		return s.IsBranch() || s.ReplyBroker != nil || s.ReplyChannel != nil && s.ReplyChannel.Namespace != s.Channel.Namespace
 	case s.RepliesOverHTTP():
 		return false
 	case s.ReplyChannel == nil || !s.ReplyChannel.Answers():

@@ -99,7 +99,7 @@ func (x *exchange) wishForAnswer() (w wish, err error) {
 // that another dispatcher passed on.
 func (x *exchange) withContext(e *event.Event, w wish) (*event.Event, error) {
 	if header := x.request.Field(flow.ContextHeader); header != "" {
-		return x.Dispatcher.Continue(e, header)
+		return x.Dispatcher.Continue(x.channel, e, header)
 	}
 	if !w.any() {
 		return e, nil

@@ -92,7 +92,7 @@ func severalSteps(c *flow.Channel) bool { return c.Shared || c.Broker || len(c.S
 // Encode returns e as a record for channel c's log. Its payload is kept for as long as the record
 // may be there.
 func (x *Codec) Encode(ctx context.Context, c *flow.Channel, e *event.Event, extra ...backend.Header) (backend.Record, error) {
-	extra, err := x.appendContext(ctx, extra, c, e)
+	extra, err := x.appendContext(ctx, extra, c, e, flow.InRecord)
 	if err != nil {
 		return backend.Record{}, err
 	}

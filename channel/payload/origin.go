@@ -51,7 +51,7 @@ func (c *Claims) origin(e *event.Event) (claimcheck.Claim, bool) {
 // WithOriginLink returns e as a step of the channel in gets it.
 func (c *Claims) WithOriginLink(ctx context.Context, in *flow.Channel, e *event.Event) (*event.Event, error) {
 	claim, ok := c.origin(e)
-	if !ok || !in.CarriesData() || c.LinkBase() == "" {
+	if !ok || !in.CarriesData() || claim.Namespace() != in.Namespace || c.LinkBase() == "" {
 		return e, nil
 	}
 	l, err := (&claimed{claims: c, claim: claim}).refer(ctx)
@@ -69,8 +69,8 @@ func WithoutOriginLink(c *flow.Channel, e *event.Event) *event.Event {
 	return e.Drop(flow.OriginAttribute)
 }
 
-// appendContext adds the Context of e to the headers of a record of c, and renews the origin.
-func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *flow.Channel, e *event.Event) ([]backend.Header, error) {
+// appendContext adds the Context of e to the headers of a record or request of c, and renews the origin.
+func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *flow.Channel, e *event.Event, scope string) ([]backend.Header, error) {
 	if e.Context() == nil {
 		return headers, nil
 	}
@@ -86,7 +86,7 @@ func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *
 			return nil, err
 		}
 	}
-	return x.Signer.AppendContext(headers, run.On(e)), nil
+	return x.Signer.AppendContext(headers, run.On(e), scope), nil
 }
 
 // readContext attaches the Context that a record has to the event that was decoded from the record.
@@ -95,7 +95,7 @@ func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	if value == "" {
 		return
 	}
-	run, err := x.Signer.ParseContext(value, e)
+	run, err := x.Signer.ParseContext(value, e, flow.InRecord)
 	if err != nil {
 		x.Logger.Warn("ignoring the context of an event; no caller gets its answer", "log", log, "event", e.ID, "source", e.Source, "error", err)
 		return
@@ -105,7 +105,7 @@ func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 
 // AppendContextField adds the Context of e to the headers of a request that takes e to the next step's channel.
 func (x *Codec) AppendContextField(ctx context.Context, fields []event.Attribute, c *flow.Channel, e *event.Event) ([]event.Attribute, error) {
-	headers, err := x.appendContext(ctx, nil, c, e)
+	headers, err := x.appendContext(ctx, nil, c, e, c.Namespace)
 	for _, h := range headers {
 		fields = append(fields, event.Attribute(h))
 	}

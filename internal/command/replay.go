@@ -221,7 +221,7 @@ func (a *app) nothingRetained(ctx context.Context, f *Fleet, flow string, r *rep
 	case len(steps) > 0 && f.Close != nil: // a cluster, where a template counts for new channels alone
 		namespace, channel, _ := strings.Cut(steps[0].Channel, "/")
 		how = "From then on it does with\n  kubectl -n " + words(namespace) + " patch sidestepchannel " + words(channel) +
-			` --type merge -p '{"spec":{"retain":"24h"}}'`
+			` --type merge -p '{"spec":{"retain":"24h"}}'` + "\nWrite retain: 24h into its channelTemplate, too"
 	}
 	cost := ""
 	if rate, size := a.entering(ctx, f, r.choice); rate > 0 {

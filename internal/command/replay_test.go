@@ -16,7 +16,7 @@ func TestAFlowThatKeepsNothingIsToldHowToKeep(t *testing.T) {
 	}
 	cluster := &Fleet{Dispatchers: []Dispatcher{served(t, "", answers)}, Close: func() {}}
 	_, notes, status := run(t, "kubectl-sidestep", cluster, "replay", "photos")
-	if want := "\n  kubectl -n shop patch sidestepchannel photos-kn-sequence-0 --type merge -p '{\"spec\":{\"retain\":\"24h\"}}'\n"; status != exitError || !strings.Contains(notes, want) {
+	if want := "\n  kubectl -n shop patch sidestepchannel photos-kn-sequence-0 --type merge -p '{\"spec\":{\"retain\":\"24h\"}}'\nWrite retain: 24h into its channelTemplate, too"; status != exitError || !strings.Contains(notes, want) {
 		t.Errorf("on a cluster: %d, %s\nwant %s", status, notes, want)
 	}
 	_, notes, status = run(t, "sidestep", &Fleet{Dispatchers: cluster.Dispatchers}, "replay", "photos", "-n", "shop")

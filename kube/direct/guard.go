@@ -27,7 +27,8 @@ const (
 var (
 	errAuthorizes = errors.New("its ingress authorizes requests (external authorization of Kourier)")
 	errNoKourier  = errors.New("there is no Deployment " + kourierName + ", which says whether the ingress authorizes requests")
-	errMayNotLook = errors.New("this dispatcher may not see whether the ingress authorizes requests: apply config/200-roles-serving.yaml")
+	errMayNotLook = errors.New("this dispatcher may not see whether the ingress authorizes requests: " +
+		"set dispatcher.readIngresses in the Helm chart, or apply config/200-roles-serving.yaml from Sidestep's repository")
 )
 
 // LookForGuard asks the API server whether ingresses authorize requests. That is known of Kourier alone:

@@ -176,7 +176,7 @@ func (a *access) verifyToken(ctx context.Context, flags feature.Flags, audience,
 // need the event.
 func (a *access) authorize(flags feature.Flags, c *v1alpha1.SidestepChannel, subject string) (func(*event.Event) error, error) {
 	kind, to := c.Recipient()
-	refused := ingress.Refuse(http.StatusForbidden, fmt.Sprintf("%s may not send to %s %s: name it in from.sub of an EventPolicy, or its Trigger, Subscription or source in from.ref",
+	refused := ingress.Refuse(http.StatusForbidden, fmt.Sprintf("%s may not send to %s %s: name it in an EventPolicy (from.ref or from.sub)",
 		subject, kind.Kind, to.Name))
 	if len(c.Status.Policies) > 0 {
 		allowed, err := auth.SubjectWithFiltersFromPolicyRef(a.policies, c.Namespace, c.Status.Policies)

@@ -86,7 +86,7 @@ func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watch
 			return watcher().Run(ctx)
 		}
 		p.Logger.Warn("steps that share a pod are called by their addresses, as this dispatcher may not read Pods: "+
-			"apply config/200-roles-pods.yaml to have them called within their pods", "answer", reason(err))
+			"set dispatcher.readPods in the Helm chart, or apply config/200-roles-pods.yaml from Sidestep's repository", "answer", reason(err))
 	}
 	without, stop := context.WithCancel(ctx)
 	var asking sync.WaitGroup

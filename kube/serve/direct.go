@@ -96,7 +96,8 @@ func mayWatchServing(ctx context.Context, api kubernetes.Interface) (bool, error
 	return false, nil
 }
 
-var errNoServingRole = errors.New("this dispatcher may not read KIngresses: apply config/200-roles-serving.yaml")
+var errNoServingRole = errors.New("this dispatcher may not read KIngresses: " +
+	"set dispatcher.readIngresses in the Helm chart, or apply config/200-roles-serving.yaml from Sidestep's repository")
 
 // runWhile runs something for as long as it is wanted.
 func runWhile(ctx context.Context, wanted func() bool, run func(context.Context) error) error {

@@ -102,7 +102,7 @@ func TestATokenIsVerifiedOnce(t *testing.T) {
 	theirs := token("system:serviceaccount:other:s", time.Now().Add(time.Hour))
 	for range 2 {
 		want := ingress.Refuse(http.StatusForbidden, "system:serviceaccount:other:s may not send to SidestepChannel c: "+
-			"name it in from.sub of an EventPolicy, or its Trigger, Subscription or source in from.ref")
+			"name it in an EventPolicy (from.ref or from.sub)")
 		if err := admit(theirs); !errors.Is(err, want) {
 			t.Errorf("one of another namespace: %v", err)
 		}

@@ -29,6 +29,9 @@ const (
 	askTimeout = 2 * time.Second
 )
 
+// learnTime is how long dispatchers may take to learn of a change before a status names the one that has not.
+const learnTime = 3 * time.Second
+
 // want is the state of a channel that dispatchers are expected to reach.
 type want struct {
 	uid types.UID
@@ -50,6 +53,8 @@ type want struct {
 type finding struct {
 	// replicas that are asked; none is a finding, too.
 	replicas int
+	// early: the want is younger than learnTime.
+	early bool
 	// unknown is which of them does not resolve the channel, "" for none;
 	// unclosed which of them may still take events for it, and present which
 	// still works with it.
@@ -165,6 +170,7 @@ type Dispatchers struct {
 
 type waiting struct {
 	want  want
+	since time.Time
 	found *finding // nil: not asked yet
 }
 
@@ -191,7 +197,7 @@ func (r *Dispatchers) Await(key types.NamespacedName, w want) *finding {
 	if at != nil && reflect.DeepEqual(at.want, w) {
 		return at.found
 	}
-	r.waiting[key] = &waiting{want: w}
+	r.waiting[key] = &waiting{want: w, since: time.Now()}
 	select {
 	case r.fresh <- struct{}{}:
 	default:
@@ -256,6 +262,7 @@ func (r *Dispatchers) round(ctx context.Context) (news bool) {
 		for _, key := range batch {
 			w := wants[key]
 			f := w.want.look(key.String(), replies)
+			f.early = time.Since(w.since) < learnTime
 			if r.heard(ctx, key, w, &f) {
 				news = true
 			}

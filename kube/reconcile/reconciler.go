@@ -78,6 +78,8 @@ type Reconciler struct {
 	// Now is the time; nil: time.Now.
 	Now func() time.Time
 
+	writes writes
+
 	mu        sync.Mutex
 	looked    map[types.NamespacedName]time.Time // at lags
 	templates map[types.UID]string               // misspelt fields, by makers that were never edited
@@ -91,6 +93,9 @@ func (r *Reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if err := r.Client.Get(ctx, req.NamespacedName, c); err != nil {
 		r.forget(req.NamespacedName)
 		return ctrl.Result{}, client.IgnoreNotFound(err)
+	}
+	if r.writes.isStale(c) {
+		return ctrl.Result{RequeueAfter: cacheWait}, nil // or sooner, with the newer object
 	}
 	s, err := r.Settings(ctx)
 	if err != nil {
@@ -138,6 +143,7 @@ func (r *Reconciler) now() time.Time {
 // forget drops the state kept for a channel that is gone.
 func (r *Reconciler) forget(key types.NamespacedName) {
 	r.Dispatchers.Done(key)
+	r.writes.forget(key)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.looked, key)
@@ -259,6 +265,7 @@ func (w *work) patch(ctx context.Context) error {
 	if err := w.Client.Patch(ctx, w.c, p); err != nil {
 		return fmt.Errorf("patch channel: %w", err)
 	}
+	w.writes.note(w.c)
 	w.stored = w.c.DeepCopy()
 	w.c.Status = status
 	return nil
@@ -275,6 +282,7 @@ func (w *work) save(ctx context.Context) error {
 	if err := w.Client.Status().Patch(ctx, w.c, p); err != nil {
 		return fmt.Errorf("write status: %w", err)
 	}
+	w.writes.note(w.c)
 	w.stored = w.c.DeepCopy()
 	if is := w.c.Conditions().IsHappy(); is && !was && w.c.Status.Address != nil {
 		w.event(normal, "Ready", "Ready to take events at %s", w.c.Status.Address.URL)
@@ -358,8 +366,9 @@ func (w *work) description() backend.Log {
 	return l
 }
 
+// makeGroups leaves the status to the write that ends the reconciliation: if that fails, the groups are found again.
 func (w *work) makeGroups(ctx context.Context) error {
-	made, may := false, w.mayMakeGroups()
+	may := w.mayMakeGroups()
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
 		if p.State != v1alpha1.Pending || !may {
@@ -373,10 +382,7 @@ func (w *work) makeGroups(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		p.State, made = v1alpha1.Active, true
-	}
-	if made || w.stored.Status.Backend != w.c.Status.Backend {
-		return w.save(ctx) // dispatchers wait for it
+		p.State = v1alpha1.Active
 	}
 	return nil
 }

@@ -196,6 +196,7 @@ func (w *work) attend(ctx context.Context) {
 	case known || f == nil:
 	case f.replicas == 0:
 		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NoDispatcher", "no dispatcher is running; see the Deployment sidestep-dispatcher")
+	case f.unknown != "" && f.early: // still "Asking"
 	case f.unknown != "":
 		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NotYetKnown", "%s", f.unknown)
 	default:
@@ -301,7 +302,7 @@ func subscriberStatus(
 		s.Message = "its position in the log is being made"
 	case was.Ready == corev1.ConditionTrue && was.ObservedGeneration == spec.Generation:
 		s.Ready = corev1.ConditionTrue
-	case f == nil:
+	case f == nil, f.early && f.missing[spec.UID] != "":
 		s.Message = "dispatchers are being asked whether they know it"
 	case f.replicas == 0:
 		s.Message = "no dispatcher is running"

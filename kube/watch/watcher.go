@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -22,7 +23,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
+	"github.com/sidestep-dev/sidestep/internal/sleep"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+)
+
+// After each table a Watcher rests restFactor times as long as the table took, at most restMost. Else it would
+// make tables without a pause while many objects change, with the processor time that events need.
+const (
+	restFactor = 9
+	restMost   = 250 * time.Millisecond
 )
 
 // Applier takes the tables; *channel.Dispatcher is one.
@@ -129,11 +138,15 @@ func (w *Watcher) Run(ctx context.Context) error {
 		return nil // told to stop
 	}
 	for {
+		began := time.Now()
 		if err := w.apply(); err == nil {
 			w.synced.Store(true)
 		} else if !errors.Is(err, channel.ErrStopped) {
 			// The table contradicts itself. The previous table stays.
 			w.Logger.Error("the table cannot be applied; going on as before", "error", err)
+		}
+		if !sleep.For(ctx, min(restFactor*time.Since(began), restMost)) {
+			return nil
 		}
 		select {
 		case <-w.pending():

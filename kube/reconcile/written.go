@@ -1,0 +1,57 @@
+package reconcile
+
+import (
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/resourceversion"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+// cacheWait bounds the wait for the cache to show a write: versions go back when etcd is restored.
+const cacheWait = 5 * time.Second
+
+// writes remembers the last write to each object until the cache shows it. A reconciliation of an older version
+// would end in a conflict, which costs the API server as much as a write. Its zero value is ready for use.
+type writes struct {
+	mu   sync.Mutex
+	last map[types.NamespacedName]write
+}
+
+type write struct {
+	version string
+	at      time.Time
+}
+
+// note remembers an object as the API server has returned it.
+func (w *writes) note(o client.Object) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.last == nil {
+		w.last = make(map[types.NamespacedName]write)
+	}
+	w.last[client.ObjectKeyFromObject(o)] = write{o.GetResourceVersion(), time.Now()}
+}
+
+// isStale reports whether a cached object is older than the last write.
+func (w *writes) isStale(o client.Object) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	key := client.ObjectKeyFromObject(o)
+	last, ok := w.last[key]
+	if !ok {
+		return false
+	}
+	if order, err := resourceversion.CompareResourceVersion(o.GetResourceVersion(), last.version); err == nil && order < 0 && time.Since(last.at) < cacheWait {
+		return true
+	}
+	delete(w.last, key)
+	return false
+}
+
+func (w *writes) forget(key types.NamespacedName) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.last, key)
+}

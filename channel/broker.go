@@ -192,7 +192,9 @@ func (out *writer) publishToTriggers(s *flow.Step, leg Leg, b *flow.Broker, e *e
 	if len(to) == 0 {
 		return false, nil
 	}
-	if len(to) > 1 && out.r.d.Claims.IsLarge(e) { // all records refer to one payload
+	// Once for all: a refusal half way would repeat the event for the other Triggers.
+	noRoom := out.r.d.roomFor(s, b.Channel)
+	if noRoom == nil && len(to) > 1 && out.r.d.Claims.IsLarge(e) { // all records refer to one payload
 		if e, err = out.rehome(to[0].channel, e); err != nil {
 			return true, err
 		}
@@ -200,7 +202,7 @@ func (out *writer) publishToTriggers(s *flow.Step, leg Leg, b *flow.Broker, e *e
 	}
 	for i := range to {
 		headers := append(to[i].headers, repliesLeftHeader(out.chain.repliesLeft-1)...)
-		if err := out.publishFor(to[i].names, s, leg, to[i].channel, e, headers...); err != nil {
+		if err := out.publishFor(to[i].names, noRoom, s, leg, to[i].channel, e, headers...); err != nil {
 			return true, err
 		}
 	}

@@ -143,6 +143,8 @@ func (t *task) callFlow(s *flow.Step) action {
 		return t.refuse(s, inner.URL, 0, err)
 	case gone(err):
 		return t.restartLater(s)
+	case errors.Is(err, errNoRoom):
+		return t.at.waitForStore() // which stores the event first if it is in mid-chain
 	}
 	return t.at.waitForBackend()
 }

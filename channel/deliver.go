@@ -286,6 +286,8 @@ func (t *task) published(s *flow.Step, err error) action {
 		return t.restartLater(s)
 	case errors.Is(err, event.ErrPayloadUnavailable):
 		return t.at.waitForStore()
+	case errors.Is(err, errNoRoom):
+		return t.at.waitForOthers()
 	}
 	return t.at.waitForBackend()
 }

@@ -60,7 +60,7 @@ func (t *task) letterPublished(err error) action {
 	switch {
 	case err == nil:
 		return endAs(DeadLettered)
-	case gone(err), errors.Is(err, event.ErrPayloadUnavailable):
+	case gone(err), errors.Is(err, event.ErrPayloadUnavailable), errors.Is(err, errNoRoom):
 		return t.at.waitForOthers()
 	case errors.Is(err, event.ErrPayloadGone):
 		return t.withoutPayload(err)

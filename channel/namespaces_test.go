@@ -23,7 +23,7 @@ func TestRepliesFromAnotherNamespaceWaitWhileAChannelIsFull(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			w := newWorld(t)
-			defer w.stop()
+			defer func() { w.stop() }()
 			w.step("http://s0", passOn(0))
 			w.step("http://s1", status(503, ""))
 			c := intoOtherNamespace(mode)
@@ -35,16 +35,44 @@ func TestRepliesFromAnotherNamespaceWaitWhileAChannelIsFull(t *testing.T) {
 				w.publish("c0", ev(fmt.Sprint(i)))
 				time.Sleep(5 * time.Second)
 			}
-			if left := w.lag("c0", "u0"); left != n-5 {
+			w.stop() // the answers wait in a side log, not in memory
+			w.start()
+			w.apply(c...)
+			time.Sleep(time.Second)
+			if left := w.backlog("c0", "u0").Unsettled.Records; left != n-5 {
 				t.Errorf("%d events wait in their own namespace, want %d", left, n-5)
 			}
 			w.step("http://s1", accept)
 			time.Sleep(time.Hour)
-			if left, calls := w.lag("c0", "u0"), len(w.called("http://s0")); left != 0 || calls != n {
-				t.Errorf("%d events are left, and the first step was called %d times", left, calls)
+			if left, calls := w.backlog("c0", "u0"), len(w.called("http://s0")); left != (channel.Backlog{}) || calls != n {
+				t.Errorf("left are %+v, and the first step was called %d times", left, calls)
 			}
 		})
 	}
+}
+
+func TestAFullTriggerOfAnotherNamespaceRepeatsNothingForItsNeighbours(t *testing.T) {
+	bubble(t, "", func(t *testing.T) {
+		w := newWorld(t)
+		defer w.stop()
+		w.step("http://s1", answering("a"))
+		w.step("http://ordered", accept)
+		w.step("http://full", status(503, ""))
+		c := broker(t, channel.Never, [2]string{"ordered", "a"}, [2]string{"full", "a"})
+		c[1].Ordered, c[2].Ordered, c[2].MaxBacklog, c[2].Subscriptions[0].Policy.Retry = true, true, 1, 1000
+		sender := sequence(2, channel.Never, func(_ int, s *channel.Subscription) { s.Reply = &channel.Destination{Channel: "ns/b"} })[1]
+		sender.Namespace, sender.Subscriptions[0].Namespace = "other", "other"
+		w.apply(append(c, sender)...)
+		for i := range 3 {
+			if err := w.d.Publish(t.Context(), sender, ev(fmt.Sprint(i))); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Minute)
+		}
+		if calls := len(w.called("http://ordered")); calls != 3 {
+			t.Errorf("3 events made %d calls", calls)
+		}
+	})
 }
 
 func TestAStepOfAnotherNamespaceGetsNoLinkToTheOrigin(t *testing.T) {

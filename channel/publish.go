@@ -256,19 +256,36 @@ type writer struct {
 
 // publish stores e in a channel of ours.
 func (out *writer) publish(s *flow.Step, leg Leg, c *Channel, e *event.Event, extra ...backend.Header) error {
-	return out.publishFor("", s, leg, c, e, extra...)
+	return out.publishFor("", out.r.d.roomFor(s, c), s, leg, c, e, extra...)
 }
 
-// publishFor is publish for the Triggers that are named, as in Hop.For.
-func (out *writer) publishFor(triggers string, s *flow.Step, leg Leg, c *Channel, e *event.Event, extra ...backend.Header) error {
+// errNoRoom makes an event wait in its own namespace.
+var errNoRoom = errors.New("the channel in another namespace takes no events now")
+
+// roomFor reports why c takes no events from s now, or nil. Events from another namespace are held to the limits
+// of ingress: else one namespace could fill another past its quota.
+func (d *Dispatcher) roomFor(s *flow.Step, c *Channel) error {
+	if c.Namespace == s.Channel.Namespace {
+		return nil
+	}
+	if err := d.Room(c); err != nil {
+		return fmt.Errorf("%w: %w", errNoRoom, err)
+	}
+	return nil
+}
+
+// publishFor is publish for the Triggers that are named, as in Hop.For. If noRoom is set, it only reports that failure.
+func (out *writer) publishFor(triggers string, noRoom error, s *flow.Step, leg Leg, c *Channel, e *event.Event, extra ...backend.Header) error {
 	d := out.r.d
 	h := &out.hops.hop
 	*h = Hop{
 		Leg: leg, Travel: out.at.travel, Channel: s.Channel, Subscription: s.Subscription, Event: e, Stores: true,
 		Start: time.Now(), Dest: c.LogName(), Spilled: out.at.spilled, Attempt: out.at.pauses + 1, For: triggers,
 	}
-	var err error
-	h.Event, err = out.rehome(c, e)
+	err := noRoom
+	if err == nil {
+		h.Event, err = out.rehome(c, e)
+	}
 	span := d.begin(h)
 	out.hops.begins(h, 0, 0)
 	defer out.hops.ends()
@@ -283,11 +300,6 @@ func (out *writer) publishFor(triggers string, s *flow.Step, leg Leg, c *Channel
 // store stores e, whose payload is where c may have it.
 func (out *writer) store(s *flow.Step, leg Leg, c *Channel, e *event.Event, extra []backend.Header) (err error) {
 	d := out.r.d
-	if c.Namespace != s.Channel.Namespace { // else one namespace could fill another past its quota
-		if err := d.Room(c); err != nil {
-			return err
-		}
-	}
 	if leg == ToDeadLetter {
 		run := flow.ContextOf(e) // the sink's flow answers neither the caller nor an outer flow
 		run.Caller, run.Returns = flow.Caller{}, ""

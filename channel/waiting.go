@@ -220,7 +220,7 @@ func (at *legState) waitForBackend() action {
 }
 
 // waitForOthers waits for something that is neither the backend nor a target: a channel that is to
-// come, or the store of payloads.
+// come or to have room, or the store of payloads.
 func (at *legState) waitForOthers() action {
 	at.pauses++
 	return action{do: wait, wait: stuckPause(at.pauses, stuckPauseMost), stuck: true}

@@ -64,21 +64,30 @@ func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 				f.flowing()
 			}
 
-			f.await("the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })
-			var came, dead collected
-			f.await("all that was accepted", func() error {
-				p := f.posted()
-				came, dead = f.collected(), f.deadLetters()
-				missing := slices.DeleteFunc(p.Accepted, func(id string) bool { return came.Came[id].Times+dead.Came[id].Times > 0 })
-				if len(missing) > 0 || p.Posting > 0 {
-					return fmt.Errorf("%d are being posted; missing: %.200v", p.Posting, fmt.Sprint(missing))
-				}
-				return nil
-			})
+			came, dead := f.stopWithSink()
 			wantWays(t, "the end", came, `^x?a[wc]?bz?$`)
 			wantWays(t, "the dead letter sink", dead, `^(xa(cb)?)?$`)
 		})
 	}
+}
+
+// stopWithSink stops the client, and waits until each accepted event is at the end or at the dead letter sink.
+func (f *flow) stopWithSink() (came, dead collected) {
+	f.t.Helper()
+	f.await("the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })
+	f.await("all that was accepted", func() error {
+		p := f.posted()
+		came, dead = f.collected(), f.deadLetters()
+		missing := slices.DeleteFunc(p.Accepted, func(id string) bool { return came.Came[id].Times+dead.Came[id].Times > 0 })
+		if len(missing) > 0 || p.Posting > 0 {
+			return fmt.Errorf("%d are being posted; missing: %.200v", p.Posting, fmt.Sprint(missing))
+		}
+		return nil
+	})
+	if n := f.posted().Refused["404"]; n > 0 {
+		f.t.Errorf("%d requests were answered that there is no such channel", n)
+	}
+	return came, dead
 }
 
 // wantWays fails unless each event came once, on a way that matches.

@@ -112,16 +112,22 @@ func TestNothingAcceptedIsLostInARollingRestart(t *testing.T) {
 
 // Steps are added, changed and removed while events flow.
 func TestNothingAcceptedIsLostWhenASequenceIsEdited(t *testing.T) {
-	f := newFlow(t, "Always", "a", "b")
-	f.part("c", "answer", "--name", "c")
+	s := newScene(t)
+	s.part("end", "collect")
+	s.part("dead", "collect") // for events that wait for a step when it is removed
+	for _, step := range []string{"a", "b", "c"} {
+		s.part(step, "answer", "--name", step)
+	}
+	f := s.flowOf(withSink("Always", "ab"))
 	f.post(rate...)
 	f.flowing()
-	for _, steps := range [][]string{{"a", "b", "c"}, {"a", "c", "b"}, {"a", "c"}, {"c"}, {"a", "b"}} {
-		f.apply(sequence("Always", steps...))
+	for _, steps := range []string{"abc", "acb", "ac", "c", "ab"} {
+		f.apply(withSink("Always", steps))
 		f.ready("flows.knative.dev/v1", "Sequence", "flow")
 		f.flowing()
 	}
-	f.stop()
+	came, dead := f.stopWithSink()
+	t.Logf("%d events reached the end, and %d are dead letters", len(came.Came), len(dead.Came))
 }
 
 // What a flow's first life accepted is not the second's; both deliver.

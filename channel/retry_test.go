@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -134,9 +135,9 @@ func TestAStepThatMustNotRunTwiceIsNotCalledAgainAfterAStop(t *testing.T) {
 			bubble(t, fmt.Sprint(name, " is refused, stop after ", stopAfter), func(t *testing.T) {
 				w := newWorld(t)
 				defer func() { w.stop() }()
-				calls, taken := 0, 0
+				var calls, taken atomic.Int32
 				w.step("http://s0", func(q *egress.Request) egress.Result {
-					calls++
+					calls.Add(1)
 					time.Sleep(2 * time.Second)
 					return answer(q)
 				})
@@ -149,12 +150,12 @@ func TestAStepThatMustNotRunTwiceIsNotCalledAgainAfterAStop(t *testing.T) {
 				w.publish("c0", ev("1"))
 				time.Sleep(stopAfter)
 				w.stop()
-				w.step("http://dls", func(q *egress.Request) egress.Result { taken++; return accept(q) })
+				w.step("http://dls", func(q *egress.Request) egress.Result { taken.Add(1); return accept(q) })
 				w.start()
 				w.apply(seq...)
 				time.Sleep(time.Hour)
-				if calls != 1 || taken != 1 {
-					t.Errorf("the step was called %d times, and the sink took %d events", calls, taken)
+				if calls.Load() != 1 || taken.Load() != 1 {
+					t.Errorf("the step was called %d times, and the sink took %d events", calls.Load(), taken.Load())
 				}
 			})
 		}

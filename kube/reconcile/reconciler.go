@@ -150,35 +150,6 @@ func (r *Reconciler) forget(key types.NamespacedName) {
 	delete(r.remaining, key)
 }
 
-// due reports whether a channel's lags are to be looked at again, and notes that
-// they are.
-func (r *Reconciler) due(key types.NamespacedName, now time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if now.Sub(r.looked[key]) < lagPause(len(r.looked))*9/10 { // it may be looked at a little early
-		return false
-	}
-	if r.looked == nil {
-		r.looked = make(map[types.NamespacedName]time.Time)
-	}
-	r.looked[key] = now
-	return true
-}
-
-// lookAgain has a channel's lags looked at with its next reconciliation.
-func (r *Reconciler) lookAgain(key types.NamespacedName) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if _, known := r.looked[key]; known {
-		r.looked[key] = time.Time{}
-	}
-}
-
-// lagPause returns how long it takes until the lags of a channel are looked at again, among so many.
-func lagPause(channels int) time.Duration {
-	return min(max(lagFirst, time.Duration(channels)*lagEach), lagPoll)
-}
-
 // work is one reconciliation of a channel.
 type work struct {
 	*Reconciler
@@ -465,39 +436,4 @@ func (w *work) deleteGroups(ctx context.Context) error {
 
 func isGoing(p v1alpha1.Position) bool {
 	return p.State == v1alpha1.Moving || p.State == v1alpha1.Leaving
-}
-
-// lags measures the unsettled records, from time to time.
-func (w *work) lags(ctx context.Context) error {
-	w.mu.Lock()
-	pause := lagPause(len(w.looked))
-	w.mu.Unlock()
-	w.soon(pause)
-	status := &w.c.Status
-	if len(status.Positions) > 0 && !w.due(w.key(), w.now) {
-		return nil
-	}
-	w.expires()
-	var most int64
-	status.OldestUnsettled = nil
-	for i := range status.Positions {
-		p := &status.Positions[i]
-		if !p.Delivered() {
-			continue
-		}
-		left, err := w.backlog(ctx, p)
-		if errors.Is(err, backend.ErrNotFound) {
-			// Somebody has removed the group beneath us: it is made anew.
-			p.State = v1alpha1.Pending
-			w.soon(drainPoll)
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		most = max(most, left.Unsettled.Records-left.Journaled)
-		status.OldestUnsettled = oldest(status.OldestUnsettled, left.Unsettled.Oldest)
-	}
-	status.Lag = &most
-	return nil
 }

@@ -99,7 +99,7 @@ func TestAStepOfAnotherNamespaceGetsNoLinkToTheOrigin(t *testing.T) {
 	}
 }
 
-// Subscriptions can be made by hand, with the names that Knative gives to those of a Parallel.
+// Subscriptions can be made by hand, with the names that Knative gives to a Parallel's Subscriptions.
 func TestACallerDoesNotFollowAFilterIntoAnotherNamespace(t *testing.T) {
 	joinTest(t, func(w *world) {
 		table := joining(2, &join.Spec{Within: time.Hour}, 1)

@@ -29,7 +29,7 @@ const (
 	askTimeout = 2 * time.Second
 )
 
-// learnTime is how long dispatchers may take to learn of a change before a status names the one that has not.
+// learnTime is how long dispatchers may take to learn of a change before a status names a late dispatcher.
 const learnTime = 3 * time.Second
 
 // want is the state of a channel that dispatchers are expected to reach.

@@ -149,7 +149,7 @@ func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 
 func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
 
-// ReturnedLabel marks a channel that has the waiting events of another one, for a return to an older release.
+// ReturnedLabel marks a channel that has the waiting events of another channel, for a return to an older release.
 const ReturnedLabel = "sidestep.dev/returned"
 
 // isClosed reports whether c has the step of another channel, but not its filter or EventPolicy.

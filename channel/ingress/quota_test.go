@@ -12,7 +12,8 @@ import (
 func TestPayloadsBeyondTheQuotaOfTheirNamespaceAreRefused(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads).serve()
-	const quota = 50 * threshold
+	// Five payloads fit, with their trailers. A listing that overlaps with a post may count that payload twice.
+	const quota = 55 * threshold
 	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: mostEvent, PayloadQuota: quota}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	lua "github.com/yuin/gopher-lua"
+	"sigs.k8s.io/yaml"
+)
+
+// The script runs as in Argo CD: in this interpreter, and without most of its libraries.
+func TestTheHealthCheckForArgoCDFollowsReady(t *testing.T) {
+	page, err := os.ReadFile("../../docs/gitops.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, block, _ := strings.Cut(string(page), "```yaml\n")
+	block, _, _ = strings.Cut(block, "```")
+	var config struct{ Data map[string]string }
+	if err := yaml.Unmarshal([]byte(block), &config); err != nil {
+		t.Fatal(err)
+	}
+	script := config.Data["resource.customizations.health.messaging.sidestep.dev_SidestepChannel"]
+	for status, want := range map[string]string{
+		`nil`:                      "Progressing: not Ready yet",
+		`{observedGeneration = 2}`: "Progressing: not Ready yet",
+		`{observedGeneration = 1, conditions = {{type = "Ready", status = "True"}}}`:                                           "Progressing: not Ready yet",
+		`{observedGeneration = 2, conditions = {{type = "Ready", status = "Unknown"}}}`:                                        "Progressing: not Ready yet",
+		`{observedGeneration = 2, conditions = {{type = "Ready", status = "False", message = "no backend"}}}`:                  "Degraded: no backend",
+		`{observedGeneration = 2, conditions = {{type = "Ready", status = "True"}, {type = "WithinQuota", status = "False"}}}`: "Healthy: ",
+	} {
+		vm := lua.NewState(lua.Options{SkipOpenLibs: true})
+		t.Cleanup(vm.Close)
+		lua.OpenBase(vm)
+		if err := vm.DoString("obj = {metadata = {generation = 2}, status = " + status + "}\n" + script); err != nil {
+			t.Fatalf("status %s: %v", status, err)
+		}
+		health := vm.Get(-1)
+		if got := vm.GetField(health, "status").String() + ": " + vm.GetField(health, "message").String(); got != want {
+			t.Errorf("status %s: got %q, want %q", status, got, want)
+		}
+	}
+}

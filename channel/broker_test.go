@@ -202,9 +202,12 @@ func TestTriggersInACircleEnd(t *testing.T) {
 			if got := w.d.CircleOf(one) + "; " + w.d.CircleOf(before); got != "ns/one, ns/two; " {
 				t.Errorf("the circles of a Trigger in it and of another are %q", got)
 			}
+			if got := fmt.Sprint(w.d.Circles()); got != "map[ns/b:[ns/one ns/two]]" {
+				t.Errorf("the circles are %s", got)
+			}
 			time.Sleep(2 * time.Minute)
-			if got := w.d.CircleOf(one); got != "" {
-				t.Errorf("a circle that has ended is still named: %s", got)
+			if got, all := w.d.CircleOf(one), w.d.Circles(); got != "" || len(all) > 0 {
+				t.Errorf("a circle that has ended is still named: %q, %v", got, all)
 			}
 			w.publish("b", typed("2", "c")) // no news
 			time.Sleep(time.Minute)

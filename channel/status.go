@@ -272,3 +272,6 @@ func (d *Dispatcher) Shadows() []Shadowed {
 
 // CircleOf returns the Triggers that answer each other in a circle just now, if s is one of them, else "".
 func (d *Dispatcher) CircleOf(s *Subscription) string { return d.circles.Of(s) }
+
+// Circles returns the Triggers that answer each other in a circle just now, by the log of their Broker.
+func (d *Dispatcher) Circles() map[string][]string { return d.circles.All() }

@@ -49,6 +49,8 @@ type Answer struct {
 	// NotBesideFormer is why programs of an older release cannot run beside the replica, "" if
 	// they can. Releases that know nothing of it leave it out.
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`
+	// Circles are the Triggers that answer each other in a circle just now, by the channel of their Broker.
+	Circles map[string][]string `json:"circles,omitempty"`
 	// Load is there if it was asked for. Releases that know nothing of it leave it out.
 	Load *Load `json:"load,omitempty"`
 }

@@ -11,7 +11,7 @@
 //	   v
 //	Answer.Has, Answer.Without
 //
-// A replica is asked only while something is unready. The package does not depend on
+// A replica is asked about a channel only while that is unready. The package does not depend on
 // Kubernetes: only names of channels and subscriptions are exchanged.
 //
 // Goroutines: none.

@@ -46,6 +46,8 @@ type Handler struct {
 	// Load is Answer.Load; may be nil. It is told whether to ask how many events wait. Set it before the
 	// first call.
 	Load func(waiting bool) *Load
+	// Circles is Answer.Circles; may be nil. Set it before the first call.
+	Circles func() map[string][]string
 
 	table Table
 
@@ -129,6 +131,9 @@ func (r *Handler) Answer(c *Call) *Answer {
 	}
 	if r.Resources != nil {
 		a.Backends, a.Storing = r.Resources.Backends(), r.Resources.Storing()
+	}
+	if r.Circles != nil {
+		a.Circles = r.Circles()
 	}
 	if c.Load && r.Load != nil {
 		a.Load = r.Load(c.Waiting)

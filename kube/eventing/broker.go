@@ -89,6 +89,11 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	}
 	// A subscription of the channel hands on the events that several Triggers want.
 	follow(manage, eventingv1.BrokerConditionFilter, subscribed(c))
+	if circle := is.GetCondition(v1alpha1.ConditionCircleFree); circle != nil {
+		follow(manage, circle.Type, circle)
+	} else {
+		_ = manage.ClearCondition(v1alpha1.ConditionCircleFree) // fails only for a part of Ready
+	}
 	b.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
 	b.Status.AppliedEventPoliciesStatus = *c.Status.AppliedEventPoliciesStatus.DeepCopy()
 	return nil

@@ -164,7 +164,8 @@ type Dispatchers struct {
 
 	mu      sync.Mutex
 	waiting map[types.NamespacedName]*waiting
-	fresh   chan struct{} // one place
+	circles map[string][]string // see dispatcherstatus.Answer
+	fresh   chan struct{}       // one place
 	changed chan event.TypedGenericEvent[*v1alpha1.SidestepChannel]
 }
 
@@ -218,6 +219,9 @@ func (r *Dispatchers) NeedLeaderElection() bool { return true }
 // Start asks until ctx ends.
 func (r *Dispatchers) Start(ctx context.Context) error {
 	defer r.caller.Client.CloseIdleConnections()
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { r.watchCircles(ctx) })
 	for pause := askFirst; ; {
 		var tick <-chan time.Time
 		if n := r.pending(); n > 0 {
@@ -279,16 +283,20 @@ func (r *Dispatchers) heard(ctx context.Context, key types.NamespacedName, w *wa
 		w.found = f
 	}
 	r.mu.Unlock()
-	if same {
-		return false
+	if !same {
+		r.enqueue(ctx, key)
 	}
+	return !same
+}
+
+// enqueue has a channel reconciled.
+func (r *Dispatchers) enqueue(ctx context.Context, key types.NamespacedName) {
 	c := new(v1alpha1.SidestepChannel)
 	c.Namespace, c.Name = key.Namespace, key.Name
 	select {
 	case r.changed <- event.TypedGenericEvent[*v1alpha1.SidestepChannel]{Object: c}:
 	case <-ctx.Done():
 	}
-	return true
 }
 
 func (r *Dispatchers) ask(ctx context.Context, replicas []replica, keys []types.NamespacedName) []reply {

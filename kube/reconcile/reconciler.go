@@ -197,6 +197,7 @@ func (w *work) keep(ctx context.Context) error {
 	w.c.Status.ObservedGeneration = w.c.Generation
 	w.configured()
 	w.quota()
+	w.circle()
 	var err error
 	if !w.isAway() {
 		err = w.store(ctx)

@@ -205,6 +205,7 @@ func (p *process) serve(ctx context.Context) error {
 	r := p.replica
 	status := dispatcherstatus.NewHandler(table{r.Dispatcher})
 	status.Resources, status.Former, status.Load = p.resources, p.former, loadOf(r)
+	status.Circles = r.Dispatcher.Circles
 	leads := &lead.Leads{
 		API: p.kube.CoordinationV1(), Namespace: p.Namespace, Identity: cmp.Or(p.Pod, rand.Text()), Changed: p.watcher.Mark, Logger: p.Logger,
 	}

@@ -19,7 +19,7 @@ const (
 	// circleQuiet is how long after its last answer a circle is forgotten. If it begins again, it is reported
 	// again.
 	circleQuiet = 10 * time.Minute
-	// circleShown is how long after its last answer Of still names a circle.
+	// circleShown is how long after its last answer Of and All still name a circle.
 	circleShown = time.Minute
 	// maxCircle limits how many Triggers of a circle are named.
 	maxCircle = 32
@@ -92,9 +92,24 @@ func (c *Finder) Of(s *flow.Subscription) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, one := range c.of {
-		if one.told && time.Since(one.last) < circleShown && slices.Contains(one.triggers, s.FullName()) {
+		if one.running() && slices.Contains(one.triggers, s.FullName()) {
 			return strings.Join(one.triggers, ", ")
 		}
 	}
 	return ""
 }
+
+// All returns the Triggers that answer each other in a circle just now, by the log of their Broker.
+func (c *Finder) All() map[string][]string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := make(map[string][]string)
+	for broker, one := range c.of {
+		if one.running() {
+			all[broker] = slices.Clone(one.triggers)
+		}
+	}
+	return all
+}
+
+func (c *circle) running() bool { return c.told && time.Since(c.last) < circleShown }

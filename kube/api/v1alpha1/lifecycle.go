@@ -48,6 +48,9 @@ const (
 	// ConditionWithinQuota is False while the channel's namespace has used up a quota, and
 	// the channel so takes no new events, or no large ones. It is not part of Ready.
 	ConditionWithinQuota apis.ConditionType = "WithinQuota"
+	// ConditionCircleFree is False, on a Broker and its channel, while Triggers answer each other in
+	// a circle. It is not part of Ready.
+	ConditionCircleFree apis.ConditionType = "CircleFree"
 	// ConditionConfigured is False while config-sidestep has something in it
 	// that cannot be used, a backend that cannot be reached for instance: the last good configuration is in effect. It is not
 	// part of Ready.

@@ -1,0 +1,93 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+)
+
+const (
+	// circlePoll is how often the dispatchers are asked for Triggers that answer each other in a circle.
+	// Only dispatchers see one, and they may write no status.
+	circlePoll = 10 * time.Second
+	// circleNames limits the Triggers that a condition names.
+	circleNames = 32
+)
+
+// watchCircles asks the dispatchers for circles until ctx ends.
+func (r *Dispatchers) watchCircles(ctx context.Context) {
+	for sleep.For(ctx, circlePoll) {
+		r.askForCircles(ctx)
+	}
+}
+
+// askForCircles has the channel of a Broker reconciled if its circle has begun, changed or ended.
+func (r *Dispatchers) askForCircles(ctx context.Context) {
+	replicas, err := r.replicas(ctx)
+	if err != nil {
+		r.Logger.Error("list dispatchers", "error", err)
+		return
+	}
+	is := circlesIn(r.ask(ctx, replicas, nil))
+	r.mu.Lock()
+	was := r.circles
+	r.circles = is
+	r.mu.Unlock()
+	changed := func(broker string) {
+		namespace, name, _ := strings.Cut(broker, "/")
+		r.enqueue(ctx, types.NamespacedName{Namespace: namespace, Name: name})
+	}
+	for broker, triggers := range is {
+		if !slices.Equal(triggers, was[broker]) {
+			changed(broker)
+		}
+	}
+	for broker := range was {
+		if is[broker] == nil {
+			changed(broker)
+		}
+	}
+}
+
+// circlesIn merges the dispatchers' circles: each may see only some of the Triggers.
+func circlesIn(replies []reply) map[string][]string {
+	all := make(map[string][]string)
+	for _, r := range replies {
+		if r.err != nil {
+			continue
+		}
+		for broker, triggers := range r.answer.Circles {
+			merged := slices.Compact(slices.Sorted(slices.Values(slices.Concat(all[broker], triggers))))
+			all[broker] = merged[:min(len(merged), circleNames)]
+		}
+	}
+	return all
+}
+
+// circleOf returns the Triggers that answer each other in a circle, by the channel of their Broker.
+func (r *Dispatchers) circleOf(broker string) []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.circles[broker]
+}
+
+// circle says in the status of a Broker's channel which Triggers answer each other in a circle.
+func (w *work) circle() {
+	if w.c.Spec.Broker == nil {
+		return
+	}
+	triggers := w.Dispatchers.circleOf(w.log())
+	if len(triggers) == 0 {
+		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionCircleFree) // fails only for a part of Ready
+		return
+	}
+	w.c.Conditions().MarkFalse(v1alpha1.ConditionCircleFree, "TriggersInACircle",
+		"Triggers answer each other in a circle, each event up to 255 times: %s. Have a step answer with another type, or narrow a filter",
+		strings.Join(triggers, ", "))
+}

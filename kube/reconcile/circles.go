@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/internal/sleep"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
@@ -87,7 +88,5 @@ func (w *work) circle() {
 		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionCircleFree) // fails only for a part of Ready
 		return
 	}
-	w.c.Conditions().MarkFalse(v1alpha1.ConditionCircleFree, "TriggersInACircle",
-		"Triggers answer each other in a circle, each event up to 255 times: %s. Have a step answer with another type, or narrow a filter",
-		strings.Join(triggers, ", "))
+	w.c.Conditions().MarkFalse(v1alpha1.ConditionCircleFree, dispatcherstatus.CircleReason, "%s", dispatcherstatus.CircleMessage(triggers))
 }

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/tools/events"
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 
+	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/internal/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
@@ -52,9 +53,7 @@ func (t *failureRecorder) lost(l telemetry.Lost) {
 // circle is the replica.Engine.Circle.
 func (t *failureRecorder) circle(broker string, triggers []string) {
 	if about := t.about(broker); about != nil {
-		t.events.Eventf(about, nil, corev1.EventTypeWarning, "TriggersInACircle", "Deliver",
-			"Triggers answer each other in a circle, each event up to 255 times: %s. Have a step answer with another type, or narrow a filter",
-			strings.Join(triggers, ", "))
+		t.events.Eventf(about, nil, corev1.EventTypeWarning, dispatcherstatus.CircleReason, "Deliver", "%s", dispatcherstatus.CircleMessage(triggers))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
 const okAnswer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
@@ -99,20 +100,22 @@ func TestAnIdleConnectionThatWasClosedCostsNoEvent(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onBoth(t, func(t *testing.T, tr transport) {
-				closed := make(chan struct{}, 16)
 				target := tr.raw(t, func(_ int, c net.Conn, r *bufio.Reader) {
 					if readRequest(r) {
 						io.WriteString(c, okAnswer)
-						c.Close()
-						closed <- struct{}{}
 					}
 				})
-				c := newClient(t, Config{})
+				dialed := make(chan net.Conn, 16)
+				c := newClient(t, Config{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+					conn, err := new(net.Dialer).DialContext(ctx, network, address)
+					dialed <- conn
+					return conn, err
+				}})
 				for range 5 {
 					r := request(target)
 					set(r)
 					wantDelivered(t, c.Send(t.Context(), r, Binary, patience))
-					wait(t, closed, "the server to close the connection")
+					tr.awaitHangUp(t, wait(t, dialed, "a new connection"))
 					for _, p := range c.pools {
 						for _, idle := range p.idle {
 							idle.since = idle.since.Add(-2 * trusted)
@@ -121,6 +124,21 @@ func TestAnIdleConnectionThatWasClosedCostsNoEvent(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// awaitHangUp waits until the client can know that the server has closed a connection. An event that is sent
+// sooner crosses the hang-up, and looks like one that crashed the server.
+func (tr transport) awaitHangUp(t *testing.T, c net.Conn) {
+	t.Helper()
+	open := func() bool { return known(c).open } // the lean path asks the system
+	if tr.secure {
+		open = func() bool { return c.SetWriteDeadline(time.Time{}) == nil } // net/http closes its end
+	}
+	for end := time.Now().Add(patience); open(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("the client does not notice that the server has closed the connection")
+		}
 	}
 }
 

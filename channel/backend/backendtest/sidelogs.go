@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
@@ -19,6 +22,7 @@ var sideProperties = []property{
 	{"a side log has its group although its maker died before that", sideLogWithoutGroup},
 	{"an ordered side log has one order for all keys", sideLogOrder},
 	{"side logs can be browsed from any record on", sideLogsBrowsed},
+	{"browsing a side log that grows skips no record", sideLogBrowsedWhileItGrows},
 }
 
 func (f *fixture) sideKeeper() backend.SideKeeper {
@@ -224,4 +228,45 @@ func sideLogsBrowsed(f *fixture) {
 	})
 	err := b.Browse(f.ctx(), backend.SideLog(log, "g", "none"), backend.Position{}, func(*backend.Delivery) bool { return true })
 	wantError(f, "Browse where there is no log", err, backend.ErrNotFound)
+}
+
+// sideLogBrowsedWhileItGrows has a reader go on behind the last record that it saw, as a join reads its journal.
+func sideLogBrowsedWhileItGrows(f *fixture) {
+	b, ok := f.sideKeeper().(backend.Browser)
+	if !ok {
+		f.Skip("the backend cannot show records without receiving them")
+	}
+	const writers, each = 4, 100
+	name := f.sideLog(b, f.log(b, false, "g"), "g", "dead-letters")
+	var last backend.Position
+	shown := 0
+	readOn := func() error {
+		return b.Browse(f.ctx(), name, last, func(d *backend.Delivery) bool { last = d.Position(); shown++; return true })
+	}
+	if errors.Is(readOn(), errors.ErrUnsupported) {
+		f.Skip("the backend cannot show records without receiving them")
+	}
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	var finished atomic.Int64
+	for range writers {
+		writing.Go(func() {
+			defer finished.Add(1)
+			for i := range each {
+				if err := b.Publish(f.ctx(), name, record(fmt.Sprint(i))); err != nil {
+					f.Errorf("Publish: %v", err)
+					return
+				}
+			}
+		})
+	}
+	for ; finished.Load() < writers; time.Sleep(time.Millisecond) {
+		f.must("Browse", readOn())
+	}
+	f.eventually("each record is shown once", func() error {
+		if err := readOn(); err != nil || shown == 1+writers*each { // the log began with one
+			return err
+		}
+		return fmt.Errorf("%d of %d are shown", shown, 1+writers*each)
+	})
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -92,8 +91,17 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, most i
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	found = slices.DeleteFunc(found, func(d *backend.Delivery) bool { return d == nil })
-	return slices.CompactFunc(found, func(a, b *backend.Delivery) bool { return a.Offset == b.Offset }), nil
+	// The answers are of different moments. Behind one that found the end, a record may have been stored since.
+	records := found[:0]
+	for _, d := range found {
+		if d == nil {
+			break
+		}
+		if d.Offset >= from {
+			records, from = append(records, d), d.Offset+1
+		}
+	}
+	return records, nil
 }
 
 // batchFrom is recordsFrom for an embedded server (NATS ADR-31).

@@ -45,6 +45,8 @@ const (
 	deadReader = 15 * time.Second
 	// turnPoll is the pause between two looks at whose turn it is.
 	turnPoll = 250 * time.Millisecond
+	// lastCopy is how long a stop waits for the broker to take the copy.
+	lastCopy = 2 * time.Second
 )
 
 // place returns the backend that the copy belongs on, nil for the embedded one: that has a copy in its folder.
@@ -123,7 +125,20 @@ func (s *successor) run(ctx context.Context) {
 		}
 		s.failed = err != nil
 	}
-	s.leave()
+	s.finish(context.WithoutCancel(ctx))
+}
+
+// finish copies what was edited since the last look, and leaves the log.
+func (s *successor) finish(ctx context.Context) {
+	defer s.leave()
+	if s.term == 0 || s.log.turn() != s.term {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastCopy)
+	defer cancel()
+	if err := s.write(ctx); err != nil {
+		s.logger.Warn("the broker's copy of the state lacks the last edit: keep the data folder for the next start", "error", err)
+	}
 }
 
 func (s *successor) look(ctx context.Context) error {

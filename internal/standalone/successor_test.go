@@ -66,6 +66,26 @@ func goOnWithAnEmptyFolder(t *testing.T, broker string) {
 	a.wantDelivered("step", ids("e", 100)...)
 }
 
+// The copy is written a moment after an edit. A stop within that moment must not leave it behind.
+func TestAStopRightAfterAnEditLeavesItsEventsToTheSuccessor(t *testing.T) {
+	t.Parallel()
+	a := newSite(t)
+	a.write("flow.yaml", sequenceYAML("flow", "Always", a.step("step"))+natsYAML(startServer(t, server.Options{})))
+	first := a.start()
+	eventually(t, "the copy of the state", func() bool { return strings.Contains(string(readFile(t, filepath.Join(a.data, stateFile))), stateLogs) })
+	time.Sleep(turnPoll / 4)                                                   // so that the edit is applied just after the next look
+	a.write("late.yaml", sequenceYAML("late", "Always", "http://127.0.0.1:9")) // nothing listens there
+	first.applied(1)
+	first.accept("/default/late-kn-sequence-0", "e")
+	first.stop()
+	if err := first.end(); err != nil {
+		t.Fatal(err)
+	}
+	a.write("late.yaml", sequenceYAML("late", "Always", a.step("late")))
+	a.elsewhere().start()
+	a.wantDelivered("late", "e")
+}
+
 func TestTwoProcessesWithTheSameFilesEachGetAllEvents(t *testing.T) {
 	t.Parallel()
 	nats := startServer(t, server.Options{})

@@ -26,5 +26,5 @@ func lockData(dir string) (unlock func(), err error) {
 		}
 		return nil, fmt.Errorf("lock data folder %s: %w", dir, err)
 	}
-	return func() { f.Close() }, nil
+	return func() { closeLocked(f) }, nil
 }

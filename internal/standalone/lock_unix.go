@@ -14,3 +14,10 @@ const errLocked = syscall.EWOULDBLOCK
 func lock(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 }
+
+// closeLocked gives up the lock and closes f. Closing is not enough: a child process that is just being started
+// has a copy of f.
+func closeLocked(f *os.File) {
+	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // if it fails, the lock ends with the last copy
+	f.Close()
+}

@@ -14,3 +14,6 @@ func lock(f *os.File) error {
 	const how = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
 	return windows.LockFileEx(windows.Handle(f.Fd()), how, 0, 1, 0, new(windows.Overlapped))
 }
+
+// closeLocked gives up the lock and closes f.
+func closeLocked(f *os.File) { f.Close() }

@@ -156,7 +156,7 @@ func (w *work) want() want {
 		p := &w.c.Status.Positions[i]
 		switch p.State {
 		case v1alpha1.Active:
-			out.subscriptions[p.Subscriber.UID] = p.Subscriber.Generation
+			out.subscriptions[p.Subscriber.UID] = watch.Current(w.c, p).Generation // the position has an older one during an edit
 		case v1alpha1.Moving, v1alpha1.Leaving:
 			out.without = append(out.without, p.Subscriber.UID)
 		case v1alpha1.Pending, v1alpha1.Draining, v1alpha1.Held:

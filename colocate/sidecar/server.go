@@ -133,10 +133,10 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.stopped = true
 	l := s.listener
 	s.mu.Unlock()
-	s.abort(errStopping)
 	if l != nil {
-		l.Close()
+		l.Close() // first: a dispatcher whose chain is cut asks at once whether the pod is still there
 	}
+	s.abort(errStopping)
 	// The remaining requests have been cancelled, and end at once.
 	rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()

@@ -23,6 +23,9 @@ function example(flow) {
   return attributes
 }
 
+/** The command that was copied last, and until when its button says so. */
+const copied = { command: "", until: 0 }
+
 /**
  * @param {Flow} flow
  * @param {string} cluster "": the flows are those of a process on this machine
@@ -32,10 +35,11 @@ export function postTo(flow, cluster) {
   if (!url) return h("p", { class: "post" }, "The dispatcher does not say at which address: it is an older one.")
   const headers = Object.entries(example(flow)).map(([name, value]) => `-H ${quote(`ce-${name}: ${value}`)}`)
   const command = `curl -i ${quote(url)} \\\n  ${headers.join(" ")} \\\n  -H 'content-type: application/json' -d '{"hello": "world"}'`
+  const label = command === copied.command && Date.now() < copied.until ? "Copied" : "Copy"
   return h("div", { class: "post", "data-key": "post" },
     h("p", null, "Its events are posted to ", h("code", null, url), cluster ? ", from within the cluster." : "."),
     h("pre", { tabindex: 0, "aria-label": "Command" }, command),
-    h("p", { class: "acts" }, h("button", { type: "button", "data-do": "copy" }, "Copy"), sendButton(channel, example(flow)),
+    h("p", { class: "acts" }, h("button", { type: "button", "data-do": "copy" }, label), sendButton(channel, example(flow)),
       h("span", { class: "hint" }, "202 says that the event is stored, and will be delivered.")))
 }
 
@@ -50,5 +54,6 @@ export async function copy(from) {
   // Browsers have a clipboard for pages of this machine and with TLS alone.
   if (navigator.clipboard) await navigator.clipboard.writeText(text.textContent ?? "").catch(() => document.execCommand("copy"))
   else document.execCommand("copy")
+  Object.assign(copied, { command: text.textContent, until: Date.now() + 3000 })
   from.textContent = "Copied"
 }

@@ -32,13 +32,13 @@ func (p *process) changed(ctx context.Context) {
 		err = p.announce()
 	}
 	if err != nil {
-		p.reloads.WithLabelValues(reloadFailed).Inc()
 		p.Logger.Error("the files were changed, but not applied; going on as before", "error", err)
+		p.reloads.WithLabelValues(reloadFailed).Inc()
 		return
 	}
 	p.filled = withContent(set.Files)
-	p.reloads.WithLabelValues(reloadApplied).Inc()
 	p.Logger.Info("applied the changed files", "content", set.String())
+	p.reloads.WithLabelValues(reloadApplied).Inc()
 }
 
 // warnRestart names the edited settings that only a restart applies.

@@ -41,12 +41,20 @@ func startColocated(ctx context.Context, b *bench, base, dir string) (*instance,
 		p.Stop()
 		return nil, err
 	}
+	if err := awaitLog(ctx, i.child, errNoSidecar, func(log string) bool { return strings.Contains(log, "a pod's sidecar is used") }); err != nil {
+		i.child.Stop()
+		p.Stop()
+		return nil, err
+	}
 	i.beside = p.Child
 	i.check = i.wasLocal
 	return i, nil
 }
 
-var errNotLocal = errors.New("the hops were not made within the pod")
+var (
+	errNoSidecar = errors.New("the dispatcher does not use the sidecar")
+	errNotLocal  = errors.New("the hops were not made within the pod")
+)
 
 // leastLocal is the part of the hops that must be made within the pod: all, but for a
 // few before the sidecar was known.

@@ -158,8 +158,8 @@ func startFlow(ctx context.Context, b *bench, build binary, dir, yaml string, mo
 	if err != nil {
 		return nil, err
 	}
-	admin, err := awaitAdmin(ctx, child)
-	if err != nil {
+	var admin string
+	if err := awaitLog(ctx, child, errNoAdmin, func(log string) bool { admin = adminOf(log); return admin != "" }); err != nil {
 		child.Stop()
 		return nil, err
 	}
@@ -168,22 +168,18 @@ func startFlow(ctx context.Context, b *bench, build binary, dir, yaml string, mo
 
 var errNoAdmin = errors.New("the dispatcher did not log its admin address")
 
-// awaitAdmin waits until the dispatcher has logged where its admin server is.
-func awaitAdmin(ctx context.Context, child *process.Child) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Second, errNoAdmin)
+// awaitLog waits until a process has logged something. missing is the error if it does not.
+func awaitLog(ctx context.Context, child *process.Child, missing error, has func(log string) bool) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Second, missing)
 	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if admin := adminOf(child.Said()); admin != "" {
-			return admin, nil
-		}
+	for !has(child.Said()) {
 		select {
-		case <-tick.C:
+		case <-time.After(10 * time.Millisecond):
 		case <-ctx.Done():
-			return "", child.Explain(context.Cause(ctx))
+			return child.Explain(context.Cause(ctx))
 		}
 	}
+	return nil
 }
 
 var adminAttr = regexp.MustCompile(`(?m)^.*\bmsg=serving\b.*\sadmin=(\S+)`)

@@ -69,8 +69,8 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	defer cancel()
 	do(t, person, chromedp.Navigate(link), says("main", "waits for your answer"))
 	order("small", "20")
-	prints("order of 20 needs no approval")                                  // and to open the link has not answered
-	if _, err := chromedp.RunResponse(person, click("button")); err != nil { // which waits for the next page
+	prints("order of 20 needs no approval")                                                             // and to open the link has not answered
+	if _, err := chromedp.RunResponse(person, chromedp.Click("button", chromedp.ByQuery)); err != nil { // which waits for the next page
 		t.Fatal(err)
 	}
 	do(t, person, says("main", "the flow goes on"))

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/network"
@@ -112,17 +110,30 @@ func says(selector, text string) chromedp.Action {
 	return until(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
 }
 
-// click clicks an element. The page is live, and may replace the element after it was found: then it is looked for again.
+// click waits until an element is shown, enabled and not covered, and clicks it. It does so in one script: the
+// page is live, and may move or replace the element between two commands to the browser.
 func click(selector string) chromedp.Action {
-	return chromedp.ActionFunc(func(ctx context.Context) error {
-		const nodeGone = -32000 // Chromium's code for a node that it no longer has, or cannot lay out
-		for tries := 1; ; tries++ {
-			err := chromedp.Click(selector, chromedp.ByQuery).Do(ctx)
-			if refused := (*cdproto.Error)(nil); tries == 20 || !errors.As(err, &refused) || refused.Code != nodeGone {
-				return err
-			}
-		}
-	})
+	return until(fmt.Sprintf(`(e => {
+		if (!e || e.disabled) return false
+		e.scrollIntoView({ block: "center", inline: "center", behavior: "instant" })
+		const [box] = e.getClientRects()
+		const hit = box && document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2)
+		if (!hit || !e.contains(hit)) return false
+		e.focus()
+		hit.dispatchEvent(new MouseEvent("click", { bubbles: true, cancelable: true }))
+		return true
+	})(document.querySelector(%q))`, selector))
+}
+
+// wantCalls waits until a step has taken so many events, and wants no more.
+func wantCalls(t *testing.T, s *stage, step string, want int) {
+	t.Helper()
+	for end := time.Now().Add(20 * time.Second); s.calls(step) < want && time.Now().Before(end); {
+		time.Sleep(20 * time.Millisecond)
+	}
+	if n := s.calls(step); n != want {
+		t.Errorf("step %s took %d events, want %d", step, n, want)
+	}
 }
 
 func post(t *testing.T, s *stage, id, data string) {
@@ -154,7 +165,7 @@ func TestDeadLettersThatASearchDidNotFind(t *testing.T) {
 	}
 	do(t, tab, says("#dead-count", "3"), chromedp.Navigate("about:blank"), chromedp.Navigate(s.page+"#dead?id=order-1"), says("h1", "1 dead letter"))
 	s.broken.Store(false)
-	do(t, tab, click(`[data-do="redrive"]`), says("#note", "1 sent again"), says("#view", "2 others are in the store"),
+	do(t, tab, click(`[data-do="redrive"]`), says("#note", "1 sent again."), says("#view", "2 others are in the store"),
 		until(`!document.querySelector("h1").textContent.includes("No dead letter")`), click(`.empty a`), says("h1", "2 dead letters"))
 }
 
@@ -168,7 +179,7 @@ func TestEscapeClosesWhatWasOpenedLast(t *testing.T) {
 	post(t, s, "order-1", "a lamp")
 	do(t, tab, says("#dead-count", "1"), click(`nav a[href="#dead"]`), click("summary"), until(`document.querySelector("details[open]")`),
 		escape, until(`!document.querySelector("details[open]")`),
-		click(`[data-do="redrive"]`), says("#note", "1 sent again"), escape, until(`document.querySelector("#note").hidden`))
+		click(`[data-do="redrive"]`), says("#note", "1 sent again."), escape, until(`document.querySelector("#note").hidden`))
 }
 
 // overlaps is true while labels of a time axis cover each other, or leave the screen.
@@ -201,17 +212,13 @@ func TestSendADeadLetterAgain(t *testing.T) {
 	s.broken.Store(false)
 	do(t, tab,
 		click(".letters li:first-child input"), says(".acts", "Send 1 again"), click(`[data-do="redrive"]`),
-		says("#note", "1 sent again"), says("h1", "1 dead letter"))
-	if n := s.calls("ship"); n != 1 {
-		t.Errorf("the step took %d events, want the one that was chosen", n)
-	}
-	do(t, tab, // whoever is asked may say no
+		says("#note", "1 sent again."), says("h1", "1 dead letter"))
+	wantCalls(t, s, "ship", 1) // the one that was chosen
+	do(t, tab,                 // whoever is asked may say no
 		click(`[data-do="drop"]`), says("#question", "Drop 1 dead letter?"), click(`#question [value="no"]`), until(`!document.querySelector("#question").open`),
 		says("h1", "1 dead letter"),
-		click(`[data-do="drop"]`), click(`#question [value="yes"]`), says("#note", "1 dropped"), says("h1", "No dead letter"))
-	if n := s.calls("ship"); n != 1 {
-		t.Errorf("the step took %d events after the other one was dropped", n)
-	}
+		click(`[data-do="drop"]`), click(`#question [value="yes"]`), says("#note", "1 dropped."), says("h1", "No dead letter"))
+	wantCalls(t, s, "ship", 1)
 }
 
 func TestPauseAStep(t *testing.T) {
@@ -229,11 +236,7 @@ func TestPauseAStep(t *testing.T) {
 	}
 	do(t, tab, says(".details", "Pause all 3 steps"), click(`[data-flow="shop/orders"][data-what="pause"]`), paused(3),
 		click(`[data-flow="shop/orders"][data-what="resume"]`), paused(0))
-	for end := time.Now().Add(20 * time.Second); s.calls("ship") == 0; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("what was held does not go on")
-		}
-	}
+	wantCalls(t, s, "ship", 1) // the event that was held
 }
 
 func TestStepsThatShareAPod(t *testing.T) {

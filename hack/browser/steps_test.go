@@ -94,9 +94,7 @@ func TestTryNowWhatWaitsAtAStep(t *testing.T) {
 	do(t, tab, click(boxOf("shop/orders-kn-sequence-2")), says(now, "Try 2 events now"))
 	s.unwell.Store(false)
 	do(t, tab, click(now), until(`!document.querySelector('[data-what="try-now"]')`))
-	if n := s.calls("ship"); n != 2 {
-		t.Errorf("the step took %d events, want 2", n)
-	}
+	wantCalls(t, s, "ship", 2)
 }
 
 // The only flow is not "1 of 1", and a dead letter has the name of its step and the reason that commands give.

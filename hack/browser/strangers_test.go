@@ -99,7 +99,7 @@ func TestOnlyTheLinkOpensThePageOfTheCommand(t *testing.T) {
 	}))
 	defer terminal.Close()
 	arrive(t, tab, "Open", chromedp.Navigate(strings.Replace(terminal.URL, "127.0.0.1", "terminal.example", 1)))
-	arrive(t, tab, "orders", click("a"))
+	arrive(t, tab, "orders", chromedp.Click("a", chromedp.ByQuery))
 	var at string
 	do(t, tab, chromedp.Location(&at))
 	if at != link[1]+"#flows" && at != link[1] {

@@ -102,13 +102,13 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	}
 	await(t, "both", func() error { return firstError(wants.has("3"), other.has("3")) })
 
-	// What belongs to a Trigger goes with it, and the others go on. There is nobody here who
-	// collects garbage.
+	// What belongs to a Trigger goes with it, and the others go on. The garbage collector may not
+	// know the kinds yet, or be quicker.
 	c := w.get("other-kn-trigger")
 	if err := w.client.Delete(t.Context(), is); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.client.Delete(t.Context(), c); err != nil {
+	if err := w.client.Delete(t.Context(), c); client.IgnoreNotFound(err) != nil {
 		t.Fatal(err)
 	}
 	await(t, "its channel to be gone", func() error {

@@ -204,8 +204,10 @@ type world struct {
 	logger    *slog.Logger
 	key       []byte
 	keyFile   string
-	slipKey   string // file, "" for none
-	stop      func() // the controller
+	slipKey   string                                            // file, "" for none
+	stop      func()                                            // the controller
+	cache     client.Reader                                     // the controller's, nil while it does not run
+	settings  func(context.Context) (reconcile.Settings, error) // in effect in the controller
 	discarded prometheus.Counter
 	ahead     atomic.Int64 // how far the controller's clock is, a time.Duration
 	rights    string       // the group that the controller has its rights from
@@ -342,10 +344,12 @@ func (w *world) controller() {
 	if err := eventing.Add(m, w.client, "cluster.local", features); err != nil {
 		w.t.Fatal(err)
 	}
-	w.stop = w.inBackground(func(ctx context.Context) error {
+	stop := w.inBackground(func(ctx context.Context) error {
 		err := m.Start(ctx)
 		return errors.Join(err, s.Close(context.WithoutCancel(ctx)))
 	})
+	w.cache, w.settings = m.GetClient(), s.Settings
+	w.stop = func() { stop(); w.cache = nil }
 }
 
 // dispatcher runs one, with a pod that says so. ip is a loopback address of its
@@ -403,6 +407,16 @@ func (w *world) pod(name, ip string) {
 	if err := w.client.Status().Update(w.t.Context(), p); err != nil {
 		w.t.Fatal(err)
 	}
+	if w.cache == nil {
+		return
+	}
+	await(w.t, "the controller to know the pod", func() error {
+		seen := new(corev1.Pod)
+		if err := w.cache.Get(w.t.Context(), client.ObjectKeyFromObject(p), seen); err != nil || seen.Status.PodIP == ip {
+			return err
+		}
+		return errors.New("it has no address yet")
+	})
 }
 
 // gone removes the pod, as the kubelet does once the process has ended.

@@ -308,6 +308,7 @@ func TestAFlowIsDrainedFromItsBeginning(t *testing.T) {
 	step.ReplyURI = apis.HTTP("b-kn-channel." + w.namespace + ".svc.cluster.local")
 	w.subscribe("a", step)
 	await(t, "the subscription", w.subscribed("a", "1", corev1.ConditionTrue, ""))
+	await(t, "the last channel", w.condition("b", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	l.setFail(true)
 	if status := d.post("a", "1"); status != 202 {
 		t.Fatalf("answered %d", status)

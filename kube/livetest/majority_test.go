@@ -2,6 +2,7 @@ package livetest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -112,7 +113,8 @@ func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 	}
 }
 
-// readiness notes each change of a channel's BackendReady, which is True now, until the returned function is called.
+// readiness notes each change of a channel's BackendReady, which is True now. The returned function waits
+// until it is True again, and ends that.
 func (w *world) readiness(name string) (history func() []corev1.ConditionStatus) {
 	w.t.Helper()
 	c, err := client.NewWithWatch(w.conf, client.Options{Scheme: scheme(w.t)})
@@ -129,7 +131,7 @@ func (w *world) readiness(name string) (history func() []corev1.ConditionStatus)
 	}
 	last, all := corev1.ConditionTrue, []corev1.ConditionStatus(nil)
 	done := make(chan struct{})
-	var stopped atomic.Bool
+	var stopped, unready atomic.Bool
 	go func() {
 		defer close(done)
 		for change := range changes.ResultChan() {
@@ -143,8 +145,20 @@ func (w *world) readiness(name string) (history func() []corev1.ConditionStatus)
 			now := c.Conditions().GetCondition(v1alpha1.ConditionBackendReady).Status
 			if now != last {
 				last, all = now, append(all, now)
+				unready.Store(now != corev1.ConditionTrue)
 			}
 		}
 	}()
-	return func() []corev1.ConditionStatus { stopped.Store(true); changes.Stop(); <-done; return all }
+	return func() []corev1.ConditionStatus {
+		await(w.t, "the watch to show that it is ready again", func() error {
+			if unready.Load() {
+				return errors.New("it does not")
+			}
+			return nil
+		})
+		stopped.Store(true)
+		changes.Stop()
+		<-done
+		return all
+	}
 }

@@ -98,6 +98,8 @@ func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 	}
 	w.subscribe("c", subscriber(t, "a", l.url))
 	await(t, "early deletion to be allowed", early(v1alpha1.EarlyAllowed))
+	w.make("later", v1alpha1.SidestepChannelSpec{}) // a dispatcher that knows it knows the change before it
+	await(t, "a later channel", w.condition("later", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	if status := d.postData("c", "1", large); status != 202 {
 		t.Fatalf("answered %d", status)
 	}

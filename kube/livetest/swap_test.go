@@ -248,7 +248,10 @@ func TestANamespaceHasABackendOfItsOwn(t *testing.T) {
 		if got := w.state().Homes; got.Default != "embedded" || got.Of(w.namespace) != id {
 			return fmt.Errorf("it is %+v", got)
 		}
-		return nil
+		if s, err := w.settings(t.Context()); err != nil || s.State.Homes.Of(w.namespace) == id {
+			return err
+		}
+		return errors.New("the controller has published it, and does not go by it yet")
 	})
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", subscriber(t, "a", l.url))

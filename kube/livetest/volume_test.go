@@ -3,6 +3,7 @@ package livetest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -41,7 +42,10 @@ func TestTheControllerMaySeeWhyTheStoreHasNoVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := &reconcile.Volumes{Client: c, Namespace: system, Replicas: 1}
-	if err := v.Check(t.Context()); !errors.Is(err, reconcile.ErrNoVolume) || !strings.Contains(err.Error(), class) {
-		t.Errorf("got %v", err)
-	}
+	await(t, "the reason", func() error { // the API server may not know the roles yet
+		if err := v.Check(t.Context()); !errors.Is(err, reconcile.ErrNoVolume) || !strings.Contains(err.Error(), class) {
+			return fmt.Errorf("got %w", err)
+		}
+		return nil
+	})
 }

@@ -2,8 +2,7 @@ package kafkabackend
 
 import (
 	"crypto/rand"
-	"net"
-	"strconv"
+	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
+	"github.com/sidestep-dev/sidestep/internal/freeport"
 )
 
 // startFake starts brokers in this process that end with the test.
@@ -29,23 +29,26 @@ func startFake(t testing.TB, brokers int, o ...kfake.Opt) *kfake.Cluster {
 	return c
 }
 
-// empty replaces a broker by an empty one at the same address.
-func empty(t testing.TB, fake *kfake.Cluster, o ...kfake.Opt) *kfake.Cluster {
+// startEmptiable starts a broker. empty replaces it by an empty one at the same address.
+func startEmptiable(t testing.TB, o ...kfake.Opt) (address string, empty func(testing.TB)) {
 	t.Helper()
-	_, port, err := net.SplitHostPort(fake.ListenAddrs()[0])
+	address, err := freeport.Address() // nobody else takes it in between
 	must(t, err)
-	n, err := strconv.Atoi(port)
-	must(t, err)
-	fake.Close()
-	return startFake(t, 1, append(o, kfake.Ports(n))...)
+	o = append(o, kfake.Ports(int(netip.MustParseAddrPort(address).Port())))
+	fake := startFake(t, 1, o...)
+	return address, func(t testing.TB) {
+		t.Helper()
+		fake.Close()
+		fake = startFake(t, 1, o...)
+	}
 }
 
 // TestFake runs the suite on kfake: faster than a real broker, and a fake.
 func TestFake(t *testing.T) {
 	backendtest.Run(t, func(t testing.TB) backendtest.Harness {
-		fake := startFake(t, 1)
-		h := newHarness(fake.ListenAddrs()[0])
-		h.Empty = func(t testing.TB) { fake = empty(t, fake) }
+		address, empty := startEmptiable(t)
+		h := newHarness(address)
+		h.Empty = empty
 		return h
 	})
 }

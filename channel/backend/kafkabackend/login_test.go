@@ -51,7 +51,8 @@ func tokenServer(t *testing.T, lifetime time.Duration) (address string, given *a
 			return
 		}
 		given.Add(1)
-		fmt.Fprintf(w, `{"access_token":%q,"expires_in":%d}`, unsigned(lifetime), int(lifetime.Seconds()))
+		const spare = 2 * time.Second // a token's end is cut to whole seconds, and a busy machine is late
+		fmt.Fprintf(w, `{"access_token":%q,"expires_in":%d}`, unsigned(lifetime+spare), int(lifetime.Seconds()))
 	}))
 	t.Cleanup(s.Close)
 	return s.URL, given

@@ -17,12 +17,11 @@ import (
 // same test for topics with ids.
 func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 	t.Parallel()
-	old := kfake.MaxVersions(kversion.V2_7_0())
-	fake := startFake(t, 1, old)
-	b := connectTo(t, Config{Brokers: fake.ListenAddrs()})
+	address, empty := startEmptiable(t, kfake.MaxVersions(kversion.V2_7_0()))
+	b := connectTo(t, Config{Brokers: []string{address}})
 	log := makeLog(t, b, false, "g")
 	publish(t, b, log, "lost")
-	empty(t, fake, old)
+	empty(t)
 	eventually(t, "find out", func() error {
 		err := b.Publish(ctxOf(t), log, &backend.Record{})
 		switch {

@@ -307,6 +307,12 @@ func TestOneProcessRemovesWhatIsSettled(t *testing.T) {
 		}
 		return nil
 	})
+	eventually(t, "both to know each other", func() error {
+		if m, n := len(a.peers.present()), len(b.peers.present()); m != 2 || n != 2 {
+			return fmt.Errorf("they know of %d and %d processes", m, n)
+		}
+		return nil
+	})
 	if n := len(a.removable()) + len(b.removable()); n != 1 {
 		t.Errorf("%d processes see to the log", n)
 	}

@@ -67,15 +67,17 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 		"log.retention.bytes": "1048576", "log.segment.bytes": "1048576", "log.retention.ms": "100000000",
 		"log.retention.check.interval.ms": "200", "log.initial.task.delay.ms": "1",
 	}})
-	c := Config{Brokers: []string{broker.Address}, Prefix: newPrefix(), Refresh: 100 * time.Millisecond}
+	// With SettledKeep topics have the broker's small segments. The open segment is never removed.
+	c := Config{Brokers: []string{broker.Address}, Prefix: newPrefix(), Refresh: 100 * time.Millisecond, Settled: SettledKeep}
 	b := connectTo(t, c)
 	for _, older := range []bool{false, true} {
 		log := makeLog(t, b, false, "g")
 		topic := topicNamed(t, b, log)
 		if older {
-			setTopic(t, broker.Address, topic, map[string]*string{"retention.bytes": nil, "retention.ms": nil})
+			const marker = "1000000" // shows that the broker no longer answers with the settings from before
+			setTopic(t, broker.Address, topic, map[string]*string{"retention.bytes": nil, "retention.ms": nil, "flush.messages": value(marker)})
 			eventually(t, "mend", func() error {
-				if has := inForce(t, broker.Address, topic); has["retention.bytes"] != "-1" || has["retention.ms"] != "-1" {
+				if has := inForce(t, broker.Address, topic); has["flush.messages"] != marker || has["retention.bytes"] != "-1" || has["retention.ms"] != "-1" {
 					return fmt.Errorf("retention.bytes=%s retention.ms=%s", has["retention.bytes"], has["retention.ms"])
 				}
 				return nil
@@ -130,8 +132,9 @@ func value(s string) *string { return &s }
 func TestTopicsKeepWhatTheyShould(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
-	c := Config{Brokers: []string{address}, Prefix: newPrefix(), Retention: 48 * time.Hour, Refresh: 20 * time.Millisecond}
+	c := Config{Brokers: []string{address}, Prefix: newPrefix(), Retention: 48 * time.Hour, Refresh: time.Hour}
 	b := connectTo(t, c)
+	lookedOnce(t, b)
 	topic := topicNamed(t, b, makeLog(t, b, false))
 	catalog := c.Prefix + ".catalog"
 	for _, tt := range []struct{ topic, name, is, want string }{

@@ -2,6 +2,7 @@ package natsbackend
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -44,18 +45,37 @@ func TestLogsThatAreMadeAtOnceChangeEachStreamOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	b.entries.enter() // no stream is changed until all have begun, however the goroutines are scheduled
+	var begun sync.WaitGroup
+	defer begun.Wait()
+	begun.Go(func() {
+		defer b.entries.leave()
+		for end := time.Now().Add(patience); queued(b) < logs && time.Now().Before(end); {
+			time.Sleep(5 * time.Millisecond)
+		}
+	})
 	makeAtOnce(t, b, logs)
-	if err := b.nc.FlushWithContext(ctxOf(t)); err != nil {
-		t.Fatal(err)
-	}
-	changes, _, err := advisories.Pending()
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Not all begin before the first is done.
-	if changes < shardCount || changes > shardCount*3/2 {
+	var changes int
+	eventually(t, "an advisory of each stream", func() (err error) {
+		if changes, _, err = advisories.Pending(); err == nil && changes < shardCount {
+			err = fmt.Errorf("%d have come", changes)
+		}
+		return err
+	})
+	if changes > shardCount*3/2 {
 		t.Errorf("%d streams were made or changed %d times for %d logs", shardCount, changes, logs)
 	}
+}
+
+// queued counts the changes that wait in all shards.
+func queued(b *Backend) (n int) {
+	for i := range b.shards {
+		s := &b.shards[i]
+		s.mu.Lock()
+		n += len(s.queue)
+		s.mu.Unlock()
+	}
+	return n
 }
 
 // makeAtOnce makes logs test/0 and so on.

@@ -2,9 +2,9 @@ package natsbackend
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
@@ -42,12 +42,14 @@ func TestListingSideLogsAsksOnlyForWhatIsNew(t *testing.T) {
 		all = append(all, makeSideLog(t, b, log, purpose))
 	}
 	wantSideLogs(t, b, all...)
-	time.Sleep(2 * anchorInterval) // nothing else is sent any more
-	before := b.nc.Stats().OutMsgs
-	wantSideLogs(t, b, all...)
-	if n := b.nc.Stats().OutMsgs - before; n != 1 {
-		t.Errorf("%d requests, want 1", n)
-	}
+	eventually(t, "a listing with one request", func() error { // anchors and quota checks share the connection
+		before := b.nc.Stats().OutMsgs
+		wantSideLogs(t, b, all...)
+		if n := b.nc.Stats().OutMsgs - before; n != 1 {
+			return fmt.Errorf("%d requests", n)
+		}
+		return nil
+	})
 }
 
 func TestSideLogsAreListedAnewOverAnotherConnection(t *testing.T) {

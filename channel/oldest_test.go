@@ -53,7 +53,13 @@ func TestTheOldestDeadLettersComeFirstHoweverOftenTheyAreLookedAt(t *testing.T) 
 	if p := w.redrive(channel.LetterChoice{Limit: 7}, 0); p.Done != 7 {
 		t.Errorf("ended with %+v", p)
 	}
-	if got := listed(n); len(got) < n-7 || !slices.Equal(got[:n-7], all[7:]) {
-		t.Errorf("left are %q, want %q", got, all[7:])
+	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) { // the server removes a record after its ack
+		got := listed(n)
+		if len(got) >= n-7 && slices.Equal(got[:n-7], all[7:]) {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatalf("left are %q, want %q", got, all[7:])
+		}
 	}
 }

@@ -50,7 +50,10 @@ func newKeepingWire(t *testing.T, keep int, edit ...func(*channel.ClaimsConfig))
 	t.Helper()
 	w := &wire{payloadWorld: &payloadWorld{depot: newKeepingDepot(t, keep, edit...)}, arrived: make(chan arrival, 100)}
 	sender := egress.New(egress.Config{Payloads: w.claims})
-	w.world = newWorld(t, func(c *channel.Config) { c.Claims, c.Sender = w.claims, sender })
+	w.world = newWorld(t, func(c *channel.Config) {
+		c.Claims, c.Sender = w.claims, sender
+		c.Tuning.CheckpointAfter = time.Hour // this is real time, and a busy machine must not cause a checkpoint
+	})
 	t.Cleanup(func() { w.stop(); sender.Close() })
 	return w
 }

@@ -211,13 +211,16 @@ func (m *movers) want(round string, rounds int) {
 	if len(arrived) != pairs {
 		m.Errorf("%s: %d events came at their time, want %d", round, len(arrived), pairs)
 	}
-	retained := int64(0)
-	for _, c := range m.table {
-		retained += m.worlds[0].backlog(c.Name, c.Subscriptions[0].UID).Retained.Records
-	}
-	if want := int64(2 * pairs * rounds); retained != want {
-		m.Errorf("%s: %d delivered events are kept, want %d", round, retained, want)
-	}
+	m.eventually(round, func() error { // NATS counts a record after it has confirmed it
+		retained := int64(0)
+		for _, c := range m.table {
+			retained += m.worlds[0].backlog(c.Name, c.Subscriptions[0].UID).Retained.Records
+		}
+		if want := int64(2 * pairs * rounds); retained != want {
+			return fmt.Errorf("%d delivered events are kept, want %d", retained, want)
+		}
+		return nil
+	})
 }
 
 // After a move, a dispatcher may still remember a side log as it was before. The first dispatcher that needs

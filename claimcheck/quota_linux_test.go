@@ -50,14 +50,19 @@ func eventually(t *testing.T, what string, done func() bool) {
 // A namespace may have as much as is free: the next one finds room.
 func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 	t.Parallel()
-	f := errorRecorder(t, func() bool { return false })
+	list := make(chan struct{}, 1) // one listing, and none that overlaps with a put or a discard
+	f := errorRecorder(t, func() bool {
+		select {
+		case <-list:
+		case <-t.Context().Done():
+		}
+		return false
+	})
 	var claims []claimcheck.Claim
 	for range 9 {
-		if err := f.Room("team-a", mib); err != nil {
-			break
-		}
 		claims = append(claims, f.put(t, make([]byte, mib)))
 	}
+	list <- struct{}{}
 	eventually(t, "the quota to be used up", func() bool { return f.Room("team-a", mib) != nil })
 	var quota *claimcheck.QuotaError
 	if err := f.Room("team-a", mib); !errors.As(err, &quota) || !errors.Is(err, claimcheck.ErrFull) || quota.Namespace != "team-a" {

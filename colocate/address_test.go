@@ -105,6 +105,7 @@ func TestALongChainIsNotCutWhereOneSignOfLifeComesThrough(t *testing.T) {
 	w.publish(ev("1"))
 	w.settled()
 	w.eventually("it is asked, and used", func() bool { return fmt.Sprint(w.usable()) == "[ns/pics]" })
+	w.told(2)
 	w.story()
 	w.publish(ev("2"))
 	w.settled()

@@ -337,17 +337,27 @@ func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	t.Parallel()
 	w := newTown(t, "a", "b")
 	other := newStep(t, "b")
-	slow := make(chan struct{}, 1)
-	w.steps[1].answer = func(int, *http.Request) int { slow <- struct{}{}; time.Sleep(300 * time.Millisecond); return 0 }
+	held := make(chan struct{})
+	release := sync.OnceFunc(func() { close(held) })
+	defer release()
+	w.steps[1].answer = func(_ int, r *http.Request) int {
+		if r.Header.Get("ce-id") == "1" {
+			time.Sleep(300 * time.Millisecond)
+		} else {
+			<-held
+		}
+		return 0
+	}
 	w.pod("p", func(c *sidecar.Config) { c.MaxInFlight = 1 }, w.steps...)
 	w.pod("q", nil, other)
 	w.apply("p", "q")
 	w.publish(ev("1")) // from then on it is known how long b takes there
 	w.settled()
-	<-slow
 	w.publish(ev("2"))
-	<-slow
+	w.eventually("step b is busy", func() bool { return len(w.steps[1].calls()) == 2 })
 	w.publish(ev("3"))
+	w.eventually("the other pod has an event", func() bool { return len(other.calls()) > 0 })
+	release()
 	w.settled()
 	if calls := other.calls(); len(calls) != 1 || calls[0].Header.Get("ce-id") != "3" {
 		t.Errorf("the other pod got %d events, want the one that would have waited", len(calls))
@@ -429,12 +439,12 @@ func TestASidecarThatDiesInMidChainLosesNothing(t *testing.T) {
 	w := newTown(t, "a", "b", "c")
 	var died atomic.Bool
 	var p *localPod
-	w.steps[1].answer = func(int, *http.Request) int {
+	w.steps[1].answer = func(_ int, r *http.Request) int {
 		if died.CompareAndSwap(false, true) {
 			gone, cancel := context.WithCancel(context.Background())
 			cancel()
 			go p.stop(gone)
-			time.Sleep(50 * time.Millisecond) // while the connection is cut
+			<-r.Context().Done() // the connection is cut
 		}
 		return 0
 	}

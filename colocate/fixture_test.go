@@ -215,7 +215,10 @@ func (w *town) force(pods channel.Pods) {
 		}
 	}
 	var err error
-	w.d, err = channel.New(channel.Config{Backend: w.backend, Sender: w.client, Pods: pods, Observer: w, Key: make([]byte, 32)})
+	w.d, err = channel.New(channel.Config{
+		Backend: w.backend, Sender: w.client, Pods: pods, Observer: w, Key: make([]byte, 32),
+		Tuning: channel.Tuning{CheckpointAfter: patience}, // or a busy machine would cut chains short
+	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -328,7 +331,7 @@ func (w *town) End(e *channel.End) {
 
 // told waits until so many records have ended: that is told after they are settled.
 func (w *town) told(n int) {
-	for end := time.Now().Add(time.Second); len(w.lines()) < n && time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(patience); len(w.lines()) < n && time.Now().Before(end); time.Sleep(time.Millisecond) {
 	}
 }
 

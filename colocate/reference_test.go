@@ -45,7 +45,7 @@ func (w *town) keepPayloads() *channel.Claims {
 	}
 	w.d, err = channel.New(channel.Config{
 		Backend: w.backend, Sender: w.client, Pods: w.pods, Claims: claims, Observer: w, Key: make([]byte, 32),
-		Tuning: channel.Tuning{Threshold: 1 << 10},
+		Tuning: channel.Tuning{Threshold: 1 << 10, CheckpointAfter: patience},
 	})
 	if err != nil {
 		w.t.Fatal(err)

@@ -60,17 +60,6 @@ func hostOf(t *testing.T, target *Target) string {
 	return u.Host
 }
 
-// nobody is an address of loopback at which nobody listens.
-func nobody(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 // gateway is a step's URL, and the number of events that came there.
 func gateway(t *testing.T) (*Target, func() int) {
 	t.Helper()

@@ -52,12 +52,7 @@ func TestAnswerCutShortIsNeverASuccess(t *testing.T) {
 
 func TestNobodyListening(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
+	addr := nobody(t)
 	c := newClient(t, Config{})
 	for _, scheme := range []string{"http://", "https://"} {
 		wantNoAnswer(t, send(t, c, &Target{URL: scheme + addr}))

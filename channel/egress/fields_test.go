@@ -97,12 +97,7 @@ func TestSilenceEndsAnAttemptAndSignsOfLifeDoNot(t *testing.T) {
 
 func TestARefusedConnectionIsToldFromOneThatBroke(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
+	addr := nobody(t)
 	for _, scheme := range []string{"http", "https"} {
 		r := send(t, newClient(t, Config{}), &Target{URL: scheme + "://" + addr})
 		if !errors.Is(r.Err, ErrDial) {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/freeport"
 )
 
 // patience is for what must happen; what must not is not waited for.
@@ -121,6 +122,16 @@ func (tr transport) raw(t testing.TB, f func(n int, c net.Conn, r *bufio.Reader)
 	return target
 }
 
+// nobody is an address of loopback at which nobody listens.
+func nobody(t *testing.T) string {
+	t.Helper()
+	address, err := freeport.Address() // no parallel test gets it
+	if err != nil {
+		t.Fatal(err)
+	}
+	return address
+}
+
 // readRequest takes one whole request off the connection.
 func readRequest(r *bufio.Reader) bool {
 	req, err := http.ReadRequest(r)
@@ -188,6 +199,23 @@ func wait[T any](t testing.TB, c <-chan T, what string) T {
 		t.Fatalf("waited in vain for %s", what)
 		panic("unreachable")
 	}
+}
+
+// keeping sends events, and counts the connections that net/http may have dropped meanwhile: it does not keep
+// one whose writer has not reported 50 ms after the answer, which happens on a busy machine.
+type keeping struct {
+	transport
+	dropped int
+}
+
+func (k *keeping) send(t testing.TB, c *Client, target *Target) Result {
+	t.Helper()
+	began := time.Now()
+	r := send(t, c, target)
+	if k.secure && time.Since(began) >= 50*time.Millisecond {
+		k.dropped++
+	}
+	return r
 }
 
 // counter counts different strings, such as remote addresses.

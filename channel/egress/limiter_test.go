@@ -157,10 +157,10 @@ func TestABurstIsServedAsFastAsTheServerCan(t *testing.T) {
 		server        model
 		events        int
 		within        time.Duration // where the server alone needs 9, 5, 150, 10, 10, 256, 4, 41 and 10 s
-		busy, counted int64         // at most
+		busy, counted int64         // at most; goroutines that wake at one instant run in any order, whatever the seed
 	}{
 		{"one at a time, room for six", model{workers: 1, queue: 6, each: steady(30 * time.Millisecond), full: late}, 300, 12 * time.Second, 10, 0},
-		{"one at a time, quick", model{workers: 1, queue: 6, each: steady(time.Millisecond), full: late}, 5000, 13 * time.Second, 80, 0},
+		{"one at a time, quick", model{workers: 1, queue: 6, each: steady(time.Millisecond), full: late}, 5000, 13 * time.Second, 150, 0},
 		{"one at a time, slow", model{workers: 1, queue: 6, each: steady(3 * time.Second), full: late}, 50, 200 * time.Second, 30, 0},
 		{"refuses the eleventh", model{workers: 10, each: steady(50 * time.Millisecond), full: refused}, 2000, 13 * time.Second, 100, 0},
 		{"answers 503 to the 21st", model{workers: 20, each: between(10*time.Millisecond, 90*time.Millisecond), full: crowded}, 4000, 14 * time.Second, 60, 0},

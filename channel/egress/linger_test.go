@@ -73,7 +73,7 @@ func TestAStepThatAcceptsAndNeverReadsHasAccepted(t *testing.T) {
 		then    func(io.Reader)
 		timeout time.Duration
 	}{
-		"it hangs up":           {func(io.Reader) { time.Sleep(200 * time.Millisecond) }, time.Hour},
+		"it hangs up":           {func(io.Reader) { time.Sleep(lingerStall / 2) }, time.Hour},
 		"it stays":              {stay, time.Hour},
 		"its timeout is sooner": {stay, lingerStall},
 	} {

@@ -148,14 +148,14 @@ func TestAConnectionOfItsOwnIsClosedAfterwards(t *testing.T) {
 	onBoth(t, func(t *testing.T, tr transport) {
 		var conns counter
 		target := tr.serve(t, func(_ http.ResponseWriter, r *http.Request) { conns.see(r.RemoteAddr) })
-		c := newClient(t, Config{})
+		c, k := newClient(t, Config{}), keeping{transport: tr}
 		for range 3 {
 			r := request(target)
 			r.Once = true
 			wantDelivered(t, c.Send(t.Context(), r, Binary, patience))
-			wantDelivered(t, send(t, c, target))
+			wantDelivered(t, k.send(t, c, target))
 		}
-		if n := conns.count(); n != 4 {
+		if n := conns.count(); n < 4 || n > 4+k.dropped {
 			t.Errorf("%d connections, want one that is kept and 3 others", n)
 		}
 		for _, p := range c.pools {
@@ -200,6 +200,7 @@ func TestHTTP2DoesNotRepeatWhatMustNotComeTwice(t *testing.T) {
 					}
 					go func() {
 						defer c.Close()
+						defer context.AfterFunc(t.Context(), func() { c.Close() })() // net/http may have dialed for a repeat
 						r := bufio.NewReader(c)
 						r.Discard(len("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
 						c.Write(frame(settings, 0))

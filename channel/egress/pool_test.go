@@ -17,11 +17,11 @@ func TestConnectionsSurviveNewTargets(t *testing.T) {
 	onBoth(t, func(t *testing.T, tr transport) {
 		var conns counter
 		base := tr.serve(t, func(_ http.ResponseWriter, r *http.Request) { conns.see(r.RemoteAddr) })
-		c := newClient(t, Config{})
+		c, k := newClient(t, Config{}), keeping{transport: tr}
 		for _, path := range []string{"/a", "/b", "/c?d", ""} {
-			wantDelivered(t, send(t, c, &Target{URL: base.URL + path, CACerts: base.CACerts}))
+			wantDelivered(t, k.send(t, c, &Target{URL: base.URL + path, CACerts: base.CACerts}))
 		}
-		if n := conns.count(); n != 1 {
+		if n := conns.count(); n < 1 || n > 1+k.dropped {
 			t.Errorf("%d connections for 4 URLs of a host, want 1", n)
 		}
 	})
@@ -93,6 +93,9 @@ func TestWaitForAPlaceIsNotPartOfTheAttempt(t *testing.T) {
 				t.Errorf("waited %v, want more than the timeout", r.Waited)
 			}
 		})
+		for end := time.Now().Add(patience); !c.Crowded(target) && time.Now().Before(end); {
+			time.Sleep(time.Millisecond) // until the attempt waits
+		}
 		time.Sleep(timeout + 200*time.Millisecond)
 		close(release)
 	})

@@ -2,6 +2,7 @@ package egress
 
 import (
 	"bufio"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"io"
@@ -26,7 +27,10 @@ func reason(t *testing.T, dest string, r Result) string {
 func TestDeadLettersSayWhyThereWasNoAnswer(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
-		c := newClient(t, Config{})
+		// A timeout during the dial has another text.
+		c := newClient(t, Config{Dial: func(_ context.Context, network, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(t.Context(), network, address)
+		}})
 		silent, _, _ := tr.silent(t)
 		closing := tr.raw(t, func(_ int, _ net.Conn, r *bufio.Reader) { readRequest(r) })
 		broken := tr.serve(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -34,16 +38,11 @@ func TestDeadLettersSayWhyThereWasNoAnswer(t *testing.T) {
 			_, _ = io.WriteString(w, `{"specversion":`)
 		})
 		gone := tr.raw(t, nil)
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
 		u, err := url.Parse(gone.URL)
 		if err != nil {
 			t.Fatal(err)
 		}
-		gone.URL = u.Scheme + "://" + l.Addr().String() + "/?token=secret"
-		l.Close()
+		gone.URL = u.Scheme + "://" + nobody(t) + "/?token=secret"
 		for _, tt := range []struct {
 			target  *Target
 			timeout time.Duration

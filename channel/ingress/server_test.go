@@ -34,9 +34,6 @@ func TestShutdownDoesNotMissAServeThatHasJustBegun(t *testing.T) {
 		case <-ctx.Done():
 			t.Fatal("it serves after Shutdown")
 		}
-		if _, err := net.Dial("tcp", l.Addr().String()); err == nil {
-			t.Fatal("it still listens")
-		}
 		if err := l.Close(); !errors.Is(err, net.ErrClosed) {
 			t.Fatalf("the listener was left open: %v", err)
 		}

@@ -18,8 +18,13 @@ func (f *fixture) stall(n int) (stalled []net.Conn) {
 		used = f.budget.Used()
 		c := f.dial()
 		fmt.Fprintf(c, "%sContent-Length: %d\r\n\r\n%s", head, n, bytesOf(1, n/2))
+		// A namespace's uploads get three quarters. Only near that limit does a short silence mean that it is reached.
+		wait := 100 * time.Millisecond
+		if begun := int64(len(stalled)); begun == 0 || used+2*used/begun <= f.budget.Total()*3/4 {
+			wait = patience
+		}
 		stalled = append(stalled, c)
-		for end := time.Now().Add(100 * time.Millisecond); f.budget.Used() == used && time.Now().Before(end); {
+		for end := time.Now().Add(wait); f.budget.Used() == used && time.Now().Before(end); {
 			time.Sleep(time.Millisecond)
 		}
 	}
@@ -71,6 +76,7 @@ func TestUploadsThatStandStillGiveWayAndSlowOnesDoNot(t *testing.T) {
 					}
 				}
 			}()
+			f.eventually("the slow upload to begin", func() bool { return f.budget.Used() > 0 })
 			stalled := f.stall(n)
 			f.post(string(bytesOf(2, n)), nil).want(t, http.StatusAccepted, "")
 			f.wantStatus(stalled[0], http.StatusServiceUnavailable)

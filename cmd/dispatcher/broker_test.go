@@ -29,10 +29,10 @@ data:
 			b.Kill()
 			// Some events are not accepted yet: they are refused from now on.
 			refused := r.refused.Load()
-			await(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused })
+			await(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
 			accepted := r.count.Load()
 			b.Restart(t)
-			await(t, "ingress to accept again", func() bool { return r.count.Load() > accepted })
+			await(t, "ingress to accept again", func() bool { return r.count.Load() > accepted || r.done() })
 		}
 		awaitAll(t, r.sender, r.end)
 		r.alive(t)

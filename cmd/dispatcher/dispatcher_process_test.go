@@ -29,6 +29,7 @@ func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())
 	}
+	http.DefaultClient.Transport = new(http.Transport) // a test server that ends closes the connections of the default one
 	code := m.Run()
 	os.RemoveAll(built.dir)
 	os.Exit(code)

@@ -70,7 +70,7 @@ func (r *trial) strike(t *testing.T, b outside, i int) {
 		b.kill()
 		if !dispatcher { // some events are not accepted yet: they are refused from now on
 			refused := r.refused.Load()
-			await(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused })
+			await(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
 		}
 	}
 	if dispatcher {
@@ -83,7 +83,7 @@ func (r *trial) strike(t *testing.T, b outside, i int) {
 	if dispatcher {
 		r.start(t)
 	}
-	await(t, "ingress to accept again", func() bool { return t.Failed() || r.count.Load() > accepted })
+	await(t, "ingress to accept again", func() bool { return t.Failed() || r.count.Load() > accepted || r.done() })
 }
 
 // The dispatcher is killed while its logs move from one backend to another: the

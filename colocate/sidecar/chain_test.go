@@ -241,7 +241,7 @@ func TestTroubleGivesTheEventBackFromBeforeTheStep(t *testing.T) {
 			before, after, step := newStepServer(t, nil), newStepServer(t, nil), tt.step(t)
 			p := newPod(t, nil, before, step, after)
 			if tt.reason == wire.Timeout {
-				p.slip.Steps[1].Timeout = 50 * time.Millisecond
+				p.slip.Steps[1].Timeout = time.Second // the dial is part of it
 			}
 			check := func(got *answer) {
 				t.Helper()

@@ -227,7 +227,7 @@ func TestARequestThatIsCancelledCancelsItsStep(t *testing.T) {
 		}
 		receive(t, g.gone, "the end of the step's call")
 	}
-	p.eventually("no chain runs", func() bool { return p.Chains() == 0 })
+	p.eventually("the chains have ended", func() bool { return p.Chains() == 0 && p.counts.gone.Load() >= 3 })
 	if n := p.counts.gone.Load(); n != 3 || last.calls.Load() != 0 {
 		t.Errorf("%d chains were cancelled, want 3; the last step was called %d times", n, last.calls.Load())
 	}

@@ -66,6 +66,7 @@ func newPod(t *testing.T, configure func(*Config), steps ...*stepServer) *pod {
 	if err != nil {
 		t.Fatal(err)
 	}
+	s.dialer.Timeout = patience // a busy machine must not make a step look dead
 	public, private := keyPair("dispatcher")
 	if err := s.Trust([]ed25519.PublicKey{public}); err != nil {
 		t.Fatal(err)

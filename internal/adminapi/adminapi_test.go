@@ -145,15 +145,16 @@ func (cutOff) RoundTrip(*http.Request) (*http.Response, error) {
 
 func TestWhatIsDoneEndsWithTheClient(t *testing.T) {
 	ended := make(chan struct{})
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
 	a := &asked{during: func(ctx context.Context, _ func(Progress)) error {
 		defer close(ended)
+		leave()
 		<-ctx.Done()
 		return ctx.Err()
 	}}
 	c := serve(t, a, nil)
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if _, err := c.Redrive(ctx, Choice{All: true}, 0, nil); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := c.Redrive(ctx, Choice{All: true}, 0, nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended with %v", err)
 	}
 	select {

@@ -269,7 +269,7 @@ func TestClientCannotForgeAReference(t *testing.T) {
 			t.Fatal(err)
 		}
 		req.URL.Opaque = path // as it is
-		res, err := http.DefaultTransport.RoundTrip(req)
+		res, err := client.Transport.RoundTrip(req)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,10 @@ import (
 )
 
 // client fails where another would wait until all tests are timed out.
-var client = &http.Client{Timeout: 2 * patience}
+var client = &http.Client{
+	Timeout:   2 * patience,
+	Transport: new(http.Transport), // a test server that ends closes the connections of the default one
+}
 
 // site is where a whole process runs: files, a data folder, and steps that are
 // HTTP servers.

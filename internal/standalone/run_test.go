@@ -88,7 +88,9 @@ func TestEventGoesThroughTheStepsAndLeavesItsTraces(t *testing.T) {
 	if got := strings.Join(hops, ", "); got != want {
 		t.Errorf("hops: got %s, want %s", got, want)
 	}
-	eventually(t, "the record to be counted", func() bool { return r.metric(`sidestep_records_total{ending="completed"} 1`) })
+	for _, series := range []string{`sidestep_records_total{ending="completed"} 1`, `sidestep_records_in_flight 0`, `sidestep_budget_used_bytes 0`} {
+		eventually(t, series, func() bool { return r.metric(series) })
+	}
 	_, metrics := r.get("/metrics")
 	for _, series := range []string{
 		`sidestep_ingress_events_total{channel="seq-kn-sequence-0",code="202",namespace="default"} 1`,
@@ -96,9 +98,7 @@ func TestEventGoesThroughTheStepsAndLeavesItsTraces(t *testing.T) {
 		`sidestep_reloads_total{result="applied"} 0`,
 		`sidestep_reloads_total{result="failed"} 0`,
 		`sidestep_records_discarded_total 0`,
-		`sidestep_records_in_flight 0`,
 		`sidestep_records_parked 0`,
-		`sidestep_budget_used_bytes 0`,
 		`sidestep_budget_bytes 2.68435456e+08`,
 		`sidestep_backend_full 0`,
 	} {

@@ -71,6 +71,7 @@ func newFlow(t *testing.T, sampler sdk.Sampler, modes ...channel.ShortCircuit) *
 	}
 	f.d, err = channel.New(channel.Config{
 		Backend: f.backend, Sender: sender, Key: make([]byte, 32), Tracer: tracer.Engine(), Pods: pods,
+		Tuning: channel.Tuning{CheckpointAfter: patience}, // or a busy machine would cut chains short
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -172,6 +172,28 @@ func (w *fixture) direct(want bool) {
 	w.t.Fatalf("waited for the step to be called directly: %v\n%s", want, w.log.String())
 }
 
+// probed waits until each of n servers and activators has answered its probe.
+func (w *fixture) probed(n int) {
+	w.t.Helper()
+	w.direct(true)
+	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		usable := make(map[string]bool)
+		for _, p := range (*w.router.table.Load())[greetHost] {
+			for _, sh := range p.shares {
+				for _, s := range slices.Concat(sh.servers, sh.activators) {
+					if s.isUsable() {
+						usable[s.address] = true
+					}
+				}
+			}
+		}
+		if len(usable) == n {
+			return
+		}
+	}
+	w.t.Fatalf("waited for %d servers to be probed\n%s", n, w.log.String())
+}
+
 // send sends events, and wants each to arrive with its first attempt.
 func (w *fixture) send(n int) {
 	w.t.Helper()
@@ -194,7 +216,7 @@ func TestEventsPassByTheGateway(t *testing.T) {
 	w.stand("greet-00001", a, b)
 	w.stand("greet-00002", c)
 	stop := w.route()
-	w.direct(true)
+	w.probed(3)
 	if n := w.router.Steps(); n != 1 {
 		t.Errorf("%d steps are called directly, want 1", n)
 	}
@@ -221,7 +243,7 @@ func TestNoEventIsLostToAPodThatEnds(t *testing.T) {
 	a, b := w.pod("greet-00001", nil), w.pod("greet-00001", nil)
 	w.stand("greet-00001", a, b)
 	w.route()
-	w.direct(true)
+	w.probed(2)
 	w.send(100)
 	a.Close()
 	w.send(100)
@@ -249,25 +271,21 @@ func TestAnActivatorStepsInForPodsThatCannotBeCalled(t *testing.T) {
 	w.traffic(100, 0)
 	activator, p := w.pod("greet-00001", nil), w.pod("greet-00001", nil)
 	w.stand("greet-00001", activator)
-	_, slices := recorded(t)
-	w.at(slices[1], p)
-	slices[1].Labels = map[string]string{serviceTypeLabel: privateType, revisionLabel: "greet-00001"}
-	w.objects.setSlice("default/private", slices[1])
+	_, endpoints := recorded(t)
+	w.at(endpoints[1], p)
+	endpoints[1].Labels = map[string]string{serviceTypeLabel: privateType, revisionLabel: "greet-00001"}
+	w.objects.setSlice("default/private", endpoints[1])
 	w.objects.setAutoscaler("default/greet-00001", ofKind(AutoscalerKind))
 	w.objects.setMetric("default/greet-00001", &unstructured.Unstructured{Object: map[string]any{"spec": map[string]any{"scrapeTarget": "pods"}}})
 	w.route()
-	for end := time.Now().Add(patience); p.events.Load() == 0 && time.Now().Before(end); {
-		w.direct(true)
-		w.send(1)
-	}
-	before := activator.events.Load()
+	w.probed(2)
 	w.send(100)
-	if n := p.events.Load(); n != 101 || activator.events.Load() != before {
-		t.Errorf("%d events to the pod, want 101; %d to the activator meanwhile", n, activator.events.Load()-before)
+	if n := p.events.Load(); n != 100 || activator.events.Load() != 0 {
+		t.Errorf("%d events to the pod, want 100; %d to the activator meanwhile", n, activator.events.Load())
 	}
 	p.Close()
 	w.send(100)
-	if n := activator.events.Load() - before; n != 100 || w.gateway.Load() != 0 {
+	if n := activator.events.Load(); n != 100 || w.gateway.Load() != 0 {
 		t.Errorf("%d events to the activator after the pod ended, and %d by the gateway; want 100 and none", n, w.gateway.Load())
 	}
 }
@@ -345,8 +363,10 @@ func TestAGatewayThatAuthorizesRequestsIsPassed(t *testing.T) {
 	if n := w.gateway.Load(); n != 10 || p.events.Load() != 0 {
 		t.Errorf("%d events by the gateway, %d past it, want 10 and none", n, p.events.Load())
 	}
-	if !strings.Contains(w.log.String(), errAuthorizes.Error()) {
-		t.Errorf("the reason is not told:\n%s", w.log.String())
+	for end := time.Now().Add(patience); !strings.Contains(w.log.String(), errAuthorizes.Error()); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("the reason is not told:\n%s", w.log.String())
+		}
 	}
 	w.router.Respect(nil)
 	w.direct(true)

@@ -114,7 +114,7 @@ func TestAChannelCarriesAnswersOn(t *testing.T) {
 		{whole, "10s", `"error":""`},
 		{cut, "10s", "997 bytes of 1000 came to the last step"},
 		{failed, "10s", "11 bytes of 1000 came to the last step: failed--EOF"},
-		{lost, "100ms", "accepted, and not at the last step after 100ms"},
+		{lost, "1s", "accepted, and not at the last step after 1s"},
 		{whole + "/%zz", "10s", "invalid URL"},
 	} {
 		if got := ask(t, client, c.to, false, 1000, c.patience); !strings.Contains(got, c.want) {

@@ -304,6 +304,15 @@ func (b *Backend) topicGone(ctx context.Context, l *logEntry) bool {
 	return b.locate(transport.Partition{Topic: l.Topic, Index: 0}, over) == nil && ctx.Err() == nil && b.life.Err() == nil
 }
 
+// confirmed returns the error of a request about a log's topic. ErrNotFound stands only if the topic is gone, and
+// not if one broker lags: callers take it to mean that no record is left.
+func (b *Backend) confirmed(ctx context.Context, l *logEntry, err error) error {
+	if errors.Is(err, backend.ErrNotFound) && !b.topicGone(ctx, l) {
+		return fmt.Errorf("a broker does not know topic %s yet: %w", l.Topic, backend.ErrUnavailable)
+	}
+	return err
+}
+
 // refresh looks for partitions that were added. It also commits idle positions again, as
 // brokers forget positions after a week.
 func (b *Backend) refresh() {

@@ -30,6 +30,10 @@ func (b *Backend) browse(ctx context.Context, log string, after backend.Position
 	if err != nil {
 		return err
 	}
+	return b.confirmed(ctx, l, b.showRecords(ctx, l, g, after, show))
+}
+
+func (b *Backend) showRecords(ctx context.Context, l *logEntry, g *groupEntry, after backend.Position, show func(*backend.Delivery) bool) error {
 	p := transport.Partition{Topic: l.Topic} // a side log has one
 	at, err := b.positions(ctx, l, g, 1)
 	if err != nil {

@@ -2,6 +2,7 @@ package kafkabackend
 
 import (
 	"crypto/rand"
+	"errors"
 	"net/netip"
 	"strings"
 	"sync"
@@ -137,5 +138,34 @@ func TestATopicThatOneBrokerKnowsIsNotGone(t *testing.T) {
 	}
 	if !b.cluster.UnknownToAll(ctxOf(t), "no-such-topic") {
 		t.Error("a topic that does not exist counts as known")
+	}
+}
+
+// ErrNotFound means that nothing is left: a move then deletes the log. One broker that lags must not cause that.
+func TestALogIsNotMissingBecauseOneAnswerDoesNotKnowItsTopic(t *testing.T) {
+	t.Parallel()
+	fake := startFake(t, 1)
+	b := connectTo(t, Config{Brokers: fake.ListenAddrs(), Refresh: time.Hour})
+	side := backend.SideLog(makeLog(t, b, false, "g"), "g", "dead-letters")
+	must(t, backend.EnsureSideLog(ctxOf(t), b, side))
+	publish(t, b, side, "waits")
+	topic := topicNamed(t, b, side)
+	fake.ControlKey(int16(kmsg.ListOffsets), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		if asked := r.(*kmsg.ListOffsetsRequest).Topics; len(asked) != 1 || asked[0].Topic != topic {
+			return nil, nil, false
+		}
+		fake.KeepControl()
+		answer := r.ResponseKind().(*kmsg.ListOffsetsResponse)
+		answer.Topics = []kmsg.ListOffsetsResponseTopic{{
+			Topic: topic, Partitions: []kmsg.ListOffsetsResponseTopicPartition{{ErrorCode: kerr.UnknownTopicOrPartition.Code}},
+		}}
+		return answer, nil, true
+	})
+	_, lag := b.Lag(ctxOf(t), side, "g")
+	browse := b.Browse(ctxOf(t), side, backend.Position{}, func(*backend.Delivery) bool { return true })
+	for _, err := range []error{lag, browse} {
+		if errors.Is(err, backend.ErrNotFound) || !errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("got %v, want ErrUnavailable", err)
+		}
 	}
 }

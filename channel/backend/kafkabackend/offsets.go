@@ -132,6 +132,11 @@ func (b *Backend) lag(ctx context.Context, l *logEntry, g *groupEntry) (lag back
 	if err != nil {
 		return lag, err
 	}
+	lag, err = b.lagIn(ctx, l, g, all)
+	return lag, b.confirmed(ctx, l, err)
+}
+
+func (b *Backend) lagIn(ctx context.Context, l *logEntry, g *groupEntry, all []transport.Partition) (lag backend.Lag, err error) {
 	at, err := b.positions(ctx, l, g, len(all))
 	if err != nil {
 		return lag, err

@@ -398,7 +398,16 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 // A missing stream is a different error, as the stream may come back with its groups.
 func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*jetstream.ConsumerInfo, error) {
 	look := func(ctx context.Context) (jetstream.Consumer, error) {
-		return b.js.Consumer(ctx, b.names.shardStream(shard), name)
+		for {
+			c, err := b.js.Consumer(ctx, b.names.shardStream(shard), name)
+			// A node that starts answers before it has the consumer's state, with zeros and without a cluster.
+			if err != nil || b.config.Replicas == 1 || c.CachedInfo().Cluster != nil {
+				return c, err
+			}
+			if !sleep.For(ctx, 10*time.Millisecond) {
+				return nil, ctx.Err()
+			}
+		}
 	}
 	c, err := ask(ctx, b.catalog.requests, b.config.RequestTimeout, look)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {

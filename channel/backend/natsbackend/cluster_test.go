@@ -5,8 +5,11 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
@@ -47,6 +50,32 @@ func TestALostNodeLosesNoRecord(t *testing.T) {
 	}
 	for _, l := range loads {
 		l.Finish(t)
+	}
+}
+
+// A node that starts answers for a consumer before it has its state, with zeros and without a cluster.
+func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
+	t.Parallel()
+	const records = 20
+	b := connectTo(t, replicated(brokertest.StartCluster(t).Addresses()))
+	log := makeLog(t, b, false, "g")
+	publish(t, b, log, numbered("r", records)...)
+	eventually(t, "the records to be counted", left(t, b, log, "g", records))
+	var asked atomic.Int64
+	if _, err := b.nc.Subscribe(b.config.api()+".CONSUMER.INFO.*.*", func(m *nats.Msg) {
+		if asked.Add(1)%2 == 1 {
+			_ = m.Respond([]byte(`{"name":"starting"}`)) // it is often quicker than the leader
+		}
+	}); err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		if lag, err := b.Lag(ctxOf(t), log, "g"); err != nil || lag.Records != records {
+			t.Fatalf("%d of %d records are left: %v", lag.Records, records, err)
+		}
+	}
+	if asked.Load() == 0 {
+		t.Error("the test saw no request to answer")
 	}
 }
 

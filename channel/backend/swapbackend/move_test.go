@@ -30,15 +30,20 @@ type fixture struct {
 }
 
 func newFixture(t testing.TB, ordered bool, processes int, plan func() faultbackend.Plan) *fixture {
+	stores := map[string]*membackend.Store{"a": membackend.NewStore(membackend.Options{}), "b": membackend.NewStore(membackend.Options{})}
+	return newFixtureOn(t, ordered, processes, func(member string) backend.Backend { return faultbackend.New(stores[member].Connect(), plan()) })
+}
+
+// newFixtureOn has each process connect to the members "a" and "b".
+func newFixtureOn(t testing.TB, ordered bool, processes int, connect func(member string) backend.Backend) *fixture {
 	tn := &fixture{
 		TB: t, log: backend.Log{Name: "ns/log", Ordered: ordered}, groups: []string{"g1", "g2"},
 		got: map[string][]string{}, last: map[string]int{},
 	}
-	stores := map[string]*membackend.Store{"a": membackend.NewStore(membackend.Options{}), "b": membackend.NewStore(membackend.Options{})}
 	for range processes {
 		p := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
-		for name, s := range stores {
-			if err := p.Add(name, faultbackend.New(s.Connect(), plan())); err != nil {
+		for _, name := range []string{"a", "b"} {
+			if err := p.Add(name, connect(name)); err != nil {
 				t.Fatal(err)
 			}
 		}

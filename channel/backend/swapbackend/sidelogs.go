@@ -80,54 +80,6 @@ func (b *Backend) sideLogsOn(ctx context.Context, member string) ([]string, erro
 	return logs, err
 }
 
-// Browse implements backend.Browser. While a log moves, the records on the members that it leaves come first. A
-// record that is being carried may come twice.
-func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
-	var all []backend.Browser
-	from := 0 // the member that has the position
-	for i, name := range b.Place(log).All() {
-		m, err := b.open(name)
-		if err != nil {
-			return err
-		}
-		browser, ok := m.(backend.Browser)
-		if !ok {
-			return fmt.Errorf("browse log %s on backend %s: %w", log, name, errors.ErrUnsupported)
-		}
-		if all = append(all, browser); i == 0 || after.Incarnation == "" {
-			continue
-		}
-		err = browser.Browse(ctx, log, backend.Position{}, func(d *backend.Delivery) bool {
-			if d.Incarnation == after.Incarnation {
-				from = i
-			}
-			return false
-		})
-		if err != nil && !errors.Is(err, backend.ErrNotFound) {
-			return err
-		}
-	}
-	found := false
-	for _, m := range all[from:] {
-		more := true
-		err := m.Browse(ctx, log, after, func(d *backend.Delivery) bool {
-			more = show(d)
-			return more
-		})
-		switch {
-		case errors.Is(err, backend.ErrNotFound):
-			continue
-		case err != nil || !more:
-			return err
-		}
-		found = true
-	}
-	if !found {
-		return fmt.Errorf("browse log %s: %w", log, backend.ErrNotFound)
-	}
-	return nil
-}
-
 // leaves reports whether this is a subscription to a side log that is leaving the feed's member.
 func (s *subscription) leaves(f *feed) bool {
 	return s.aside() && slices.Contains(s.b.Place(s.log).Former, f.member)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 )
 
 // What is in side logs may wait for days: a move carries it over, whether somebody reads
@@ -125,6 +126,53 @@ func TestSideLogsAreBrowsedWhileTheyMove(t *testing.T) {
 			t.Errorf("browse where there is no log: %v", err)
 		}
 	})
+}
+
+// A replay is paced, and may take longer than a move of its log. This needs a real broker: the one in memory
+// shows a copy.
+func TestASideLogThatMovesAwayWhileItIsBrowsedIsShownWhole(t *testing.T) {
+	const records = 50
+	tn := newFixtureOn(t, false, 1, func(string) backend.Backend { return startNATS(t) })
+	p, ctx := tn.processes[0], t.Context()
+	side := backend.SideLog(tn.log.Name, "g1", "dead-letters")
+	if err := backend.EnsureSideLog(ctx, p, side); err != nil {
+		t.Fatal(err)
+	}
+	for i := range records {
+		if err := p.Publish(ctx, side, &backend.Record{Data: fmt.Append(nil, i)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	shown := make(map[string]bool)
+	err := p.Browse(ctx, side, backend.Position{}, func(d *backend.Delivery) bool {
+		if len(shown) == 0 {
+			moveTo(t, tn, "b")
+		}
+		shown[string(d.Data)] = true
+		return true
+	})
+	if err != nil || len(shown) != records {
+		t.Errorf("%d of %d records are shown: %v", len(shown), records, err)
+	}
+}
+
+// startNATS starts an embedded server, and connects to it.
+func startNATS(t *testing.T) backend.Backend {
+	t.Helper()
+	s, err := natsbackend.StartServer(natsbackend.ServerConfig{Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := s.Close(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+	b, err := natsbackend.Connect(t.Context(), natsbackend.Config{Server: s})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
 }
 
 // slowly receives until ctx ends, and settles each record a minute later.

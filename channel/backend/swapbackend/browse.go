@@ -1,0 +1,94 @@
+package swapbackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+)
+
+// Browse implements backend.Browser. While a log moves, the records on the members that it leaves come first. A
+// record that is being carried may come twice.
+func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
+	browsed, err := b.membersBefore(ctx, log, after)
+	if err != nil {
+		return err
+	}
+	found := false
+	for member := b.nextToBrowse(log, browsed); member != ""; member = b.nextToBrowse(log, browsed) {
+		more := true
+		err := b.browseOn(ctx, member, log, after, func(d *backend.Delivery) bool {
+			more = show(d)
+			return more
+		})
+		if !errors.Is(err, backend.ErrNotFound) && (err != nil || !more) {
+			return err
+		}
+		found, browsed = found || err == nil, append(browsed, member)
+	}
+	if !found {
+		return fmt.Errorf("browse log %s: %w", log, backend.ErrNotFound)
+	}
+	return nil
+}
+
+// nextToBrowse returns the member to browse next, or "". It goes by the log's current place, and ends with the
+// newest member: a move may begin, and carry records away, while they are shown.
+func (b *Backend) nextToBrowse(log string, browsed []string) string {
+	all := b.Place(log).All()
+	for _, member := range all {
+		if !slices.Contains(browsed, member) {
+			return member
+		}
+	}
+	if newest := all[len(all)-1]; browsed[len(browsed)-1] != newest {
+		return newest
+	}
+	return ""
+}
+
+// membersBefore returns the members of a log that come before the one with a position. It fails if some member
+// cannot browse.
+func (b *Backend) membersBefore(ctx context.Context, log string, after backend.Position) (before []string, err error) {
+	all := b.Place(log).All()
+	for i, member := range all {
+		if _, err := b.browser(member, log); err != nil {
+			return nil, err
+		}
+		if i == 0 || after.Incarnation == "" {
+			continue
+		}
+		err := b.browseOn(ctx, member, log, backend.Position{}, func(d *backend.Delivery) bool {
+			if d.Incarnation == after.Incarnation {
+				before = slices.Clone(all[:i])
+			}
+			return false
+		})
+		if err != nil && !errors.Is(err, backend.ErrNotFound) {
+			return nil, err
+		}
+	}
+	return before, nil
+}
+
+func (b *Backend) browseOn(ctx context.Context, member, log string, after backend.Position, show func(*backend.Delivery) bool) error {
+	browser, err := b.browser(member, log)
+	if err != nil {
+		return err
+	}
+	return browser.Browse(ctx, log, after, show)
+}
+
+func (b *Backend) browser(member, log string) (backend.Browser, error) {
+	m, err := b.open(member)
+	if err != nil {
+		return nil, err
+	}
+	browser, ok := m.(backend.Browser)
+	if !ok {
+		return nil, fmt.Errorf("browse log %s on backend %s: %w", log, member, errors.ErrUnsupported)
+	}
+	return browser, nil
+}

@@ -251,7 +251,10 @@ func (w *work) save(ctx context.Context) error {
 	}
 	was := w.stored.Conditions().IsHappy()
 	p := client.MergeFromWithOptions(w.stored, client.MergeFromWithOptimisticLock{})
-	if err := w.Client.Status().Patch(ctx, w.c, p); err != nil {
+	switch err := w.Client.Status().Patch(ctx, w.c, p); {
+	case apierrors.IsNotFound(err):
+		return fmt.Errorf("the channel is gone: %w", errBehind)
+	case err != nil:
 		return fmt.Errorf("write status: %w", err)
 	}
 	w.writes.note(w.c)

@@ -40,3 +40,13 @@ func TestWhatIsNoFailureIsNotToldAsOne(t *testing.T) {
 		}
 	}
 }
+
+// The cache may still have a channel whose finalizer was just removed.
+func TestTheStatusOfAChannelThatIsGoneIsNoFailure(t *testing.T) {
+	gone := named("gone")
+	w := &work{Reconciler: &Reconciler{Client: apiServer(t, named("other"))}, stored: gone, c: gone.DeepCopy()}
+	w.c.Status.Backend = "embedded"
+	if got, err := outcome(t.Context(), 0, w.save(t.Context())); err != nil || got.RequeueAfter == 0 {
+		t.Errorf("got %+v and %v, want another look without an error", got, err)
+	}
+}

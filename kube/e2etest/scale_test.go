@@ -2,6 +2,7 @@ package e2etest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
@@ -34,7 +36,13 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 		{"messaging.sidestep.dev/v1alpha1", "SidestepChannel"},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
-			s := newScene(t)
+			var s *scene
+			t.Cleanup(func() { // after the scene's own cleanup
+				if s != nil {
+					s.awaitRemoval(guard + time.Duration(n)*5*time.Second)
+				}
+			})
+			s = newScene(t)
 			s.part("step", "answer", "--name", "s")
 			s.part("end", "collect")
 			channels := s.watch(object(kind.apiVersion, kind.name, s.ns, ""))
@@ -71,6 +79,19 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 	if ours, theirs := took["SidestepChannel"], took["InMemoryChannel"]; ours > 0 && theirs > 0 {
 		t.Logf("SidestepChannel took %.2f x the time of InMemoryChannel", ours.Seconds()/theirs.Seconds())
 	}
+}
+
+// awaitRemoval waits until the scene's namespace is gone. Deleting so many objects keeps the cluster as busy as
+// making them, and would slow down whatever runs next.
+func (s *scene) awaitRemoval(most time.Duration) {
+	s.t.Helper()
+	s.awaitFor(most, "the namespace to be gone", func() error {
+		_, err := s.kube.CoreV1().Namespaces().Get(context.Background(), s.ns, metav1.GetOptions{})
+		if err == nil {
+			return errors.New("it is being deleted")
+		}
+		return client.IgnoreNotFound(err)
+	})
 }
 
 func many(name, apiVersion, kind string, steps int) string {

@@ -307,10 +307,14 @@ func (b *Backend) topicGone(ctx context.Context, l *logEntry) bool {
 // confirmed returns the error of a request about a log's topic. ErrNotFound stands only if the topic is gone, and
 // not if one broker lags: callers take it to mean that no record is left.
 func (b *Backend) confirmed(ctx context.Context, l *logEntry, err error) error {
-	if errors.Is(err, backend.ErrNotFound) && !b.topicGone(ctx, l) {
-		return fmt.Errorf("a broker does not know topic %s yet: %w", l.Topic, backend.ErrUnavailable)
+	if !errors.Is(err, backend.ErrNotFound) {
+		return err
 	}
-	return err
+	b.cluster.Forget(l.Topic) // or its last known leader would pass for a sign of life
+	if b.topicGone(ctx, l) {
+		return err
+	}
+	return fmt.Errorf("a broker does not know topic %s yet: %w", l.Topic, backend.ErrUnavailable)
 }
 
 // refresh looks for partitions that were added. It also commits idle positions again, as

@@ -169,3 +169,20 @@ func TestALogIsNotMissingBecauseOneAnswerDoesNotKnowItsTopic(t *testing.T) {
 		}
 	}
 }
+
+// A move that another process makes deletes a side log while a paced replay reads it.
+func TestALogThatIsDeletedWhileItIsBrowsedIsMissing(t *testing.T) {
+	t.Parallel()
+	c := Config{Brokers: startFake(t, 1).ListenAddrs(), Prefix: newPrefix(), Refresh: time.Hour}
+	b, other := connectTo(t, c), connectTo(t, c)
+	side := backend.SideLog(makeLog(t, b, false, "g"), "g", "dead-letters")
+	must(t, backend.EnsureSideLog(ctxOf(t), b, side))
+	for range 8 {
+		publish(t, b, side, strings.Repeat("x", browseBytes/2))
+	}
+	remove := sync.OnceFunc(func() { must(t, other.DeleteLog(ctxOf(t), side)) })
+	err := b.Browse(ctxOf(t), side, backend.Position{}, func(*backend.Delivery) bool { remove(); return true })
+	if !errors.Is(err, backend.ErrNotFound) {
+		t.Errorf("got %v, want ErrNotFound", err)
+	}
+}

@@ -10,7 +10,7 @@ import (
 )
 
 // Browse implements backend.Browser. While a log moves, the records on the members that it leaves come first. A
-// record that is being carried may come twice.
+// record that is carried after it was shown comes a second time.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	browsed, err := b.membersBefore(ctx, log, after)
 	if err != nil {

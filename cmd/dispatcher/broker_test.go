@@ -38,6 +38,9 @@ data:
 		r.alive(t)
 		t.Logf("%s: %d kills of the broker, %d events, %d posts refused, %d duplicates so far at the last step",
 			mode, kills, r.events, r.refused.Load(), r.end.duplicates())
+		if r.refused.Load() == 0 {
+			t.Error("no post was refused, although the broker was dead")
+		}
 		if n := r.broken.Load(); n > 0 {
 			t.Errorf("%d posts got no answer, although the dispatcher lived", n)
 		}

@@ -46,15 +46,22 @@ func TestLogsThatAreMadeAtOnceChangeEachStreamOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.entries.enter() // no stream is changed until all have begun, however the goroutines are scheduled
+	most := 0         // holders of that count at a time, the test among them
 	var begun sync.WaitGroup
 	defer begun.Wait()
 	begun.Go(func() {
 		defer b.entries.leave()
 		for end := time.Now().Add(patience); queued(b) < logs && time.Now().Before(end); {
-			time.Sleep(5 * time.Millisecond)
+			b.entries.mu.Lock()
+			most = max(most, b.entries.n)
+			b.entries.mu.Unlock()
+			time.Sleep(time.Millisecond)
 		}
 	})
 	makeAtOnce(t, b, logs)
+	if begun.Wait(); most < 2 {
+		t.Error("logs that are being made do not hold back the changes of streams")
+	}
 	var changes int
 	eventually(t, "an advisory of each stream", func() (err error) {
 		if changes, _, err = advisories.Pending(); err == nil && changes < shardCount {

@@ -305,14 +305,21 @@ func lagNamesTheOldest(f *fixture) {
 		i := random.IntN(len(left))
 		f.ack(sub, left[i])
 		left = slices.Delete(left, i, i+1)
-		lag := f.wantLag(other, log, "g1", int64(len(left)))
 		var want time.Time
 		if len(left) > 0 {
-			want = stored[idOf(left[0])]
+			want = stored[idOf(left[0])].Truncate(time.Millisecond)
 		}
-		if !lag.Oldest.Truncate(time.Millisecond).Equal(want.Truncate(time.Millisecond)) {
-			f.Errorf("with %d to settle the oldest is of %v, want %v", len(left), lag.Oldest, want)
-		}
+		// A cluster counts an ack before it has replicated it, and names an older record until then.
+		f.eventually("the oldest record", func() error {
+			got := f.wantLag(other, log, "g1", int64(len(left))).Oldest.Truncate(time.Millisecond)
+			if got.Before(want) && !got.IsZero() {
+				return fmt.Errorf("it is of %v, want %v", got, want)
+			}
+			if !got.Equal(want) {
+				f.Errorf("with %d to settle the oldest is of %v, want %v", len(left), got, want)
+			}
+			return nil
+		})
 	}
 	if lag := f.wantLag(other, log, "g2", n); !lag.Oldest.Truncate(time.Millisecond).Equal(first.Truncate(time.Millisecond)) {
 		f.Errorf("of the other group the oldest is of %v, want %v", lag.Oldest, first)

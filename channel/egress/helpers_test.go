@@ -202,7 +202,7 @@ func wait[T any](t testing.TB, c <-chan T, what string) T {
 }
 
 // keeping sends events, and counts the connections that net/http may have dropped meanwhile: it does not keep
-// one whose writer has not reported 50 ms after the answer, which happens on a busy machine.
+// a connection whose writer has not reported 50 ms after the answer, which happens on a busy machine.
 type keeping struct {
 	transport
 	dropped int

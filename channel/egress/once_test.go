@@ -128,7 +128,7 @@ func TestAnIdleConnectionThatWasClosedCostsNoEvent(t *testing.T) {
 }
 
 // awaitHangUp waits until the client can know that the server has closed a connection. An event that is sent
-// sooner crosses the hang-up, and looks like one that crashed the server.
+// sooner crosses the hang-up, and looks like an event that crashed the server.
 func (tr transport) awaitHangUp(t *testing.T, c net.Conn) {
 	t.Helper()
 	open := func() bool { return known(c).open } // the lean path asks the system

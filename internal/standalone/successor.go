@@ -128,7 +128,7 @@ func (s *successor) run(ctx context.Context) {
 	s.finish(context.WithoutCancel(ctx))
 }
 
-// finish copies what was edited since the last look, and leaves the log.
+// finish copies the state if it was saved since the last look, and leaves the log.
 func (s *successor) finish(ctx context.Context) {
 	defer s.leave()
 	if s.term == 0 || s.log.turn() != s.term {

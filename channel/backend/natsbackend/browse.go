@@ -91,7 +91,8 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, most i
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	// The answers are of different moments. Behind one that found the end, a record may have been stored since.
+	// The requests are answered at different moments. If one found the end of the log, later answers may have
+	// skipped a record that was stored in between.
 	records := found[:0]
 	for _, d := range found {
 		if d == nil {

@@ -49,8 +49,8 @@ func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	return ""
 }
 
-// membersBefore returns the members of a log that come before the one with a position. It fails if some member
-// cannot browse.
+// membersBefore returns the members of a log that precede the member that has the position. It fails if some
+// member cannot browse.
 func (b *Backend) membersBefore(ctx context.Context, log string, after backend.Position) (before []string, err error) {
 	all := b.Place(log).All()
 	for i, member := range all {

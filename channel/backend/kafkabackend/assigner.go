@@ -125,6 +125,12 @@ func (a *assigner) begin(at []position) {
 		a.addCursor(int32(i), p)
 	}
 	a.stage = active
+	// Acks come first: a report may list a record that its member has acked since, and no second ack would end
+	// that hold.
+	for _, p := range a.early {
+		a.settle(p)
+	}
+	a.early = nil
 	for _, r := range a.reports {
 		a.admit(r)
 	}
@@ -134,10 +140,6 @@ func (a *assigner) begin(at []position) {
 			a.hold(p, m)
 		}
 	}
-	for _, p := range a.early {
-		a.settle(p)
-	}
-	a.early = nil
 	a.dispatch()
 	a.update()
 	if !a.dirty {

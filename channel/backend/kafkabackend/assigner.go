@@ -209,7 +209,7 @@ func (a *assigner) admit(r report) {
 		for p, offsets := range m.Held {
 			for _, o := range offsets {
 				at := recordID{p, o}
-				if c := a.cursor(at); c != nil && c.tracker.of(o) != settled {
+				if c := a.cursor(at); c != nil && c.tracker.of(o) != settled && o < c.tracker.base+spanLimit {
 					to.held[at] = true
 					a.hold(at, to)
 				}

@@ -1,8 +1,10 @@
 package kafkabackend
 
 import (
+	"context"
 	"slices"
 
+	"github.com/segmentio/kafka-go"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
@@ -110,10 +112,11 @@ func (r *grantReader) take(f *transport.Fetched, offset int64) {
 			r.fetcher.Set(r.reader, false, 0, 0)
 		}
 		r.fetcher = nil
-		g.b.cluster.Forget(r.reader.Topic)
-		if f.Start > r.waiting[0] {
-			r.expire(f.Start)
+		if f.Code == int16(kafka.OffsetOutOfRange) {
+			r.outOfRange()
+			return
 		}
+		g.b.cluster.Forget(r.reader.Topic)
 		r.findLeader()
 		return
 	}
@@ -137,6 +140,27 @@ func (r *grantReader) take(f *transport.Fetched, offset int64) {
 		g.b.config.Logger.Error("kafka: unreadable records", "topic", r.reader.Topic, "partition", r.reader.Index, "error", b.Err)
 	}
 	r.update()
+}
+
+// outOfRange gives up the granted records that the broker has removed, and reads on. It asks where the partition
+// begins, as a refusal does not say that.
+func (r *grantReader) outOfRange() {
+	r.looking = true
+	g, p := r.m.group, r.reader.Partition
+	g.b.goroutines.Go(func() {
+		ctx, cancel := context.WithTimeout(g.b.life, g.b.config.RequestTimeout)
+		defer cancel()
+		start, err := g.b.cluster.Offsets(ctx, transport.Earliest, p)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if r.looking = false; r.stopped {
+			return
+		}
+		if err == nil {
+			r.expire(start[0])
+		}
+		r.findLeader()
+	})
 }
 
 // expire acks granted records before an offset, which the broker has removed.

@@ -178,7 +178,7 @@ func (m *member) next() (*backend.Delivery, error) {
 		g.assigner.dispatch() // there is room in the buffer
 		g.assigner.update()
 	}
-	if r := m.readers[h.partition]; r != nil {
+	for _, r := range m.readers { // they share the buffer
 		r.update()
 	}
 	return d, nil

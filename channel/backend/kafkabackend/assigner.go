@@ -137,7 +137,7 @@ func (a *assigner) begin(at []position) {
 	a.reports = nil
 	for _, m := range a.group.members {
 		for p := range m.held {
-			a.hold(p, m)
+			a.hold(p)
 		}
 	}
 	a.dispatch()
@@ -177,13 +177,15 @@ func (a *assigner) cursor(p recordID) *cursor {
 	return a.cursors[p.partition]
 }
 
-// hold notes that a member already had the record when this assigner began.
-func (a *assigner) hold(p recordID, t recipient) {
+// hold notes that a member already had the record when this assigner began. It returns false for a record that is
+// settled, or beyond what the tracker covers.
+func (a *assigner) hold(p recordID) bool {
 	c := a.cursor(p)
-	if c == nil || p.offset >= c.tracker.base+spanLimit {
-		return
+	if c == nil || p.offset >= c.tracker.base+spanLimit || c.tracker.of(p.offset) == settled {
+		return false
 	}
 	c.tracker.set(p.offset, held)
+	return true
 }
 
 // hello records the members of another process and the records that they hold.
@@ -208,10 +210,8 @@ func (a *assigner) admit(r report) {
 		to.window = windowAway(a.group.entry.ID, m.Window)
 		for p, offsets := range m.Held {
 			for _, o := range offsets {
-				at := recordID{p, o}
-				if c := a.cursor(at); c != nil && c.tracker.of(o) != settled && o < c.tracker.base+spanLimit {
+				if at := (recordID{p, o}); a.hold(at) {
 					to.held[at] = true
-					a.hold(at, to)
 				}
 			}
 		}

@@ -26,6 +26,14 @@ func (s *site) elsewhere() *site {
 	return other
 }
 
+// awaitStateLog waits until the state file names the log that has its copy.
+func (s *site) awaitStateLog() {
+	s.t.Helper()
+	eventually(s.t, "the copy of the state", func() bool {
+		return strings.Contains(string(readFile(s.t, filepath.Join(s.data, stateFile))), stateLogs)
+	})
+}
+
 func ids(prefix string, n int) (all []string) {
 	for i := range n {
 		all = append(all, fmt.Sprint(prefix, i))
@@ -55,7 +63,7 @@ func goOnWithAnEmptyFolder(t *testing.T, broker string) {
 	a.write("flow.yaml", sequenceYAML("flow", "Always", a.step("step"))+broker)
 	first := a.start()
 	first.accept("/default/flow-kn-sequence-0", ids("e", 100)...)
-	eventually(t, "the copy of the state", func() bool { return strings.Contains(string(readFile(t, filepath.Join(a.data, stateFile))), stateLogs) })
+	a.awaitStateLog()
 	first.stop()
 	if err := first.end(); err != nil {
 		t.Fatal(err)
@@ -72,7 +80,7 @@ func TestAStopRightAfterAnEditLeavesItsEventsToTheSuccessor(t *testing.T) {
 	a := newSite(t)
 	a.write("flow.yaml", sequenceYAML("flow", "Always", a.step("step"))+natsYAML(startServer(t, server.Options{})))
 	first := a.start()
-	eventually(t, "the copy of the state", func() bool { return strings.Contains(string(readFile(t, filepath.Join(a.data, stateFile))), stateLogs) })
+	a.awaitStateLog()
 	time.Sleep(turnPoll / 4)                                                   // so that the edit is applied just after the next look
 	a.write("late.yaml", sequenceYAML("late", "Always", "http://127.0.0.1:9")) // nothing listens there
 	first.applied(1)
@@ -120,7 +128,7 @@ func TestEventsThatWaitForARetryAreGoneOnWith(t *testing.T) {
 	a.write("flow.yaml", strings.ReplaceAll(sequenceYAML("flow", "Always", step.URL), "PT0.05S", "PT3S")+natsYAML(nats))
 	first := a.start()
 	first.accept("/default/flow-kn-sequence-0", ids("e", 50)...)
-	eventually(t, "the copy of the state", func() bool { return strings.Contains(string(readFile(t, filepath.Join(a.data, stateFile))), stateLogs) })
+	a.awaitStateLog()
 	time.Sleep(time.Second)
 	first.stop()
 	if err := first.end(); err != nil {
@@ -137,7 +145,7 @@ func TestAProcessThatComesBackDoesNotTakeTheEventsOfItsSuccessor(t *testing.T) {
 	a := newSite(t)
 	a.write("flow.yaml", sequenceYAML("flow", "Always", a.step("step"))+natsYAML(nats))
 	first := a.start()
-	eventually(t, "the copy of the state", func() bool { return strings.Contains(string(readFile(t, filepath.Join(a.data, stateFile))), stateLogs) })
+	a.awaitStateLog()
 	first.stop()
 	if err := first.end(); err != nil {
 		t.Fatal(err)
@@ -191,7 +199,7 @@ func TestAProcessGoesOnWhereItsSuccessorEnded(t *testing.T) {
 	a.write("flow.yaml", sequenceYAML("flow", "Always", a.step("step"))+natsYAML(nats))
 	end := func(r *running) {
 		t.Helper()
-		eventually(t, "the copy of the state", func() bool { return strings.Contains(string(readFile(t, filepath.Join(r.data, stateFile))), stateLogs) })
+		r.awaitStateLog()
 		r.stop()
 		if err := r.end(); err != nil {
 			t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/steps"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
+	"github.com/sidestep-dev/sidestep/internal/sleep"
 )
 
 // instance is a contender that runs.
@@ -173,9 +174,7 @@ func awaitLog(ctx context.Context, child *process.Child, missing error, has func
 	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Second, missing)
 	defer cancel()
 	for !has(child.Said()) {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		if !sleep.For(ctx, 10*time.Millisecond) {
 			return child.Explain(context.Cause(ctx))
 		}
 	}

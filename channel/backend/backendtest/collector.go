@@ -47,6 +47,17 @@ func (c *collector) receiveAndAck(ctx context.Context, sub backend.Subscription)
 	}
 }
 
+// join receives and acks records of sub in a goroutine, until leave is called.
+func (c *collector) join(sub backend.Subscription) (leave func()) {
+	ctx, cancel := context.WithCancel(c.done)
+	var member sync.WaitGroup
+	member.Go(func() { c.receiveAndAck(ctx, sub) })
+	return func() {
+		cancel()
+		member.Wait()
+	}
+}
+
 func (c *collector) add(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -91,11 +102,8 @@ func (f *fixture) collect(sub backend.Subscription, n int, seen ...string) *coll
 	for _, id := range seen {
 		c.add(id)
 	}
-	ctx := f.ctx()
-	var member sync.WaitGroup
-	member.Go(func() { c.receiveAndAck(ctx, sub) })
-	c.waitFor(ctx, n)
-	member.Wait()
+	defer c.join(sub)()
+	c.wait(f.ctx(), n)
 	return c
 }
 

@@ -31,7 +31,10 @@ func killedMember(f *fixture) {
 		held := f.receiveN(sub, 10) // and 5 more may have been fetched
 		f.ack(sub, held[3])         // may be lost
 		f.kill(victim)
-		c := f.collect(f.subscribe(b, log, "g"), len(want), idOf(held[3]))
+		c := newCollector(f)
+		c.add(idOf(held[3]))
+		defer c.join(f.subscribe(b, log, "g"))() // stays, as held[3] may come again last
+		c.wait(f.ctx(), len(want))
 		wantSet(f, "after the kill", c.unique(), want)
 		f.wantLag(b, log, "g", 0)
 	}

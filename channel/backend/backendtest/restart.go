@@ -26,16 +26,15 @@ func restartMidStream(f *fixture) {
 	ordered := f.log(b, true, "g1")
 	ctx := f.ctx()
 	collectors := map[string]*collector{}
-	var members, publishing sync.WaitGroup
 	for _, c := range []struct{ log, group string }{{log, "g1"}, {log, "g2"}, {ordered, "g1"}} {
 		all := newCollector(f)
 		collectors[c.log+" "+c.group] = all
 		for _, b := range []backend.Backend{b, other} {
-			sub := f.subscribe(b, c.log, c.group, backend.Options{Window: 8})
-			members.Go(func() { all.receiveAndAck(ctx, sub) })
+			defer all.join(f.subscribe(b, c.log, c.group, backend.Options{Window: 8}))()
 		}
 	}
 	var want []string
+	var publishing sync.WaitGroup
 	for p := range publishers {
 		mine := ids(fmt.Sprint("p", p), each)
 		want = append(want, mine...)
@@ -55,10 +54,10 @@ func restartMidStream(f *fixture) {
 	}
 	publishing.Wait()
 	for what, c := range collectors {
-		c.waitFor(ctx, len(want))
+		c.wait(ctx, len(want))
 		wantSet(f, what, c.unique(), want)
 	}
-	members.Wait()
+	// The members are still at work: a record whose ack was lost may come again after all have come once.
 	f.wantLag(b, log, "g1", 0)
 	f.wantLag(b, log, "g2", 0)
 	f.wantLag(other, ordered, "g1", 0)

@@ -76,6 +76,20 @@ const (
 // cannot be reached is ErrUnavailable. From then on a connection that breaks is
 // made again for ever.
 func Connect(ctx context.Context, c Config) (*Backend, error) {
+	b, err := newBackend(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	b.running.Go(b.hand)
+	b.running.Go(b.tick)
+	b.running.Go(b.anchor)
+	b.running.Go(b.look)
+	b.running.Go(b.watchQuotas)
+	return b, nil
+}
+
+// newBackend returns a connected Backend whose goroutines are not started yet.
+func newBackend(ctx context.Context, c Config) (*Backend, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
@@ -115,11 +129,6 @@ func Connect(ctx context.Context, c Config) (*Backend, error) {
 		}
 		return nil, fmt.Errorf("connect to JetStream: %w", err)
 	}
-	b.running.Go(b.hand)
-	b.running.Go(b.tick)
-	b.running.Go(b.anchor)
-	b.running.Go(b.look)
-	b.running.Go(b.watchQuotas)
 	return b, nil
 }
 

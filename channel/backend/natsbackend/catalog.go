@@ -196,11 +196,12 @@ func (c *catalog) liveIn(shard int) (logs []entry) {
 
 // fetch reads the entry of a log from the broker. It returns the same errors as lookup.
 func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
+	wasLost := c.isLost(log) // it may be made anew just after the broker has answered that it is missing
 	e, err := c.read(ctx, log)
 	if err != nil {
 		return entry{}, err
 	}
-	if c.isLost(log) {
+	if wasLost || c.isLost(log) {
 		return entry{}, fmt.Errorf("log %q: %w", log, backend.ErrLost)
 	}
 	if e.State != live && e.State != sealed {

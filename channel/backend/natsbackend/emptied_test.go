@@ -1,14 +1,17 @@
 package natsbackend
 
 import (
+	"context"
 	"errors"
 	"net"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testlog"
@@ -71,6 +74,70 @@ func TestOnlyAnEmptyServerIsTakenForOne(t *testing.T) {
 			}
 		})
 	}
+}
+
+// connectIdle returns a Backend without its goroutines, so that a test may replace its fields.
+func connectIdle(t *testing.T, c Config) *Backend {
+	t.Helper()
+	b, err := newBackend(ctxOf(t), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { closeBackend(t, b) })
+	return b
+}
+
+// beforeConsumer runs a function when a consumer is first asked for.
+type beforeConsumer struct {
+	jetstream.JetStream
+	run func()
+}
+
+func (j beforeConsumer) Consumer(ctx context.Context, stream, name string) (jetstream.Consumer, error) {
+	j.run()
+	return j.JetStream.Consumer(ctx, stream, name)
+}
+
+func TestAServerEmptiedDuringSubscribeHasLostTheLog(t *testing.T) {
+	t.Parallel()
+	server := brokertest.Start(t)
+	b := connectIdle(t, Config{URL: "nats://" + server.Address, RequestTimeout: patience})
+	log := makeLog(t, b, false, "g")
+	b.js = beforeConsumer{b.js, sync.OnceFunc(func() {
+		server.Empty(t)
+		eventually(t, "connect again", func() error { return b.catalog.renew(ctxOf(t)) })
+	})}
+	_, err := b.Subscribe(ctxOf(t), log, "g", backend.Options{})
+	wantError(t, "subscribe", err, backend.ErrLost)
+}
+
+// afterRead runs a function when the catalog has answered, before the caller sees the answer.
+type afterRead struct {
+	jetstream.Stream
+	run func(ctx context.Context)
+}
+
+func (s afterRead) GetLastMsgForSubject(ctx context.Context, subject string) (*jetstream.RawStreamMsg, error) {
+	defer s.run(ctx)
+	return s.Stream.GetLastMsgForSubject(ctx, subject)
+}
+
+func TestALostLogThatIsBeingMadeAnewIsNotTakenForDeleted(t *testing.T) {
+	t.Parallel()
+	b := connectIdle(t, Config{Server: startServer(t, ServerConfig{})})
+	log := newLogName()
+	b.catalog.lose(log)
+	type subscribing struct{}
+	b.catalog.stream = afterRead{b.catalog.stream, func(ctx context.Context) {
+		if ctx.Value(subscribing{}) == nil {
+			return
+		}
+		if _, err := b.EnsureLog(ctxOf(t), backend.Log{Name: log, Groups: &backend.Groups{{Name: "g"}}}); err != nil {
+			t.Error(err)
+		}
+	}}
+	_, err := b.Subscribe(context.WithValue(ctxOf(t), subscribing{}, true), log, "g", backend.Options{})
+	wantError(t, "subscribe", err, backend.ErrLost)
 }
 
 // The client library blocks all publishers during a Write.

@@ -111,7 +111,7 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 		}
 		return m, nil
 	}
-	if _, err := b.consumerInfo(ctx, m.entry.shard, m.consumer); err != nil {
+	if err := m.findConsumer(ctx); err != nil {
 		return nil, fmt.Errorf("subscribe to group %s of log %q: %w", group, log, err)
 	}
 	m.recentAcks = b.acks.take(m.consumer)
@@ -134,6 +134,22 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 	defer m.mu.Unlock()
 	m.ask()
 	return m, nil
+}
+
+// findConsumer returns an error unless the group has its consumer. ErrLost: the server has come back empty
+// since the log's entry was read.
+func (m *member) findConsumer(ctx context.Context) error {
+	_, err := m.b.consumerInfo(ctx, m.entry.shard, m.consumer)
+	if !errors.Is(err, backend.ErrNotFound) {
+		return err
+	}
+	switch e, fetchErr := m.b.catalog.fetch(ctx, m.entry.Name); {
+	case fetchErr != nil:
+		return fetchErr
+	case e.Incarnation != m.entry.Incarnation:
+		return fmt.Errorf("the log was made anew meanwhile: %w", backend.ErrUnavailable)
+	}
+	return err
 }
 
 // Receive implements backend.Subscription.

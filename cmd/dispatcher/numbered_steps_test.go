@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -37,6 +39,11 @@ func (s *endpoint) url() string { return "http://" + s.address + "/" }
 func (s *endpoint) open(t testing.TB) {
 	t.Helper()
 	l, err := net.Listen("tcp", s.address)
+	// The last listener outlives close if Serve had not begun, or if a child process has not reached exec yet.
+	for end := time.Now().Add(patience); errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(end); {
+		time.Sleep(5 * time.Millisecond)
+		l, err = net.Listen("tcp", s.address)
+	}
 	if err != nil {
 		t.Error(err)
 		return

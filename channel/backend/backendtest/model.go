@@ -43,7 +43,7 @@ type modelGroup struct {
 	expected  map[string]bool         // accepted since it was made
 	reached   map[string]bool         // received by some member
 	holder    map[string]*modelMember // received and not acked
-	settled   map[string]bool         // acked, and the member then left in order
+	settled   map[string]*modelMember // acked, and that member then left in order
 	checker   *orderChecker           // of an ordered log
 	members   []*modelMember
 }
@@ -116,7 +116,7 @@ func (m *model) step() {
 func (m *model) addGroup(log string) {
 	g := &modelGroup{
 		log: log, name: fmt.Sprint("g", len(m.groups)), expected: make(map[string]bool), reached: make(map[string]bool),
-		holder: make(map[string]*modelMember), settled: make(map[string]bool),
+		holder: make(map[string]*modelMember), settled: make(map[string]*modelMember),
 	}
 	if log == m.logs[1] {
 		g.checker = newOrderChecker()
@@ -176,7 +176,7 @@ func (m *model) received(s *modelMember, d *backend.Delivery) {
 	switch holder := g.holder[id]; {
 	case !g.expected[id]:
 		m.f.Errorf("group %s received %q, which was not published to it", g.name, id)
-	case g.settled[id]:
+	case g.settled[id] != nil:
 		m.f.Errorf("group %s received %s, which was acked by a member that left in order", g.name, id)
 	case holder != nil:
 		m.f.Errorf("%s received %s, which %s holds", s.order.name, id, holder.order.name)
@@ -234,7 +234,17 @@ func (m *model) settle(s *modelMember) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, id := range s.acked {
-		s.group.settled[id] = true
+		s.group.settled[id] = s
+	}
+}
+
+// unsettle allows the records acked on a connection to come again: closing a subscription does not wait for the
+// broker, so a kill may lose the acks of a member that has just left.
+func (m *model) unsettle(conn backend.Backend) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, g := range m.groups {
+		maps.DeleteFunc(g.settled, func(_ string, s *modelMember) bool { return s.conn == conn })
 	}
 }
 
@@ -256,6 +266,7 @@ func (m *model) replace(i int, kill bool) {
 		}
 	}
 	if kill && m.f.h.Kill != nil {
+		m.unsettle(m.conns[i])
 		m.f.kill(m.conns[i])
 	} else {
 		m.f.closeBackend(m.conns[i])

@@ -95,21 +95,19 @@ func ackLaterOnly(f *fixture) {
 	b := f.connect()
 	for _, ordered := range []bool{false, true} {
 		log := f.log(b, ordered, "g")
-		f.publish(b, log, ids("r", 6)...)
+		left := 6
+		f.publish(b, log, ids("r", left)...)
 		for _, closeIt := range []func(backend.Backend, backend.Subscription){
 			func(_ backend.Backend, s backend.Subscription) { f.closeSub(s) },
 			func(b backend.Backend, _ backend.Subscription) { f.closeBackend(b) },
 		} {
 			reader := f.connect()
 			sub := f.subscribe(reader, log, "g")
-			lag, err := b.Lag(f.ctx(), log, "g")
-			if err != nil {
-				f.Fatalf("Lag: %v", err)
-			}
-			ds := f.receiveN(sub, int(lag.Records))
+			ds := f.receiveN(sub, left)
 			f.ack(sub, ds[1], ds[len(ds)-1])
 			closeIt(reader, sub)
-			f.wantLag(b, log, "g", lag.Records-2)
+			left -= 2
+			f.wantLag(b, log, "g", int64(left))
 		}
 		sub := f.subscribe(b, log, "g")
 		f.ack(sub, f.receiveN(sub, 2)...)

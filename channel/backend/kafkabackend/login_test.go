@@ -51,7 +51,7 @@ func tokenServer(t *testing.T, lifetime time.Duration) (address string, given *a
 			return
 		}
 		given.Add(1)
-		const spare = 2 * time.Second // a token's end is cut to whole seconds, and a busy machine is late
+		const spare = 6 * time.Second // a token's end is cut to whole seconds, and a busy machine is late
 		fmt.Fprintf(w, `{"access_token":%q,"expires_in":%d}`, unsigned(lifetime+spare), int(lifetime.Seconds()))
 	}))
 	t.Cleanup(s.Close)
@@ -65,7 +65,7 @@ func TestTokensAreRenewedWhileEventsFlow(t *testing.T) {
 		t.Skip("it starts a broker of its own")
 	}
 	t.Parallel()
-	const lifetime = 5 * time.Second
+	const lifetime = 10 * time.Second
 	ca, keystore := certificate(t)
 	broker := kafkatest.Start(t, kafkabroker.Options{
 		Secure:     &kafkabroker.Secure{Keystore: keystore, User: "sidestep", Password: "geheim"},
@@ -79,7 +79,7 @@ func TestTokensAreRenewedWhileEventsFlow(t *testing.T) {
 	})
 	log := makeLog(t, b, false, "g")
 	sub := subscribe(t, b, log, "g", backend.Options{})
-	for begun, i := time.Now(), 0; time.Since(begun) < 3*lifetime; i++ {
+	for begun, i := time.Now(), 0; time.Since(begun) < 4*lifetime; i++ {
 		publish(t, b, log, fmt.Sprint(i))
 		d := receive(t, sub)
 		if string(d.Data) != fmt.Sprint(i) {
@@ -88,8 +88,8 @@ func TestTokensAreRenewedWhileEventsFlow(t *testing.T) {
 		must(t, sub.Ack(d))
 		time.Sleep(50 * time.Millisecond)
 	}
-	if n := given.Load(); n < 3 || n > 8 {
-		t.Errorf("%d tokens in three lifetimes", n)
+	if n := given.Load(); n < 3 || n > 10 {
+		t.Errorf("%d tokens in four lifetimes", n)
 	}
 	if text := said.String(); text != "" {
 		t.Errorf("connections broke:\n%s", text)

@@ -32,8 +32,13 @@ func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 		}
 		return err
 	})
-	_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: log, Groups: &backend.Groups{{Name: "g"}}})
-	must(t, err)
+	eventually(t, "make anew", func() error {
+		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: log, Groups: &backend.Groups{{Name: "g"}}})
+		if !errors.Is(err, backend.ErrUnavailable) { // the catalog's reader may still be starting over
+			must(t, err)
+		}
+		return err
+	})
 	publish(t, b, log, "new")
 	if d := receive(t, subscribe(t, b, log, "g", backend.Options{})); string(d.Data) != "new" {
 		t.Errorf("received %q", d.Data)

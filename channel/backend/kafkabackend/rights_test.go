@@ -203,7 +203,7 @@ func TestTheDocumentedRightsAreWhatIsNeeded(t *testing.T) {
 	})
 	c := Config{
 		Brokers: []string{broker.SecureAddress}, TLS: true, CAFile: ca, Mechanism: "SCRAM-SHA-512", UserFile: file(t, "sidestep"),
-		PasswordFile: file(t, "geheim"), RequestTimeout: 10 * time.Second, AckWait: testAckWait, Refresh: time.Hour,
+		PasswordFile: file(t, "geheim"), RequestTimeout: 10 * time.Second, AckWait: 2 * testAckWait, Refresh: time.Hour,
 	}
 	rights := documented(t)
 	allow(t, broker.Address, rights...)

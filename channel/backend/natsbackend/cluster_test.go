@@ -1,6 +1,7 @@
 package natsbackend
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -86,14 +87,13 @@ func inSync(t *testing.T, b *Backend, log string) {
 	stream, _ := subjectOf(t, b, log)
 	for _, name := range []string{stream, b.names.catalogStream()} {
 		eventually(t, "replicas", func() error {
-			s, err := b.js.Stream(ctxOf(t), name)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // nobody answers during an election
+			defer cancel()
+			s, err := b.js.Stream(ctx, name)
 			if err != nil {
 				return err
 			}
-			i, err := s.Info(ctxOf(t))
-			if err != nil {
-				return err
-			}
+			i := s.CachedInfo()
 			if i.Cluster == nil || i.Cluster.Leader == "" || len(i.Cluster.Replicas) != 2 {
 				return fmt.Errorf("stream %s: %+v", name, i.Cluster)
 			}

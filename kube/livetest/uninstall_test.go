@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -190,6 +191,46 @@ func TestAControllerThatIsStoppedFirstUninstallsTheRest(t *testing.T) {
 	in.channel()
 	in.kubectl(in.file, "delete", "-f", "-", "--cascade=foreground", "--wait=false")
 	stop()
+	in.uninstall()
+}
+
+// beforePatch runs a function before each patch of a ServiceAccount is sent.
+type beforePatch struct {
+	http.RoundTripper
+	run func()
+}
+
+func (b beforePatch) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodPatch && strings.Contains(r.URL.Path, "/serviceaccounts/") {
+		b.run()
+	}
+	return b.RoundTripper.RoundTrip(r)
+}
+
+// The garbage collector removes its finalizer whenever it gets to it, and the last requests are never repeated.
+func TestAnotherFinalizerThatGoesMeanwhileHoldsNothingUp(t *testing.T) {
+	in := fromFile(t, same)
+	account := &corev1.ServiceAccount{}
+	account.Namespace, account.Name = system, "sidestep-controller"
+	patch := func(finalizers string) {
+		p := client.RawPatch(types.StrategicMergePatchType, []byte(`{"metadata": {`+finalizers+`: ["example.dev/other"]}}`))
+		if err := in.client.Patch(context.Background(), account.DeepCopy(), p); client.IgnoreNotFound(err) != nil {
+			t.Error(err)
+		}
+	}
+	var deleting atomic.Bool
+	in.run(func(c *rest.Config) {
+		c.Wrap(func(next http.RoundTripper) http.RoundTripper {
+			return beforePatch{next, func() {
+				if deleting.Load() {
+					patch(`"$deleteFromPrimitiveList/finalizers"`)
+				}
+			}}
+		})
+	})
+	await(t, "the controller to put its finalizers on", in.finalizers(true))
+	patch(`"finalizers"`)
+	deleting.Store(true)
 	in.uninstall()
 }
 

@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 
@@ -253,12 +254,13 @@ func (u *Uninstall) freeing(ctx context.Context, o *unstructured.Unstructured) (
 	if err = u.Client.Get(ctx, client.ObjectKeyFromObject(o), o); err != nil {
 		return nil, client.IgnoreNotFound(err)
 	}
-	was := o.DeepCopy()
-	if !controllerutil.RemoveFinalizer(o, Uninstalling) {
+	if !controllerutil.ContainsFinalizer(o, Uninstalling) {
 		return nil, nil
 	}
+	// The patch names only our finalizer. A whole list would be refused if another had gone meanwhile.
+	remove := client.RawPatch(types.StrategicMergePatchType, []byte(`{"metadata":{"$deleteFromPrimitiveList/finalizers":["`+Uninstalling+`"]}}`))
 	return func(ctx context.Context) error {
-		if err := u.Client.Patch(ctx, o, client.MergeFrom(was)); client.IgnoreNotFound(err) != nil {
+		if err := u.Client.Patch(ctx, o, remove); client.IgnoreNotFound(err) != nil {
 			return fmt.Errorf("let %s %s go: %w", o.GetKind(), o.GetName(), err)
 		}
 		return nil

@@ -11,8 +11,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
@@ -36,7 +36,7 @@ func TestNothingThatIsUninstalledIsLeftBehind(t *testing.T) {
 	}
 	var mu sync.Mutex
 	withoutRights, failed := false, map[string]bool{}
-	u.Client = interceptor.NewClient(fake.NewClientBuilder().WithScheme(runtime.NewScheme()).WithObjects(objects...).Build(), interceptor.Funcs{
+	u.Client = interceptor.NewClient(fake.NewClientBuilder().WithScheme(clientgoscheme.Scheme).WithObjects(objects...).Build(), interceptor.Funcs{
 		Patch: func(ctx context.Context, c client.WithWatch, o client.Object, p client.Patch, opts ...client.PatchOption) error {
 			kind := o.GetObjectKind().GroupVersionKind().Kind
 			if !needed[kind] {

@@ -3,6 +3,7 @@ package natsstore
 import (
 	"errors"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/brokertest"
 )
 
 // run starts a server on a port (-1: any) and a folder of its own, and returns the port.
@@ -35,7 +37,7 @@ func stop(s *server.Server) {
 }
 
 func TestABucketIsMadeAnewWhenTheServerHasLostAll(t *testing.T) {
-	srv, port := run(t, -1)
+	srv, port := run(t, int(netip.MustParseAddrPort(brokertest.FreeAddress(t)).Port()))
 	conn, err := nats.Connect(srv.ClientURL(), nats.MaxReconnects(-1), nats.ReconnectWait(10*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)

@@ -86,8 +86,15 @@ func newStage(t *testing.T, flows string, flags ...string) (*stage, context.Cont
 			t.Error(err)
 		}
 	})
-	tab, stop := browse(ctx, chromium, t.TempDir())
-	t.Cleanup(stop)
+	profile := t.TempDir()
+	tab, stop := browse(ctx, chromium, profile)
+	t.Cleanup(func() {
+		stop()
+		// The browser's child processes outlive it for a moment, and may still make files.
+		for end := time.Now().Add(10 * time.Second); os.RemoveAll(profile) != nil && time.Now().Before(end); {
+			time.Sleep(50 * time.Millisecond)
+		}
+	})
 	return s, tab
 }
 
@@ -215,7 +222,9 @@ func TestSendADeadLetterAgain(t *testing.T) {
 		says("#note", "1 sent again."), says("h1", "1 dead letter"))
 	wantCalls(t, s, "ship", 1) // the one that was chosen
 	do(t, tab,                 // whoever is asked may say no
-		click(`[data-do="drop"]`), says("#question", "Drop 1 dead letter?"), click(`#question [value="no"]`), until(`!document.querySelector("#question").open`),
+		click(`[data-do="drop"]`), says("#question", "Drop 1 dead letter?"),
+		chromedp.Evaluate(`document.querySelector("#question").onclose = () => { window.answered = true }; 0`, nil),
+		click(`#question [value="no"]`), until(`window.answered`), // the event comes a frame after the click
 		says("h1", "1 dead letter"),
 		click(`[data-do="drop"]`), click(`#question [value="yes"]`), says("#note", "1 dropped."), says("h1", "No dead letter"))
 	wantCalls(t, s, "ship", 1)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -29,6 +30,7 @@ func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())
 	}
+	http.DefaultClient.Transport = new(http.Transport) // a test server that ends closes the connections of the default one
 	os.Exit(kafkatest.Run(m))
 }
 

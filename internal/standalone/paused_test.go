@@ -42,13 +42,16 @@ func TestAPausedStepStaysPausedUntilItIsResumed(t *testing.T) {
 	api = &adminapi.Client{URL: r.admin, HTTP: client}
 	r.accept("/default/greet-kn-sequence-0", "4")
 	s.wantDelivered("first", "4")
+	eventually(t, "four events to wait", func() bool {
+		steps, err = api.Flows(t.Context(), adminapi.Choice{Flow: "greet"})
+		return err == nil && len(steps) == 2 && steps[1].Lag == 4
+	})
 	time.Sleep(time.Second)
 	if got := s.got("second"); len(got) > 0 {
 		t.Errorf("the paused step got %v", got)
 	}
-	steps, err = api.Flows(t.Context(), adminapi.Choice{Flow: "greet"})
-	if err != nil || len(steps) != 2 || steps[0].Paused || !steps[1].Paused || steps[1].Lag != 4 || steps[1].Oldest == nil {
-		t.Errorf("flows are %+v, %v", steps, err)
+	if steps[0].Paused || !steps[1].Paused || steps[1].Oldest == nil {
+		t.Errorf("flows are %+v", steps)
 	}
 	if steps, err = api.Resume(t.Context(), adminapi.Choice{Flow: "greet"}); err != nil || len(steps) != 2 || steps[1].Paused {
 		t.Errorf("resumed are %+v, %v", steps, err)
@@ -59,11 +62,24 @@ func TestAPausedStepStaysPausedUntilItIsResumed(t *testing.T) {
 	}
 }
 
-// A step that takes one event at a time gets no more of those that wait for a place there.
+// weakYAML is a flow with one step, at the address %s, that takes two events at a time.
+const weakYAML = `apiVersion: v1
+kind: Service
+metadata: {name: weak, annotations: {sidestep.dev/address: "%s", sidestep.dev/max-in-flight: "2"}}
+---
+apiVersion: flows.knative.dev/v1
+kind: Sequence
+metadata: {name: flow}
+spec:
+  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel}
+  steps: [{ref: {apiVersion: v1, kind: Service, name: weak}}]
+`
+
+// A step that takes few events at a time gets no more of those that wait for a place there.
 func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.write("flow.yaml", sequenceYAML("flow", "Never", s.step("slow")))
+	s.write("flow.yaml", fmt.Sprintf(weakYAML, s.step("slow")))
 	r := s.start()
 	api := &adminapi.Client{URL: r.admin, HTTP: client}
 	release := s.stall("slow")
@@ -78,7 +94,7 @@ func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 	}
 	release()
 	eventually(t, "nothing to be under way", func() bool { return r.metric("sidestep_records_in_flight 0") })
-	if n := len(s.got("slow")); n == 0 || n > 50 {
+	if n := len(s.got("slow")); n == 0 || n > 2 {
 		t.Errorf("%d events were delivered after the pause began, want those alone that were at the step", n)
 	}
 	if _, err := api.Resume(t.Context(), adminapi.Choice{All: true}); err != nil {
@@ -101,18 +117,7 @@ func TestAStepGetsNoMoreAtATimeThanItsServiceSays(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	t.Cleanup(weak.Close)
-	const flow = `apiVersion: v1
-kind: Service
-metadata: {name: weak, annotations: {sidestep.dev/address: "%s", sidestep.dev/max-in-flight: "2"}}
----
-apiVersion: flows.knative.dev/v1
-kind: Sequence
-metadata: {name: flow}
-spec:
-  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel}
-  steps: [{ref: {apiVersion: v1, kind: Service, name: weak}}]
-`
-	s.write("flow.yaml", fmt.Sprintf(flow, weak.URL))
+	s.write("flow.yaml", fmt.Sprintf(weakYAML, weak.URL))
 	r := s.start()
 	for i := range 100 {
 		r.accept("/default/flow-kn-sequence-0", fmt.Sprint(i))

@@ -140,6 +140,7 @@ data:
 
 	files("false", "round-robin")
 	eventually(t, "the files to be applied", func() bool { return r.metric(`sidestep_reloads_total{result="applied"} 1`) })
+	eventually(t, "the last chain to be reported", func() bool { return r.metric(`sidestep_records_in_flight 0`) })
 	_, before := r.get("/metrics")
 	r.accept("/default/seq-kn-sequence-0", "after")
 	s.wantDelivered("b", "after")

@@ -93,6 +93,9 @@ func TestWhatWaitsIsReturnedToPlainLogs(t *testing.T) {
 	if status, err := r.sendData("/default/fan", "large", strings.Repeat("x", large)); status != http.StatusAccepted || err != nil {
 		t.Fatalf("status %d, %v", status, err)
 	}
+	for _, path := range []string{"/step", "/reply", "/sink"} {
+		eventually(t, "both events to be tried at "+path, func() bool { _, calls := w.at(path); return calls >= 2 })
+	}
 	eventually(t, "all to be set aside", func() bool {
 		return r.metric(`sidestep_records_total{ending="kept"} 2`) && r.metric("sidestep_records_in_flight 0")
 	})

@@ -8,7 +8,7 @@ import (
 )
 
 // resolve has all names in this process that end in .svc.cluster.local lead to 127.0.0.1, until the
-// test ends. Dispatchers know a Service by its name.
+// test ends. Dispatchers know a Service by its name. Call it before begin: a running controller reads the resolver.
 func resolve(t *testing.T) {
 	t.Helper()
 	server, err := net.ListenPacket("udp", "127.0.0.1:0")

@@ -55,7 +55,6 @@ func (w *world) annotate(o client.Object, key, value string) {
 // flowTo makes a channel whose events go to a step behind a Service, with two dispatchers.
 func (w *world) flowTo(k *weak) (s *corev1.Service, a, b *running) {
 	w.t.Helper()
-	resolve(w.t)
 	a, b = w.dispatcher("a", "127.0.0.2"), w.dispatcher("b", "127.0.0.3")
 	s = &corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
 	s.Namespace, s.Name = w.namespace, "weak"
@@ -93,6 +92,7 @@ func load(t *testing.T, a, b *running) (stop func() int64) {
 // What a Service says that its steps take holds for all dispatchers together, and is heard while
 // they run. When the one that delivers ends, the other goes on.
 func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
+	resolve(t)
 	w, k := begin(t), newWeak(t)
 	s, a, b := w.flowTo(k)
 	stop := load(t, a, b)
@@ -156,6 +156,7 @@ func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 
 // A channel's annotation pauses its steps in all dispatchers, also in those that start later.
 func TestAPausedStepGetsNothingFromAnyDispatcher(t *testing.T) {
+	resolve(t)
 	w, k := begin(t), newWeak(t)
 	_, a, b := w.flowTo(k)
 	c := w.get("c")
@@ -192,6 +193,7 @@ func (k *weak) got(n int64) error {
 
 // Each dispatcher has the shadow get what it sends to the step, until the annotation goes.
 func TestAShadowGetsWhatAllDispatchersSend(t *testing.T) {
+	resolve(t)
 	w, k := begin(t), newWeak(t)
 	s, a, b := w.flowTo(k)
 	post := func(round string, calls int64) {

@@ -50,8 +50,8 @@ func TestNobodyMakesAChannelWithSubscribers(t *testing.T) {
 
 // A Trigger's channel has an address at the dispatchers. It leads nowhere, from outside and from a flow.
 func TestNoFlowGoesPastABroker(t *testing.T) {
-	w := begin(t)
 	resolve(t)
+	w := begin(t)
 	w.dispatcher("d-1", "127.0.0.1")
 	d := w.dispatcher("d-2", "127.0.0.2")
 	wants, dead := newLedger(t), newLedger(t)

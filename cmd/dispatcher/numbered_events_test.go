@@ -115,7 +115,7 @@ func (s *sender) deliver(ctx context.Context, i int) error {
 }
 
 // post reports whether p was accepted. Anything but 202, a 503 that says when to
-// come again, or no answer, is an error.
+// come again, a 408, or no answer, is an error.
 func (s *sender) post(ctx context.Context, p post) (bool, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url, strings.NewReader(p.data()))
 	if err != nil {
@@ -143,6 +143,9 @@ func (s *sender) post(ctx context.Context, p post) (bool, error) {
 		if n, err := strconv.Atoi(answer.Header.Get("Retry-After")); err != nil || n < 1 {
 			return false, fmt.Errorf("503 with Retry-After %q: want seconds", answer.Header.Get("Retry-After"))
 		}
+		return false, nil
+	case http.StatusRequestTimeout: // the client took a spare connection just as the dispatcher gave up on it
+		s.broken.Add(1)
 		return false, nil
 	}
 	return false, fmt.Errorf("status %d: %s", answer.StatusCode, text)

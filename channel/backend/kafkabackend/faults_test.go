@@ -314,15 +314,16 @@ func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
 	broker := kafkatest.Start(t, kafkabroker.Options{})
 	b := connectTo(t, Config{Brokers: []string{broker.Address}, Partitions: 2})
 	log := makeLog(t, b, false, "g")
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
-	defer cancel()
+	ctx, cancel := context.WithCancel(t.Context())
 	var mu sync.Mutex
 	accepted, arrived := make(map[string]bool), make(map[string]bool)
 	var publishing sync.WaitGroup
+	defer publishing.Wait()
+	defer cancel()
 	stop := make(chan struct{})
 	for w := range 16 {
 		publishing.Go(func() {
-			for i := 0; ; i++ {
+			for i := 0; ctx.Err() == nil; i++ {
 				select {
 				case <-stop:
 					return

@@ -75,6 +75,7 @@ func restricted(t *testing.T, permissions string) (c Config, trace *subjectsUsed
 	trace = &subjectsUsed{logger: logger{log: complaints.Logger()}, used: make(map[string][]string)}
 	address := runConfigured(t, `
 		listen: "ADDRESS"
+		max_traced_msg_len: 100 # quoting whole payloads takes seconds under the race detector
 		jetstream: {store_dir: "FOLDER"}
 		authorization: {users: [{user: a, password: a, `+permissions+`}]}`, trace)
 	return Config{

@@ -141,12 +141,12 @@ func (s *Server) Serve(l net.Listener) error {
 	s.mu.Lock()
 	stopped := s.stopped
 	s.listener = l
+	if s.links != nil && !stopped {
+		s.links.run() // with s.mu held, so that it is before Shutdown waits for it
+	}
 	s.mu.Unlock()
 	if stopped {
 		return nil
-	}
-	if s.links != nil {
-		s.links.run()
 	}
 	err := s.fast.Serve(l)
 	s.mu.Lock()

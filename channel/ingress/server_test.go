@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
+	"runtime"
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/ingress"
@@ -15,14 +17,18 @@ func TestShutdownDoesNotMissAServeThatHasJustBegun(t *testing.T) {
 	f := newFixture(t)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	for range 200 {
+	for i := range 1000 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		s := ingress.NewServer(f.handler, nil)
+		s.HandleLinks("/links/", http.NotFoundHandler())
 		done := make(chan error, 1)
 		go func() { done <- s.Serve(l) }()
+		for range i % 20 { // so that Shutdown meets Serve at different points
+			runtime.Gosched()
+		}
 		if err := s.Shutdown(ctx); err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,7 @@ const (
 	codeStoreFailed           = 10077
 	codeWrongLastSequence     = 10071
 	codeWrongLastConstant     = 10164 // the same, from a stream with replicas
+	codeConsumerNotMade       = 10012
 	codeConsumerExists        = 10148
 	codeConsumerNameExists    = 10013
 )

@@ -1,12 +1,15 @@
 package natsbackend
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
@@ -275,5 +278,31 @@ func TestALateGroupIsMadeAgainAfterItsDeletion(t *testing.T) {
 		if err := b.EnsureGroup(ctxOf(t), log, backend.Group{Name: "g"}); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// failsOnce refuses the first consumer, as a server does when a deleted consumer of that name still writes its file.
+type failsOnce struct {
+	jetstream.JetStream
+	failed *atomic.Bool
+}
+
+func (j failsOnce) CreateConsumer(ctx context.Context, stream string, c jetstream.ConsumerConfig) (jetstream.Consumer, error) {
+	if !j.failed.Swap(true) {
+		return nil, &jetstream.APIError{Code: 500, ErrorCode: codeConsumerNotMade, Description: "rename o.dat.tmp o.dat: no such file or directory"}
+	}
+	return j.JetStream.CreateConsumer(ctx, stream, c)
+}
+
+func TestAConsumerThatCollidesWithItsPredecessorIsMadeAgain(t *testing.T) {
+	t.Parallel()
+	b := connectIdle(t, Config{Server: startServer(t, ServerConfig{})})
+	var failed atomic.Bool
+	b.js = failsOnce{b.js, &failed}
+	log := makeLog(t, b, false, "g")
+	publish(t, b, log, "1")
+	eventually(t, "the record to be counted", left(t, b, log, "g", 1))
+	if !failed.Load() {
+		t.Error("no consumer was refused")
 	}
 }

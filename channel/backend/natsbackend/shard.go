@@ -191,6 +191,10 @@ func (s *shard) createConsumer(ctx context.Context, c jetstream.ConsumerConfig) 
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
 	defer cancel()
 	_, err = s.b.js.CreateConsumer(ctx, s.b.names.shardStream(s.number), c)
+	if hasCode(err, codeConsumerNotMade) {
+		// A consumer of this name that was just deleted may have written its state file once more, over the new one's.
+		_, err = s.b.js.CreateConsumer(ctx, s.b.names.shardStream(s.number), c)
+	}
 	return err
 }
 

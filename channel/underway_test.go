@@ -80,8 +80,9 @@ func TestWhichTriggersGetAnEventIsTold(t *testing.T) {
 			w.publish("b", typed(eventType, eventType))
 			synctest.Wait()
 		}
-		want := []string{"one from outside for ns/x", "none from x for ", "two from outside for ns/y,ns/z", "other from outside for "}
-		if told.mu.Lock(); !slices.Equal(told.found, want) {
+		// Sorted: a step may answer before the ingress has told of the event that it got.
+		want := []string{"none from x for ", "one from outside for ns/x", "other from outside for ", "two from outside for ns/y,ns/z"}
+		if told.mu.Lock(); !slices.Equal(slices.Sorted(slices.Values(told.found)), want) {
 			t.Errorf("told was %q, want %q", told.found, want)
 		}
 		told.mu.Unlock()

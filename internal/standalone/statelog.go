@@ -63,7 +63,8 @@ func (l *stateLog) turn() uint64 {
 
 // read returns the newest copy, nil if there is none. It is for the process whose turn it is.
 func (l *stateLog) read(ctx context.Context) (*stateCopy, error) {
-	ctx, cancel := context.WithTimeout(ctx, stateLogLimit)
+	// A copy that was on its way to the last reader comes only when the broker has given up on that reader.
+	ctx, cancel := context.WithTimeout(ctx, deadReader+stateLogLimit)
 	defer cancel()
 	lag, err := l.backend.Lag(ctx, l.name, stateLogGroup)
 	if err != nil {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 // natsYAML has the files use an external server.
@@ -137,6 +139,65 @@ func TestEventsThatWaitForARetryAreGoneOnWith(t *testing.T) {
 	works.Store(true)
 	a.elsewhere().start()
 	a.wantDelivered("step", ids("e", 50)...)
+}
+
+// A copy that is on its way to a process that stops is delivered again only after the broker's ack wait.
+func TestASuccessorWaitsForACopyThatNobodyGaveBack(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes as long as an ack wait")
+	}
+	t.Parallel()
+	broker := startServer(t, server.Options{})
+	a := newSite(t)
+	a.write("flow.yaml", sequenceYAML("flow", "Always", a.step("step"))+natsYAML(broker))
+	first := a.start()
+	a.awaitStateLog()
+	first.stop()
+	if err := first.end(); err != nil {
+		t.Fatal(err)
+	}
+	held := takeStateCopy(t, broker)
+	defer time.AfterFunc(2*time.Second, func() { _ = held.InProgress() }).Stop() // the wait ends well after the start
+	if logs := a.elsewhere().start().logs.String(); !strings.Contains(logs, "going on with the events that an earlier process has left") {
+		t.Errorf("the successor did not go on from the copy:\n%s", logs)
+	}
+}
+
+// takeStateCopy fetches the copy of a state from the broker, and does not settle it.
+func takeStateCopy(t *testing.T, broker *server.Server) jetstream.Msg {
+	t.Helper()
+	conn, err := nats.Connect(broker.ClientURL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	js, err := jetstream.New(conn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var held jetstream.Msg
+	for name := range js.StreamNames(t.Context()).Name() {
+		stream, err := js.Stream(t.Context(), name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for info := range stream.ListConsumers(t.Context()).Info() {
+			if info.Config.Description != stateLogGroup {
+				continue
+			}
+			consumer, err := stream.Consumer(t.Context(), info.Name)
+			if err == nil {
+				held, err = consumer.Next(jetstream.FetchMaxWait(patience))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if held == nil {
+		t.Fatal("the broker has no copy of the state")
+	}
+	return held
 }
 
 func TestAProcessThatComesBackDoesNotTakeTheEventsOfItsSuccessor(t *testing.T) {

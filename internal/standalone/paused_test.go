@@ -75,7 +75,7 @@ spec:
   steps: [{ref: {apiVersion: v1, kind: Service, name: weak}}]
 `
 
-// A step that takes few events at a time gets no more of those that wait for a place there.
+// After a pause, a step with max-in-flight gets none of the events that are queued for it.
 func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -82,10 +82,14 @@ func TestNATSSettingsAreThoseOfTheConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close(ctx)
-	for _, log := range []string{"a/1", "a/2", "a/3", "a/4", "a/5"} {
+	logs := []string{"a/1", "a/2", "a/3", "a/4", "a/5"}
+	for _, log := range logs {
 		if _, err := b.EnsureLog(ctx, backend.Log{Name: log}); err != nil {
 			t.Fatal(err)
 		}
+	}
+	// Only now: a publish has the anchor's consumer made, and the server has a data race if that meets a change of the stream.
+	for _, log := range logs {
 		if err := b.Publish(ctx, log, &backend.Record{Data: []byte("1")}); err != nil {
 			t.Fatal(err)
 		}

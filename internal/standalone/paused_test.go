@@ -62,10 +62,11 @@ func TestAPausedStepStaysPausedUntilItIsResumed(t *testing.T) {
 	}
 }
 
-// weakYAML is a flow with one step, at the address %s, that takes two events at a time.
-const weakYAML = `apiVersion: v1
+// weakYAML is a flow with one step, whose Service has an annotation that limits it.
+func weakYAML(address, limit, value string) string {
+	return fmt.Sprintf(`apiVersion: v1
 kind: Service
-metadata: {name: weak, annotations: {sidestep.dev/address: "%s", sidestep.dev/max-in-flight: "2"}}
+metadata: {name: weak, annotations: {sidestep.dev/address: "%s", sidestep.dev/%s: "%s"}}
 ---
 apiVersion: flows.knative.dev/v1
 kind: Sequence
@@ -73,13 +74,14 @@ metadata: {name: flow}
 spec:
   channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel}
   steps: [{ref: {apiVersion: v1, kind: Service, name: weak}}]
-`
+`, address, limit, value)
+}
 
 // After a pause, a step with max-in-flight gets none of the events that are queued for it.
 func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.write("flow.yaml", fmt.Sprintf(weakYAML, s.step("slow")))
+	s.write("flow.yaml", weakYAML(s.step("slow"), "max-in-flight", "2"))
 	r := s.start()
 	api := &adminapi.Client{URL: r.admin, HTTP: client}
 	release := s.stall("slow")
@@ -117,7 +119,7 @@ func TestAStepGetsNoMoreAtATimeThanItsServiceSays(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	t.Cleanup(weak.Close)
-	s.write("flow.yaml", fmt.Sprintf(weakYAML, weak.URL))
+	s.write("flow.yaml", weakYAML(weak.URL, "max-in-flight", "2"))
 	r := s.start()
 	for i := range 100 {
 		r.accept("/default/flow-kn-sequence-0", fmt.Sprint(i))
@@ -132,24 +134,13 @@ func TestAStepGetsNoMoreAtATimeThanItsServiceSays(t *testing.T) {
 func TestAStepGetsNoMoreASecondThanItsServiceSays(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	const flow = `apiVersion: v1
-kind: Service
-metadata: {name: weak, annotations: {sidestep.dev/address: "%s", sidestep.dev/rate: "%s"}}
----
-apiVersion: flows.knative.dev/v1
-kind: Sequence
-metadata: {name: flow}
-spec:
-  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel}
-  steps: [{ref: {apiVersion: v1, kind: Service, name: weak}}]
-`
 	var got atomic.Int64
 	weak := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		got.Add(1)
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	t.Cleanup(weak.Close)
-	s.write("flow.yaml", fmt.Sprintf(flow, weak.URL, "2/h"))
+	s.write("flow.yaml", weakYAML(weak.URL, "rate", "2/h"))
 	r := s.start()
 	for i := range 50 {
 		r.accept("/default/flow-kn-sequence-0", fmt.Sprint(i))
@@ -159,7 +150,7 @@ spec:
 	if n := got.Load(); n != 1 {
 		t.Errorf("the step got %d events at once, want 1", n)
 	}
-	s.write("flow.yaml", fmt.Sprintf(flow, weak.URL, "100"))
+	s.write("flow.yaml", weakYAML(weak.URL, "rate", "100"))
 	eventually(t, "all to be settled", r.settled)
 	if n := got.Load(); n != 50 {
 		t.Errorf("the step got %d events, want 50", n)

@@ -121,10 +121,15 @@ func eventually(t testing.TB, what string, check func() error) {
 
 // settledAll returns an error for as long as the group has records to settle.
 func settledAll(t testing.TB, b *Backend, log, group string) func() error {
+	return unsettled(t, b, log, group, 0)
+}
+
+// unsettled returns an error unless the group has so many records to settle.
+func unsettled(t testing.TB, b *Backend, log, group string, want int) func() error {
 	return func() error {
 		lag, err := b.Lag(ctxOf(t), log, group)
-		if err == nil && lag.Records != 0 {
-			err = fmt.Errorf("%d records are not settled", lag.Records)
+		if err == nil && lag.Records != int64(want) {
+			err = fmt.Errorf("%d records are not settled, want %d", lag.Records, want)
 		}
 		return err
 	}

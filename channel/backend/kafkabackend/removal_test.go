@@ -36,13 +36,7 @@ func settleTen(t *testing.T, b *Backend, log, group string, first int) {
 		}
 	}
 	must(t, sub.Close())
-	eventually(t, "commit", func() error { // Close does not wait for a broker that stalls
-		lag, err := b.Lag(ctxOf(t), log, group)
-		if err == nil && lag.Records != int64(10-first) {
-			err = fmt.Errorf("%d records are not settled, want %d", lag.Records, 10-first)
-		}
-		return err
-	})
+	eventually(t, "commit", unsettled(t, b, log, group, 10-first)) // Close does not wait for a broker that stalls
 }
 
 // removeTwice looks twice: what was not there at the first look stays at the second.

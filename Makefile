@@ -65,7 +65,7 @@ test-helm: ## follow the manual with Helm 4, which must be in PATH, on a real AP
 
 test-workflows: ## run the conformance kit and load the examples of the Open Workflow Specification: SPEC=FOLDER of a clone
 	@test -d "$(SPEC)/ctk/features" || { echo "say where the specification is: make test-workflows SPEC=FOLDER"; exit 2; }
-	SIDESTEP_WORKFLOW_SPEC=$(abspath $(SPEC)) $(GO) test -vet=off -count=1 -v -run 'ConformanceKit|ExamplesOfTheSpecification' ./internal/workflow/
+	SIDESTEP_WORKFLOW_SPEC=$(abspath $(SPEC)) $(GO) test -vet=off -count=1 -v -run 'ConformanceKit|ExamplesOfTheSpecification' ./internal/engine/workflow/
 
 e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstall (as root; about 90 minutes; EVENTING=v0.51.0 SERVING=v0.51.0: other releases of Knative)
 	hack/e2e
@@ -153,7 +153,7 @@ bench-failover: ## kill one of three processes that share 20,000 logs on a broke
 
 bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 minutes; needs java and mvn); writes hack/bench/RESULTS.md, and the tables of docs/capacity.md
 	$(GO) -C hack/bench run ./capacity -write $(CURDIR)/hack/bench/RESULTS.md
-	$(GO) generate ./internal/capacity
+	$(GO) generate ./internal/ops/capacity
 
 bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and Knative Serving (about 15 minutes); writes hack/bench/RESULTS.md
 	CGO_ENABLED=0 $(GO) -C hack/bench run ./talk -write $(CURDIR)/hack/bench/RESULTS.md

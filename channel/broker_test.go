@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/filter"
-	"github.com/sidestep-dev/sidestep/internal/testlog"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 // broker is the channel of a Broker, ns/b, and those of its Triggers: each wants events of one

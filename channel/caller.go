@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
-	"github.com/sidestep-dev/sidestep/internal/reason"
+	"github.com/sidestep-dev/sidestep/internal/base/reason"
 )
 
 // The client that has posted an event may want the flow's answer: see package callers. A task tells the caller as

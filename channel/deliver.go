@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // toStep makes one attempt to have the step process the event.

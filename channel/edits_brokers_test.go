@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 )
 
 // TestEventsFindTheirStepAfterEditsOnRealBrokers is TestEventsFindTheirStepInAnySimulatedEdit on NATS and on Kafka.

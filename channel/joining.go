@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/reason"
+	"github.com/sidestep-dev/sidestep/internal/base/reason"
 )
 
 // This file has a task's work at a join. The outcome of a Parallel's branch is a part, and so is an

@@ -14,10 +14,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/choice"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
-	"github.com/sidestep-dev/sidestep/internal/choice"
-	"github.com/sidestep-dev/sidestep/internal/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
 )
 
 // A step with AnswersWithin gets a link with each event. If it says 202, the event and the answer that somebody

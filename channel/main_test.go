@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 )
 
 func TestMain(m *testing.M) {

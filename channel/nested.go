@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
-	"github.com/sidestep-dev/sidestep/internal/scope"
+	"github.com/sidestep-dev/sidestep/internal/base/scope"
 )
 
 // A flow can be a step of another one (Subscription.Calls). Nothing waits for it: the event's Context says where to

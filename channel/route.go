@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// This file decides what an event does next, and no other file writes a legState (internal/archtest checks that).
+// This file decides what an event does next, and no other file writes a legState (internal/testing/archtest checks that).
 // task.do does the work of a leg and returns an outcome; route turns that into the next leg.
 
 // legState is where a task stands: the next leg, and that leg's inputs.

@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/trap"
+	"github.com/sidestep-dev/sidestep/internal/engine/trap"
 )
 
 // loggedTraps are the traps that the log has named. Each is named once, when the first event meets it.

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // An event that has to wait does so in its task if that is short, and not many do. Otherwise it is

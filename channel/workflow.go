@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/workflow"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // A workflow is one step, whose work is an interpreter. Its run stays in memory while it works, so a quick run costs the

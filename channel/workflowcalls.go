@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/panics"
-	"github.com/sidestep-dev/sidestep/internal/workflow"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // workflowCall is one attempt at an effect of a workflow. Beside other calls it has a goroutine, which touches nothing of

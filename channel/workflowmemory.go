@@ -9,8 +9,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/budget"
-	"github.com/sidestep-dev/sidestep/internal/workflow"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // workflows is what the runs of all workflows share.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // The payloads of one namespace may take as many bytes as are still free in the store, or as many

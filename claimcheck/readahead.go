@@ -5,7 +5,7 @@ import (
 	"io"
 	"sync"
 
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // readahead reads a stream and hashes it while earlier chunks are being written: reading, hashing

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
 )
 
 // DeduplicateAnnotation is ChannelSpec.Deduplicate for a Broker.

@@ -3,7 +3,7 @@ package sequence
 import (
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
 )
 
 // ErrDuration is wrapped by every error of ParseDuration.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
 )
 
 // answer is a complete response, whichever client read it.

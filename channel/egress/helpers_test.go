@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 // patience is for what must happen; what must not is not waited for.

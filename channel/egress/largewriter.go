@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/earlyanswer"
-	"github.com/sidestep-dev/sidestep/internal/shortage"
+	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/shortage"
 )
 
 // largeWriter is a connection that writes a body in larger parts than net/http, or without a copy

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
 )
 
 // sendLean makes one attempt on a kept connection, with fasthttp's parser. The connections are

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
 )
 
 // lingerStall is how long a step that has answered may read nothing before the rest of its request is given up.

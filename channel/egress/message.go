@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // outgoing is the body of a request.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 func TestAnAttemptThatPanicsGivesBackItsPlaceAndItsConnection(t *testing.T) {

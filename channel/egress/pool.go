@@ -12,8 +12,8 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/deadline"
-	"github.com/sidestep-dev/sidestep/internal/shortage"
+	"github.com/sidestep-dev/sidestep/channel/internal/deadline"
+	"github.com/sidestep-dev/sidestep/internal/base/shortage"
 )
 
 // conn is a connection to one host. It is in a pool's idle list, or in use by

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
 )
 
 // The extension attributes with which a sender delays the delivery of an event:

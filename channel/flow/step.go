@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // MaxSteps limits a chain: it has at most so many steps between two durable points.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // overhead is about how much memory a request takes beside its body: for its header, the event and

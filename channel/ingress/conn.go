@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/deadline"
+	"github.com/sidestep-dev/sidestep/channel/internal/deadline"
 )
 
 // clientConn is a connection of a Server. The server sets four deadlines for each request, and most

@@ -14,9 +14,9 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/choice"
-	"github.com/sidestep-dev/sidestep/internal/duration"
-	"github.com/sidestep-dev/sidestep/internal/spelling"
+	"github.com/sidestep-dev/sidestep/channel/internal/choice"
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/spelling"
 )
 
 // A request says in the query of the link what it wants, as most systems that call back can be given nothing but a URL.

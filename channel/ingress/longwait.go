@@ -12,7 +12,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // A connection of fasthttp has 36 KiB of buffers while its request is served. So a request that has to wait for

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // paced is a body with a minimum speed. An upload of 5 GiB over a slow line takes hours and must

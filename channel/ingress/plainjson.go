@@ -13,7 +13,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/workflow"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // PlainJSONType is the type of the event that a workflow makes of a request without one.

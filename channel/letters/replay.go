@@ -19,9 +19,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
-	"github.com/sidestep-dev/sidestep/internal/panics"
-	"github.com/sidestep-dev/sidestep/internal/scope"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // Delivered events are replayed as dead letters are redriven, past the channel's log, but they stay

@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest"
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest/s3server"
-	"github.com/sidestep-dev/sidestep/internal/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 func openS3(t *testing.T, c blobstore.S3Config) claimcheck.Store {

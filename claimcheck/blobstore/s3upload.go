@@ -15,7 +15,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/internal/storeio"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // Objects are uploaded by ourselves rather than by the client library's manager of transfers. That

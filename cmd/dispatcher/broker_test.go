@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // TestKillingTheBrokerLosesNoAcceptedEvent: while the broker is dead ingress

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // These tests kill dispatcher, sidecars and steps at random while numbered events

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 func TestTheCallerAndTheLinkOfARemovedFlowHearThatItsEventsWereDropped(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/spelling"
+	"github.com/sidestep-dev/sidestep/internal/base/spelling"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 // joinedEvents is a step that keeps the joined events that it gets, by their subject and id.

@@ -24,7 +24,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/sidestep-dev/sidestep/internal/version"
+	"github.com/sidestep-dev/sidestep/internal/base/version"
 )
 
 // Exit statuses.

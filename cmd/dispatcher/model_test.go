@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/flowmodel"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
 )
 
 // The histories of the reference model, with a real dispatcher and a real broker that are killed.

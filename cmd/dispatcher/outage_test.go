@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/brokertest/kafkatest"
-	"github.com/sidestep-dev/sidestep/internal/kafkabroker"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 // outside is a broker that is not part of the dispatcher.

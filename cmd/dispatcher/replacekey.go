@@ -7,8 +7,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/signing"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/process/signing"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
 )
 

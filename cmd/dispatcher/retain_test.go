@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 // The dispatcher is killed while it delivers events and keeps them. None is lost by that, and afterwards

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // firstWithWaits is the first release with joins and late answers.

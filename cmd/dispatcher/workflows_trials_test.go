@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 // randomTasks returns tasks that take and give a number, and whose result does not depend on time.

@@ -28,7 +28,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
-	"github.com/sidestep-dev/sidestep/internal/version"
+	"github.com/sidestep-dev/sidestep/internal/base/version"
 )
 
 // Exit statuses.

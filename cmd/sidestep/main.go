@@ -1,7 +1,7 @@
 // Command sidestep shows and runs event flows, of a dispatcher on this machine or of a cluster.
 // Under the name kubectl-sidestep it is the kubectl plugin "kubectl sidestep".
 //
-// main only wires: the verbs are in internal/command, the way into a cluster is in kube/tunnel.
+// main only wires: the verbs are in internal/ops/command, the way into a cluster is in kube/tunnel.
 package main
 
 import (
@@ -10,8 +10,8 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/sidestep-dev/sidestep/internal/command"
-	"github.com/sidestep-dev/sidestep/internal/version"
+	"github.com/sidestep-dev/sidestep/internal/base/version"
+	"github.com/sidestep-dev/sidestep/internal/ops/command"
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
 )
 

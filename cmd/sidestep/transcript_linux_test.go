@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/terminal"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
 )
 
 var update = flag.Bool("update", false, "write the transcripts anew")

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
-	"github.com/sidestep-dev/sidestep/internal/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 func TestTheStepsRunInOrder(t *testing.T) {

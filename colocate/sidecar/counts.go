@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/sidestep-dev/sidestep/colocate/wire"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // counts are since the process began.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
-	"github.com/sidestep-dev/sidestep/internal/budget"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // overhead is roughly the memory that a request needs besides its data.

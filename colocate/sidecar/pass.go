@@ -17,8 +17,8 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/earlyanswer"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // ownPaths is how the paths of the sidecar itself begin, which never name a step.

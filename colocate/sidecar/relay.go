@@ -7,7 +7,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // As in a dispatcher, the next step may read a large answer while it comes (egress.Stream). An answer that is too large

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 )
 
 func TestMain(m *testing.M) { os.Exit(kafkatest.Run(m)) }

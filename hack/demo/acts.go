@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/terminal"
-	"github.com/sidestep-dev/sidestep/internal/timeline"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
 )
 
 // act is some events through one sample.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/sidestep-dev/sidestep/internal/terminal"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
 )
 
 const module = "github.com/sidestep-dev/sidestep"

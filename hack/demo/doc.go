@@ -8,7 +8,7 @@
 //	                        addresses       ^   |                 v
 //	config/samples/pictures --post----------+   | /debug/hops   pictures/
 //	                                            v
-//	                                         journal --> internal/timeline
+//	                                         journal --> internal/ops/timeline
 //
 //	go run ./hack/demo                   five acts, and it ends
 //	go run ./hack/demo --stay            the same, and then stays up

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/terminal"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
 )
 
 // limit bounds the demo once everything is built: it takes a few seconds.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/sidestep-dev/sidestep/internal/terminal"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
 )
 
 // stage is the running steps and dispatcher.

@@ -59,7 +59,7 @@ type program struct {
 // build compiles the programs of a platform into dir. What the linker is told stands in for
 // what Go would find out about the checkout, which depends on tags.
 func (r *release) build(ctx context.Context, p platform, dir string) ([]program, error) {
-	const where = "github.com/sidestep-dev/sidestep/internal/version"
+	const where = "github.com/sidestep-dev/sidestep/internal/base/version"
 	link := fmt.Sprintf("-s -w -X %s.release=%s -X '%s.commit=%s'", where, r.version, where, r.commit)
 	args := []string{"build", "-trimpath", "-buildvcs=false", "-tags=" + p.tags, "-ldflags=" + link, "-o", dir + "/"}
 	for _, name := range p.programs {

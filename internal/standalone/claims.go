@@ -10,10 +10,10 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/claims"
-	"github.com/sidestep-dev/sidestep/internal/signing"
-	"github.com/sidestep-dev/sidestep/internal/storeurl"
-	"github.com/sidestep-dev/sidestep/internal/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
+	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -26,14 +26,14 @@ type claimLedger struct {
 	lock  sync.Locker // of state
 }
 
-// Stores implements claims.Ledger.
+// Stores implements payloadstores.Ledger.
 func (l claimLedger) Stores() []string {
 	l.lock.Lock()
 	defer l.lock.Unlock()
 	return slices.Clone(l.state.ClaimStores)
 }
 
-// SetStores implements claims.Ledger.
+// SetStores implements payloadstores.Ledger.
 func (l claimLedger) SetStores(urls []string) error {
 	l.lock.Lock()
 	defer l.lock.Unlock()
@@ -55,7 +55,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	if err != nil {
 		return nil, err
 	}
-	p.claims, err = claims.Open(ctx, url, claims.Config{
+	p.claims, err = payloadstores.Open(ctx, url, payloadstores.Config{
 		Ledger: claimLedger{p.state, &p.reconciler.mu}, Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
 		Dial: func() (*nats.Conn, error) { return p.brokers.dial("sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
 		Buckets: p.Clients.Buckets,
@@ -87,5 +87,5 @@ func (p *process) claimURL(configured string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the folder for payloads: %w", err)
 	}
-	return storeurl.FolderURL(dir), nil
+	return payloadurl.FolderURL(dir), nil
 }

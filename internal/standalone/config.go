@@ -12,8 +12,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/backends"
-	"github.com/sidestep-dev/sidestep/internal/tracing"
+	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/process/tracing"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

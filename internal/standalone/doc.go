@@ -8,8 +8,8 @@
 //	                                               | the removals
 //	                                               +--> LocalPods, routing: Replica.SetPods
 //
-// The engine, its servers and the order of their end come from internal/replica, the backends are opened
-// by internal/backends and payload stores by internal/claims: a dispatcher of a cluster has the same.
+// The engine, its servers and the order of their end come from internal/process/replica, the backends are opened
+// by internal/process/backends and payload stores by internal/process/payloadstores: a dispatcher of a cluster has the same.
 //
 // A Flow that a caller gives is run in place of files: package replay does so for one event.
 //
@@ -22,7 +22,7 @@
 //
 // An object that was removed from the files drains first: a flow from its beginning to its end,
 // each channel once nothing leads to it any more. Events that are left after dispatch.drainOnDelete
-// are held until the files name it again, or a start with Config.DiscardRemoved. internal/lifecycle
+// are held until the files name it again, or a start with Config.DiscardRemoved. internal/process/lifecycle
 // decides, removal.go does it, and the deadlines in state.json say which state each removal has.
 // Where only a subscription was removed, and its channel stays, its events are moved to a log of
 // their own: leftovers.go.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // startPercent is the garbage collector's target (GOGC) during a start.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/sidestep-dev/sidestep/internal/signing"
+	"github.com/sidestep-dev/sidestep/internal/process/signing"
 )
 
 // Two processes with the same files share the groups of a broker: each event is

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // defaultPartitions returns the number of partitions of a new channel that names none.

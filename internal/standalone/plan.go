@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 )
 
 // plan joins the table that the files describe with the previous table. A channel or subscription

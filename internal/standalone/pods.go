@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/sidestep-dev/sidestep/colocate"
-	"github.com/sidestep-dev/sidestep/internal/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
-	"github.com/sidestep-dev/sidestep/internal/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 )
 
 // The files in testdata are those of released programs. Each had three events for a Sequence and for a

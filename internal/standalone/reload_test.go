@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/storeurl"
+	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 func (r *running) awaitLog(text string) {
@@ -45,7 +45,7 @@ func TestAnEditIsAppliedOnceItsPayloadStoreCanBeOpened(t *testing.T) {
 		t.Fatal(err)
 	}
 	store := filepath.Join(obstacle, "payloads")
-	s.write("config.yaml", configDataYAML("  claim-check: 'store: "+storeurl.FolderURL(store)+"'\n"))
+	s.write("config.yaml", configDataYAML("  claim-check: 'store: "+payloadurl.FolderURL(store)+"'\n"))
 	r.awaitLog("not applied")
 	s.write("broken.yaml", "kind: [")
 	r.awaitLog("broken.yaml")

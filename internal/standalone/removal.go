@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
-	"github.com/sidestep-dev/sidestep/internal/lifecycle"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 )
 
 // drainPoll is how often removals are looked at.

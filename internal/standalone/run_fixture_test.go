@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/with/kafka"
 	"github.com/sidestep-dev/sidestep/with/otlp"
 	"github.com/sidestep-dev/sidestep/with/s3"

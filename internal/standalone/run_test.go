@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 const flow = `apiVersion: flows.knative.dev/v1

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 // priced starts a step that answers with a price, and counts its events.

@@ -17,14 +17,14 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/claims"
-	"github.com/sidestep-dev/sidestep/internal/page"
-	"github.com/sidestep-dev/sidestep/internal/replica"
-	"github.com/sidestep-dev/sidestep/internal/settings"
-	"github.com/sidestep-dev/sidestep/internal/signing"
-	"github.com/sidestep-dev/sidestep/internal/telemetry"
-	"github.com/sidestep-dev/sidestep/internal/tracing"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/page"
+	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
+	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/process/settings"
+	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/process/tracing"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -38,7 +38,7 @@ type process struct {
 	set        *manifest.Set
 	state      *state
 	brokers    *brokers
-	claims     *claims.Stores
+	claims     *payloadstores.Stores
 	claimKeys  claimcheck.Keys
 	slipKey    ed25519.PrivateKey // nil: none
 	reconciler *reconciler

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 )
 
 // configDataYAML is config-sidestep with these data.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/sidestep-dev/sidestep/internal/shortage"
+	"github.com/sidestep-dev/sidestep/internal/base/shortage"
 )
 
 // healthTimeout bounds a probe.

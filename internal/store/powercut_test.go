@@ -21,8 +21,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // A process of its own runs a store under load, and strace records its writes and syncs:

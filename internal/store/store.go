@@ -18,7 +18,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/sidestep-dev/sidestep/internal/natsserver"
+	"github.com/sidestep-dev/sidestep/internal/base/natsserver"
 )
 
 // Config of a Server. Dir, Name, Listen and PasswordFile are required.

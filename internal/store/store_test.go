@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"go.uber.org/goleak"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 func TestMain(m *testing.M) {

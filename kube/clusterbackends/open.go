@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck/stores"
-	"github.com/sidestep-dev/sidestep/internal/backends"
+	"github.com/sidestep-dev/sidestep/internal/process/backends"
 	"github.com/sidestep-dev/sidestep/internal/store"
 	"github.com/sidestep-dev/sidestep/kube/secrets"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 func TestAnObjectThatCausesAPanicCountsAsDeleted(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/testlog"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 // patience is for what must happen.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 // plugin builds kubectl-sidestep.

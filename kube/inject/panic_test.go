@@ -6,7 +6,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // The library's own recovery refuses the pod, whatever failurePolicy says.

@@ -21,7 +21,7 @@ import (
 	"knative.dev/pkg/apis"
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
-	"github.com/sidestep-dev/sidestep/internal/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )

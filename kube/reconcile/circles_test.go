@@ -8,8 +8,8 @@ import (
 
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
 func TestTheCirclesOfAllDispatchersAreMerged(t *testing.T) {

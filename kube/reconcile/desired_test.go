@@ -11,8 +11,8 @@ import (
 	"knative.dev/eventing/pkg/apis/feature"
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
 func named(name string) *v1alpha1.SidestepChannel {

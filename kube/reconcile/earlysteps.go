@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 

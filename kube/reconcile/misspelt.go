@@ -10,7 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/sidestep-dev/sidestep/internal/spelling"
+	"github.com/sidestep-dev/sidestep/internal/base/spelling"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/internal/claims"
+	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
@@ -71,7 +71,7 @@ func (s *System) setSecret(ctx context.Context, url, secret string) error {
 
 // openStores opens the payload stores, and sweeps them from then on.
 func (s *System) openStores(ctx context.Context, url string, c *manifest.ClaimCheck) error {
-	stores, err := claims.Open(ctx, url, claims.Config{
+	stores, err := payloadstores.Open(ctx, url, payloadstores.Config{
 		Ledger: ledger{s}, Keys: s.Keys, TTL: c.TTL, Dial: s.Servers.Dial, Logger: s.Logger, Sync: true, Buckets: s3.Open,
 		Complete: func(ctx context.Context, url string) (string, error) {
 			s.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 	"knative.dev/pkg/apis"
 
-	"github.com/sidestep-dev/sidestep/internal/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 

@@ -16,9 +16,9 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/claims"
-	"github.com/sidestep-dev/sidestep/internal/signing"
-	"github.com/sidestep-dev/sidestep/internal/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
+	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/with/s3"
@@ -199,7 +199,7 @@ func (rb *Rollback) open(ctx context.Context) (*channel.Dispatcher, error) {
 	if err := rb.place(ctx); err != nil {
 		return nil, err
 	}
-	if s.stores, err = claims.Open(ctx, state.ClaimStores[0], claims.Config{
+	if s.stores, err = payloadstores.Open(ctx, state.ClaimStores[0], payloadstores.Config{
 		Ledger: ledger{s}, Keys: s.Keys, TTL: state.Config.ClaimCheck.TTL, Observer: telemetry.NewClaims(prometheus.NewRegistry()),
 		Dial: s.Servers.Dial, Logger: s.Logger, Sync: true, Buckets: s3.Open,
 		Complete: func(ctx context.Context, url string) (string, error) {

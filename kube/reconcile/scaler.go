@@ -18,9 +18,9 @@ import (
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
-	"github.com/sidestep-dev/sidestep/internal/panics"
-	"github.com/sidestep-dev/sidestep/internal/scaling"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
+	"github.com/sidestep-dev/sidestep/kube/internal/scaling"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -20,7 +20,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

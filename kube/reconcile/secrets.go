@@ -16,7 +16,7 @@ import (
 	"knative.dev/pkg/network"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/internal/signing"
+	"github.com/sidestep-dev/sidestep/internal/process/signing"
 	"github.com/sidestep-dev/sidestep/internal/store"
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )

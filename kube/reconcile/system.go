@@ -24,9 +24,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/backends"
-	"github.com/sidestep-dev/sidestep/internal/claims"
-	"github.com/sidestep-dev/sidestep/internal/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/watch"
@@ -82,7 +82,7 @@ type System struct {
 	Logger *slog.Logger
 
 	pool    *backends.Pool
-	stores  *claims.Stores // nil until they were opened
+	stores  *payloadstores.Stores // nil until they were opened
 	changed chan event.TypedGenericEvent[*corev1.ConfigMap]
 	filled  chan event.TypedGenericEvent[*corev1.Namespace]
 	room    atomic.Pointer[claimcheck.Checkroom] // the Checkroom of stores

@@ -12,7 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/sidestep-dev/sidestep/internal/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
 )
 
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)

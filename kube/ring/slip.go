@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
 )
 
 // Slips returns the ring of the key that dispatchers sign slips with. A change is heard of within about

@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/sidestep-dev/sidestep/internal/replica"
-	"github.com/sidestep-dev/sidestep/internal/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 

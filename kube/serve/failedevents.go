@@ -11,9 +11,9 @@ import (
 	"k8s.io/client-go/tools/events"
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
-	"github.com/sidestep-dev/sidestep/internal/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
 // failureRecorder makes Kubernetes events of CloudEvents that failed for good and went to no dead

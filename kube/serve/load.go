@@ -4,8 +4,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
-	"github.com/sidestep-dev/sidestep/internal/replica"
+	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
 // loadOf tells the controller how much this process has to do.

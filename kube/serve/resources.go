@@ -21,11 +21,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/backends"
-	"github.com/sidestep-dev/sidestep/internal/claims"
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
-	"github.com/sidestep-dev/sidestep/internal/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
+	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/with/s3"
 )
 
@@ -53,7 +53,7 @@ type resources struct {
 	namespace string
 	servers   Servers
 	pool      *backends.Pool
-	stores    *claims.Stores
+	stores    *payloadstores.Stores
 	logger    *slog.Logger
 
 	mu      sync.Mutex // guards the fields below
@@ -133,7 +133,7 @@ func (s *resources) tryOpen(ctx context.Context, keys *claimcheck.Keys, observer
 	if s.stores != nil {
 		return nil
 	}
-	s.stores, err = claims.Open(ctx, state.ClaimStores[0], claims.Config{
+	s.stores, err = payloadstores.Open(ctx, state.ClaimStores[0], payloadstores.Config{
 		Ledger: ledger{s}, Keys: keys, TTL: state.Config.ClaimCheck.TTL, Observer: observer, Dial: s.servers.Dial, Logger: s.logger, Sync: true, Buckets: s3.Open,
 		Complete: func(ctx context.Context, url string) (string, error) {
 			return s.servers.CompleteClaimStore(ctx, url, s.now().ClaimSecrets[url])

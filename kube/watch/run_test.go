@@ -20,7 +20,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
 // objects is a cache of informers that get what a test gives them.

@@ -7,8 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
 // A Service names the shadow of its steps: another one beside it, or a URL.

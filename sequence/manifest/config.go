@@ -14,8 +14,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
-	"github.com/sidestep-dev/sidestep/internal/duration"
-	"github.com/sidestep-dev/sidestep/internal/tables"
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
+	"github.com/sidestep-dev/sidestep/internal/config/tables"
 )
 
 // The backends of this version.
@@ -66,7 +66,7 @@ type Quotas struct {
 	Log, Payloads int64
 }
 
-// Tracing is the tracing part of config-observability: see internal/tracing.
+// Tracing is the tracing part of config-observability: see internal/process/tracing.
 type Tracing struct {
 	Protocol, Endpoint string
 	SamplingRate       float64

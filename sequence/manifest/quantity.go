@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
 )
 
 var errQuantity = errors.New("want a number of bytes such as 256Mi or 0.5Gi")

@@ -7,7 +7,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/trap"
+	"github.com/sidestep-dev/sidestep/internal/engine/trap"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/sidestep-dev/sidestep/internal/spelling"
+	"github.com/sidestep-dev/sidestep/internal/base/spelling"
 )
 
 // value is a YAML node with its position. Its methods report problems and go on, so that one run

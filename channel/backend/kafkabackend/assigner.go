@@ -8,7 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // assigner hands out a log's records to the members of a group. Only the group's leader has

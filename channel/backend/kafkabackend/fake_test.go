@@ -16,7 +16,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
-	"github.com/sidestep-dev/sidestep/internal/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 // startFake starts brokers in this process that end with the test.

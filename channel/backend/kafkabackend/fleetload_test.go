@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/capacity"
-	"github.com/sidestep-dev/sidestep/internal/scaling"
+	"github.com/sidestep-dev/sidestep/internal/ops/capacity"
+	"github.com/sidestep-dev/sidestep/kube/internal/scaling"
 )
 
 // seedOfLoad repeats one history of the tests in this file.

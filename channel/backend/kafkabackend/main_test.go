@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 )
 
 func TestMain(m *testing.M) { os.Exit(kafkatest.Run(m)) }

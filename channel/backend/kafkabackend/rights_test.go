@@ -16,8 +16,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
-	"github.com/sidestep-dev/sidestep/internal/brokertest/kafkatest"
-	"github.com/sidestep-dev/sidestep/internal/kafkabroker"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 // right is one operation on some resources.

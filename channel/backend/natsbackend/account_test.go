@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testlog"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 // runConfigured runs a server with a configuration file in its own language. ADDRESS in

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // An embedded server with SyncAlways settles records more slowly than it takes new ones, as it syncs a file

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/testlog"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 // The next process knows the acks of the process before. The files are deleted when the server has settled

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/natsserver"
+	"github.com/sidestep-dev/sidestep/internal/base/natsserver"
 )
 
 // A side log has one group, and the server removes a record once the group has settled it. So all records

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testlog"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 // deleteByHand deletes a group's consumer as "nats consumer rm" does.

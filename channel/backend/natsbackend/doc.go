@@ -23,7 +23,7 @@
 //     until they get a record: lategroups.go
 //   - connections and logins: dial.go, credentials.go
 //   - the embedded server: server.go; workarounds for its faults after a kill: repair.go,
-//     tombstones/, anchor.go, lastmessage.go; its memory and its shared syncs: internal/natsserver
+//     tombstones/, anchor.go, lastmessage.go; its memory and its shared syncs: internal/base/natsserver
 //   - losses on the server: emptied.go, purged.go, deletedconsumers.go
 //   - quotas: quota.go, usage.go
 //

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // TestMain also makes the test binary the broker that tests kill, and a process

@@ -16,7 +16,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
-	"github.com/sidestep-dev/sidestep/internal/testlog"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 // subjectsUsed are what clients sent to a server, and listened to.

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // A process that starts with many channels asks for all of them at once. The broker

@@ -17,7 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // buildOld makes a server of version 2.10, always in the same place: then there is

@@ -20,7 +20,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 // Server is an S3 server with an empty bucket named "claims".

@@ -9,7 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/store"
-	"github.com/sidestep-dev/sidestep/internal/kafkabroker"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 // The brokers. The embedded one is a part of the dispatcher, and its cost is in the dispatcher's.

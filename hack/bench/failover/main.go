@@ -17,7 +17,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/machine"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/section"
-	"github.com/sidestep-dev/sidestep/internal/kafkabroker"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 func main() {

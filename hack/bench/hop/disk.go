@@ -11,8 +11,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/generate"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
-	"github.com/sidestep-dev/sidestep/internal/freeport"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 // The report of `make bench-disk`.

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/steps"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
-	"github.com/sidestep-dev/sidestep/internal/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // instance is a contender that runs.

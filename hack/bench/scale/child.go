@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 // How long a start and a stop may take before they are given up, whatever the

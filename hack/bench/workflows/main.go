@@ -26,7 +26,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/section"
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
-	"github.com/sidestep-dev/sidestep/internal/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 func main() {

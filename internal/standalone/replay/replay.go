@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/capture"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/capture"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
-	"github.com/sidestep-dev/sidestep/internal/terminal"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/capture"
-	"github.com/sidestep-dev/sidestep/internal/terminal"
-	"github.com/sidestep-dev/sidestep/internal/timeline"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/capture"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
 )
 
 // Outcomes in a report for programs.

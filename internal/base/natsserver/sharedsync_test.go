@@ -1,0 +1,168 @@
+package natsserver
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// The power is cut in internal/store.
+
+const patience = 30 * time.Second
+
+// startUntended starts a server that syncs, with the stream "s".
+func startUntended(t *testing.T, c jetstream.StreamConfig) (*server.Server, jetstream.JetStream) {
+	t.Helper()
+	s, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, JetStream: true, StoreDir: t.TempDir(), SyncAlways: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Start()
+	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
+	conn, err := nats.Connect("", nats.InProcessServer(s))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(patience))
+	if err == nil {
+		c.Name = "s"
+		_, err = js.CreateStream(t.Context(), c)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, js
+}
+
+// startStream is startUntended for a stream that is tended once, and has stored one message since.
+func startStream(t *testing.T, c jetstream.StreamConfig, log *slog.Logger) (*server.Server, jetstream.JetStream) {
+	t.Helper()
+	s, js := startUntended(t, c)
+	err := reach(func() { tend(s, nil, log) })
+	if err == nil {
+		_, err = js.Publish(t.Context(), "s", nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, js
+}
+
+func TestOnlyStreamsThatKeepTheirMessagesShareSyncs(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		config jetstream.StreamConfig
+		shares bool
+	}{
+		"logs":          {jetstream.StreamConfig{Discard: jetstream.DiscardNew}, true},
+		"bounded logs":  {jetstream.StreamConfig{Discard: jetstream.DiscardNew, MaxMsgsPerSubject: 5, DiscardNewPerSubject: true}, true},
+		"the catalog":   {jetstream.StreamConfig{Discard: jetstream.DiscardNew, MaxMsgsPerSubject: 1}, false},
+		"a ring buffer": {jetstream.StreamConfig{MaxMsgs: 5}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, js := startStream(t, tt.config, slog.New(slog.DiscardHandler))
+			b := blocksOf(fileStreamsOf(s)[0].files, nil)
+			check := func(when string) {
+				if b.syncAlways.Load() == tt.shares || b.syncOnFlush.Load() != tt.shares {
+					t.Errorf("%s: syncAlways %v, syncOnFlush %v", when, b.syncAlways.Load(), b.syncOnFlush.Load())
+				}
+			}
+			check("at first")
+			tt.config.Name, tt.config.Subjects = "s", []string{"s", "more"}
+			_, changed := js.UpdateStream(t.Context(), tt.config)
+			if _, err := js.Publish(t.Context(), "more", nil); err != nil || changed != nil {
+				t.Fatal(changed, err)
+			}
+			check("after a change of subjects")
+		})
+	}
+}
+
+// A rollup may come between takeOver and installGate.
+func TestAStreamSyncsEachWriteUntilItHasAGate(t *testing.T) {
+	t.Parallel()
+	s, js := startUntended(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew, AllowRollup: true})
+	b := blocksOf(fileStreamsOf(s)[0].files, nil)
+	b.takeOver()
+	for range 2 {
+		if _, err := js.PublishMsg(t.Context(), &nats.Msg{Subject: "s", Header: nats.Header{"Nats-Rollup": {"sub"}}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !b.syncAlways.Load() {
+		t.Error("the stream would confirm messages that nobody syncs")
+	}
+}
+
+// A publisher that tries again is told that its message is there, wherever the killed process has left it.
+func TestTheFirstSyncCoversTheBlocksThatAKilledProcessHasFilledAtOnce(t *testing.T) {
+	t.Parallel()
+	const blocks = 6
+	s, js := startUntended(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew, MaxBytes: 127_000}) // blocks of 32 KB
+	for range blocks {
+		if _, err := js.Publish(t.Context(), "s", make([]byte, 20_000)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b := blocksOf(fileStreamsOf(s)[0].files, nil)
+	b.takeOver()
+	if names, _, err := b.unsynced(false); err != nil || len(names) != blocks {
+		t.Errorf("the first sync is of %q, %v; want %d blocks", names, err, blocks)
+	}
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
+
+func TestAMessageThatCannotBeSyncedIsNotConfirmed(t *testing.T) {
+	t.Parallel()
+	ctx, logged := context.WithCancel(t.Context())
+	defer logged()
+	log := slog.New(slog.NewTextHandler(writerFunc(func(p []byte) (int, error) { logged(); return len(p), nil }), nil))
+	s, js := startStream(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew}, log)
+	// The server goes on writing to its open file.
+	block := filepath.Join(s.StoreDir(), server.DEFAULT_GLOBAL_ACCOUNT, "streams", "s", "msgs", "1.blk")
+	if err := errors.Join(os.Remove(block), os.Mkdir(block, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	first, err := js.PublishAsync("s", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-ctx.Done():
+	case <-first.Ok():
+		t.Fatal("it is confirmed")
+	}
+	// The embedded server is started again when its health says this.
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	for {
+		_ = js.Conn().Publish("s", nil) // the stream learns of the error with its next message
+		if errs := s.Healthz(&server.HealthzOptions{Details: true}).Errors; len(errs) > 0 && strings.Contains(errs[0].Error, "write error") {
+			break
+		}
+		if !sleep.For(ctx, time.Millisecond) {
+			t.Fatal("the server is still healthy")
+		}
+	}
+	select {
+	case <-first.Ok():
+		t.Error("it is confirmed")
+	default:
+	}
+}

@@ -1,0 +1,5 @@
+//go:build gcs
+
+package payloadurl
+
+const hasGCS = true

@@ -1,0 +1,5 @@
+//go:build !azure
+
+package payloadurl
+
+const hasAzure = false

@@ -1,0 +1,89 @@
+package workflow
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
+)
+
+// span is a duration, which may be computed.
+type span struct {
+	fixed    time.Duration
+	computed template
+}
+
+var units = map[string]time.Duration{
+	"days": 24 * time.Hour, "hours": time.Hour, "minutes": time.Minute, "seconds": time.Second, "milliseconds": time.Millisecond,
+}
+
+func (c *compiler) span(n node) *span {
+	if !n.given {
+		return nil
+	}
+	known := len(c.problems)
+	if n.isObject() {
+		n.only(slices.Sorted(maps.Keys(units))...)
+	}
+	t := c.template(n)
+	if _, fixed := t.(literal); !fixed || len(c.problems) > known {
+		return &span{computed: t}
+	}
+	d, err := durationOf(n.data)
+	if err != nil {
+		n.problem("%v", err)
+	}
+	return &span{fixed: d}
+}
+
+var errDuration = errors.New("want a duration such as PT30S or {seconds: 30}")
+
+func durationOf(data any) (time.Duration, error) {
+	var sum float64
+	switch v := data.(type) {
+	case string:
+		d, err := duration.ParseISO(v)
+		if err != nil || d < 0 {
+			return 0, fmt.Errorf("%w, got %.40q", errDuration, v)
+		}
+		sum = float64(d)
+	case map[string]any:
+		for unit, amount := range v {
+			n, isNumber := gojq.ToFloat64(amount)
+			if !isNumber || !(n >= 0) || units[unit] == 0 {
+				return 0, fmt.Errorf("%w, got %.40s: %.40s", errDuration, unit, encode(amount))
+			}
+			sum += n * float64(units[unit])
+		}
+	default:
+		return 0, fmt.Errorf("%w, got %s", errDuration, kindOf(data))
+	}
+	if sum > float64(maxLife) {
+		return 0, fmt.Errorf("want %d days at most", maxLife/units["days"])
+	}
+	return time.Duration(sum), nil
+}
+
+// duration evaluates s, which may be nil.
+func (at *activation) duration(s *span) (time.Duration, error) {
+	switch {
+	case s == nil:
+		return 0, nil
+	case s.computed == nil:
+		return s.fixed, nil
+	}
+	v, err := at.evaluate(s.computed, at.frame.Input)
+	if err != nil {
+		return 0, err
+	}
+	d, err := durationOf(v.data)
+	if err != nil {
+		return 0, expressionError("%v", err)
+	}
+	return d, nil
+}

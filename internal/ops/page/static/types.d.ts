@@ -1,0 +1,258 @@
+// What the routes answer: see internal/ops/adminapi, whose comments say what each field means.
+
+interface Step {
+  flow?: string
+  kind?: string
+  channel: string
+  subscription?: string
+  name?: string
+  callsFlow?: string
+  destination?: string
+  reply?: string
+  deadLetterSink?: string
+  filter?: string
+  shadow?: string
+  url?: string
+  perKey?: boolean
+  lag: number
+  oldest?: string
+  attempts?: number
+  passed?: number
+  arrived?: number
+  waiting: number
+  later?: number
+  unanswered?: number
+  unjoined?: number
+  inFlight: number
+  deadLetters: number
+  paused: boolean
+  circle?: string
+  problem?: string
+}
+
+interface Activity {
+  channel: string
+  subscription: string
+  seconds: number
+  calls: number
+  failed: number
+  inPod: number
+  direct: number
+  tookNs: number
+  recent: number[]
+  pod?: string
+  problem?: string
+}
+
+interface Attempt {
+  channel: string
+  subscription: string
+  id: string
+  source: string
+  type: string
+  attempt: number
+  since: string
+  until?: string
+}
+
+interface Hour {
+  channel: string
+  subscription: string
+  last: string
+  calls: number[]
+  failed: number[]
+  lag: number[]
+}
+
+interface Times {
+  p50Ns: number
+  p99Ns: number
+}
+
+interface Join {
+  subscription: string
+  parts?: string[]
+  by?: string
+  withinNs?: number
+  continues?: boolean
+  answersWithinNs?: number
+  unknown?: boolean
+  keys: number
+  waits?: Wait[]
+}
+
+interface Wait {
+  key: string
+  id: string
+  runId?: string
+  until: string
+  parts: { name: string, outcome: string }[]
+  late?: string
+}
+
+interface Shadow {
+  subscription: string
+  shadow: string
+  share: number
+  name?: string
+  shadowName?: string
+  since: string
+  compared: number
+  different: number
+  failed: number
+  skipped: number
+  problem?: string
+  stepTook: Times
+  shadowTook: Times
+  differences?: { at: string, events: number, id: string, source: string, step?: string, shadow?: string }[]
+}
+
+interface Hop {
+  start: string
+  tookNs: number
+  id: string
+  source: string
+  type: string
+  trace?: string
+  bytes: number
+  reference?: boolean
+  leg: string
+  travel: string
+  namespace: string
+  channel: string
+  subscription: string
+  dest: string
+  attempt: number
+  status: number
+  error?: string
+  answer?: string
+  slow?: boolean
+  pauseNs?: number
+  answered?: boolean
+  answerId?: string
+  answerSource?: string
+  pod?: string
+  spilled?: string
+  why?: string
+  underWay?: boolean
+  step?: string
+  task?: string
+  runId?: string
+  runSource?: string
+  late?: boolean
+  ending?: string
+}
+
+interface Now {
+  state: string
+  text: string
+  since: string
+  next?: string
+  until?: string
+  because?: string
+  step?: string
+  letter?: string
+  letterSource?: string
+}
+
+interface Way {
+  hops: Hop[] | null
+  underWay?: Hop[]
+  now?: Now[]
+  cut?: boolean
+}
+
+interface Seen {
+  since: string
+  bytes: number
+  maxBytes: number
+  sample: number
+  events: Way[] | null
+  stored?: Now[]
+  older?: string
+}
+
+interface Run {
+  id: string
+  source: string
+  entry: string
+  flow?: string
+  channel: string
+  step: string
+  reason: string
+  because?: string
+  since: string
+  until?: string
+  missing?: string[]
+  cursor: string
+}
+
+interface DeadLetter {
+  channel: string
+  subscription: string
+  id: string
+  source: string
+  type: string
+  runId?: string
+  time: string
+  attempts: number
+  status: number
+  cause: string
+  reason: string
+  why?: string
+  step?: string
+  answer?: string
+  destination: string
+  answered?: boolean
+  cursor: string
+  attributes?: Record<string, string>
+  contentType?: string
+  bytes?: number
+  data?: string
+  dataError?: string
+}
+
+interface Progress {
+  of: number
+  looked: number
+  done: number
+  failed?: number
+  why?: string
+  orderLost?: boolean
+  over?: boolean
+  error?: string
+}
+
+interface Session {
+  token: string
+  payloads: boolean
+  place: string
+}
+
+/** A step with what it did in the last minute. */
+interface BusyStep extends Omit<Step, "attempts"> {
+  name: string
+  rate: number
+  calls: number
+  failed: number
+  took: number
+  recent: number[]
+  inPod: number
+  direct: number
+  pod: string
+  lastFailure: string
+  /** What it does now, for a second or more; the longest first. */
+  attempts: Attempt[]
+}
+
+/** How bad it is: 0 is well, 1 is worth a look, 2 needs one. */
+type Level = 0 | 1 | 2
+
+interface Flow {
+  name: string
+  kind: string
+  namespace: string
+  steps: BusyStep[]
+  level: Level
+  notes: string[]
+}

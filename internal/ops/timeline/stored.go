@@ -1,0 +1,145 @@
+package timeline
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+)
+
+// The store knows where a run is after any restart or edit. The hops know more of its past, and are not a moment behind.
+// So the store's word counts where the hops leave a doubt.
+
+// OfRun describes a place at which a run is stored.
+func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
+	step := terminal.Text(r.Step)
+	n := adminapi.Now{
+		ID: r.ID, Entry: r.Entry, State: adminapi.Waiting, Text: "for " + step, Since: r.Since, Because: r.Because,
+		Step: r.Step, Flow: cmp.Or(r.Flow, r.Channel), Subscription: r.Subscription, Wait: r.Wait,
+	}
+	switch r.Reason {
+	case adminapi.ForStep:
+		n.State, n.Text, n.Until = adminapi.AtStep, "at "+step+" since "+terminal.Age(now.Sub(r.Since)), r.Until
+	case adminapi.ForRetry:
+		n.Text, n.Next = "for its next attempt at "+step, r.Until
+	case adminapi.ForDelay:
+		if n.Next = r.Until; r.Until != nil {
+			n.Text = "due at " + Clock(*r.Until, now) + ", in " + terminal.Age(r.Until.Sub(now))
+		}
+	case adminapi.ForResume:
+		n.Paused, n.Text = true, step+" is paused"
+	case adminapi.ForAnswer:
+		n.Late, n.Text, n.Because, n.Until = true, "for the late answer of "+step, noAnswerYet, r.Until
+	case adminapi.ForParts:
+		if n.Text, n.Until = "in the join of "+r.Join, r.Until; len(r.Missing) > 0 {
+			n.Text += ", for " + strings.Join(r.Missing, ", ")
+		}
+		if strings.HasSuffix(r.Flow, "/"+r.Join) {
+			n.Step = "" // a Parallel's join is at no step
+		}
+	case adminapi.AsDeadLetter:
+		if n.State, n.Text = adminapi.Dead, "at "+step; r.Event != nil {
+			n.Letter, n.LetterSource = r.Event.ID, r.Event.Source
+		}
+	case adminapi.Cancelled:
+		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
+	}
+	return n
+}
+
+// clocksDiffer is how much earlier than a dispatcher the broker may date one moment.
+const clocksDiffer = time.Second
+
+// WithStored corrects where the events with one id are by all runs with that id in the store. Runs that are none of
+// these events go to Seen.Stored.
+func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
+	seen.Searched = true
+	owned := make([][]adminapi.Now, len(seen.Events))
+	someCancelled := false
+	for i := range runs {
+		n := OfRun(&runs[i], now)
+		someCancelled = someCancelled || n.State == adminapi.Cancelled
+		if at := ownerOf(seen.Events, &n); at >= 0 {
+			owned[at] = append(owned[at], n)
+		} else {
+			seen.Stored = append(seen.Stored, n)
+		}
+	}
+	for i, stored := range owned {
+		e := &seen.Events[i]
+		switch {
+		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
+		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // the hops do not tell which run was cancelled
+		case len(stored) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return inDoubt(n) || isOtherStep(n, stored) }):
+		default:
+			continue
+		}
+		for k := range stored {
+			if len(e.Now) > 0 {
+				stored[k].Seen = e.Now[0].Seen
+			}
+		}
+		e.Now = append(slices.DeleteFunc(e.Now, func(n adminapi.Now) bool {
+			return isOpen(n) || n.Letter != "" || n.State == adminapi.Done || isOtherStep(n, stored)
+		}), stored...)
+	}
+}
+
+// ownerOf returns the index of the event that a stored place belongs to, or -1. The events are the latest first.
+func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
+	for _, owns := range []func(adminapi.Event) bool{
+		func(e adminapi.Event) bool {
+			if n.State == adminapi.Cancelled {
+				return began(&e).Before(n.Since) && (slices.ContainsFunc(e.Now, isUnfinished) || !e.Last().Before(n.Since))
+			}
+			return began(&e).Before(n.Since.Add(clocksDiffer)) && slices.ContainsFunc(e.Now, isUnfinished)
+		},
+		func(e adminapi.Event) bool { // its first hops are forgotten
+			return n.State != adminapi.Cancelled && slices.ContainsFunc(e.Now, func(other adminapi.Now) bool {
+				return inDoubt(other) || isUnfinished(other) && other.Subscription == n.Subscription
+			})
+		},
+		func(e adminapi.Event) bool { // it is done, and its record is about to be settled
+			return n.State != adminapi.Cancelled && began(&e).Before(n.Since.Add(clocksDiffer)) && e.Last().After(n.Since.Add(-clocksDiffer))
+		},
+	} {
+		if at := slices.IndexFunc(events, owns); at >= 0 {
+			return at
+		}
+	}
+	return -1
+}
+
+// WithCancelled marks the open events that have the name of a cancelled run, and began before that was cancelled.
+func WithCancelled(seen *adminapi.Seen, cancelled []adminapi.Run, now time.Time) {
+	for i := range seen.Events {
+		e := &seen.Events[i]
+		first := slices.Concat(e.Hops, e.UnderWay)[0]
+		at := slices.IndexFunc(cancelled, func(r adminapi.Run) bool {
+			return r.ID == e.ID() && r.Source == cmp.Or(first.RunSource, first.Source) && first.Start.Before(r.Since)
+		})
+		if at >= 0 && (slices.ContainsFunc(e.Now, isOpen) || !e.Last().Before(cancelled[at].Since)) {
+			e.Now = []adminapi.Now{OfRun(&cancelled[at], now)}
+		}
+	}
+}
+
+func began(e *adminapi.Event) time.Time { return (&whereabouts{event: e}).first().Start }
+
+func isOpen(n adminapi.Now) bool {
+	return n.State == adminapi.Waiting || n.State == adminapi.AtStep || n.State == adminapi.NotKnown
+}
+
+func isUnfinished(n adminapi.Now) bool { return isOpen(n) || n.Letter != "" }
+
+func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
+
+// isOtherStep reports whether the store has the event for another step than the hops say, as after an edit.
+func isOtherStep(n adminapi.Now, stored []adminapi.Now) bool {
+	return n.State != adminapi.AtStep && n.Wait == "" && slices.ContainsFunc(stored, func(s adminapi.Now) bool {
+		return s.Subscription == n.Subscription && s.State == n.State && s.Wait == "" && s.Step != n.Step
+	})
+}

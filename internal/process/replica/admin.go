@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+)
+
+// readiness is the state behind /readyz. It starts not ready.
+type readiness struct {
+	begun    atomic.Bool
+	stopping atomic.Bool
+}
+
+var (
+	errStarting = errors.New("starting")
+	errStopping = errors.New("stopping")
+)
+
+func (r *readiness) check(further func() error) error {
+	switch {
+	case r.stopping.Load():
+		return errStopping
+	case !r.begun.Load():
+		return errStarting
+	case further != nil:
+		return further()
+	}
+	return nil
+}
+
+// adminHandler serves /healthz, /readyz, /metrics, the debug pages, the routes of adminapi, and
+// Life.Handlers.
+func (r *Replica) adminHandler(life *Life) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := r.ready.check(life.Ready); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	})
+	mux.Handle("GET /metrics", promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /debug/hops", guarded(life.Guard, r.hops.Serve))
+	mux.Handle("GET /debug/dead-letters", guarded(life.Guard, r.deadLetters))
+	o := &operator{r, life}
+	mux.Handle("/api/v1/", adminapi.Handler(o, guardAPI(life)))
+	history := adminapi.HistoryHandler(historian{o}, guardAPI(life))
+	mux.Handle("GET "+adminapi.EventsPath, history)
+	mux.Handle("GET "+adminapi.ActivityPath, history)
+	mux.Handle("GET "+adminapi.AttemptsPath, adminapi.AttemptsHandler(o.attempts, guardAPI(life)))
+	mux.Handle("POST "+adminapi.TryNowPath, adminapi.TryNowHandler(o.tryNow, guardAPI(life)))
+	mux.Handle("POST "+adminapi.SendPath, adminapi.SendHandler(r.send, guardAPI(life)))
+	mux.Handle("GET "+adminapi.HoursPath, adminapi.HoursHandler(r.history.Hours, guardAPI(life)))
+	mux.Handle("GET "+adminapi.ShadowsPath, adminapi.ShadowHandler(o.shadows, guardAPI(life)))
+	joins := adminapi.JoinsHandler(o, guardAPI(life))
+	mux.Handle(adminapi.JoinsPath, joins)
+	mux.Handle(adminapi.JoinsPath+"/", joins)
+	runs := adminapi.RunsHandler(o, guardAPI(life))
+	mux.Handle(adminapi.RunsPath, runs)
+	mux.Handle(adminapi.RunsPath+"/", runs)
+	replay := adminapi.ReplayHandler(o, guardAPI(life))
+	mux.Handle(adminapi.DeliveredPath, replay)
+	mux.Handle(adminapi.ReplayPath, replay)
+	for pattern, h := range life.Handlers {
+		mux.Handle(pattern, h)
+	}
+	if life.Front != nil {
+		return life.Front(mux)
+	}
+	return mux
+}

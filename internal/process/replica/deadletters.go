@@ -1,0 +1,161 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/address"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+)
+
+// letterChoice converts a choice to the engine's type.
+func letterChoice(c *adminapi.Choice) channel.LetterChoice {
+	out := channel.LetterChoice{Limit: c.Limit, After: c.After, Of: func(log string, s *channel.Subscription) bool {
+		namespace, name, _ := strings.Cut(log, "/")
+		flow, _ := flowOf(&channel.Channel{Namespace: namespace, Name: name}, s)
+		subscription := s.FullName()
+		if c.Subscription == s.UID {
+			subscription = s.UID
+		}
+		return c.Has(flow, log, subscription)
+	}}
+	if c.Reason+c.ID+c.Source+c.Type+c.Events.Names != "" || c.OlderThan > 0 {
+		before := time.Now().Add(-c.OlderThan)
+		names := c.Events.EventNames()
+		out.Fits = func(l *channel.Letter) bool {
+			return fits(c, l, before) && (names == nil || slices.Contains(names, adminapi.EventName{l.Source, l.ID}))
+		}
+	}
+	return out
+}
+
+func fits(c *adminapi.Choice, l *channel.Letter, before time.Time) bool {
+	is := func(want, got string) bool { return want == "" || want == got }
+	named := is(c.ID, l.ID) && is(c.Source, l.Source) || l.RunID != "" && is(c.ID, l.RunID) && is(c.Source, l.RunSource)
+	return named && is(c.Type, l.Type) &&
+		(is(c.Reason, string(l.Cause)) || strings.Contains(strings.ToLower(l.Reason), strings.ToLower(c.Reason))) &&
+		(c.OlderThan == 0 || !l.Time.After(before))
+}
+
+// DeadLetters implements adminapi.Operator.
+func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool) ([]adminapi.DeadLetter, error) {
+	letters, err := o.Dispatcher.Letters(ctx, letterChoice(&c))
+	if errors.Is(err, channel.ErrCursor) {
+		return nil, &adminapi.Error{Status: http.StatusBadRequest, Text: fmt.Sprintf("after is %.32q: want the cursor of a dead letter that was listed", c.After)}
+	}
+	if err != nil {
+		return nil, err
+	}
+	names, err := o.stepNames(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := make([]adminapi.DeadLetter, len(letters))
+	for i := range letters {
+		l := &letters[i]
+		all[i] = adminapi.DeadLetter{
+			DeadLetter: l.DeadLetter, Cause: string(l.Cause), Why: adminapi.Why(l.Status, l.Reason, l.Answer),
+			Step: names.of(l), Answered: l.Answered, InJoin: l.InJoin, Cursor: l.Cursor,
+		}
+		if data && l.Event != nil {
+			show(ctx, &all[i], l.Event, cmp.Or(c.DataBytes, adminapi.MaxDataBytes))
+		}
+	}
+	return all, ctx.Err()
+}
+
+// stepNames has the name that people call each step.
+type stepNames struct {
+	bySubscription map[string]*channel.Subscription // by its full name
+	byAddress      map[[2]string]string             // in a namespace
+}
+
+func (o *operator) stepNames(ctx context.Context) (stepNames, error) {
+	names := stepNames{make(map[string]*channel.Subscription), make(map[[2]string]string)}
+	_, err := o.Dispatcher.Statuses(ctx, func(_ *channel.Channel, s *channel.Subscription) bool {
+		if s != nil {
+			names.bySubscription[s.FullName()] = s
+		}
+		if s != nil && s.Subscriber != nil {
+			names.byAddress[[2]string{s.Namespace, s.Subscriber.Display()}] = s.StepName()
+		}
+		return false // a name needs no backend
+	})
+	return names, err
+}
+
+// of returns the name of the step that a dead letter failed at. After an edit of its flow, its subscription may
+// call another step.
+func (n stepNames) of(l *channel.Letter) string {
+	s := n.bySubscription[l.Subscription]
+	switch {
+	case l.Cause == channel.StepRemoved:
+		return removedStep
+	case s == nil:
+		return ""
+	case l.Answered, s.Subscriber == nil, s.Subscriber.Display() == l.Destination, s.Part.Flow == "", !strings.Contains(l.Destination, "://"):
+		return s.StepName()
+	}
+	return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], address.Short(l.Destination))
+}
+
+// show adds the event's attributes, and at most most bytes of its data.
+func show(ctx context.Context, l *adminapi.DeadLetter, e *event.Event, most int) {
+	l.ContentType, l.Bytes = e.DataContentType, e.Size()
+	l.Attributes = make(map[string]string, len(e.Attributes))
+	for _, a := range e.Attributes {
+		l.Attributes[a.Name] = a.Value
+	}
+	if e.Payload == nil {
+		l.Data = e.Data[:min(len(e.Data), most)]
+		return
+	}
+	from, err := e.Payload.Open(ctx)
+	if err == nil {
+		l.Data, err = io.ReadAll(io.LimitReader(from, int64(most)))
+		err = errors.Join(err, from.Close())
+	}
+	if err != nil {
+		l.DataError = err.Error()
+	}
+}
+
+// Redrive implements adminapi.Operator.
+func (o *operator) Redrive(ctx context.Context, c adminapi.Choice, rate float64, tell func(adminapi.Progress)) error {
+	return ended(o.Dispatcher.Redrive(ctx, letterChoice(&c), max(0, rate), progressOf(tell)))
+}
+
+// Drop implements adminapi.Operator.
+func (o *operator) Drop(ctx context.Context, c adminapi.Choice, tell func(adminapi.Progress)) error {
+	return ended(o.Dispatcher.DropLetters(ctx, letterChoice(&c), progressOf(tell)))
+}
+
+func progressOf(tell func(adminapi.Progress)) func(channel.LetterProgress) {
+	return func(p channel.LetterProgress) {
+		out := adminapi.Progress{Of: p.Of, Looked: p.Looked, Done: p.Done, Failed: p.Failed, OrderLost: p.OrderLost}
+		if p.Why != nil {
+			out.Why = p.Why.Error()
+		}
+		tell(out)
+	}
+}
+
+// ended adds the remedy to the error of an unfinished action.
+func ended(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, channel.ErrStopped):
+		return adminapi.ErrBroken
+	}
+	return fmt.Errorf("%w; the others stay among the dead letters: ask for the same again to go on", err)
+}

@@ -1,0 +1,144 @@
+package telemetry
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// A step that hangs makes no hop until its timeout ends, which may take minutes. So the attempts that are
+// under way are looked at every few seconds, and such a step is logged like a step that fails.
+const (
+	hangsFrom  = 10 * time.Second
+	hangsEvery = 2 * time.Second
+)
+
+// Attempts is the part of a channel.Dispatcher that reports its attempts, and the events that wait
+// behind them.
+type Attempts interface {
+	UnderWay(func(*channel.UnderWay))
+	Statuses(context.Context, func(*channel.Channel, *channel.Subscription) bool) ([]channel.Status, error)
+}
+
+// busyTarget is a step, a reply address or a dead letter sink that has events.
+type busyTarget struct {
+	target
+	what   string // "step charge of default/order"
+	attrs  []any
+	events int
+	// since is when it got the first of them, and until when the timeout of that attempt ends; zero: never.
+	since, until time.Time
+}
+
+// busyTargets returns the targets that have events. The target that has had an event for longest comes first.
+func busyTargets(d Attempts, longerThan time.Duration) (all []*busyTarget) {
+	now, found := time.Now(), make(map[target]*busyTarget)
+	d.UnderWay(func(u *channel.UnderWay) {
+		if u.Stores || u.Called.IsZero() || now.Sub(u.Called) < longerThan {
+			return
+		}
+		at := target{u.Subscription.UID, u.Leg}
+		b := found[at]
+		if b == nil {
+			h := &channel.Hop{Leg: u.Leg, Channel: u.Channel, Subscription: u.Subscription, Dest: u.Dest}
+			b = &busyTarget{target: at, what: subject(h), attrs: attrs(h)}
+			found[at], all = b, append(all, b)
+		}
+		if b.events++; b.since.IsZero() || u.Called.Before(b.since) {
+			if b.since = u.Called; u.Timeout > 0 {
+				b.until = u.Called.Add(u.Timeout)
+			}
+		}
+	})
+	slices.SortFunc(all, func(a, b *busyTarget) int { return a.since.Compare(b.since) })
+	return all
+}
+
+// Awaited returns which steps have events just now, in words; "" if none has.
+func Awaited(d Attempts) string {
+	const most = 3
+	all := busyTargets(d, 0)
+	var parts []string
+	for _, b := range all[:min(len(all), most)] {
+		parts = append(parts, fmt.Sprintf("%s, which has %s", b.what, events(b.events)))
+	}
+	if more := len(all) - most; more > 0 {
+		parts = append(parts, fmt.Sprintf("%d more", more))
+	}
+	return strings.Join(parts, ", and ")
+}
+
+// hanging is a target that was logged as hanging.
+type hanging struct {
+	*busyTarget
+	logAt time.Time // of the next line
+	pause int       // index of pauses
+}
+
+// TellHangs logs the steps that do not answer, until ctx ends. It must be called after Tell and Remember.
+func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
+	logged := make(map[target]*hanging)
+	for sleep.For(ctx, hangsEvery) {
+		now, still, lines := time.Now(), make(map[target]*hanging), 0
+		for _, b := range busyTargets(d, hangsFrom) {
+			h := logged[b.target]
+			if h == nil {
+				if b.leg == channel.ToStep && now.Sub(b.since) < slowTimes*m.history.meters.usual(b.uid) {
+					continue // its calls always take long
+				}
+				h = new(hanging)
+			}
+			if h.busyTarget, still[b.target] = b, h; now.Before(h.logAt) || lines == maxLines {
+				continue
+			}
+			h.logAt, lines = nextLine(now, &h.pause), lines+1
+			m.trouble.logger.Warn(b.hangs(ctx, d, now), b.attrs...)
+		}
+		for at, h := range logged {
+			if still[at] == nil && !h.logAt.IsZero() && !m.trouble.fails(at) { // else the failure is logged
+				m.trouble.logger.Info(fmt.Sprintf("%s has answered after %s", h.what, brief(now.Sub(h.since))), h.attrs...)
+			}
+		}
+		logged = still
+	}
+}
+
+// hangs says for how long a target has not answered, how many events wait for it, and when its timeout ends.
+func (b *busyTarget) hangs(ctx context.Context, d Attempts, now time.Time) string {
+	n := b.events
+	ctx, cancel := context.WithTimeout(ctx, hangsEvery)
+	defer cancel()
+	all, err := d.Statuses(ctx, func(_ *channel.Channel, s *channel.Subscription) bool { return s != nil && s.UID == b.uid })
+	if err == nil && len(all) == 1 {
+		n = max(n, int(all[0].Here()))
+	}
+	text := fmt.Sprintf("%s has not answered for %s; %s %s", b.what, brief(now.Sub(b.since)), events(n), verb(n, "waits", "wait"))
+	if !b.until.IsZero() {
+		text += "; its timeout ends in " + brief(b.until.Sub(now))
+	}
+	return text
+}
+
+// fails reports whether the last attempt at a target has failed.
+func (t *trouble) fails(at target) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.targets[at] != nil && !t.targets[at].succeeded
+}
+
+// usual returns how long a call of a step takes as a rule, 0 if it had none.
+func (s *meters) usual(uid string) time.Duration {
+	one, ok := s.all.Load(uid)
+	if !ok {
+		return 0
+	}
+	m := one.(*meter)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.usual
+}

@@ -1,0 +1,198 @@
+package telemetry
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+)
+
+// SubscriptionMetrics are the lag, the dead letters and the like of each subscription. The backend is
+// asked for them when somebody scrapes, and for the History once a minute:
+//
+//	scrape --> Collect --ask--> Run: Dispatcher.Statuses --> Collect --> the latest result
+type SubscriptionMetrics struct {
+	d       *channel.Dispatcher
+	history *History
+	ask     chan struct{} // one place
+	running atomic.Bool
+
+	mu    sync.Mutex
+	known []channel.Status
+	at    time.Time
+	next  chan struct{} // closed when more is known
+}
+
+const (
+	// standingsFresh is how old an answer may be that is given again.
+	standingsFresh = 3 * time.Second
+	// standingsWait is how long a scrape waits for the backend. With thousands of subscriptions it
+	// reports the values from the previous scrape.
+	standingsWait = 3 * time.Second
+	// standingsMost bounds one look.
+	standingsMost = time.Minute
+	// standingsRest is the pause after a look, as a multiple of its duration, and historyRest the
+	// pause before a look that only the History needs. That is a minute or more.
+	standingsRest = 4
+	historyRest   = 50
+)
+
+var bySubscription = []string{"namespace", "channel", "subscription"}
+
+func describe(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc("sidestep_subscription_"+name, help+" All dispatchers tell the same: use max, not sum.", bySubscription, nil)
+}
+
+var (
+	lagRecords  = describe("lag_records", "Events that the subscription has yet to settle, those that wait for their next attempt included.")
+	oldestAge   = describe("oldest_seconds", "For how long the oldest event has been due at the step, through all its attempts; 0 if there is none.")
+	waitingNow  = describe("waiting_records", "Events that wait in side logs for their next attempt.")
+	laterNow    = describe("later_records", "Events that say themselves that they are to be delivered later; they are no part of the lag.")
+	keptLetters = describe("dead_letters", "Dead letters in the store, as the step has no dead letter sink.")
+	roomUsed    = describe("letter_room_used", "Part of the room for dead letters in the store that is used. At 1 the subscription is paused.")
+	pausedNow   = describe("paused", "1 while the subscription is paused.")
+	waitingRuns = prometheus.NewDesc("sidestep_subscription_waiting_runs",
+		"Runs that wait for a late answer or in a join; they are no part of the lag. Only the dispatcher that leads the join counts them: use max or sum.",
+		[]string{"namespace", "channel", "subscription", "reason"}, nil)
+)
+
+// NewSubscriptionMetrics registers the metrics. Run keeps them up to date.
+func NewSubscriptionMetrics(reg prometheus.Registerer, d *channel.Dispatcher, h *History) *SubscriptionMetrics {
+	s := &SubscriptionMetrics{d: d, history: h, ask: make(chan struct{}, 1), next: make(chan struct{})}
+	reg.MustRegister(s)
+	return s
+}
+
+// Run asks the backend whenever somebody scrapes, and once a minute, until ctx ends.
+func (s *SubscriptionMetrics) Run(ctx context.Context) {
+	s.running.Store(true)
+	defer s.running.Store(false)
+	for took := time.Duration(0); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.ask:
+		case <-time.After(max(time.Minute, historyRest*took)):
+		}
+		began := time.Now()
+		limited, cancel := context.WithTimeout(ctx, standingsMost)
+		known, err := s.d.Statuses(limited, func(_ *channel.Channel, sub *channel.Subscription) bool { return sub != nil })
+		cancel()
+		s.mu.Lock()
+		if err == nil {
+			s.known, s.at = known, time.Now()
+		}
+		close(s.next)
+		s.next = make(chan struct{})
+		s.mu.Unlock()
+		if err == nil {
+			s.history.lags(known, time.Now())
+		}
+		took = time.Since(began)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(standingsRest * took):
+		}
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (s *SubscriptionMetrics) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{lagRecords, oldestAge, waitingNow, laterNow, keptLetters, roomUsed, pausedNow, waitingRuns} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (s *SubscriptionMetrics) Collect(ch chan<- prometheus.Metric) {
+	for _, st := range s.latest() {
+		if st.Unknown != nil {
+			continue
+		}
+		tell := func(d *prometheus.Desc, value float64) {
+			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, st.Channel.Namespace, st.Channel.Name, st.Subscription.Name)
+		}
+		age := 0.0
+		if !st.Unsettled.Oldest.IsZero() {
+			age = max(0, time.Since(st.Unsettled.Oldest).Seconds())
+		}
+		tell(lagRecords, float64(st.Unsettled.Records))
+		tell(oldestAge, age)
+		tell(waitingNow, float64(st.Waiting))
+		tell(laterNow, float64(st.Later))
+		tell(keptLetters, float64(st.Kept.Records))
+		tell(roomUsed, st.State.DeadLetterFill)
+		tell(pausedNow, oneIf(func() bool { return isPaused(&st) })())
+		tellWaiting := func(reason string, n int64) {
+			ch <- prometheus.MustNewConstMetric(waitingRuns, prometheus.GaugeValue, float64(n), st.Channel.Namespace, st.Channel.Name, st.Subscription.Name, reason)
+		}
+		if st.Unanswered > 0 || st.Subscription.AnswersWithin > 0 {
+			tellWaiting("answer", st.Unanswered)
+		}
+		if st.Unjoined > 0 {
+			tellWaiting("join", st.Unjoined)
+		}
+	}
+}
+
+// isPaused reports whether a subscription is paused, by somebody, as its dead letters fill their room, or for a bug.
+func isPaused(st *channel.Status) bool {
+	var full *channel.DeadLettersError
+	return st.Subscription.Paused || errors.As(st.State.Err, &full) || errors.Is(st.State.Err, panics.ErrInternal)
+}
+
+// latest waits a while for the backend's answer.
+func (s *SubscriptionMetrics) latest() []channel.Status {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.running.Load() || time.Since(s.at) < standingsFresh {
+		return s.known
+	}
+	next := s.next
+	s.mu.Unlock()
+	select {
+	case s.ask <- struct{}{}:
+	default:
+	}
+	select {
+	case <-next:
+	case <-time.After(standingsWait):
+	}
+	s.mu.Lock()
+	return s.known
+}
+
+// Waiting returns how many events the unpaused subscriptions have yet to settle, not counting
+// events that were set aside. It does not wait for the backend: it returns the count from the last
+// call if that is no older than most, and else -1.
+func (s *SubscriptionMetrics) Waiting(most time.Duration) (events int64) {
+	select {
+	case s.ask <- struct{}{}:
+	default:
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.at) > most {
+		return -1
+	}
+	unknown := 0
+	for i := range s.known {
+		switch st := &s.known[i]; {
+		case st.Unknown != nil:
+			unknown++
+		case !isPaused(st):
+			events += max(0, st.Unsettled.Records-st.Waiting)
+		}
+	}
+	if 2*unknown > len(s.known) {
+		return -1 // a broker is away
+	}
+	return events
+}

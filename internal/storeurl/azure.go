@@ -1,5 +1,0 @@
-//go:build azure
-
-package storeurl
-
-const hasAzure = true

@@ -1,5 +1,0 @@
-//go:build !gcs
-
-package storeurl
-
-const hasGCS = false

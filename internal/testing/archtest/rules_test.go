@@ -1,0 +1,320 @@
+package archtest
+
+import (
+	"slices"
+	"strings"
+)
+
+// module is the path that all of ours begin with.
+const module = "github.com/sidestep-dev/sidestep"
+
+// rule is one line that imports must not cross. Patterns are import paths, with
+// "/..." at the end for all beneath as well; ours are without the module.
+type rule struct {
+	// name is the rule, as its test is called; instead says what to do.
+	name, instead string
+	// of are the packages that the rule is about, but for those in except.
+	of, except []string
+	// deep: what their imports import counts, too.
+	deep bool
+	// never may be imported; or else only, beside a package's own kind, may.
+	never, only []string
+	// unless are those that may be imported although never names them.
+	unless []string
+	// later: there may be no such packages yet.
+	later bool
+}
+
+// std stands for the standard library in rule.only.
+const std = "std"
+
+var (
+	kubernetes = []string{"k8s.io/...", "sigs.k8s.io/...", "knative.dev/..."}
+	backends   = []string{
+		"channel/backend/faultbackend/...", "channel/backend/kafkabackend/...", "channel/backend/membackend/...",
+		"channel/backend/natsbackend/...", "channel/backend/swapbackend/...", "channel/backend/backendtest/...",
+	}
+	dataPlane = []string{"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/...", "with/..."}
+	// floors are the folders of internal/, from the lowest up.
+	floors = []string{
+		"internal/base/...", "internal/engine/...", "internal/config/...", "internal/ops/...", "internal/process/...",
+		"internal/standalone/...", "internal/store/...", "internal/testing/...",
+	}
+)
+
+// floorRule keeps a floor of internal/ from importing those above it.
+func floorRule(floor int) rule {
+	return rule{
+		name:    strings.TrimSuffix(floors[floor], "/...") + " imports no floor above it",
+		instead: "move what is needed down, or the package up",
+		of:      floors[floor : floor+1], never: floors[floor+1:],
+	}
+}
+
+var rules = []rule{
+	floorRule(0), floorRule(1), floorRule(2), floorRule(3), floorRule(4), floorRule(5), floorRule(6),
+	{
+		name:    "the lowest floor knows nothing of events",
+		instead: "move the package to internal/engine, or higher",
+		of:      floors[:1], deep: true, never: []string{"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "with/..."},
+	},
+	{
+		name:    "the engine stands on the two lowest floors alone",
+		instead: "move what it needs to internal/base or internal/engine",
+		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/..."}, deep: true, never: floors[2:],
+	},
+	{
+		name:    "the data plane has no Kubernetes in its import graph",
+		instead: "translate in kube/: API objects become a channel.Table there",
+		of:      dataPlane, deep: true, never: kubernetes,
+	},
+	{
+		name:    "only kube and cmd import Kubernetes",
+		instead: "move what needs it to kube/",
+		of:      []string{"..."}, except: []string{"kube/...", "cmd/..."}, never: kubernetes,
+	},
+	{
+		name:    "kube and cmd are imported by cmd alone",
+		instead: "move what is needed down: to channel, sequence or internal/",
+		of:      []string{"..."}, except: []string{"kube/...", "cmd/..."}, never: []string{"kube/...", "cmd/..."},
+	},
+	{
+		name:    "kube does not import cmd",
+		instead: "cmd wires only: move what is needed down",
+		of:      []string{"kube/..."}, never: []string{"cmd/..."},
+	},
+	{
+		name:    "one command does not import another",
+		instead: "cmd wires only: move what both need to internal/",
+		of:      []string{"cmd/..."}, never: []string{"cmd/..."},
+	},
+	{
+		name:    "the seam imports the standard library only",
+		instead: "keep channel/backend to types that need nothing; move logic to the engine or to a backend",
+		of:      []string{"channel/backend"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "a backend knows the seam and nothing else of ours",
+		instead: "hand what it needs to it in its Config or in a backend.Record",
+		of:      []string{"channel/backend/..."}, deep: true, never: []string{
+			"channel", "channel/event/...", "channel/egress/...", "channel/ingress/...",
+			"sequence/...", "claimcheck/...", "colocate/...", "internal/...",
+		}, unless: []string{"internal/base/sleep", "internal/base/natsserver"},
+	},
+	{
+		name:    "the changes to the NATS server know nothing of ours",
+		instead: "the embedded server and the store both use them: hand in what they need",
+		of:      []string{"internal/base/natsserver"}, deep: true, never: dataPlane, unless: []string{"internal/base/sleep"},
+	},
+	{
+		name:    "sleep, which the backends may import, needs nothing of ours",
+		instead: "keep internal/base/sleep to timers and pauses",
+		of:      []string{"internal/base/sleep"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "the Kafka transport knows nothing of groups, catalog or channels",
+		instead: "keep it to brokers, topics and records: kafkabackend knows what they are for",
+		of:      []string{"channel/backend/kafkabackend/internal/transport"}, deep: true,
+		never: dataPlane, unless: []string{"channel/backend", "internal/base/sleep"}, // the seam for its Record and its errors
+	},
+	{
+		name:    "percent-encoding needs nothing of ours",
+		instead: "keep channel/backend/percent to RFC 3986",
+		of:      []string{"channel/backend/percent"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "the engine knows neither a backend nor who calls it",
+		instead: "declare the interface in channel, and let internal/standalone or cmd put in what fits",
+		of:      []string{"channel"}, deep: true, never: slices.Concat(backends, []string{
+			"channel/ingress/...", "kube/...", "sequence/...", "internal/standalone/...", "internal/process/telemetry/...",
+			"colocate/...",
+		}),
+	},
+	{
+		name:    "the choice of a replica needs nothing of ours",
+		instead: "keep colocate/balance to numbers: hand in what it needs",
+		of:      []string{"colocate/balance"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "who places chains in pods does not know the sidecar, nor where its map came from",
+		instead: "what both sides must agree on is colocate/wire; the rest goes into colocate.Map",
+		of:      []string{"colocate"}, deep: true, never: []string{
+			"colocate/sidecar/...", "sequence/...", "kube/...", "internal/standalone/...", "internal/process/telemetry/...",
+		},
+	},
+	{
+		name:    "what the parts of the engine talk about knows none of them",
+		instead: "keep channel/flow to the table, and to what is said of an event; move what does something up to channel",
+		of:      []string{"channel/flow"}, deep: true, never: slices.Concat(backends, []string{
+			"channel", "channel/ingress/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/standalone/...", "internal/process/telemetry/...",
+		}),
+	},
+	{
+		name:    "the rooms of the engine do not know it",
+		instead: "ask the engine through a small interface, as letters.Engine does",
+		of:      []string{"channel/payload", "channel/letters", "channel/sidelog", "channel/shadow", "channel/internal/..."}, deep: true,
+		never: slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
+	},
+	{
+		name:    "event and egress do not know the engine",
+		instead: "move the type down to channel/event or channel/egress, not the logic up",
+		of:      []string{"channel/event", "channel/egress"}, deep: true,
+		never: []string{"channel", "channel/ingress/...", "sequence/...", "internal/standalone/...", "internal/process/telemetry/..."},
+	},
+	{
+		name:    "the data plane's way of an event does not know where its table came from",
+		instead: "put it into channel.Table",
+		of:      []string{"channel/..."}, deep: true, never: []string{"sequence/...", "kube/...", "internal/standalone/..."},
+	},
+	{
+		name:    "sequence is pure",
+		instead: "read files, and decode YAML, in sequence/manifest",
+		of:      []string{"sequence"}, only: []string{
+			"cmp", "crypto/md5", "encoding/hex", "errors", "fmt", "iter", "maps", "math", "math/big",
+			"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "internal/base/duration",
+		},
+	},
+	{
+		name:    "who reads a duration needs nothing of ours",
+		instead: "keep internal/base/duration a leaf",
+		of:      []string{"internal/base/duration"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "sequence and its manifests do not know how events travel",
+		instead: "they make a channel.Table; the rest is for internal/standalone",
+		of:      []string{"sequence/..."}, deep: true, never: slices.Concat(backends, []string{
+			"channel/ingress/...", "internal/standalone/...", "internal/process/telemetry/...",
+		}),
+	},
+	{
+		name:    "what controller and dispatchers say to each other is theirs alone",
+		instead: "keep kube/internal/dispatcherstatus to types that need nothing",
+		of:      []string{"kube/internal/dispatcherstatus"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "what a dispatcher offers to who runs it can be asked for by a small program",
+		instead: "keep internal/ops/adminapi to types that need nothing: internal/process/replica does what they ask for",
+		of:      []string{"internal/ops/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/duration", "internal/base/reason", "sequence"},
+	},
+	{
+		name:    "the command sidestep is small",
+		instead: "let a dispatcher find it out, and ask for it through internal/ops/adminapi",
+		of:      []string{"cmd/sidestep", "internal/ops/command", "kube/tunnel"}, deep: true, never: []string{
+			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/process/replica/...", "internal/process/telemetry/...",
+			"k8s.io/client-go/kubernetes/...", "sigs.k8s.io/controller-runtime/...", "knative.dev/...",
+			"github.com/nats-io/...", "github.com/twmb/...", "github.com/prometheus/...", "github.com/aws/...", "gocloud.dev/...",
+		}, unless: []string{"channel/address", "channel/letters/listed", "sequence"}, // which need nothing, and say how things are named and shown
+	},
+	{
+		name:    "addresses are shown without anything of ours",
+		instead: "keep channel/address a leaf: programs use it that have nothing else to do with events",
+		of:      []string{"channel/address"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "the store knows nothing of channels",
+		instead: "it keeps what a backend puts into it: that is channel/backend/natsbackend's to know",
+		of:      []string{"internal/store"}, deep: true, never: []string{
+			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "kube/...",
+		},
+	},
+	{
+		name:    "payload stores do not know where the configuration comes from",
+		instead: "hand in URLs, and a Ledger that keeps them",
+		of:      []string{"internal/process/payloadstores"}, deep: true, never: slices.Concat(backends, []string{
+			"channel/...", "sequence/...", "kube/...", "internal/standalone/...", "internal/process/replica/...",
+		}),
+	},
+	{
+		name:    "a replica does not know where its table comes from",
+		instead: "apply it from outside: kube/watch and internal/standalone do",
+		of:      []string{"internal/process/replica"}, deep: true, never: slices.Concat(backends, []string{
+			"sequence/...", "kube/...", "internal/standalone/...",
+		}), unless: []string{"sequence"}, // which is pure, and knows the names of channels
+	},
+	{
+		name:    "the controller and the dispatcher share objects and their translation, and no more",
+		instead: "move what both need to kube/watch or kube/clusterbackends",
+		of:      []string{"kube/reconcile"}, never: []string{"kube/serve/...", "internal/process/replica/..."},
+	},
+	{
+		name:    "the protocol between dispatcher and sidecar needs neither",
+		instead: "keep colocate/wire to what both must agree on",
+		of:      []string{"colocate/wire"}, deep: true, never: []string{
+			"channel", "channel/ingress/...", "claimcheck/...", "sequence/...", "internal/...", "colocate",
+			"colocate/sidecar/...", "colocate/balance/...", "kube/...",
+		}, unless: []string{"internal/base/duration", "internal/base/earlyanswer", "internal/base/panics", "internal/base/scope", "internal/base/shortage", "internal/base/sleep"},
+	},
+	{
+		name:    "the sidecar is small",
+		instead: "let the dispatcher decide, and say it in a slip",
+		of:      []string{"colocate/sidecar", "cmd/sidecar"}, deep: true, never: []string{
+			"channel", "channel/ingress/...", "claimcheck/...", "sequence/...", "colocate/balance/...", "kube/...",
+			"internal/standalone/...", "internal/process/telemetry/...",
+			"github.com/nats-io/...", "github.com/segmentio/...", "github.com/twmb/...", "github.com/prometheus/...",
+			"github.com/aws/...", "gocloud.dev/...", "go.opentelemetry.io/...", "google.golang.org/...",
+			"github.com/cloudevents/...", "k8s.io/...", "sigs.k8s.io/...", "knative.dev/...",
+		},
+	},
+	{
+		name:    "the workflow interpreter has no I/O, and does not know the engine",
+		instead: "return an Effect, and perform it in channel/workflowcalls.go",
+		of:      []string{"internal/engine/workflow"}, never: slices.Concat(dataPlane, []string{"os/...", "net/http/...", "log/...", "math/rand/...", "crypto/rand"}),
+		unless: []string{"internal/base/duration", "internal/base/spelling"},
+	},
+	{
+		name:    "budget needs nothing of ours",
+		instead: "keep internal/base/budget a leaf: hand in what it needs",
+		of:      []string{"internal/base/budget"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "what says the version needs nothing of ours",
+		instead: "keep internal/base/version a leaf",
+		of:      []string{"internal/base/version"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "only tests and developers' tools run a Kafka broker, or need a port before they listen",
+		instead: "connect to a broker that runs, with kafkabackend; listen on port 0",
+		of:      []string{"..."}, except: []string{"hack/...", "internal/testing/brokertest/...", "internal/testing/kafkabroker", "claimcheck/storetest/..."},
+		never: []string{"internal/testing/kafkabroker/...", "internal/testing/freeport"},
+	},
+	{
+		name:    "Kafka's client library stays in the Kafka backend",
+		instead: "say it in terms of channel/backend",
+		of:      []string{"..."}, except: []string{"channel/backend/kafkabackend/..."}, never: []string{"github.com/segmentio/kafka-go/..."},
+	},
+	{
+		name:    "a program that runs files compiles only the clients that it names",
+		instead: "put what needs the client into a package beneath with/, and hand it in through standalone.Clients",
+		of:      []string{"", "internal/standalone/...", "sequence/...", "hack/demo"}, deep: true, never: slices.Concat(kubernetes, []string{
+			"with/...", "github.com/aws/...", "gocloud.dev/...", "github.com/segmentio/...", "google.golang.org/grpc/...",
+		}),
+	},
+	{
+		name:    "freeport needs nothing of ours",
+		instead: "keep internal/testing/freeport a leaf",
+		of:      []string{"internal/testing/freeport"}, deep: true, only: []string{std},
+	},
+	{
+		name:    "kafkabroker needs nothing of ours but a port",
+		instead: "keep internal/testing/kafkabroker to starting and ending a process",
+		of:      []string{"internal/testing/kafkabroker"}, deep: true, only: []string{std, "internal/testing/freeport"},
+	},
+	{
+		name:    "only commands run a standalone process",
+		instead: "move what is needed out of internal/standalone, down",
+		of:      []string{"..."}, except: []string{"", "cmd/...", "internal/standalone/..."}, never: []string{"internal/standalone/..."},
+	},
+	{
+		name:    "what only tests need stays in tests",
+		instead: "import it from a _test.go file",
+		of:      []string{"..."}, except: []string{
+			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
+			"claimcheck/storetest/...", "internal/base/panics", // which asks whether it is in a test binary
+		},
+		never: []string{
+			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
+			"claimcheck/storetest/...", "internal/testing/flowmodel",
+			"testing", "net/http/httptest", "go.uber.org/goleak",
+		},
+	},
+}

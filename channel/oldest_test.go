@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -40,11 +40,12 @@ func TestTheOldestDeadLettersComeFirstHoweverOftenTheyAreLookedAt(t *testing.T) 
 		return ids
 	}
 	var all []string
-	for end := time.Now().Add(time.Minute); len(all) < n; all = listed(n) {
-		if time.Now().After(end) {
-			t.Fatalf("%d of %d are dead letters", len(all), n)
+	await.For(t, "the dead letters", func() error {
+		if all = listed(n); len(all) < n {
+			return fmt.Errorf("there are %d of %d", len(all), n)
 		}
-	}
+		return nil
+	})
 	for range 3 {
 		if got := listed(5); !slices.Equal(got, all[:5]) {
 			t.Errorf("listed are %q, want %q", got, all[:5])
@@ -53,13 +54,10 @@ func TestTheOldestDeadLettersComeFirstHoweverOftenTheyAreLookedAt(t *testing.T) 
 	if p := w.redrive(channel.LetterChoice{Limit: 7}, 0); p.Done != 7 {
 		t.Errorf("ended with %+v", p)
 	}
-	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) { // the server removes a record after its ack
-		got := listed(n)
-		if len(got) >= n-7 && slices.Equal(got[:n-7], all[7:]) {
-			break
+	await.For(t, "the server to remove what is acknowledged", func() error {
+		if got := listed(n); len(got) < n-7 || !slices.Equal(got[:n-7], all[7:]) {
+			return fmt.Errorf("left are %q, want %q", got, all[7:])
 		}
-		if time.Now().After(end) {
-			t.Fatalf("left are %q, want %q", got, all[7:])
-		}
-	}
+		return nil
+	})
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // patience is for what must happen.
@@ -104,11 +105,12 @@ func (w *wire) next(what string) arrival {
 
 func (w *wire) settled(n int) {
 	w.world.t.Helper()
-	for deadline := time.Now().Add(patience); len(w.endings()) < n; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			w.world.t.Fatalf("%d records were settled, want %d", len(w.endings()), n)
+	await.For(w.world.t, "settled records", func() error {
+		if got := len(w.endings()); got < n {
+			return fmt.Errorf("there are %d, want %d", got, n)
 		}
-	}
+		return nil
+	})
 }
 
 // httpFlow is n steps at these URLs.

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -124,7 +125,7 @@ func (m *movers) move(to string) {
 	m.Helper()
 	for _, c := range m.table {
 		uid := c.Subscriptions[0].UID
-		m.eventually("the log of "+c.Name+" moves to "+to, func() error {
+		await.For(m, "the log of "+c.Name+" moves to "+to, func() error {
 			next, err := m.swaps[0].Step(m.Context(), c.Log(), []string{uid}, to)
 			if err != nil {
 				return err
@@ -133,7 +134,7 @@ func (m *movers) move(to string) {
 				m.must(s.Set(c.Log().Name, next))
 			}
 			for _, s := range m.swaps {
-				m.eventually("a process follows", func() error {
+				await.For(m, "a process follows", func() error {
 					if !s.Joined(c.Log().Name) {
 						return errors.New("not yet")
 					}
@@ -145,19 +146,6 @@ func (m *movers) move(to string) {
 			}
 			return nil
 		})
-	}
-}
-
-func (m *movers) eventually(what string, check func() error) {
-	m.Helper()
-	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			m.Fatalf("%s: %v", what, err)
-		}
 	}
 }
 
@@ -182,7 +170,7 @@ func (m *movers) fail(round string) {
 	}
 	posting.Wait()
 	for _, c := range m.table {
-		m.eventually("all events of "+c.Name+" end", func() error {
+		await.For(m, "all events of "+c.Name+" end", func() error {
 			if left := m.worlds[0].backlog(c.Name, c.Subscriptions[0].UID).Unsettled.Records; left > 0 {
 				return fmt.Errorf("%d are left", left)
 			}
@@ -211,7 +199,7 @@ func (m *movers) want(round string, rounds int) {
 	if len(arrived) != pairs {
 		m.Errorf("%s: %d events came at their time, want %d", round, len(arrived), pairs)
 	}
-	m.eventually(round, func() error { // NATS counts a record after it has confirmed it
+	await.For(m, round, func() error { // NATS counts a record after it has confirmed it
 		retained := int64(0)
 		for _, c := range m.table {
 			retained += m.worlds[0].backlog(c.Name, c.Subscriptions[0].UID).Retained.Records

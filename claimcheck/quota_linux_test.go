@@ -10,6 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // errorRecorder is a room over a folder on a disk of 16 MiB, which is looked after.
@@ -38,15 +39,6 @@ func errorRecorder(t *testing.T, alone func() bool) *fixture {
 	return f
 }
 
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // A namespace may have as much as is free: the next one finds room.
 func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 	t.Parallel()
@@ -63,7 +55,7 @@ func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 		claims = append(claims, f.put(t, make([]byte, mib)))
 	}
 	list <- struct{}{}
-	eventually(t, "the quota to be used up", func() bool { return f.Room("team-a", mib) != nil })
+	await.For(t, "the quota to be used up", func() bool { return f.Room("team-a", mib) != nil })
 	var quota *claimcheck.QuotaError
 	if err := f.Room("team-a", mib); !errors.As(err, &quota) || !errors.Is(err, claimcheck.ErrFull) || quota.Namespace != "team-a" {
 		t.Fatalf("got %v, want that the quota of team-a is used up", err)

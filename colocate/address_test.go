@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // A Knative Service is asked who it is when there is a chain for it, and no sooner. Paths
@@ -38,7 +39,7 @@ func TestStepsOfOneAddressAreNamedByThePath(t *testing.T) {
 	w.publish(ev("1"))
 	w.settled()
 	wantStoryInAnyOrder(t, w, "step a plain stored 200; reply a plain stored 202; step b plain stored 200: replied completed")
-	w.eventually("it is asked, and used", func() bool { return fmt.Sprint(w.usable()) == "[ns/pics]" })
+	await.For(w.t, "it is asked, and used", func() bool { return fmt.Sprint(w.usable()) == "[ns/pics]" })
 	w.publish(ev("2"))
 	w.settled()
 	wantStory(t, w, "step a ns/pics stored 200; step b ns/pics colocated 200: completed")
@@ -104,7 +105,7 @@ func TestALongChainIsNotCutWhereOneSignOfLifeComesThrough(t *testing.T) {
 	w.apply()
 	w.publish(ev("1"))
 	w.settled()
-	w.eventually("it is asked, and used", func() bool { return fmt.Sprint(w.usable()) == "[ns/pics]" })
+	await.For(w.t, "it is asked, and used", func() bool { return fmt.Sprint(w.usable()) == "[ns/pics]" })
 	w.told(2)
 	w.story()
 	w.publish(ev("2"))
@@ -143,12 +144,12 @@ func TestAnAddressThatDoesNotAnswerWellIsAskedAgainWithTheNextChain(t *testing.T
 	}
 	w.publish(ev("1"))
 	w.settled()
-	w.eventually("it is asked", func() bool { return asked.Load() > 0 })
+	await.For(w.t, "it is asked", func() bool { return asked.Load() > 0 })
 	w.pods.mu.Lock()
 	d := w.pods.pods["ns/pics"]
 	d.cancel() // its time is over
 	w.pods.mu.Unlock()
-	w.eventually("nobody asks any more", func() bool {
+	await.For(w.t, "nobody asks any more", func() bool {
 		w.pods.mu.Lock()
 		defer w.pods.mu.Unlock()
 		return d.cancel == nil
@@ -156,5 +157,5 @@ func TestAnAddressThatDoesNotAnswerWellIsAskedAgainWithTheNextChain(t *testing.T
 	n := asked.Load()
 	w.publish(ev("2"))
 	w.settled()
-	w.eventually("it is asked again", func() bool { return asked.Load() > n })
+	await.For(w.t, "it is asked again", func() bool { return asked.Load() > n })
 }

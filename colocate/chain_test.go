@@ -21,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -320,13 +321,13 @@ func TestABusyPodsChainGoesOnInAnotherPod(t *testing.T) {
 	w.pod("q", nil, other)
 	w.apply("p", "q")
 	w.publish(ev("1")) // takes the place, and keeps it
-	w.eventually("step b runs", func() bool { return len(w.steps[1].calls()) == 1 })
+	await.For(w.t, "step b runs", func() bool { return len(w.steps[1].calls()) == 1 })
 	w.publish(ev("2"))
-	w.eventually("the other pod has run it", func() bool { return len(other.calls()) == 1 })
+	await.For(w.t, "the other pod has run it", func() bool { return len(other.calls()) == 1 })
 	if r := other.calls()[0]; r.Header.Get("ce-id") != "2" || r.Header.Get("ce-type") != "t>a" {
 		t.Errorf("the other pod got %v", r.Header)
 	}
-	w.eventually("it is settled", func() bool { return len(w.lines()) > 0 })
+	await.For(w.t, "it is settled", func() bool { return len(w.lines()) > 0 })
 	if n := len(w.steps[0].calls()); n != 2 {
 		t.Errorf("the step before was called %d times, want once for each event", n)
 	}
@@ -354,9 +355,9 @@ func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	w.publish(ev("1")) // from then on it is known how long b takes there
 	w.settled()
 	w.publish(ev("2"))
-	w.eventually("step b is busy", func() bool { return len(w.steps[1].calls()) == 2 })
+	await.For(w.t, "step b is busy", func() bool { return len(w.steps[1].calls()) == 2 })
 	w.publish(ev("3"))
-	w.eventually("the other pod has an event", func() bool { return len(other.calls()) > 0 })
+	await.For(w.t, "the other pod has an event", func() bool { return len(other.calls()) > 0 })
 	release()
 	w.settled()
 	if calls := other.calls(); len(calls) != 1 || calls[0].Header.Get("ce-id") != "3" {
@@ -393,11 +394,11 @@ func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 	others.apply("q")
 	others.publish(ev("other"))
 	w.publish(ev("1"))
-	w.eventually("both pods are full", func() bool { return len(w.steps[1].calls()) == 1 && len(b.calls()) == 1 })
+	await.For(w.t, "both pods are full", func() bool { return len(w.steps[1].calls()) == 1 && len(b.calls()) == 1 })
 	w.publish(ev("2"))
-	w.eventually("it waits in the other pod", func() bool { return loadOf(t, greeted(t, q), b).Queue == 1 })
+	await.For(w.t, "it waits in the other pod", func() bool { return loadOf(t, greeted(t, q), b).Queue == 1 })
 	release()
-	w.eventually("it has run there", func() bool { return len(w.lines()) == 1 })
+	await.For(w.t, "it has run there", func() bool { return len(w.lines()) == 1 })
 	if got := w.story(); !strings.Contains(got, "step b q short-circuited 200 after overload: completed") || strings.Contains(got, "spill") {
 		t.Errorf("what happened: %s", got)
 	}
@@ -426,7 +427,7 @@ func TestAPodThatIsFullAtTheDoorCostsNoAttempt(t *testing.T) {
 	for i := range n {
 		w.publish(ev(fmt.Sprint(i)))
 	}
-	w.eventually("all but one have passed", func() bool { return len(b.calls()) >= n-1 })
+	await.For(w.t, "all but one have passed", func() bool { return len(b.calls()) >= n-1 })
 	close(enough)
 	w.settled()
 	if got := len(b.calls()) + len(w.steps[1].calls()); got != n {
@@ -455,7 +456,7 @@ func TestASidecarThatDiesInMidChainLosesNothing(t *testing.T) {
 	if n := len(w.steps[2].calls()); n < 1 || n > 2 {
 		t.Errorf("the last step was called %d times", n)
 	}
-	w.eventually("the pod is not used", func() bool { return len(w.usable()) == 0 })
+	await.For(w.t, "the pod is not used", func() bool { return len(w.usable()) == 0 })
 	w.publish(ev("2"))
 	w.settled()
 	w.story()

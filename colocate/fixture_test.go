@@ -25,6 +25,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestMain(m *testing.M) {
@@ -254,7 +255,7 @@ func (w *town) apply(want ...string) {
 	if err := w.pods.SetMap(&w.m); err != nil {
 		w.t.Fatal(err)
 	}
-	w.eventually("the pods are used", func() bool { return fmt.Sprint(w.usable()) == fmt.Sprint(want) })
+	await.For(w.t, "the pods are used", func() bool { return fmt.Sprint(w.usable()) == fmt.Sprint(want) })
 	if _, err := w.d.Apply(&channel.Table{Channels: w.seq}); err != nil {
 		w.t.Fatal(err)
 	}
@@ -273,15 +274,6 @@ func (w *town) usable() []string {
 	return ids
 }
 
-func (w *town) eventually(what string, ok func() bool) {
-	w.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("it does not come to be: %s", what)
-		}
-	}
-}
-
 func (w *town) publish(e *event.Event) {
 	w.t.Helper()
 	v := w.d.Hold()
@@ -294,7 +286,7 @@ func (w *town) publish(e *event.Event) {
 // settled waits until nothing is left in any channel.
 func (w *town) settled() {
 	w.t.Helper()
-	w.eventually("all is settled", func() bool {
+	await.For(w.t, "all is settled", func() bool {
 		for _, c := range w.seq {
 			for _, s := range c.Subscriptions {
 				l, err := w.backend.Lag(w.t.Context(), c.Log().Name, s.UID)

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // The sidecar writes its load report without the package that reads it, since it is
@@ -74,12 +75,12 @@ func TestADispatcherReadsWhatASidecarSaysOfItsLoad(t *testing.T) {
 	for n, id := range []string{"1", "2", "3", "4", "5"} {
 		w.publish(ev(id))
 		// One after the other: a has places for three, and turns others away.
-		w.eventually("event "+id+" has come to b", func() bool {
+		await.For(w.t, "event "+id+" has come to b", func() bool {
 			l := loadOf(t, greeted(t, p), b)
 			return int(l.InFlight+l.Queue) == n+1
 		})
 	}
-	w.eventually("all places of b are taken, and two chains wait", func() bool {
+	await.For(w.t, "all places of b are taken, and two chains wait", func() bool {
 		l := loadOf(t, greeted(t, p), b)
 		return l.InFlight == places && l.Queue == 2
 	})

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // certified returns what gives a sidecar on loopback a new certificate, and that in PEM.
@@ -141,9 +142,9 @@ func TestHTTPSStepsRunInNoPodWithoutACertificate(t *testing.T) {
 	w.pod("p", nil, w.steps...)
 	w.apply("p")
 	w.publish(ev("1"))
-	w.eventually("the last step is called", func() bool { return len(w.steps[2].calls()) == 1 })
+	await.For(w.t, "the last step is called", func() bool { return len(w.steps[2].calls()) == 1 })
 	w.settled()
-	w.eventually("its call is told", func() bool { return len(w.stepCalls()) == 3 })
+	await.For(w.t, "its call is told", func() bool { return len(w.stepCalls()) == 3 })
 	if got := strings.Join(w.stepCalls(), "; "); !strings.Contains(got, "step b p colocated") || !strings.Contains(got, "step c plain") {
 		t.Errorf("got %s, want b in the pod and c by its address", got)
 	}
@@ -165,7 +166,7 @@ func TestASidecarWithAnotherCertificateIsNotUsed(t *testing.T) {
 	w := newTown(t, "a", "b")
 	p := w.podWithTLS("p")
 	_, p.Certificate = certified(t)
-	w.eventually("the handshake fails for the certificate", func() bool {
+	await.For(w.t, "the handshake fails for the certificate", func() bool {
 		_, err := newHandshaker().ask(t.Context(), newPod(*p))
 		if err == nil {
 			t.Fatal("the handshake succeeded")

@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // longPauses makes each refusal of a sidecar ask for a pause of an hour, so that only a wake-up ends it.
@@ -56,7 +57,7 @@ func TestARunThatWaitsForAFullPodIsWoken(t *testing.T) {
 			for i := range events {
 				w.publish(ev(fmt.Sprint(i)))
 			}
-			w.eventually("a run is refused", func() bool { return sender.refusals.Load() > 0 })
+			await.For(w.t, "a run is refused", func() bool { return sender.refusals.Load() > 0 })
 			close(enough)
 			w.told(1)
 			close(ended)

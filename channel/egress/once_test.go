@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 const okAnswer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
@@ -135,11 +137,7 @@ func (tr transport) awaitHangUp(t *testing.T, c net.Conn) {
 	if tr.secure {
 		open = func() bool { return c.SetWriteDeadline(time.Time{}) == nil } // net/http closes its end
 	}
-	for end := time.Now().Add(patience); open(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the client does not notice that the server has closed the connection")
-		}
-	}
+	await.For(t, "the client to notice that the server has closed the connection", func() bool { return !open() })
 }
 
 // The connection that a Once request opens for itself must not stay open, nor replace a kept connection.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // plain sends a request without an event's headers.
@@ -20,7 +21,7 @@ func plain(method, path, contentType string) func(*http.Request) {
 // promised waits until the dispatcher has the step's 202, and so the terms of its link.
 func (f *fixture) promised(waits int) {
 	f.t.Helper()
-	f.eventually("the step's 202", func() bool {
+	await.For(f.t, "the step's 202", func() bool {
 		return f.dispatcher.Joins(func(*channel.Channel, *channel.Subscription) bool { return true })[0].Keys == waits
 	})
 }
@@ -50,7 +51,7 @@ func TestALinkTakesAFailureAndAWishForMoreTime(t *testing.T) {
 	f.get(path+"?failed").want(t, http.StatusOK, "", "<button>Report failure")
 	f.post("", at(path+"?within=30m", false)).want(t, http.StatusOK, "", "the flow waits until 20")
 	f.post("out of\npaper", plain(http.MethodPut, path+"?failed", "text/plain")).want(t, http.StatusAccepted, "", "dead letter")
-	f.eventually("the dead letter", func() bool {
+	await.For(f.t, "the dead letter", func() bool {
 		all, _ := f.dispatcher.DeadLetters(t.Context(), channel.DeadLetterQuery{})
 		return len(all) == 1 && all[0].Reason == "it has reported failure: out of paper"
 	})

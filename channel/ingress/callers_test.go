@@ -23,6 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/ingress"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 const token = "0123456789abcdef0123456789"
@@ -85,7 +86,7 @@ func (f *fixture) get(path string, nameAndValue ...string) answer {
 
 func (f *fixture) wantWaiting(n int) {
 	f.t.Helper()
-	f.eventually(fmt.Sprint(n, " requests to wait"), func() bool {
+	await.For(f.t, fmt.Sprint(n, " requests to wait"), func() bool {
 		waiting, _ := f.dispatcher.Calls().Counts()
 		return waiting == n
 	})
@@ -273,7 +274,7 @@ func TestTheFlowGoesOnWhileTheStoreForAnswersIsAway(t *testing.T) {
 	f.post("it", headers("Prefer", "wait=30", ingress.TokenHeader, token)).want(t, http.StatusOK, "", "got it")
 	f.get("/answers/ns/"+token).want(t, http.StatusServiceUnavailable, "5", "unavailable")
 	f.payloads.Down(nil)
-	f.eventually("the answer to be stored", func() bool { return f.get("/answers/ns/"+token).text == "got it" })
+	await.For(f.t, "the answer to be stored", func() bool { return f.get("/answers/ns/"+token).text == "got it" })
 }
 
 func TestRequestsBeyondTheBudgetGetTheirLocationAtOnce(t *testing.T) {
@@ -310,7 +311,7 @@ func TestAProcessThatStopsGivesWaitingRequestsTheirLocation(t *testing.T) {
 	a := <-answered
 	a.want(t, http.StatusAccepted, "1")
 	release()
-	f.eventually("the answer", func() bool { return f.get(a.header.Get("Location")).text == "got it" })
+	await.For(f.t, "the answer", func() bool { return f.get(a.header.Get("Location")).text == "got it" })
 }
 
 func TestAThousandWaitingCallersTakeLittleMemory(t *testing.T) {
@@ -344,7 +345,7 @@ func TestAThousandWaitingCallersTakeLittleMemory(t *testing.T) {
 	f.observed(callers)
 	f.wantWaiting(callers)
 	var each int64
-	f.eventually("callers to take 32 KiB each at most, with their clients and stored events", func() bool {
+	await.For(f.t, "callers to take 32 KiB each at most, with their clients and stored events", func() bool {
 		each = (used() - before) / callers
 		return each <= most
 	})

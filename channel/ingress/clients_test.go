@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // chunks is a body whose length the client does not tell.
@@ -29,7 +31,7 @@ func TestClientThatLeavesInTheMiddleOfItsBodyLeavesNothing(t *testing.T) {
 			f := newFixture(t).serve()
 			c := f.dial()
 			fmt.Fprint(c, head+begin)
-			f.eventually("the body to be read", func() bool { return f.budget.Used() > 0 })
+			await.For(f.t, "the body to be read", func() bool { return f.budget.Used() > 0 })
 			c.Close()
 			if got := f.observed(1)[0]; got != 400 && got != 499 {
 				t.Errorf("it was counted as %d, want 400 or 499", got)
@@ -65,7 +67,7 @@ func TestSlowBodyDoesNotHoldTheTable(t *testing.T) {
 	f := newFixture(t).serve()
 	c := f.dial()
 	fmt.Fprint(c, head+"Content-Length: 4\r\n\r\nda")
-	f.eventually("the body to be read", func() bool { return f.budget.Used() > 0 })
+	await.For(f.t, "the body to be read", func() bool { return f.budget.Used() > 0 })
 	if epoch, got := f.apply(aChannel()), f.dispatcher.Observed(); got != epoch {
 		t.Errorf("observed is %d while a client sends, want %d", got, epoch)
 	}
@@ -79,7 +81,7 @@ func TestChannelRemovedWhileItsEventIsSentIs404(t *testing.T) {
 	f := newFixture(t).serve()
 	c := f.dial()
 	fmt.Fprint(c, head+"Content-Length: 4\r\n\r\nda")
-	f.eventually("the body to be read", func() bool { return f.budget.Used() > 0 })
+	await.For(f.t, "the body to be read", func() bool { return f.budget.Used() > 0 })
 	f.apply()
 	fmt.Fprint(c, "ta")
 	f.wantAnswer(c, http.StatusNotFound)
@@ -100,7 +102,7 @@ func TestPublishUnderWayHoldsTheTable(t *testing.T) {
 	}
 	close(g.open)
 	f.wantAnswer(c, http.StatusAccepted)
-	f.eventually("the table to be let go", func() bool { return f.dispatcher.Observed() == epoch })
+	await.For(f.t, "the table to be let go", func() bool { return f.dispatcher.Observed() == epoch })
 }
 
 func (f *fixture) wantAnswer(c io.Reader, status int) {

@@ -21,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 const (
@@ -151,22 +152,13 @@ func (f *fixture) observe(_ *channel.Channel, status, _ int, _ time.Duration) {
 func (f *fixture) observed(n int) []int {
 	f.t.Helper()
 	var seen []int
-	f.eventually("requests to be answered", func() bool {
+	await.For(f.t, "requests to be answered", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		seen = f.statuses
 		return len(seen) >= n
 	})
 	return seen
-}
-
-func (f *fixture) eventually(what string, ok func() bool) {
-	f.t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			f.t.Fatalf("waited %v for %s", patience, what)
-		}
-	}
 }
 
 func (f *fixture) makeGroup(log, group string) {
@@ -203,7 +195,7 @@ func (f *fixture) wantStored(n int64) {
 // wantBudgetFree: what requests took, they gave back.
 func (f *fixture) wantBudgetFree() {
 	f.t.Helper()
-	f.eventually("the budget to be free again", func() bool { return f.budget.Used() == 0 })
+	await.For(f.t, "the budget to be free again", func() bool { return f.budget.Used() == 0 })
 }
 
 // request is a valid event in binary mode, posted by path, unless edited.

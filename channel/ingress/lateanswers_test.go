@@ -11,6 +11,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // asking returns a fixture whose step promises its answers within a time, with further headers. link posts an event, and returns the path of
@@ -113,7 +114,7 @@ func TestAWrongAnswerChangesNothing(t *testing.T) {
 func TestALinkSaysWhenItsTimeIsUp(t *testing.T) {
 	f, link, _ := asking(t, "1s")
 	path := link()
-	f.eventually("time to be up", func() bool { return f.get(path).status == http.StatusGone })
+	await.For(f.t, "time to be up", func() bool { return f.get(path).status == http.StatusGone })
 	f.post("it", at(path, true)).want(t, http.StatusGone, "", "no longer waits")
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // bug panics the first time that it is hit.
@@ -53,7 +54,7 @@ func (f *fixture) wantContained(a answer, panicsBefore uint64) {
 	f.wantWaiting(0)
 	f.wantBudgetFree()
 	epoch := f.apply(aChannel())
-	f.eventually("the earlier table to be let go", func() bool { return f.dispatcher.Observed() == epoch })
+	await.For(f.t, "the earlier table to be let go", func() bool { return f.dispatcher.Observed() == epoch })
 	f.post("it", nil).want(f.t, http.StatusAccepted, "")
 }
 

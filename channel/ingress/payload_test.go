@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // inChunks sends a request without its length.
@@ -142,7 +143,7 @@ func TestClientThatLeavesInTheMiddleOfAPayloadLeavesNothing(t *testing.T) {
 			f := newFixture(t, withPayloads).serve()
 			c := f.dial()
 			fmt.Fprint(c, head+begin)
-			f.eventually("the payload to come in", func() bool { return f.payloads.Calls(faultstore.Put) > 0 })
+			await.For(f.t, "the payload to come in", func() bool { return f.payloads.Calls(faultstore.Put) > 0 })
 			c.Close()
 			if got := f.observed(1)[0]; got != 400 && got != 499 {
 				t.Errorf("it was counted as %d, want 400 or 499", got)
@@ -382,7 +383,7 @@ func TestPayloadWhoseChannelIsRemovedMeanwhileIsDeleted(t *testing.T) {
 	body := bytesOf(1, 1<<20)
 	c := f.dial()
 	fmt.Fprintf(c, "%sContent-Length: %d\r\n\r\n%s", head, len(body), body[:len(body)/2])
-	f.eventually("the payload to come in", func() bool { return f.payloads.Calls(faultstore.Put) > 0 })
+	await.For(f.t, "the payload to come in", func() bool { return f.payloads.Calls(faultstore.Put) > 0 })
 	f.apply()
 	fmt.Fprintf(c, "%s", body[len(body)/2:])
 	f.wantStatus(c, http.StatusNotFound)

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/ingress"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // charging is answering for a channel that edit changes. It counts the calls of the step.
@@ -32,7 +33,7 @@ func charging(t *testing.T, step http.HandlerFunc, edit func(*channel.Channel)) 
 	f.apply(c)
 	return f, func(n int64) {
 		t.Helper()
-		f.eventually("all records to be settled", func() bool {
+		await.For(f.t, "all records to be settled", func() bool {
 			lag, err := f.memory.Lag(t.Context(), "ns/a", group)
 			return err == nil && lag.Records == 0
 		})
@@ -162,9 +163,9 @@ func TestStoredAnswersLeaveRoomForEvents(t *testing.T) {
 	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: mostEvent, PayloadQuota: 1}); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the quota to count", func() bool { return f.room.Room("ns", 2) != nil })
+	await.For(f.t, "the quota to count", func() bool { return f.room.Room("ns", 2) != nil })
 	f.room.SetQuota(quota)
-	f.eventually("the quota to grow", func() bool { return f.room.Room("ns", 2) == nil })
+	await.For(f.t, "the quota to grow", func() bool { return f.room.Room("ns", 2) == nil })
 	accepted := int64(0)
 	for i := range events {
 		if f.post("small", headers(ingress.TokenHeader, fmt.Sprint(token, i), "Prefer", "wait=20")).status != http.StatusServiceUnavailable {

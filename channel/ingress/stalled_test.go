@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // stall begins uploads of n bytes each to ns/a that stop half-way, until the budget has
@@ -76,7 +77,7 @@ func TestUploadsThatStandStillGiveWayAndSlowOnesDoNot(t *testing.T) {
 					}
 				}
 			}()
-			f.eventually("the slow upload to begin", func() bool { return f.budget.Used() > 0 })
+			await.For(f.t, "the slow upload to begin", func() bool { return f.budget.Used() > 0 })
 			stalled := f.stall(n)
 			f.post(string(bytesOf(2, n)), nil).want(t, http.StatusAccepted, "")
 			f.wantStatus(stalled[0], http.StatusServiceUnavailable)

@@ -7,13 +7,13 @@ import (
 	"os"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -48,16 +48,14 @@ func TestAJournalShrinksAroundItsWaitingPartsOnEachBroker(t *testing.T) {
 			f := newFixtureOn(t, b)
 			shrinksTo := func(records int64) {
 				t.Helper()
-				for end := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+				await.For(t, "the journal to be trimmed", func() error {
 					err := errors.Join(f.CatchUp(t.Context()), f.Trim(t.Context(), 0))
 					lag, failed := b.Lag(t.Context(), journalLog, "u")
-					if failed == nil && lag.Records == records {
-						return
+					if failed != nil || lag.Records != records {
+						return fmt.Errorf("%d records are left, want %d: %v", lag.Records, records, errors.Join(err, failed))
 					}
-					if time.Now().After(end) {
-						t.Fatalf("%d records are left, want %d: %v", lag.Records, records, errors.Join(err, failed))
-					}
-				}
+					return nil
+				})
 			}
 			f.add("slow", 0)
 			for i := range 600 {

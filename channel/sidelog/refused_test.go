@@ -24,6 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -31,15 +32,6 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(2 * time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("waiting for %s", what)
-		}
 	}
 }
 
@@ -120,7 +112,7 @@ func TestASideLogIsAnnouncedWhenItIsAllowedAtLast(t *testing.T) {
 				}
 			}
 			exhaust(false)
-			await(t, "the record to be stored", func() bool { return publish() == nil })
+			await.For(t, "the record to be stored", func() bool { return publish() == nil })
 			if !announced.Load() {
 				t.Error("the side log has a record, and was not announced")
 			}
@@ -203,20 +195,20 @@ func refuseSideLogs(t *testing.T, b backend.Backend, ordered bool, exhaust func(
 	}
 
 	publish("refused")
-	await(t, "a retry from memory", attempted("refused", 2))
-	await(t, "its record to be settled", stored(0, 0))
+	await.For(t, "a retry from memory", attempted("refused", 2))
+	await.For(t, "its record to be settled", stored(0, 0))
 	publish("invalid")
-	await(t, "the dead letter to be refused", refusals.seen.Load)
-	await(t, "the dead letter to stay in the channel's log", stored(1, 0))
+	await.For(t, "the dead letter to be refused", refusals.seen.Load)
+	await.For(t, "the dead letter to stay in the channel's log", stored(1, 0))
 	if !strings.Contains(log.String(), "they wait in memory") {
 		t.Errorf("no warning in the log:\n%s", log.String())
 	}
 
 	exhaust(false)
-	await(t, "the dead letter to be kept", stored(0, 1))
+	await.For(t, "the dead letter to be kept", stored(0, 1))
 	publish("allowed") // it waits in the side log that was refused before
-	await(t, "a retry from the side log", attempted("allowed", 2))
-	await(t, "its record to be settled", stored(0, 1))
+	await.For(t, "a retry from the side log", attempted("allowed", 2))
+	await.For(t, "its record to be settled", stored(0, 1))
 	if !attempted("refused", 2)() || !attempted("invalid", 1)() {
 		t.Error("the step got an event too often")
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest"
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest/s3server"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
@@ -98,15 +99,7 @@ func TestS3CredentialsAreReadAnew(t *testing.T) {
 	if err := os.WriteFile(file, good, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		err := s.Put(t.Context(), "x", strings.NewReader("x"))
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+	await.For(t, "the store", func() error { return s.Put(t.Context(), "x", strings.NewReader("x")) })
 }
 
 func TestAMissingBucketIsNotAMissingObject(t *testing.T) {

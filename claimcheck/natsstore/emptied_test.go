@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -56,14 +57,13 @@ func TestABucketIsMadeAnewWhenTheServerHasLostAll(t *testing.T) {
 	s.seen.Add(-int64(time.Minute)) // so long ago, with all that clocks may differ
 	stop(srv)
 	run(t, port)
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if err = put("after"); err == nil {
-			break
-		}
-		if !errors.Is(err, claimcheck.ErrUnavailable) || time.Now().After(deadline) {
+	await.For(t, "a put after the loss", func() error {
+		err := put("after")
+		if err != nil && !errors.Is(err, claimcheck.ErrUnavailable) {
 			t.Fatalf("put after the loss: %v", err)
 		}
-	}
+		return err
+	})
 	if _, err := s.Open(t.Context(), "before", 0, -1); !errors.Is(err, claimcheck.ErrNotFound) {
 		t.Errorf("open what is lost: %v", err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -136,7 +137,7 @@ data:
 	defer over.Store(true)
 	goOn := func() {
 		more := answered.Load() + 100
-		await(t, "more answers", func() bool { return answered.Load() >= more || over.Load() })
+		await.For(t, "more answers", func() bool { return answered.Load() >= more || over.Load() })
 	}
 	for _, d := range both {
 		goOn()
@@ -148,7 +149,7 @@ data:
 			t.Fatal(err)
 		}
 	}
-	await(t, "events to flow through Kafka", func() bool { return produced.Load() > 300 || over.Load() })
+	await.For(t, "events to flow through Kafka", func() bool { return produced.Load() > 300 || over.Load() })
 	goOn()
 	over.Store(true)
 	calling.Wait()
@@ -188,7 +189,7 @@ func TestAChainInAPodCarriesItsContextAndAnswers(t *testing.T) {
 		return calls
 	}
 	for size, want := range map[int]string{10: "7 0", 300 << 10: "7 307200"} {
-		await(t, "all three steps to run in the pod", func() bool {
+		await.For(t, "all three steps to run in the pod", func() bool {
 			var before, after int
 			_, _ = fmt.Sscan(chains(), &before) // or the sidecar does not listen yet
 			if status, text := callFlow(url, "7", make([]byte, size)); status != http.StatusOK || text != want {
@@ -218,7 +219,7 @@ func TestDocumentedWebServiceAsksAFlow(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = service.Wait() }) // the context has ended it
-	await(t, "the service", func() bool {
+	await.For(t, "the service", func() bool {
 		status, _ := ask(http.MethodHead, "http://"+shop, nil)
 		return status != 0
 	})

@@ -3,6 +3,7 @@ package main
 import (
 	"testing"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -25,14 +26,14 @@ data:
 		r.begin(t, yaml, "", scaled(events, 10*events), clients)
 		kills := scaled(5, 30)
 		for _, at := range r.moments(kills, r.events*9/10) {
-			await(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
+			await.For(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
 			b.Kill()
 			// Some events are not accepted yet: they are refused from now on.
 			refused := r.refused.Load()
-			await(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
+			await.For(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
 			accepted := r.count.Load()
 			b.Restart(t)
-			await(t, "ingress to accept again", func() bool { return r.count.Load() > accepted || r.done() })
+			await.For(t, "ingress to accept again", func() bool { return r.count.Load() > accepted || r.done() })
 		}
 		awaitAll(t, r.sender, r.end)
 		r.alive(t)

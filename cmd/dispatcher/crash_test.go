@@ -4,6 +4,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // These tests kill the dispatcher with SIGKILL while numbered events go through
@@ -59,7 +61,7 @@ func (r *trial) killAtRandom(t *testing.T, n int) (k killing) {
 	t.Helper()
 	const limit = 95 // percent of the way: the last kill has something to hit
 	for i, at := range r.moments(n, 2*r.events*limit/100) {
-		await(t, "events to move on", func() bool { return t.Failed() || r.progress() >= at })
+		await.For(t, "events to move on", func() bool { return t.Failed() || r.progress() >= at })
 		time.Sleep(time.Duration(r.dice.roll(30)) * time.Millisecond)
 		r.kill()
 		k.kills++

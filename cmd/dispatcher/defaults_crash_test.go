@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // defaultSequenceYAML says nothing but where the steps are.
@@ -48,7 +50,7 @@ func TestWithNothingConfiguredNoAcceptedEventIsLost(t *testing.T) {
 	}
 	awaitAll(t, r.sender, r.end)
 	r.alive(t)
-	await(t, "the logs to be on the last backend", func() bool { return r.home(t, "embedded") })
+	await.For(t, "the logs to be on the last backend", func() bool { return r.home(t, "embedded") })
 	t.Logf("%d kills, %d events, %.0f events/s accepted, %d posts refused and %d without an answer, %d came twice or more",
 		k.kills, r.events, r.rate(), r.refused.Load(), r.broken.Load(), r.end.duplicates())
 }

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Clients hold more connections than the process may have files. It waits until they let go, at each of
@@ -69,7 +71,7 @@ spec:
 			defer c.Close()
 			held = append(held, c)
 		}
-		await(t, "the process to say what it lacks", func() bool { return i.stderr.count("LimitNOFILE") > 0 })
+		await.For(t, "the process to say what it lacks", func() bool { return i.stderr.count("LimitNOFILE") > 0 })
 		if address == i.listen { // others are still served
 			a, err := client.Get("http://" + i.admin + "/healthz")
 			if err != nil {
@@ -81,7 +83,7 @@ spec:
 			c.Close()
 		}
 		send()
-		await(t, "the event", func() bool { return delivered.Load() == int64(n+2) })
+		await.For(t, "the event", func() bool { return delivered.Load() == int64(n+2) })
 	}
 	i.alive(t)
 	if n := i.stderr.count("LimitNOFILE"); n != 1 {

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // smallDisk is the size of a file system of its own, large enough for a trial's
@@ -112,14 +114,14 @@ func TestFullDiskStopsIngressAndNotDelivery(t *testing.T) {
 		t.Cleanup(g.lift)
 		r.steps[0] = startEndpoint(t, g)
 		r.begin(t, sequenceYAML(mode, patient, r.steps[:]...), filepath.Join(dir, "data"), backlog, clients)
-		await(t, "the backlog to be accepted", r.done)
+		await.For(t, "the backlog to be accepted", r.done)
 
 		b.leave(t, 7<<20) // a tenth of 96 MiB is kept free of events from outside
-		await(t, "the dispatcher to see it", func() bool { return r.metric(t, "sidestep_backend_full") == "1" })
+		await.For(t, "the dispatcher to see it", func() bool { return r.metric(t, "sidestep_backend_full") == "1" })
 		later := send(t, r.url, backlog, more, clients)
-		await(t, "ingress to refuse an event", func() bool { return later.refused.Load() > 0 })
+		await.For(t, "ingress to refuse an event", func() bool { return later.refused.Load() > 0 })
 		g.lift()
-		await(t, "the backlog to be delivered", func() bool { return len(missing(r.sender, r.end)) == 0 })
+		await.For(t, "the backlog to be delivered", func() bool { return len(missing(r.sender, r.end)) == 0 })
 		if n := later.count.Load(); n > 0 {
 			t.Errorf("%d events were accepted while the disk was full", n)
 		}
@@ -143,15 +145,15 @@ func TestDiskFullToTheLastByteLosesNoAcceptedEvent(t *testing.T) {
 		rounds := scaled(2, 20)
 		// The disk takes a while to fill: enough events must be left by then.
 		for _, at := range r.moments(rounds, r.events/3) {
-			await(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
+			await.For(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
 			refused := r.refused.Load()
-			await(t, "ingress to refuse many events", func() bool {
+			await.For(t, "ingress to refuse many events", func() bool {
 				b.leave(t, 0) // again: the store gives room back as it goes
 				return r.refused.Load() > refused+500
 			})
 			accepted := r.count.Load()
 			b.drop(t)
-			await(t, "ingress to accept again", func() bool { return r.count.Load() > accepted })
+			await.For(t, "ingress to accept again", func() bool { return r.count.Load() > accepted })
 		}
 		awaitAll(t, r.sender, r.end)
 		r.alive(t)

@@ -221,16 +221,6 @@ func (i *installation) metric(t testing.TB, name string) string {
 	return ""
 }
 
-// await polls until done, and fails the test after patience.
-func await(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // transcript keeps what processes write.
 type transcript struct {
 	mu   sync.Mutex

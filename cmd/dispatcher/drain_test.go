@@ -1,6 +1,10 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
 
 // TestTerminatingTheDispatcherLosesAndRepeatsNothing: SIGTERM finishes what is
 // in flight and settles it. What was not begun comes with the next start.
@@ -12,7 +16,7 @@ func TestTerminatingTheDispatcherLosesAndRepeatsNothing(t *testing.T) {
 		r.begin(t, sequenceYAML(mode, patient, r.steps[:]...), "", scaled(events, 10*events), clients)
 		rounds := scaled(10, 50)
 		for _, at := range r.moments(rounds, 2*r.events*95/100) {
-			await(t, "events to move on", func() bool { return t.Failed() || r.progress() >= at })
+			await.For(t, "events to move on", func() bool { return t.Failed() || r.progress() >= at })
 			if status := r.terminate(t); status != 0 {
 				t.Fatalf("exit status %d after SIGTERM", status)
 			}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestTheCallerAndTheLinkOfARemovedFlowHearThatItsEventsWereDropped(t *testing.T) {
@@ -43,12 +44,12 @@ spec:
 	if status, text := callFlow("http://"+i.listen+"/default/order-kn-sequence-0", "7", nil, "Sidestep-Token", token, "Prefer", "wait=0"); status != http.StatusAccepted {
 		t.Fatalf("the order: %d, %s", status, text)
 	}
-	await(t, "the wait", func() bool {
+	await.For(t, "the wait", func() bool {
 		joins, err := (&adminapi.Client{URL: "http://" + i.admin}).Joins(t.Context(), adminapi.WaitChoice{})
 		return err == nil && len(joins) == 1 && joins[0].Keys == 1
 	})
 	i.configure(t, settings)
-	await(t, "the wait to be held", func() bool {
+	await.For(t, "the wait to be held", func() bool {
 		_, text := ask(http.MethodGet, "http://"+i.admin+adminapi.RemovedPath, nil)
 		return strings.Contains(text, "default/order")
 	})

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // joinedEvents is a step that keeps the joined events that it gets, by their subject and id.
@@ -123,7 +124,7 @@ func TestTheDocumentedJoinsDoWhatThePageSays(t *testing.T) {
 	broker := i.start(t)
 
 	answer := postPart(t, i.parallel(), "1", "request", nil, "Prefer", "wait=60")
-	await(t, "the offer", func() bool { return offers.keys() == 1 })
+	await.For(t, "the offer", func() bool { return offers.keys() == 1 })
 	var got, want any
 	shown := strings.ReplaceAll(blocks(t, "docs/joins.md", "json")[0], ":9201", ":"+portOf(t, steps))
 	if json.Unmarshal(offers.only(t, "1"), &got) != nil || json.Unmarshal([]byte(shown), &want) != nil || !reflect.DeepEqual(got, want) {
@@ -136,16 +137,16 @@ func TestTheDocumentedJoinsDoWhatThePageSays(t *testing.T) {
 	large := bytes.Repeat([]byte("0123456789"), 300_000) // goes through the payload store
 	postPart(t, broker, "paid", "order.paid", large, "Ce-Orderid", "4711")
 	postPart(t, broker, "other", "order.cancelled", nil, "Ce-Orderid", "4711")
-	await(t, "the order to wait", func() bool { return i.waitingKeys(t) == 1 })
+	await.For(t, "the order to wait", func() bool { return i.waitingKeys(t) == 1 })
 	if got := i.sum(t, "sidestep_join_waiting_keys", `subscription="ship"`); got != 1 {
 		t.Errorf("the metric says that %v keys wait", got)
 	}
 	postPart(t, broker, "packed", "order.packed", nil, "Ce-Orderid", "4711")
-	await(t, "the order to be shipped", func() bool { return shipped.keys() == 1 })
+	await.For(t, "the order to be shipped", func() bool { return shipped.keys() == 1 })
 	if parts := partsIn(t, shipped.only(t, "4711")); len(parts) != 2 || !bytes.Equal(parts[0].Event.Data, large) || parts[1].Event.ID != "packed" {
 		t.Errorf("the subscriber got %.300s", shipped.only(t, "4711"))
 	}
-	await(t, "the join to be counted", func() bool { return i.sum(t, "sidestep_joins_total", `ending="complete"`) == 2 })
+	await.For(t, "the join to be counted", func() bool { return i.sum(t, "sidestep_joins_total", `ending="complete"`) == 2 })
 }
 
 type partOfJoined struct {
@@ -207,12 +208,12 @@ func joinThroughKills(t *testing.T, backend string, other outside) {
 		return all.Wait
 	}
 	each(0, keys, func(k string) { postPart(t, broker, "paid"+k, "order.paid", nil, "Ce-Orderid", k) })()
-	await(t, "all keys to wait", func() bool { return i.waitingKeys(t) == keys })
+	await.For(t, "all keys to wait", func() bool { return i.waitingKeys(t) == keys })
 
 	dispatchers := []*installation{i}
 	for round, config := range []string{embeddedConfig, other.config} {
 		i.configure(t, flow+configYAML(config))
-		await(t, "the logs to have moved", func() bool { return round == 0 || i.home(t, backend) })
+		await.For(t, "the logs to have moved", func() bool { return round == 0 || i.home(t, backend) })
 		second := broker
 		if round > 0 { // another dispatcher shares the broker: one of the two hands its parts to the other
 			sharer := install(t, flow+configYAML(config), "")
@@ -225,13 +226,13 @@ func joinThroughKills(t *testing.T, backend string, other outside) {
 		posted := each(from, to, func(k string) {
 			postPart(t, []string{broker, second}[k[len(k)-1]%2], "packed"+k, "order.packed", nil, "Ce-Orderid", k)
 		})
-		await(t, "some joins", func() bool { return shipped.keys() > from+keys/20 })
+		await.For(t, "some joins", func() bool { return shipped.keys() > from+keys/20 })
 		i.kill()
 		i.start(t)
 		posted()
-		await(t, "all joins", func() bool { return shipped.keys() == to && offers.keys() == to })
+		await.For(t, "all joins", func() bool { return shipped.keys() == to && offers.keys() == to })
 	}
-	await(t, "no key to wait", func() bool {
+	await.For(t, "no key to wait", func() bool {
 		return slices.ContainsFunc(dispatchers, func(d *installation) bool { return d.waitingKeys(t) == 0 })
 	})
 	for k := range keys {

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // ledger counts how often each post has come to an end of its way.
@@ -116,7 +118,7 @@ const redelivery = 12 * time.Second
 // are duplicates counted.
 func awaitQuiet(t testing.TB, ledgers ...*ledger) {
 	t.Helper()
-	await(t, "the end of redeliveries", func() bool {
+	await.For(t, "the end of redeliveries", func() bool {
 		for _, l := range ledgers {
 			if l.quietFor() < redelivery {
 				return false

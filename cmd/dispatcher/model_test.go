@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
 )
 
@@ -67,7 +68,7 @@ func (s *modelInstallation) Apply(yaml string) {
 func (s *modelInstallation) startAndAwait() {
 	stdout := s.launch(s.t)
 	go func() { _, _ = io.Copy(io.Discard, stdout) }() // until the process ends
-	await(s.t, "the dispatcher to be ready", func() bool {
+	await.For(s.t, "the dispatcher to be ready", func() bool {
 		s.alive(s.t)
 		r, err := http.Get("http://" + s.admin + "/readyz")
 		return err == nil && r.Body.Close() == nil && r.StatusCode == http.StatusOK
@@ -104,7 +105,7 @@ func (s *modelInstallation) insist(what string, request func() error) {
 			s.t.Logf("%s: %v", what, err)
 		}
 	}()
-	await(s.t, what, func() bool {
+	await.For(s.t, what, func() bool {
 		err = request()
 		return err == nil
 	})

@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // cashier is a step that acts once for each Idempotency-Key, and answers under a new id each time.
@@ -82,16 +84,16 @@ func TestOrdersThatArePostedTwiceThroughKillsAreChargedOnce(t *testing.T) {
 	}
 	for kill := range kills {
 		at := int64((kill*2*orders + mathrand.IntN(2*orders)) / kills)
-		await(t, "orders to be accepted", func() bool { return posts.Load() >= at })
+		await.For(t, "orders to be accepted", func() bool { return posts.Load() >= at })
 		i.kill()
 		i.start(t)
 	}
 	sending.Wait()
 	for last := cashiers[len(cashiers)-1]; last.served() < orders; {
 		before := last.served()
-		await(t, "further orders to be charged", func() bool { return last.served() > before || last.served() >= orders })
+		await.For(t, "further orders to be charged", func() bool { return last.served() > before || last.served() >= orders })
 	}
-	await(t, "the logs to be empty", func() bool { return i.lag(t) == 0 })
+	await.For(t, "the logs to be empty", func() bool { return i.lag(t) == 0 })
 	for n, c := range cashiers {
 		c.mu.Lock()
 		charges := make(map[string]int)

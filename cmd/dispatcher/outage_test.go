@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
@@ -50,7 +51,7 @@ func TestKillingTheDispatcherAndItsBrokerLosesNoAcceptedEvent(t *testing.T) {
 				r.begin(t, sequenceYAML(mode, patient, r.steps[:]...)+configYAML(b.config), "", scaled(events, 10*events), clients)
 				kills := scaled(6, 30)
 				for i, at := range r.moments(kills, r.events*9/10) {
-					await(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
+					await.For(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
 					r.strike(t, b, i)
 				}
 				awaitAll(t, r.sender, r.end)
@@ -70,7 +71,7 @@ func (r *trial) strike(t *testing.T, b outside, i int) {
 		b.kill()
 		if !dispatcher { // some events are not accepted yet: they are refused from now on
 			refused := r.refused.Load()
-			await(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
+			await.For(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
 		}
 	}
 	if dispatcher {
@@ -83,7 +84,7 @@ func (r *trial) strike(t *testing.T, b outside, i int) {
 	if dispatcher {
 		r.start(t)
 	}
-	await(t, "ingress to accept again", func() bool { return t.Failed() || r.count.Load() > accepted || r.done() })
+	await.For(t, "ingress to accept again", func() bool { return t.Failed() || r.count.Load() > accepted || r.done() })
 }
 
 // The dispatcher is killed while its logs move from one backend to another: the
@@ -114,7 +115,7 @@ func TestKillingTheDispatcherWhileItsLogsMoveLosesNoAcceptedEvent(t *testing.T) 
 			// These events are under way when the logs begin to move, and after.
 			s := send(t, url, first, events, clients)
 			first += events
-			await(t, "events to be accepted", func() bool { return t.Failed() || s.count.Load() > int64(events/8) })
+			await.For(t, "events to be accepted", func() bool { return t.Failed() || s.count.Load() > int64(events/8) })
 			r.configure(t, flow+configYAML(to.config))
 			for range 1 + r.dice.roll(3) {
 				time.Sleep(time.Duration(r.dice.roll(400)) * time.Millisecond)
@@ -123,7 +124,7 @@ func TestKillingTheDispatcherWhileItsLogsMoveLosesNoAcceptedEvent(t *testing.T) 
 				r.start(t)
 			}
 			awaitAll(t, s, r.end)
-			await(t, fmt.Sprintf("round %d, change %d, to %s, to be over", round, i, to.name), func() bool { return r.home(t, to.name) })
+			await.For(t, fmt.Sprintf("round %d, change %d, to %s, to be over", round, i, to.name), func() bool { return r.home(t, to.name) })
 			s.stop()
 		}
 	}

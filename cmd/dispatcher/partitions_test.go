@@ -18,6 +18,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -99,7 +100,7 @@ data:
 	}
 	stop()
 	sending.Wait()
-	await(t, "every event to arrive", func() bool {
+	await.For(t, "every event to arrive", func() bool {
 		for k := range keys {
 			if step.last[k].Load() < accepted[k] {
 				return false

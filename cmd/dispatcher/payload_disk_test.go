@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // storeYAML has payloads go to a folder.
@@ -47,13 +49,13 @@ func TestStoreWithoutRoomRefusesLargeEventsAndNoSmallOnes(t *testing.T) {
 			r.installation = install(t, yaml, "")
 			url := r.start(t)
 			before := send(t, url, firstLarge, events, clients)
-			await(t, "a backlog of large events", before.done)
+			await.For(t, "a backlog of large events", before.done)
 
 			end := trouble(t, dir)
 			refused := send(t, url, firstLarge+events, events, clients)
 			small := send(t, url, 0, events, clients)
-			await(t, "small events to be accepted", small.done)
-			await(t, "large events to be refused", func() bool { return refused.refused.Load() > 2*clients })
+			await.For(t, "small events to be accepted", small.done)
+			await.For(t, "large events to be refused", func() bool { return refused.refused.Load() > 2*clients })
 			if n := refused.count.Load(); n > 0 {
 				t.Errorf("%d large events were accepted by a store that takes nothing", n)
 			}
@@ -70,7 +72,7 @@ func TestStoreWithoutRoomRefusesLargeEventsAndNoSmallOnes(t *testing.T) {
 func remount(t *testing.T, dir string, flags uintptr) {
 	t.Helper()
 	var err error
-	await(t, "nobody to write just now", func() bool {
+	await.For(t, "nobody to write just now", func() bool {
 		err = syscall.Mount("tmpfs", dir, "tmpfs", syscall.MS_REMOUNT|flags, smallDisk)
 		return !errors.Is(err, syscall.EBUSY)
 	})
@@ -100,8 +102,8 @@ func TestDiskFullToTheLastByteLosesNoLargeEvent(t *testing.T) {
 	small := send(t, url, 0, events, clients)
 	for range scaled(2, 20) {
 		refused, accepted := large.refused.Load(), large.count.Load()
-		await(t, "events to be accepted", func() bool { return large.count.Load() > accepted+10 || large.done() })
-		await(t, "large events to be refused", func() bool {
+		await.For(t, "events to be accepted", func() bool { return large.count.Load() > accepted+10 || large.done() })
+		await.For(t, "large events to be refused", func() bool {
 			b.leave(t, 0)
 			return large.refused.Load() > refused+20 || large.done()
 		})

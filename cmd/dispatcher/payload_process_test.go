@@ -18,6 +18,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // These tests kill the dispatcher while events go through it whose data is in its
@@ -152,14 +153,14 @@ var stages = []struct {
 			data := post{firstLarge, 1}.data()
 			fmt.Fprintf(c, "POST /default/numbered-kn-sequence-0 HTTP/1.1\r\nHost: x\r\nce-id: half\r\nce-source: s\r\nce-type: t\r\n"+
 				"ce-specversion: 1.0\r\nContent-Length: %d\r\n\r\n%s", len(data), data[:len(data)/2])
-			await(t, "half a payload", func() bool { _, others := r.files(t); return others > 0 })
+			await.For(t, "half a payload", func() bool { _, others := r.files(t); return others > 0 })
 			r.kill()
 		},
 	},
 	{
 		name: "publish",
 		hit: func(t *testing.T, r *trial, _ *moment) {
-			await(t, "a payload", func() bool { n, _ := r.files(t); return n > 0 })
+			await.For(t, "a payload", func() bool { n, _ := r.files(t); return n > 0 })
 			r.kill()
 		},
 	},
@@ -224,7 +225,7 @@ var stages = []struct {
 		hit: func(t *testing.T, r *trial, _ *moment) {
 			awaitAll(t, r.sender, r.end)
 			before, _ := r.files(t)
-			await(t, "the first payload to be deleted", func() bool { n, _ := r.files(t); return n < before })
+			await.For(t, "the first payload to be deleted", func() bool { n, _ := r.files(t); return n < before })
 			r.kill()
 		},
 	},
@@ -297,7 +298,7 @@ func TestSweepLeavesThePayloadsOfRecordsThatAreStuck(t *testing.T) {
 	r.installation = install(t, sequenceYAML("Never", patient, r.steps[:]...), "")
 	url, begun := r.start(t), time.Now()
 	r.sender = send(t, url, firstLarge, events, clients)
-	await(t, "all events to be accepted", r.done)
+	await.For(t, "all events to be accepted", r.done)
 	r.kill()
 	before, _ := r.files(t)
 	if before < events {

@@ -10,6 +10,7 @@ import (
 	_ "github.com/twmb/franz-go/pkg/kgo" // kfake needs a later one than its go.mod says
 
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // On Kafka the process that leads a group changes when others join it. Whoever got the records before
@@ -53,9 +54,9 @@ func TestEventsThatWaitKeepTheirOrderOnKafka(t *testing.T) {
 			replicas[0].publish(t, fmt.Sprint("key", k), n)
 		}
 	}
-	await(t, "the events of other keys to arrive", func() bool { return w.arrived() == (keys-waiting)*each })
+	await.For(t, "the events of other keys to arrive", func() bool { return w.arrived() == (keys-waiting)*each })
 	time.Sleep(testAckWait)
 	w.accept()
-	await(t, "every event to arrive", func() bool { return w.arrived() == keys*each })
+	await.For(t, "every event to arrive", func() bool { return w.arrived() == keys*each })
 	w.check(t, each)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -39,7 +40,7 @@ func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 			b.publish(t, fmt.Sprint("key", k), n)
 		}
 		if n == each/3 {
-			await(t, "half of these to arrive", func() bool { return w.arrived() > n*keys/2 })
+			await.For(t, "half of these to arrive", func() bool { return w.arrived() > n*keys/2 })
 			if leader := w.leads(); leader == a {
 				a.proxy.Cut()
 			} else {
@@ -50,7 +51,7 @@ func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 			}
 		}
 	}
-	await(t, "every event to arrive", func() bool { return w.arrived() == keys*each })
+	await.For(t, "every event to arrive", func() bool { return w.arrived() == keys*each })
 	w.check(t, each)
 }
 
@@ -76,13 +77,13 @@ func TestEventsThatWaitKeepTheirOrderWhenAnotherDispatcherTakesOver(t *testing.T
 			replicas[n%2].publish(t, fmt.Sprint("key", k), n)
 		}
 	}
-	await(t, "the events of other keys to arrive", func() bool { return w.arrived() == (keys-waiting)*each })
+	await.For(t, "the events of other keys to arrive", func() bool { return w.arrived() == (keys-waiting)*each })
 	leader := w.leads()
 	leader.proxy.Cut()
 	time.AfterFunc(5*testAckWait, leader.proxy.Mend)
 	time.Sleep(testAckWait)
 	w.accept()
-	await(t, "every event to arrive", func() bool { return w.arrived() == keys*each })
+	await.For(t, "every event to arrive", func() bool { return w.arrived() == keys*each })
 	w.check(t, each)
 }
 
@@ -167,7 +168,7 @@ func (r *replica) publish(t *testing.T, key string, n int) {
 	t.Helper()
 	e := &event.Event{SpecVersion: "1.0", ID: fmt.Sprint(n), Source: key, Type: "t"}
 	e = e.With(event.Attribute{Name: "partitionkey", Value: key})
-	await(t, "an event to be accepted", func() bool {
+	await.For(t, "an event to be accepted", func() bool {
 		v := r.d.Hold()
 		defer v.Release()
 		return r.d.Publish(t.Context(), v.ByName("ns", "c0"), e) == nil

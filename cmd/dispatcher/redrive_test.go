@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // While dead letters are sent again the dispatcher is killed twice. Each of them arrives at the step
@@ -36,7 +37,7 @@ func TestKillingTheDispatcherLosesNoDeadLetterThatIsSentAgain(t *testing.T) {
 	i := install(t, sequenceYAML("Always", "retry: 0", step), "")
 	sent := send(t, i.start(t), 0, events, 32)
 	api := &adminapi.Client{URL: "http://" + i.admin}
-	await(t, "all events to be dead letters", func() bool {
+	await.For(t, "all events to be dead letters", func() bool {
 		steps, err := api.Flows(t.Context(), adminapi.Choice{})
 		return sent.done() && err == nil && len(steps) == 1 && steps[0].Lag == 0 && steps[0].DeadLetters >= int64(events)
 	})
@@ -50,13 +51,13 @@ func TestKillingTheDispatcherLosesNoDeadLetterThatIsSentAgain(t *testing.T) {
 			_, _ = api.Redrive(context.Background(), adminapi.Choice{All: true}, adminapi.Unlimited, nil) // it is killed
 		}()
 		before := arrived.reached()
-		await(t, "some to be sent again", func() bool { return arrived.reached() > before+dice.roll(events/10) })
+		await.For(t, "some to be sent again", func() bool { return arrived.reached() > before+dice.roll(events/10) })
 		i.kill()
 		<-over
 		i.start(t)
 	}
 	began, before := time.Now(), arrived.reached()
-	await(t, "all to be sent again", func() bool {
+	await.For(t, "all to be sent again", func() bool {
 		if _, err := api.Redrive(t.Context(), adminapi.Choice{All: true}, adminapi.Unlimited, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // The dispatcher is killed while it delivers events and keeps them. None is lost by that, and afterwards
@@ -40,7 +41,7 @@ func TestWhatWasDeliveredCanBeSentAgainAfterKills(t *testing.T) {
 	dice := newDice(t)
 	for range 2 {
 		before := first.reached()
-		await(t, "some to be delivered", func() bool { return first.reached() > before+dice.roll(events/5) })
+		await.For(t, "some to be delivered", func() bool { return first.reached() > before+dice.roll(events/5) })
 		i.kill()
 		i.start(t)
 	}
@@ -48,7 +49,7 @@ func TestWhatWasDeliveredCanBeSentAgainAfterKills(t *testing.T) {
 
 	api := &adminapi.Client{URL: "http://" + i.admin}
 	choice := adminapi.Choice{Flow: "numbered"}
-	await(t, "all to be settled", func() bool {
+	await.For(t, "all to be settled", func() bool {
 		steps, err := api.Flows(t.Context(), choice)
 		return err == nil && len(steps) == 1 && steps[0].Lag == 0
 	})
@@ -137,15 +138,15 @@ func TestWhatWasDeliveredIsKeptOnKafkaForItsTime(t *testing.T) {
 		}
 	}
 	v.Release()
-	await(t, "the events", func() bool { return step.each(events, 1) })
+	await.For(t, "the events", func() bool { return step.each(events, 1) })
 	for times := 2; times <= 3; times++ {
-		await(t, "all to be kept", func() bool {
+		await.For(t, "all to be kept", func() bool {
 			all, err := r.d.Delivered(t.Context(), channel.ReplayChoice{})
 			return err == nil && len(all) == 1 && all[0].Events == events
 		})
 		if err := r.d.Replay(t.Context(), channel.ReplayChoice{}, nil, 0, func(channel.LetterProgress) {}); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "the events once more", func() bool { return step.each(events, times) })
+		await.For(t, "the events once more", func() bool { return step.each(events, times) })
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // former is the first version that counts as released.
@@ -97,11 +99,11 @@ func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 			count = 100
 		}
 		s := send(t, url, number, count, clients)
-		await(t, "some events to be accepted", func() bool { return t.Failed() || s.count.Load() > int64(count/2) })
+		await.For(t, "some events to be accepted", func() bool { return t.Failed() || s.count.Load() > int64(count/2) })
 		r.quit(t)
 		r.binary = today
 		r.start(t)
-		await(t, "all events to be accepted", func() bool { return t.Failed() || s.done() })
+		await.For(t, "all events to be accepted", func() bool { return t.Failed() || s.done() })
 		time.Sleep(3 * time.Second) // those that fail are set aside
 		r.quit(t)
 		said, letters := r.rollBack(t)
@@ -122,7 +124,7 @@ func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 			if event%100 == 99 {
 				continue
 			}
-			await(t, "each event to arrive", func() bool { return r.end.hasEvent(event) })
+			await.For(t, "each event to arrive", func() bool { return r.end.hasEvent(event) })
 		}
 	}
 	r.alive(t)

@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Dispatchers that share a broker are scaled away, one after the other, and new ones take their places.
@@ -41,7 +43,7 @@ func TestDispatchersThatAreScaledAwayLoseAndRepeatNothing(t *testing.T) {
 						sent[i] = send(t, url, first, events, clients)
 						first += events
 					}
-					await(t, "events to be accepted", func() bool { return t.Failed() || sent[round%there].count.Load() > int64(events/4) })
+					await.For(t, "events to be accepted", func() bool { return t.Failed() || sent[round%there].count.Load() > int64(events/4) })
 					over := make(chan time.Duration)
 					stop := make(chan struct{})
 					go func() { over <- arrived.longestPause(stop) }()

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // With "sync: always" the server settles records more slowly than steps answer events. If it is killed, the
@@ -83,11 +85,11 @@ data: {nats: '{sync: always}'}
 	killed = time.Now()
 	mu.Unlock()
 	url = i.start(t)
-	await(t, "all to be settled", func() bool { return i.lag(t) == 0 })
+	await.For(t, "all to be settled", func() bool { return i.lag(t) == 0 })
 	if !send("last") {
 		t.Error("the last event was not accepted")
 	}
-	await(t, "the last event", func() bool {
+	await.For(t, "the last event", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		_, came := answered["last"]

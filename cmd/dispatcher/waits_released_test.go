@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -94,7 +95,7 @@ func TestWaitsAndLinksOfTheLastReleaseAreFinishedSideBySide(t *testing.T) {
 			}
 			postPart(t, "http://"+at.listen+"/default/shop-kn-broker", "paid"+order, "order.paid", nil, "Ce-Orderid", order)
 			postPart(t, at.parallel(), order, "request", nil)
-			await(t, "the link of "+order, func() bool { _, has := links.Load(order); return has })
+			await.For(t, "the link of "+order, func() bool { _, has := links.Load(order); return has })
 		})
 	}
 	finish := func(at *installation, round string) {
@@ -117,7 +118,7 @@ func TestWaitsAndLinksOfTheLastReleaseAreFinishedSideBySide(t *testing.T) {
 	for _, round := range []string{"a", "c", "e"} {
 		begin(older, round)
 	}
-	await(t, "the older release to lead", func() bool { return older.waitingKeys(t) == 3*orders })
+	await.For(t, "the older release to lead", func() bool { return older.waitingKeys(t) == 3*orders })
 	today.start(t)
 	begin(today, "b")
 	finish(today, "a")
@@ -125,17 +126,17 @@ func TestWaitsAndLinksOfTheLastReleaseAreFinishedSideBySide(t *testing.T) {
 
 	older.quit(t)
 	begin(today, "d")
-	await(t, "today's release to lead", func() bool { return today.waitingKeys(t) > 0 })
+	await.For(t, "today's release to lead", func() bool { return today.waitingKeys(t) > 0 })
 	older.start(t)
 	finish(older, "c")
 	finish(older, "d")
 
 	older.quit(t)
 	today.configure(t, strings.Replace(flows(0), "order.paid, order.packed", "order.packed, order.paid", 1))
-	await(t, "the last channels to be removed", func() bool {
+	await.For(t, "the last channels to be removed", func() bool {
 		_, text := ask(http.MethodGet, "http://"+today.admin+adminapi.FlowsPath, nil)
 		return strings.Contains(text, "order-kn-sequence-1") && !strings.Contains(text, "order-kn-sequence-2")
 	})
 	finish(today, "e")
-	await(t, "all joins", func() bool { return packed.keys() == 5*orders && offers.keys() == 5*orders })
+	await.For(t, "all joins", func() bool { return packed.keys() == 5*orders && offers.keys() == 5*orders })
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestOperatorsFindAndCancelRunsOfWorkflows(t *testing.T) {
@@ -42,7 +43,7 @@ func TestOperatorsFindAndCancelRunsOfWorkflows(t *testing.T) {
 		t.Helper()
 		var said string
 		defer func() { t.Logf("%s: %s", id, said) }()
-		await(t, want, func() bool {
+		await.For(t, want, func() bool {
 			seen, _ := api.Events(t.Context(), adminapi.Choice{ID: id})
 			places := seen.Stored
 			for _, e := range seen.Events {
@@ -56,7 +57,7 @@ func TestOperatorsFindAndCancelRunsOfWorkflows(t *testing.T) {
 		i.startRun(t, c.name, c.name, "")
 		says(c.name, c.want)
 	}
-	await(t, "the store to have the run asleep", func() bool {
+	await.For(t, "the store to have the run asleep", func() bool {
 		runs, _ := api.Runs(t.Context(), adminapi.Choice{ID: "sleeps"}, false)
 		return len(runs) == 1 && runs[0].Because == "it sleeps in its task rest ü"
 	})
@@ -106,12 +107,12 @@ func TestAStepInAWorkflowsPlaceDoesNotGetItsRuns(t *testing.T) {
 		}
 	}
 	i.startRun(t, "order", "a", "")
-	await(t, "the run to be stored", runIs(adminapi.ForRetry))
+	await.For(t, "the run to be stored", runIs(adminapi.ForRetry))
 	i.configure(t, `{apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, metadata: {name: order}}
 ---
 {apiVersion: messaging.knative.dev/v1, kind: Subscription, metadata: {name: order}, spec: {
   channel: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, name: order}, subscriber: {uri: "`+s.url()+`plain"}}}`)
-	await(t, "a dead letter, or a call", func() bool { return runIs(adminapi.AsDeadLetter)() || len(s.keysOf("/plain")) > 0 })
+	await.For(t, "a dead letter, or a call", func() bool { return runIs(adminapi.AsDeadLetter)() || len(s.keysOf("/plain")) > 0 })
 	if len(s.keysOf("/plain")) > 0 {
 		t.Fatal("the step has got the run's data and definition")
 	}
@@ -119,7 +120,7 @@ func TestAStepInAWorkflowsPlaceDoesNotGetItsRuns(t *testing.T) {
 	restored.Store(true)
 	i.configure(t, definition)
 	i.start(t)
-	await(t, "the run to go on after a redrive", func() bool {
+	await.For(t, "the run to go on after a redrive", func() bool {
 		_, err := api.Redrive(t.Context(), adminapi.Choice{All: true}, adminapi.Unlimited, nil)
 		return err == nil && i.outputOf("a") == "2"
 	})

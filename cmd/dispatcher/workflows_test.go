@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // plainServer answers with the request's body, and as an event if it got one. It remembers the Idempotency-Keys of each path.
@@ -104,7 +105,7 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 	i.start(t)
 	i.startRun(t, "order", "a", `{"n":18446744073709551615}`)
 	for _, path := range []string{"/ship", "/bill"} {
-		await(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
+		await.For(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
 		i.kill()
 		i.configure(t, definition("new"))
 		i.start(t)
@@ -152,7 +153,7 @@ func TestAFaultedRunIsRedrivenFromItsFailingTask(t *testing.T) {
 	}
 	api := adminapi.Client{URL: "http://" + i.admin}
 	var dead []adminapi.DeadLetter
-	await(t, "the dead letter", func() bool {
+	await.For(t, "the dead letter", func() bool {
 		dead, _ = api.DeadLetters(t.Context(), adminapi.Choice{All: true}, false)
 		return len(dead) > 0
 	})
@@ -162,7 +163,7 @@ func TestAFaultedRunIsRedrivenFromItsFailingTask(t *testing.T) {
 	if _, err := api.Redrive(t.Context(), adminapi.Choice{All: true}, adminapi.Unlimited, nil); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the output after the redrive", func() bool { return i.outputOf("b") == "3" })
+	await.For(t, "the output after the redrive", func() bool { return i.outputOf("b") == "3" })
 	if busy := s.keysOf("/busy"); len(busy) != 5 || len(slices.Compact(busy)) != 1 {
 		t.Errorf("the task before the failing one has got the keys %q, want one for its five requests", busy)
 	}
@@ -227,9 +228,9 @@ func TestWorkflowsReachServersStepsFlowsAndBrokers(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/heard/1", "/heard/2", "/heard/3", "/tick"} {
-		await(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
+		await.For(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
 	}
-	await(t, "the end of the circle", func() bool {
+	await.For(t, "the end of the circle", func() bool {
 		dead, _ := (&adminapi.Client{URL: "http://" + i.admin}).DeadLetters(t.Context(), adminapi.Choice{All: true}, false)
 		return strings.Contains(fmt.Sprintf("%+v", dead), "is there a circle?")
 	})
@@ -259,14 +260,14 @@ func TestAFlowThatAWorkflowWaitsForRunsOnceThroughStopsAndRedrives(t *testing.T)
 		workflowYAML("inner", "", "do: [a: {"+s.post("charge", ".")+"}, b: {wait: PT2S}, c: {"+s.post("ship", ". + 1")+"}]"), "")
 	i.start(t)
 	i.startRun(t, "outer", "a", "1")
-	await(t, "the charge", func() bool { return len(s.keysOf("/charge")) > 0 })
+	await.For(t, "the charge", func() bool { return len(s.keysOf("/charge")) > 0 })
 	i.terminate(t)
 	i.start(t)
 	if got := i.outputOf("a"); got != "502 Answered 500: 2" {
 		t.Fatalf("got %s, want the error of the inner workflow", got)
 	}
 	mended.Store(true)
-	await(t, "the output after redrives", func() bool {
+	await.For(t, "the output after redrives", func() bool {
 		_, err := (&adminapi.Client{URL: "http://" + i.admin}).Redrive(t.Context(), adminapi.Choice{All: true}, adminapi.Unlimited, nil)
 		return err == nil && i.outputOf("a") == "2"
 	})
@@ -281,7 +282,7 @@ func TestAStopDuringAShortWaitRepeatsNoCall(t *testing.T) {
 	i := install(t, workflowYAML("order", "", "do: [a: {"+s.post("charge", ".")+"}, b: {wait: PT0.9S}]"), "")
 	i.start(t)
 	i.startRun(t, "order", "a", "1")
-	await(t, "the run to sleep", func() bool {
+	await.For(t, "the run to sleep", func() bool {
 		seen, _ := (&adminapi.Client{URL: "http://" + i.admin}).Events(t.Context(), adminapi.Choice{ID: "a"})
 		return len(seen.Events) > 0 && slices.ContainsFunc(seen.Events[0].Hops, func(h adminapi.Hop) bool { return h.Ending != "" })
 	})

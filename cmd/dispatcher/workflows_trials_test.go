@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // randomTasks returns tasks that take and give a number, and whose result does not depend on time.
@@ -172,14 +173,14 @@ var workflowDisturbances = []workflowDisturbance{
 		r.broker.restart(r.t)
 	}},
 	{"moved", true, func(r *workflowTrial) {
-		await(r.t, "the broker to be back", func() bool {
+		await.For(r.t, "the broker to be back", func() bool {
 			status, _ := ask(http.MethodPost, "http://"+r.listen+"/default/w0", []byte("1"))
 			return status == http.StatusAccepted
 		})
 		r.begin()
 		r.broker.config = embeddedConfig
 		r.configure(r.t, r.files(""))
-		await(r.t, "the logs to have moved", func() bool { return r.home(r.t, "embedded") })
+		await.For(r.t, "the logs to have moved", func() bool { return r.home(r.t, "embedded") })
 	}},
 }
 
@@ -207,7 +208,7 @@ func TestRandomWorkflowsEndAsTheyDoUndisturbed(t *testing.T) {
 					t.Fatalf("%s: got %q\nwant %q", d.name, got, want)
 				}
 			}
-			await(t, "no run to be left, but for dead letters", func() bool {
+			await.For(t, "no run to be left, but for dead letters", func() bool {
 				runs, err := r.api().Runs(t.Context(), adminapi.Choice{}, false)
 				return err == nil && !slices.ContainsFunc(runs, func(run adminapi.Run) bool { return run.Reason != adminapi.AsDeadLetter })
 			})

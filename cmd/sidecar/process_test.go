@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // patience bounds every wait for something that must happen.
@@ -325,15 +326,6 @@ func (p *pod) spools() []string {
 	return names
 }
 
-func (p *pod) eventually(what string, ok func() bool) {
-	p.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			p.t.Fatalf("it does not come to be: %s", what)
-		}
-	}
-}
-
 // get is the status of one of the other paths.
 func (p *pod) get(t *testing.T, path string) int {
 	t.Helper()
@@ -359,11 +351,11 @@ func TestAStepThatIsKilledInMidAnswerLosesNothing(t *testing.T) {
 	(<-small).want(t, wire.Spilled, wire.Unreachable, 1, "x>first")
 	(<-big).want(t, wire.Spilled, wire.Unreachable, 1, large+">first")
 	// The next chain may be the first to find that nobody listens there any more.
-	p.eventually("the pod takes no more chains with that step", func() bool {
+	await.For(p.t, "the pod takes no more chains with that step", func() bool {
 		a := p.post("x")
 		return a.err == nil && a.Kind == wire.Busy && a.Reason == wire.Overload && a.Step == 0
 	})
-	p.eventually("no file is left", func() bool { return len(p.spools()) == 0 })
+	await.For(p.t, "no file is left", func() bool { return len(p.spools()) == 0 })
 	if len(after.lines) != 0 {
 		t.Error("the step after it was called")
 	}
@@ -404,7 +396,7 @@ func TestSIGTERMEndsChainsAndThenTheProcess(t *testing.T) {
 	if err := p.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	p.eventually("it is not ready", func() bool { return p.get(t, "/.sidestep/readyz") == http.StatusServiceUnavailable })
+	await.For(p.t, "it is not ready", func() bool { return p.get(t, "/.sidestep/readyz") == http.StatusServiceUnavailable })
 	p.post("y").want(t, wire.Busy, wire.Overload, 0, "")
 	if _, err := io.WriteString(waits.stdin, "go\n"); err != nil {
 		t.Fatal(err)
@@ -422,7 +414,7 @@ func TestKeysAreRotatedWithoutARestart(t *testing.T) {
 	p.post("x").want(t, wire.Completed, 0, 0, "x>a")
 	old := p.signer
 	p.rotate()
-	p.eventually("the new key is trusted", func() bool { return p.post("x").Kind == wire.Completed })
+	await.For(p.t, "the new key is trusted", func() bool { return p.post("x").Kind == wire.Completed })
 	p.signer = old
 	if a := p.post("x"); a.Reason != wire.NotMine || a.status != http.StatusForbidden {
 		t.Errorf("the old key: %d %+v", a.status, a.Outcome)
@@ -446,7 +438,7 @@ func TestItStartsBeforeItsKeysAreThere(t *testing.T) {
 		t.Errorf("trusts somebody: %+v", a.Outcome)
 	}
 	p.rotate()
-	p.eventually("the key is trusted", func() bool { return p.post("x").Kind == wire.Completed })
+	await.For(p.t, "the key is trusted", func() bool { return p.post("x").Kind == wire.Completed })
 	if got := p.get(t, wire.HandshakePath); got != http.StatusOK {
 		t.Errorf("a handshake is answered %d", got)
 	}

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -21,6 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // flow is a dispatcher with a sequence of two steps that have one attempt and no dead
@@ -150,18 +150,9 @@ func (f *flow) run(stays *rolled) {
 	if err := f.pods.SetMap(&f.m); err != nil {
 		f.t.Fatal(err)
 	}
-	f.eventually("the pods are used", func() bool { return f.pods.Usable() == len(f.m.Pods) })
+	await.For(f.t, "the pods are used", func() bool { return f.pods.Usable() == len(f.m.Pods) })
 	if _, err := f.d.Apply(&channel.Table{Channels: seq}); err != nil {
 		f.t.Fatal(err)
-	}
-}
-
-func (f *flow) eventually(what string, ok func() bool) {
-	f.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			f.t.Fatalf("it does not come to be: %s", what)
-		}
 	}
 }
 
@@ -176,9 +167,9 @@ func (f *flow) publish(n int) {
 		if err := f.d.Publish(f.t.Context(), v.ByName("ns", "c0"), e); err != nil {
 			f.t.Fatal(err)
 		}
-		f.eventually("few are under way", func() bool { return before+i-f.ended(channel.Completed)-f.failed() < 4 })
+		await.For(f.t, "few are under way", func() bool { return before+i-f.ended(channel.Completed)-f.failed() < 4 })
 	}
-	f.eventually("all have ended", func() bool { return f.ended(channel.Completed)+f.failed() == before+n })
+	await.For(f.t, "all have ended", func() bool { return f.ended(channel.Completed)+f.failed() == before+n })
 }
 
 // The containers of a pod that is replaced end one by one, and the sidecar last. Nothing

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
@@ -73,14 +74,13 @@ func TestAdviceCanBeFollowed(t *testing.T) {
 		sidecar.Process.Signal(os.Interrupt)
 		sidecar.Wait()
 	})
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		if conn, err := net.Dial("tcp", free); err == nil {
+	await.For(t, "the sidecar to start before the key exists", func() error {
+		conn, err := net.Dial("tcp", free)
+		if err == nil {
 			conn.Close()
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("the sidecar does not start before the key exists: %v", err)
 		}
-	}
+		return err
+	})
 	if err := os.Link(key+".pub", filepath.Join(sidecar.Dir, "slip.pem.pub")); err != nil {
 		t.Fatal(err)
 	}

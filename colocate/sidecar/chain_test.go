@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
@@ -302,7 +303,7 @@ func TestAStepThatIsAwayIsNoFailure(t *testing.T) {
 	back.Listener = listener
 	back.Start()
 	defer back.Close()
-	p.eventually("chains run again", func() bool { return p.post("x", noLimits).Kind == wire.Completed })
+	await.For(p.t, "chains run again", func() bool { return p.post("x", noLimits).Kind == wire.Completed })
 }
 
 // Whoever writes to a connection that was kept, and whose step has just ended, cannot tell

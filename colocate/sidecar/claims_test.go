@@ -13,6 +13,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -53,7 +54,7 @@ func TestALargeEventPassesThroughAsAFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	got.want(t, wire.Completed, 0, 0, 2, fmt.Sprintf("%s>%d>%d", large, a.port, b.port))
-	p.eventually("no file is left", func() bool { return len(p.claims()) == 0 })
+	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 0 })
 }
 
 // As in a Knative Service, which has no folder.
@@ -211,7 +212,7 @@ func TestAStepThatWishesGetsAFileAndMayAnswerWithOne(t *testing.T) {
 			t.Errorf("step %d: %s, claim %q, %d bytes in the body, %.20q", i, r.path, r.claim, r.length, r.data)
 		}
 	}
-	p.eventually("no file is left", func() bool { return len(p.claims()) == 1 }) // the folder sub
+	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 1 }) // the folder sub
 	// What is small is handed over by value.
 	l := noLimits
 	l.Start, l.Steps = 2, 1
@@ -238,7 +239,7 @@ func TestAFileThatAStepAnsweredWithLeavesThePodByValue(t *testing.T) {
 	l := noLimits
 	l.Steps = 1
 	p.post("x", l).want(t, wire.Completed, 0, 0, 1, large)
-	p.eventually("no file is left", func() bool { return len(p.claims()) == 0 })
+	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 0 })
 	// A step that did not ask for files has no business with them: what it says
 	// is passed on.
 	p.slip.Steps[0].Reference = false
@@ -374,7 +375,7 @@ func TestAClientThatGoesWhileALargeAnswerComesLeavesNothing(t *testing.T) {
 		}
 		resp.Body.Close()
 	}
-	p.eventually("no file is left", func() bool { return len(p.claims()) == 0 })
+	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 0 })
 	p.nothingLeft()
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // gate is a step that holds its calls until it is told to answer them.
@@ -121,7 +122,7 @@ func TestAChainWaitsInTheMiddleForAsLongAsItMay(t *testing.T) {
 	// One that waits gets the place that comes free.
 	b := p.background("x", noLimits)
 	waiting := p.steps[1]
-	p.eventually("one waits", func() bool { return waiting.waiting.Load() == 1 })
+	await.For(p.t, "one waits", func() bool { return waiting.waiting.Load() == 1 })
 	g.open <- struct{}{}
 	receive(t, a, "an answer").want(t, wire.Completed, 0, 0, 2, entering+">gate")
 	receive(t, g.entered, "the one that waited")
@@ -145,7 +146,7 @@ func TestAChainThatIsHandedOverWaitsAtTheDoor(t *testing.T) {
 	p.post("x", l).want(t, wire.Spilled, wire.Overload, 0, 0, "-")
 	l.Wait = patience
 	b := p.background("b", l)
-	p.eventually("one waits", func() bool { return p.steps[0].waiting.Load() == 1 })
+	await.For(p.t, "one waits", func() bool { return p.steps[0].waiting.Load() == 1 })
 	p.post("c", noLimits).want(t, wire.Busy, wire.Overload, 0, 0, "-")
 	g.open <- struct{}{}
 	receive(t, a, "an answer").want(t, wire.Completed, 0, 0, 1, "a>gate")
@@ -227,7 +228,7 @@ func TestARequestThatIsCancelledCancelsItsStep(t *testing.T) {
 		}
 		receive(t, g.gone, "the end of the step's call")
 	}
-	p.eventually("the chains have ended", func() bool { return p.Chains() == 0 && p.counts.gone.Load() >= 3 })
+	await.For(p.t, "the chains have ended", func() bool { return p.Chains() == 0 && p.counts.gone.Load() >= 3 })
 	if n := p.counts.gone.Load(); n != 3 || last.calls.Load() != 0 {
 		t.Errorf("%d chains were cancelled, want 3; the last step was called %d times", n, last.calls.Load())
 	}
@@ -249,10 +250,10 @@ func TestARequestThatIsCancelledWhileItWaitsCallsNothing(t *testing.T) {
 		_, err := p.do(req)
 		done <- err
 	}()
-	p.eventually("one waits", func() bool { return p.steps[1].waiting.Load() == 1 })
+	await.For(p.t, "one waits", func() bool { return p.steps[1].waiting.Load() == 1 })
 	cancel()
 	receive(t, done, "the end of the request")
-	p.eventually("none waits", func() bool { return p.steps[1].waiting.Load() == 0 })
+	await.For(p.t, "none waits", func() bool { return p.steps[1].waiting.Load() == 0 })
 	g.open <- struct{}{}
 	receive(t, a, "an answer").want(t, wire.Completed, 0, 0, 2, fmt.Sprintf("a>%d>gate", first.port))
 	if g.calls.Load() != 1 {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // patience bounds every wait for something that must happen.
@@ -102,7 +103,7 @@ func (p *pod) stop() {
 // nothingLeft: what chains took must be given back.
 func (p *pod) nothingLeft() {
 	p.t.Helper()
-	p.eventually("all is given back", func() bool { return p.chains.Load() == 0 && p.memory.Used() == 0 && p.spool.used.Load() == 0 })
+	await.For(p.t, "all is given back", func() bool { return p.chains.Load() == 0 && p.memory.Used() == 0 && p.spool.used.Load() == 0 })
 	for _, s := range p.steps {
 		if len(s.places) != 0 || s.waiting.Load() != 0 {
 			p.t.Errorf("step %s: %d places are taken, %d wait", s.name, len(s.places), s.waiting.Load())
@@ -130,16 +131,6 @@ func (p *pod) claims() (names []string) {
 		}
 	}
 	return names
-}
-
-func (p *pod) eventually(what string, ok func() bool) {
-	p.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			p.t.Errorf("it does not come to be: %s", what)
-			return
-		}
-	}
 }
 
 // stepServer is a step.

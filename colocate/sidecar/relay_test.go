@@ -12,6 +12,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // relayed is larger than the buffers of two sockets, so that a step which does not read holds up its writer.
@@ -130,7 +131,7 @@ func TestAnAnswerThatBreaksOffIsNeverACompleteRequest(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		})), second.step(t, 0, answerer("end")))
 		p.post("x", noLimits).want(t, wire.Spilled, wire.Unreachable, 0, 0, "-")
-		p.eventually("the request breaks off", func() bool { return second.cut.Load() == 1 })
+		await.For(p.t, "the request breaks off", func() bool { return second.cut.Load() == 1 })
 		if n := second.whole.Load(); n != 0 {
 			t.Errorf("the second step got %d events", n)
 		}

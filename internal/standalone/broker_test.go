@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // answers starts a step of a Trigger: it answers with an event of another type, or with nothing if
@@ -57,7 +59,7 @@ func TestABrokerRunsFromFilesAndFollowsEdits(t *testing.T) {
 	s.write("shop.yaml", brokerYAML+ship+triggerYAML("thank", "paid", s.answers("thank", "")))
 	r.applied(1)
 	r.accept(path, "2")
-	eventually(t, "the order that nobody wants to be counted", func() bool {
+	await.For(t, "the order that nobody wants to be counted", func() bool {
 		return r.metric(`sidestep_unwanted_events_total{channel="shop-kn-broker",namespace="default"} 1`)
 	})
 

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -65,7 +66,7 @@ func (s *site) wantBackOnEmbedded() {
 	r := s.start()
 	r.accept("/"+flowLog, "after")
 	s.wantDelivered("one", "before", "after")
-	eventually(s.t, "the log to be back", func() bool {
+	await.For(s.t, "the log to be back", func() bool {
 		p := r.places(s.t)[flowLog]
 		return p.Home == manifest.BackendEmbedded && !p.Moving()
 	})
@@ -106,7 +107,7 @@ func TestAStartGoesOnWhileAFormerBackendIsAway(t *testing.T) {
 	r := s.start(func(c *Config) { c.Drain = time.Millisecond })
 	r.accept("/"+flowLog, "before")
 	s.write("config.yaml", configDataYAML("  backend: embedded\n"))
-	eventually(t, "the log to have a former place", func() bool { return len(r.places(t)[flowLog].Former) == 1 })
+	await.For(t, "the log to have a former place", func() bool { return len(r.places(t)[flowLog].Former) == 1 })
 	r.finish()
 	release()
 	broker.Kill()
@@ -119,7 +120,7 @@ func TestAStartGoesOnWhileAFormerBackendIsAway(t *testing.T) {
 	}
 	broker.Restart(t)
 	s.wantDelivered("one", "before")
-	eventually(t, "the move to end", func() bool { return r.settled() && r.metric("sidestep_backend_unreachable 0") })
+	await.For(t, "the move to end", func() bool { return r.settled() && r.metric("sidestep_backend_unreachable 0") })
 }
 
 // A server goes on closing its files when the time for Close is over.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // A folder that payloads were in, and that the files still name, is not made anew.
@@ -133,7 +134,7 @@ func (h *hasher) close() (open func()) {
 func (h *hasher) want(t *testing.T, ids []string, data func(id string) []byte) {
 	t.Helper()
 	for _, id := range ids {
-		eventually(t, "event "+id, func() bool {
+		await.For(t, "event "+id, func() bool {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			return h.sums[id] != ""

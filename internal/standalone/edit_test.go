@@ -7,12 +7,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // applied waits until so many edits were applied.
 func (r *running) applied(n int) {
 	r.t.Helper()
-	eventually(r.t, "the edit to be applied", func() bool {
+	await.For(r.t, "the edit to be applied", func() bool {
 		return r.metric(`sidestep_reloads_total{result="applied"} ` + strconv.Itoa(n))
 	})
 }
@@ -41,7 +43,7 @@ func TestStepsAreAddedChangedAndRemovedWhileItRuns(t *testing.T) {
 	r.applied(3)
 	r.accept(path, "4")
 	s.wantDelivered("a", "4")
-	eventually(t, "the channel of the step to be removed", func() bool {
+	await.For(t, "the channel of the step to be removed", func() bool {
 		return r.logs.find("removed what=channel default/seq-kn-sequence-1") != ""
 	})
 
@@ -62,7 +64,7 @@ func TestStepsAreAddedChangedAndRemovedWhileItRuns(t *testing.T) {
 		}
 	}
 	want := "sequence default/seq  " + r.base + path + "\nsequence default/two  " + r.base + "/default/two-kn-sequence-0\n"
-	eventually(t, "the address that is new", func() bool { return r.stdout.String() == want })
+	await.For(t, "the address that is new", func() bool { return r.stdout.String() == want })
 }
 
 // The events are in the channel of a step that waits; then its Sequence goes.
@@ -93,7 +95,7 @@ func TestRemovedSequenceLosesNoStoredEvent(t *testing.T) {
 			s.wantDelivered("c", ids...)
 			for i := range 3 {
 				what := "removed what=channel default/seq-kn-sequence-" + strconv.Itoa(i)
-				eventually(t, what, func() bool { return r.logs.find(what) != "" })
+				await.For(t, what, func() bool { return r.logs.find(what) != "" })
 			}
 			if !r.metric("sidestep_records_discarded_total 0") {
 				t.Error("something was discarded")
@@ -124,7 +126,7 @@ func TestSequenceRemovedBetweenTwoRunsIsDrainedByTheSecond(t *testing.T) {
 	release()
 	r = s.start()
 	s.wantDelivered("b", "1", "2")
-	eventually(t, "the channels to be removed", func() bool {
+	await.For(t, "the channels to be removed", func() bool {
 		return r.logs.find("removed what=channel default/seq-kn-sequence-1") != ""
 	})
 }
@@ -137,7 +139,7 @@ func TestBrokenEditKeepsTheTableAndSaysWhatIsWrong(t *testing.T) {
 	s.write("a.yaml", good)
 	r := s.start()
 	s.write("a.yaml", strings.Replace(good, "shortCircuit: Never", "shortCircuit: Sometimes", 1))
-	eventually(t, "the edit to be refused", func() bool { return r.metric(`sidestep_reloads_total{result="failed"} 1`) })
+	await.For(t, "the edit to be refused", func() bool { return r.metric(`sidestep_reloads_total{result="failed"} 1`) })
 	line := r.logs.find("not applied")
 	for _, want := range []string{"a.yaml:8", "spec.channelTemplate.spec.shortCircuit", "Sometimes", "ERROR"} {
 		if !strings.Contains(line, want) {
@@ -280,7 +282,7 @@ func TestAFileThatIsEmptyForAMomentChangesNothing(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(s.dir, "a.yaml"), []byte(empty), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "it to be passed over", func() bool {
+		await.For(t, "it to be passed over", func() bool {
 			return r.metric(`sidestep_reloads_total{result="failed"} ` + strconv.Itoa(i+1))
 		})
 		if line := r.logs.find("a.yaml is empty"); line == "" {
@@ -316,7 +318,7 @@ func TestAFilterThatNeverMatchesIsRunAtAStartAndRefusedInAnEdit(t *testing.T) {
 		t.Error("the start said nothing")
 	}
 	s.write("a.yaml", file("orderID"))
-	eventually(t, "the edit to be refused", func() bool { return r.metric(`sidestep_reloads_total{result="failed"} 1`) })
+	await.For(t, "the edit to be refused", func() bool { return r.metric(`sidestep_reloads_total{result="failed"} 1`) })
 	s.write("a.yaml", file("orderid"))
 	r.applied(1)
 }

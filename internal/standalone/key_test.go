@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Two processes with the same files share the groups of a broker: each event is
@@ -99,7 +100,7 @@ func largeFlow(t *testing.T, edit ...func(*Config)) (s *site, w *ward, r *runnin
 
 func wantLarge(t *testing.T, w *ward, ids ...string) {
 	t.Helper()
-	eventually(t, fmt.Sprint("events ", ids), func() bool {
+	await.For(t, fmt.Sprint("events ", ids), func() bool {
 		got, _ := w.at("/step")
 		for _, id := range ids {
 			if !strings.Contains(strings.Join(got, "\n"), fmt.Sprintf("%s %d x", id, 300<<10)) {
@@ -150,7 +151,7 @@ func TestAKeyInCommonIsReplacedWhileEventsFlow(t *testing.T) {
 	named := uid()
 	known := func(keys int) {
 		t.Helper()
-		eventually(t, "the process to know the keys", func() bool {
+		await.For(t, "the process to know the keys", func() bool {
 			return strings.Contains(r.logs.String(), fmt.Sprintf("signing keys have changed keys=%d", keys))
 		})
 	}

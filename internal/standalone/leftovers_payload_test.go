@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // The payload of an event that is too large for a record is still that event's when the
@@ -22,12 +24,12 @@ func TestLargeEventsOfARemovedSubscriptionKeepTheirPayloads(t *testing.T) {
 		t.Fatalf("status %d, %v", status, err)
 	}
 	s.write("fan.yaml", settings+"---\n"+fanYAML)
-	eventually(t, "the event to be kept", func() bool {
+	await.For(t, "the event to be kept", func() bool {
 		return r.metric(`sidestep_removed_records_kept{reason="subscription-removed"} 1`)
 	})
 	w.ill.Store(false)
 	s.write("fan.yaml", with)
-	eventually(t, "the event to come", func() bool { got, _ := w.at("/step"); return len(got) > 0 })
+	await.For(t, "the event to come", func() bool { got, _ := w.at("/step"); return len(got) > 0 })
 	if got, _ := w.at("/step"); got[0] != fmt.Sprintf("large %d x", large) {
 		t.Errorf("the step got %q", got)
 	}

@@ -34,15 +34,6 @@ func TestMain(m *testing.M) {
 	os.Exit(kafkatest.Run(m))
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v for %s", patience, what)
-		}
-	}
-}
-
 // logbook is a slog.Handler that keeps lines.
 type logbook struct {
 	mu    sync.Mutex

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestChannelsKeepTheirPartitionsUnlessTheyAskForMore(t *testing.T) {
@@ -68,14 +69,14 @@ func TestPartitionsAreAddedWhileEventsFlow(t *testing.T) {
 	time.Sleep(300 * time.Millisecond)
 	s.write("flow.yaml", partitionedYAML("Unordered", "6", one))
 	const log = "default/flow-kn-sequence-0"
-	eventually(t, "the log to have six partitions", func() bool {
+	await.For(t, "the log to have six partitions", func() bool {
 		p := r.places(t)[log]
 		return p.Partitions == 6 && p.Growing == 0
 	})
 	time.Sleep(500 * time.Millisecond)
 	accepted := stop()
 	s.wantDelivered("one", accepted...)
-	eventually(t, "everything to be settled", r.settled)
+	await.For(t, "everything to be settled", r.settled)
 
 	release := s.stall("one")
 	more := []string{"late-1", "late-2", "late-3", "late-4", "late-5", "late-6", "late-7", "late-8"}
@@ -99,7 +100,7 @@ func TestAPerKeyChannelKeepsItsPartitions(t *testing.T) {
 	r := s.start()
 	r.accept("/default/flow-kn-sequence-0", "1")
 	s.write("flow.yaml", partitionedYAML("PerKey", "6", one))
-	eventually(t, "the change to be refused", func() bool {
+	await.For(t, "the change to be refused", func() bool {
 		return strings.Contains(r.logs.String(), "spec.partitions cannot change from 3 to 6")
 	})
 	r.accept("/default/flow-kn-sequence-0", "2")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -30,7 +31,7 @@ func TestAPausedStepStaysPausedUntilItIsResumed(t *testing.T) {
 	r.accept("/default/greet-kn-sequence-0", "1", "2")
 	s.wantDelivered("first", "1", "2")
 	s.write("flow.yaml", yaml+"---\n"+channelYAML)
-	eventually(t, "the edit to be applied", func() bool { return r.metric(`sidestep_reloads_total{result="applied"} 1`) })
+	await.For(t, "the edit to be applied", func() bool { return r.metric(`sidestep_reloads_total{result="applied"} 1`) })
 	r.accept("/default/greet-kn-sequence-0", "3")
 	s.wantDelivered("first", "3")
 	r.stop()
@@ -42,7 +43,7 @@ func TestAPausedStepStaysPausedUntilItIsResumed(t *testing.T) {
 	api = &adminapi.Client{URL: r.admin, HTTP: client}
 	r.accept("/default/greet-kn-sequence-0", "4")
 	s.wantDelivered("first", "4")
-	eventually(t, "four events to wait", func() bool {
+	await.For(t, "four events to wait", func() bool {
 		steps, err = api.Flows(t.Context(), adminapi.Choice{Flow: "greet"})
 		return err == nil && len(steps) == 2 && steps[1].Lag == 4
 	})
@@ -90,12 +91,12 @@ func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 		ids = append(ids, fmt.Sprint(i))
 	}
 	r.accept("/default/flow-kn-sequence-0", ids...)
-	eventually(t, "all to be under way", func() bool { return r.metric("sidestep_records_in_flight 100") })
+	await.For(t, "all to be under way", func() bool { return r.metric("sidestep_records_in_flight 100") })
 	if _, err := api.Pause(t.Context(), adminapi.Choice{All: true}); err != nil {
 		t.Fatal(err)
 	}
 	release()
-	eventually(t, "nothing to be under way", func() bool { return r.metric("sidestep_records_in_flight 0") })
+	await.For(t, "nothing to be under way", func() bool { return r.metric("sidestep_records_in_flight 0") })
 	if n := len(s.got("slow")); n == 0 || n > 2 {
 		t.Errorf("%d events were delivered after the pause began, want those alone that were at the step", n)
 	}
@@ -124,7 +125,7 @@ func TestAStepGetsNoMoreAtATimeThanItsServiceSays(t *testing.T) {
 	for i := range 100 {
 		r.accept("/default/flow-kn-sequence-0", fmt.Sprint(i))
 	}
-	eventually(t, "all to be settled", r.settled)
+	await.For(t, "all to be settled", r.settled)
 	if n := most.Load(); n != 2 {
 		t.Errorf("the step had %d events at a time, want 2", n)
 	}
@@ -145,13 +146,13 @@ func TestAStepGetsNoMoreASecondThanItsServiceSays(t *testing.T) {
 	for i := range 50 {
 		r.accept("/default/flow-kn-sequence-0", fmt.Sprint(i))
 	}
-	eventually(t, "the first event", func() bool { return got.Load() > 0 })
+	await.For(t, "the first event", func() bool { return got.Load() > 0 })
 	time.Sleep(500 * time.Millisecond)
 	if n := got.Load(); n != 1 {
 		t.Errorf("the step got %d events at once, want 1", n)
 	}
 	s.write("flow.yaml", weakYAML(weak.URL, "rate", "100"))
-	eventually(t, "all to be settled", r.settled)
+	await.For(t, "all to be settled", r.settled)
 	if n := got.Load(); n != 50 {
 		t.Errorf("the step got %d events, want 50", n)
 	}
@@ -171,7 +172,7 @@ func TestAMoveBetweenBackendsDoesNotWaitForAPausedStep(t *testing.T) {
 	}
 	r.accept("/default/flow-kn-sequence-0", "1", "2", "3")
 	s.write("config.yaml", configDataYAML("  backend: nats\n  nats: |\n    url: nats://"+broker.Address+"\n"))
-	eventually(t, "the log to move", func() bool {
+	await.For(t, "the log to move", func() bool {
 		p := r.places(t)["default/flow-kn-sequence-0"]
 		return strings.HasPrefix(p.Home, "nats") && !p.Moving()
 	})

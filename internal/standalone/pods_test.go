@@ -18,6 +18,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
 	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -130,7 +131,7 @@ data:
 	r := s.start(func(c *Config) { c.SlipKey = key })
 	colocated := `sidestep_hops_total{channel="seq-kn-sequence-1",code="200",leg="step",namespace="default",travel="colocated"} `
 	n := 0
-	eventually(t, "the pod to be used", func() bool {
+	await.For(t, "the pod to be used", func() bool {
 		n++
 		r.accept("/default/seq-kn-sequence-0", fmt.Sprint(n))
 		s.wantDelivered("b", fmt.Sprint(n))
@@ -139,12 +140,12 @@ data:
 	})
 
 	files("false", "round-robin")
-	eventually(t, "the files to be applied", func() bool { return r.metric(`sidestep_reloads_total{result="applied"} 1`) })
-	eventually(t, "the last chain to be reported", func() bool { return r.metric(`sidestep_records_in_flight 0`) })
+	await.For(t, "the files to be applied", func() bool { return r.metric(`sidestep_reloads_total{result="applied"} 1`) })
+	await.For(t, "the last chain to be reported", func() bool { return r.metric(`sidestep_records_in_flight 0`) })
 	_, before := r.get("/metrics")
 	r.accept("/default/seq-kn-sequence-0", "after")
 	s.wantDelivered("b", "after")
-	eventually(t, "the records to be settled", func() bool { return r.metric(`sidestep_records_in_flight 0`) })
+	await.For(t, "the records to be settled", func() bool { return r.metric(`sidestep_records_in_flight 0`) })
 	if _, after := r.get("/metrics"); seriesOf(after, colocated) != seriesOf(before, colocated) {
 		t.Errorf("a chain ran in the pod of a Service that opted out: %s, was %s", seriesOf(after, colocated), seriesOf(before, colocated))
 	}
@@ -194,7 +195,7 @@ func TestALargePayloadGoesThroughAPod(t *testing.T) {
 	r := s.start(func(c *Config) { c.SlipKey = key })
 	colocated := `sidestep_hops_total{channel="seq-kn-sequence-1",code="200",leg="step",namespace="default",travel="colocated"} `
 	n := 0
-	eventually(t, "a large payload to go through the pod", func() bool {
+	await.For(t, "a large payload to go through the pod", func() bool {
 		n++
 		id := fmt.Sprint(n)
 		req, err := http.NewRequest(http.MethodPost, r.base+"/default/seq-kn-sequence-0", bytes.NewReader(make([]byte, 3<<20)))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -66,7 +67,7 @@ func TestReadyzSaysThatItStartsWhileABackendIsOpened(t *testing.T) {
 	s.write("a.yaml", channelYAML+"---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata:\n"+
 		"  backend: nats\n  nats: 'url: nats://"+silent.Addr().String()+"'\n")
 	r := s.begin()
-	eventually(t, "the admin address", func() bool {
+	await.For(t, "the admin address", func() bool {
 		res, err := client.Get(r.admin + "/healthz")
 		if err == nil {
 			res.Body.Close()

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // The subscriber of one namespace is dead. When the quota of its log is used up its senders are told
@@ -24,7 +26,7 @@ func TestTheQuotaOfANamespaceStopsItAlone(t *testing.T) {
 	r := s.start()
 	const toDead, toAlive = "/team-a/s-kn-sequence-0", "/team-b/s-kn-sequence-0"
 	large := strings.Repeat("x", 100<<10)
-	eventually(t, "the quota to be used up", func() bool {
+	await.For(t, "the quota to be used up", func() bool {
 		r.accept(toAlive, "1")
 		status, err := r.sendData(toDead, "1", large)
 		return err == nil && status == http.StatusServiceUnavailable
@@ -53,7 +55,7 @@ func TestTheQuotaOfANamespaceStopsItAlone(t *testing.T) {
 
 	// More is allowed while it runs.
 	s.write("config.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {quotas: \"log: 1Gi\"}\n")
-	eventually(t, "room", func() bool { return r.post(toDead, "2") == http.StatusAccepted })
+	await.For(t, "room", func() bool { return r.post(toDead, "2") == http.StatusAccepted })
 	release()
 	s.wantDelivered("dead", "1", "2")
 }

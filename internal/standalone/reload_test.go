@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 func (r *running) awaitLog(text string) {
 	r.t.Helper()
-	eventually(r.t, "the log to say "+text, func() bool { return r.logs.find(text) != "" })
+	await.For(r.t, "the log to say "+text, func() bool { return r.logs.find(text) != "" })
 }
 
 func TestAnEditDuringAnOutageIsAppliedAfterIt(t *testing.T) {

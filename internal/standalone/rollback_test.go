@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // ward is a server whose paths are steps, sinks and reply addresses; while it is ill only
@@ -94,9 +96,9 @@ func TestWhatWaitsIsReturnedToPlainLogs(t *testing.T) {
 		t.Fatalf("status %d, %v", status, err)
 	}
 	for _, path := range []string{"/step", "/reply", "/sink"} {
-		eventually(t, "both events to be tried at "+path, func() bool { _, calls := w.at(path); return calls >= 2 })
+		await.For(t, "both events to be tried at "+path, func() bool { _, calls := w.at(path); return calls >= 2 })
 	}
-	eventually(t, "all to be set aside", func() bool {
+	await.For(t, "all to be set aside", func() bool {
 		return r.metric(`sidestep_records_total{ending="kept"} 2`) && r.metric("sidestep_records_in_flight 0")
 	})
 	r.stop()
@@ -126,7 +128,7 @@ func TestWhatWaitsIsReturnedToPlainLogs(t *testing.T) {
 		"/reply": {"small 4 D", fmt.Sprintf("large %d X", large)},
 		"/sink":  {"small 4 d 400", fmt.Sprintf("large %d x 400", large)},
 	} {
-		eventually(t, "events to come to "+path, func() bool { got, _ := w.at(path); return len(got) >= len(want) })
+		await.For(t, "events to come to "+path, func() bool { got, _ := w.at(path); return len(got) >= len(want) })
 		got, _ := w.at(path)
 		for _, e := range want {
 			if n := strings.Count(strings.Join(got, "\n")+"\n", e+"\n"); n != 1 {
@@ -137,7 +139,7 @@ func TestWhatWaitsIsReturnedToPlainLogs(t *testing.T) {
 	if _, calls := w.at("/answers"); calls != answered {
 		t.Errorf("a step was called %d times more for its answer's sake", calls-answered)
 	}
-	eventually(t, "the logs to be removed", func() bool {
+	await.For(t, "the logs to be removed", func() bool {
 		st, err := openState(s.data)
 		return err == nil && len(st.Table.Channels) == 1
 	})

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/with/kafka"
 	"github.com/sidestep-dev/sidestep/with/otlp"
@@ -112,7 +113,7 @@ func (s *site) got(name string) map[string]int {
 
 func (s *site) wantDelivered(step string, ids ...string) {
 	s.t.Helper()
-	eventually(s.t, fmt.Sprintf("events %v at step %s", ids, step), func() bool {
+	await.For(s.t, fmt.Sprintf("events %v at step %s", ids, step), func() bool {
 		got := s.got(step)
 		for _, id := range ids {
 			if got[id] == 0 {
@@ -181,7 +182,7 @@ type running struct {
 func (s *site) start(edit ...func(*Config)) *running {
 	s.t.Helper()
 	r := s.begin(edit...)
-	eventually(s.t, "the process to serve", func() bool {
+	await.For(s.t, "the process to serve", func() bool {
 		select {
 		case err := <-r.done:
 			s.t.Fatalf("it ended: %v\n%s", err, r.logs)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 const flow = `apiVersion: flows.knative.dev/v1
@@ -54,7 +55,7 @@ func TestAddressesArePrintedWhenTheyAreReady(t *testing.T) {
 {"kind":"SidestepChannel","namespace":"default","name":"other","url":"%[1]s/default/other"}
 `, r.base)
 			}
-			eventually(t, "all addresses", func() bool { return len(r.stdout.String()) >= len(want) })
+			await.For(t, "all addresses", func() bool { return len(r.stdout.String()) >= len(want) })
 			if got := r.stdout.String(); got != want {
 				t.Errorf("got\n%swant\n%s", got, want)
 			}
@@ -89,7 +90,7 @@ func TestEventGoesThroughTheStepsAndLeavesItsTraces(t *testing.T) {
 		t.Errorf("hops: got %s, want %s", got, want)
 	}
 	for _, series := range []string{`sidestep_records_total{ending="completed"} 1`, `sidestep_records_in_flight 0`, `sidestep_budget_used_bytes 0`} {
-		eventually(t, series, func() bool { return r.metric(series) })
+		await.For(t, series, func() bool { return r.metric(series) })
 	}
 	_, metrics := r.get("/metrics")
 	for _, series := range []string{
@@ -191,7 +192,7 @@ func TestReadinessFollowsTheLife(t *testing.T) {
 	r.accept("/default/seq-kn-sequence-0", "1")
 	s.waitFor("a 1")
 	r.stop()
-	eventually(t, "/readyz to say that it stops", func() bool {
+	await.For(t, "/readyz to say that it stops", func() bool {
 		status, text := r.get("/readyz")
 		return status == http.StatusServiceUnavailable && strings.Contains(text, "stopping")
 	})
@@ -222,7 +223,7 @@ func TestStopFinishesWhatIsInFlight(t *testing.T) {
 				<-s.came
 			}
 			r.stop()
-			eventually(t, "the stop", func() bool { return r.logs.find("stopping") != "" })
+			await.For(t, "the stop", func() bool { return r.logs.find("stopping") != "" })
 			release()
 			if err := r.end(); err != nil {
 				t.Errorf("Run returned %v, want nil", err)

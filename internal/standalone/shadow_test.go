@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // priced starts a step that answers with a price, and counts its events.
@@ -85,7 +86,7 @@ func TestANewVersionOfAStepIsTriedBesideTheOldOne(t *testing.T) {
 	s.wantDelivered("last", want...)
 	api := &adminapi.Client{URL: r.admin, HTTP: client}
 	var got adminapi.Shadow
-	eventually(t, "all to be compared", func() bool {
+	await.For(t, "all to be compared", func() bool {
 		shadows, err := api.Shadows(t.Context(), adminapi.Choice{Flow: "orders"}, true)
 		if err != nil || len(shadows) != 1 {
 			t.Fatalf("shadows are %+v, %v", shadows, err)
@@ -140,9 +141,9 @@ func TestAShadowThatFailsOrHangsIsNotTheFlowsProblem(t *testing.T) {
 		}
 		r.accept("/default/orders-kn-sequence-0", ids...)
 		s.wantDelivered("last", want...)
-		eventually(t, "all to be settled", r.settled)
+		await.For(t, "all to be settled", r.settled)
 		api := &adminapi.Client{URL: r.admin, HTTP: client}
-		eventually(t, "the report to say so", func() bool {
+		await.For(t, "the report to say so", func() bool {
 			got, err := api.Shadows(t.Context(), adminapi.Choice{}, true)
 			if err != nil || len(got) != 1 {
 				t.Fatalf("shadows are %+v, %v", got, err)

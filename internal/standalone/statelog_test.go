@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -36,7 +37,7 @@ func packed(text []byte) []byte {
 // awaitCopies waits until the first state log has so many unsettled records.
 func awaitCopies(t *testing.T, b backend.Backend, n int64) {
 	t.Helper()
-	eventually(t, fmt.Sprint(n, " copies of the state"), func() bool {
+	await.For(t, fmt.Sprint(n, " copies of the state"), func() bool {
 		lag, err := b.Lag(t.Context(), firstStateLog, stateLogGroup)
 		return err == nil && lag.Records == n
 	})
@@ -193,7 +194,7 @@ func TestTheCopyOfTheStateOutlivesKafkasRetention(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a newer copy", func() bool {
+	await.For(t, "a newer copy", func() bool {
 		lag, err := b.Lag(ctx, firstStateLog, stateLogGroup)
 		return err == nil && lag.Oldest.After(first.Oldest)
 	})

@@ -13,6 +13,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // natsYAML has the files use an external server.
@@ -31,7 +33,7 @@ func (s *site) elsewhere() *site {
 // awaitStateLog waits until the state file names the log that has its copy.
 func (s *site) awaitStateLog() {
 	s.t.Helper()
-	eventually(s.t, "the copy of the state", func() bool {
+	await.For(s.t, "the copy of the state", func() bool {
 		return strings.Contains(string(readFile(s.t, filepath.Join(s.data, stateFile))), stateLogs)
 	})
 }
@@ -215,7 +217,7 @@ func TestAProcessThatComesBackDoesNotTakeTheEventsOfItsSuccessor(t *testing.T) {
 	b.write("flow.yaml", sequenceYAML("flow", "Always", b.step("step"))+natsYAML(nats))
 	successor := b.start()
 	back := a.start()
-	eventually(t, "the former process to see it", func() bool { return strings.Contains(back.logs.String(), "another process went on") })
+	await.For(t, "the former process to see it", func() bool { return strings.Contains(back.logs.String(), "another process went on") })
 	successor.accept("/default/flow-kn-sequence-0", ids("e", 20)...)
 	a.wantDelivered("step", ids("e", 20)...)
 	b.wantDelivered("step", ids("e", 20)...)
@@ -275,7 +277,7 @@ func TestAProcessGoesOnWhereItsSuccessorEnded(t *testing.T) {
 	a.wantDelivered("late", "0")
 	paused := sequenceYAML("late", "Always", "http://127.0.0.1:9") // nothing listens there
 	a.write("late.yaml", paused)
-	eventually(t, "the edit", func() bool { return successor.metric(`sidestep_reloads_total{result="applied"} 1`) })
+	await.For(t, "the edit", func() bool { return successor.metric(`sidestep_reloads_total{result="applied"} 1`) })
 	successor.accept("/default/late-kn-sequence-0", ids("e", 20)...)
 	end(successor)
 	a.write("late.yaml", late)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 )
@@ -84,7 +85,7 @@ func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 	for i, b := range backends {
 		time.Sleep(300 * time.Millisecond) // some traffic in between
 		s.write("config.yaml", configDataYAML(b.data))
-		eventually(t, fmt.Sprintf("change %d, to %s, to be over", i, b.name), func() bool {
+		await.For(t, fmt.Sprintf("change %d, to %s, to be over", i, b.name), func() bool {
 			for _, p := range r.places(t) {
 				if !strings.HasPrefix(p.Home, b.name) || p.Moving() {
 					return false
@@ -98,7 +99,7 @@ func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 		t.Errorf("only %d events were accepted", len(accepted))
 	}
 	s.wantDelivered("two", accepted...)
-	eventually(t, "everything to be settled", r.settled)
+	await.For(t, "everything to be settled", r.settled)
 	for _, step := range []string{"one", "two"} {
 		twice := 0
 		for _, n := range s.got(step) {
@@ -131,11 +132,11 @@ func TestABackendThatIsAwayLeavesAllWhereItIs(t *testing.T) {
 	s.write("config.yaml", configDataYAML("  backend: embedded\n"))
 	r := s.start()
 	s.write("config.yaml", configDataYAML("  backend: nats\n  nats: |\n    url: nats://"+broker.Address+"\n"))
-	eventually(t, "the reason to be told", func() bool { return r.metric("sidestep_backend_unreachable 1") })
+	await.For(t, "the reason to be told", func() bool { return r.metric("sidestep_backend_unreachable 1") })
 	r.accept("/default/flow-kn-sequence-0", "meanwhile")
 	s.wantDelivered("one", "meanwhile")
 	broker.Restart(t)
-	eventually(t, "it to be used after all", func() bool {
+	await.For(t, "it to be used after all", func() bool {
 		p := r.places(t)["default/flow-kn-sequence-0"]
 		return strings.HasPrefix(p.Home, "nats") && !p.Moving()
 	})
@@ -156,7 +157,7 @@ func TestAMoveGoesOnAfterARestart(t *testing.T) {
 	r := s.start(func(c *Config) { c.Drain = time.Millisecond })
 	r.accept("/default/flow-kn-sequence-0", "in-the-old-log")
 	s.write("config.yaml", configDataYAML("  backend: nats\n  nats: |\n    url: nats://"+broker.Address+"\n"))
-	eventually(t, "the log to have two places", func() bool {
+	await.For(t, "the log to have two places", func() bool {
 		p := r.places(t)["default/flow-kn-sequence-0"]
 		return strings.HasPrefix(p.Home, "nats") && len(p.Former) == 1
 	})
@@ -171,7 +172,7 @@ func TestAMoveGoesOnAfterARestart(t *testing.T) {
 	release()
 	r = s.start()
 	s.wantDelivered("one", "in-the-old-log", "in-the-new-log")
-	eventually(t, "the former backend to be left", func() bool {
+	await.For(t, "the former backend to be left", func() bool {
 		p := r.places(t)["default/flow-kn-sequence-0"]
 		return !p.Moving() && r.logs.find("closed a backend that is no longer used") != ""
 	})
@@ -197,7 +198,7 @@ func TestANamespaceHasABackendOfItsOwn(t *testing.T) {
 		t.Errorf("the logs are at %v", r.places(t))
 	}
 	s.write("config.yaml", configDataYAML(data+"  namespaces: |\n    default: {backend: nats}\n"))
-	eventually(t, "the two to change places", func() bool {
+	await.For(t, "the two to change places", func() bool {
 		return home("team/flow-kn-sequence-0", "embedded") && home("default/flow-kn-sequence-0", "nats")
 	})
 	r.accept("/default/flow-kn-sequence-0", "c")

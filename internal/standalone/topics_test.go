@@ -9,6 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // A retention that is edited reaches the log at once, and what is on Kafka has it again after a move.
@@ -37,7 +38,7 @@ func TestALogOnKafkaGoesByItsChannel(t *testing.T) {
 	}
 	l := backend.Log{Name: "default/flow-kn-sequence-0", Retention: 2 * time.Hour}
 	s.write("config.yaml", configDataYAML("  backend: kafka\n  kafka: |\n    brokers: [\""+cluster.ListenAddrs()[0]+"\"]\n"))
-	eventually(t, "the log to be on Kafka alone", func() bool {
+	await.For(t, "the log to be on Kafka alone", func() bool {
 		p := r.places(t)[l.Name]
 		return strings.HasPrefix(p.Home, "kafka") && !p.Moving()
 	})
@@ -45,10 +46,10 @@ func TestALogOnKafkaGoesByItsChannel(t *testing.T) {
 		_, err := kafka.Topic(t.Context(), l.Name)
 		return err == nil && kafka.Adjusted(l)
 	}
-	eventually(t, "the log to have its retention", has)
+	await.For(t, "the log to have its retention", has)
 	s.write("flow.yaml", keeping("72h"))
 	l.Retention = 72 * time.Hour
-	eventually(t, "the log to have the retention that was edited", has)
+	await.For(t, "the log to have the retention that was edited", has)
 	r.accept("/default/flow-kn-sequence-0", "2")
 	s.wantDelivered("one", "1", "2")
 }

@@ -1,12 +1,14 @@
 package store
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -29,15 +31,12 @@ func TestTheMonitorPortAnswersHealthAlone(t *testing.T) {
 		}
 		return resp.StatusCode, strings.TrimSpace(string(b))
 	}
-	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		status, text := get("/healthz")
-		if status == http.StatusOK {
-			break
+	await.For(t, "it to be well", func() error {
+		if status, text := get("/healthz"); status != http.StatusOK {
+			return fmt.Errorf("%d %s", status, text)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("it is not well: %d %s", status, text)
-		}
-	}
+		return nil
+	})
 	// Whether a stream exists is no business of who asks after health.
 	for _, query := range []string{"", "?js-server-only=true", "?js-enabled-only=true", "?details=true", "?account=$G&stream=x"} {
 		if status, text := get("/healthz" + query); status != http.StatusOK || text != `{"status":"ok"}` {

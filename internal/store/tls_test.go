@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
@@ -90,7 +91,7 @@ func TestAStoreLearnsTLSWhileItRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.mount(folder)
-	eventually(t, "a client with TLS", func() error {
+	await.For(t, "a client with TLS", func() error {
 		nc, err := dial(c.Listen, folder)
 		if err == nil {
 			defer nc.Close()
@@ -105,7 +106,7 @@ func TestAStoreLearnsTLSWhileItRuns(t *testing.T) {
 	}
 	w.mode = Required
 	w.mount(folder)
-	eventually(t, "the end of the old client", func() error {
+	await.For(t, "the end of the old client", func() error {
 		if old.IsConnected() {
 			return fmt.Errorf("it goes on")
 		}
@@ -141,7 +142,7 @@ func wantRoom(t *testing.T, nc *nats.Conn, c *Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "room that clients are told of", func() error {
+	await.For(t, "room that clients are told of", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		account, err := js.AccountInfo(ctx)
@@ -150,17 +151,6 @@ func wantRoom(t *testing.T, nc *nats.Conn, c *Config) {
 		}
 		return err
 	})
-}
-
-func eventually(t *testing.T, what string, check func() error) {
-	t.Helper()
-	var err error
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if err = check(); err == nil {
-			return
-		}
-	}
-	t.Fatalf("no %s: %v", what, err)
 }
 
 // trio is a store of three.
@@ -312,7 +302,7 @@ func flow(ctx context.Context, t *testing.T, js jetstream.JetStream, from int64)
 func (l *load) progress() {
 	l.t.Helper()
 	from := l.confirmed.Load()
-	eventually(l.t, "progress", func() error {
+	await.For(l.t, "progress", func() error {
 		if l.confirmed.Load() < from+20 {
 			return fmt.Errorf("at %d", l.confirmed.Load())
 		}
@@ -373,7 +363,7 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 		s.config[i].Certificates = folders[i]
 		s.start(i)
 		records.progress()
-		eventually(t, "member that has caught up", func() error { return current(ctx, js) })
+		await.For(t, "member that has caught up", func() error { return current(ctx, js) })
 	}
 	trust := t.TempDir()
 	w.mount(trust)
@@ -399,7 +389,7 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 		more.progress()
 	}
 	all := time.Now() // know TLS: new connections have it
-	eventually(t, "members with TLS alone", func() error { return s.secured(all) })
+	await.For(t, "members with TLS alone", func() error { return s.secured(all) })
 	more.progress()
 	if nc, err := dial(s.addresses(), ""); err == nil {
 		nc.Close()
@@ -421,7 +411,7 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 	s.stop[1]()
 	more.progress()
 	s.start(1) // it talks to the others with the new one
-	eventually(t, "member that has caught up", func() error { return current(ctx, js) })
+	await.For(t, "member that has caught up", func() error { return current(ctx, js) })
 	more.end(ctx)
 	wantRoom(t, client, &s.config[0])
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -363,11 +364,12 @@ func TestAGatewayThatAuthorizesRequestsIsPassed(t *testing.T) {
 	if n := w.gateway.Load(); n != 10 || p.events.Load() != 0 {
 		t.Errorf("%d events by the gateway, %d past it, want 10 and none", n, p.events.Load())
 	}
-	for end := time.Now().Add(patience); !strings.Contains(w.log.String(), errAuthorizes.Error()); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the reason is not told:\n%s", w.log.String())
+	await.For(t, "the reason to be told", func() error {
+		if !strings.Contains(w.log.String(), errAuthorizes.Error()) {
+			return fmt.Errorf("the log has\n%s", w.log.String())
 		}
-	}
+		return nil
+	})
 	w.router.Respect(nil)
 	w.direct(true)
 }

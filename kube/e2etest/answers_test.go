@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/http"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Callers ask the dispatchers by their pods' addresses, so that each is asked for what another has accepted.
@@ -29,7 +31,7 @@ func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T)
 		return nil
 	}
 	first := rand.Text()
-	s.await("the answer to a POST", func() error {
+	await.For(s.t, "the answer to a POST", func() error {
 		if o := post(first, "wait=8"); o.Status != http.StatusOK || o.Text != "data of "+first {
 			return fmt.Errorf("got %d, %q", o.Status, o.Text)
 		}
@@ -52,7 +54,7 @@ func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T)
 	for _, p := range all {
 		s.kill(&p)
 	}
-	s.await("the flow to end", func() error {
+	await.For(s.t, "the flow to end", func() error {
 		var report struct{ Came map[string]any }
 		if err := s.ask(http.MethodGet, "end", "report", &report); err != nil || report.Came[second] == nil {
 			return fmt.Errorf("its reply has %v (%w)", report.Came, err)
@@ -60,5 +62,5 @@ func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T)
 		return nil
 	})
 	s.rolledOutIn(system, "sidestep-dispatcher")
-	s.await("the answer after the kills", func() error { return answers(f.address, second) })
+	await.For(s.t, "the answer after the kills", func() error { return answers(f.address, second) })
 }

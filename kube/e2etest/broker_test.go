@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Knative's channel based broker stands on our channels: a trigger gets what its filter
@@ -65,7 +67,7 @@ spec:
 	s.ready("messaging.sidestep.dev/v1alpha1", "SidestepChannel", "broker-kne-trigger")
 	s.deliverTo([]string{"http://broker-ingress." + system + ".svc.cluster.local/" + s.ns + "/broker"}, 1)
 	var c collected
-	s.await("the report of a trigger whose filter nothing passes", func() error { return s.ask("GET", "other", "report", &c) })
+	await.For(s.t, "the report of a trigger whose filter nothing passes", func() error { return s.ask("GET", "other", "report", &c) })
 	if len(c.Came) > 0 {
 		t.Errorf("%d events passed a filter that they do not match", len(c.Came))
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // triggerOf is a Trigger of the Broker "cascade".
@@ -86,7 +88,7 @@ func TestAPausedTriggerHoldsWhatComes(t *testing.T) {
 	o.must("pause cascade b")
 	time.Sleep(time.Second) // what was at the step
 	a, b := f.work("a"), f.work("b")
-	f.await("the Trigger before it to go on", func() error {
+	await.For(f.t, "the Trigger before it to go on", func() error {
 		if n := f.work("a").Calls - a.Calls; n < 200 {
 			return fmt.Errorf("its subscriber was called %d times since", n)
 		}

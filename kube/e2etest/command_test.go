@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // plugin builds kubectl-sidestep.
@@ -93,7 +94,7 @@ spec:
 		}
 		return err
 	}
-	others.await("dead letters there", kept)
+	await.For(others.t, "dead letters there", kept)
 
 	f.post(rate...)
 	f.flowing()

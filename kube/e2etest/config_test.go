@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // configure edits config-sidestep until the test ends. A value of nil takes a key away.
@@ -34,7 +36,7 @@ func (s *scene) configure(data map[string]any) {
 
 func (s *scene) edit(data map[string]any) {
 	s.t.Helper()
-	s.await("config-sidestep to be edited", func() error {
+	await.For(s.t, "config-sidestep to be edited", func() error {
 		now, err := s.kube.CoreV1().ConfigMaps(system).Get(s.ctx, "config-sidestep", metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -93,7 +95,7 @@ spec:
 // on waits until the flow's first channel is on a backend.
 func (f *flow) on(backend string) {
 	f.t.Helper()
-	f.await("the channel to be on "+backend, func() error {
+	await.For(f.t, "the channel to be on "+backend, func() error {
 		u := object("messaging.sidestep.dev/v1alpha1", "SidestepChannel", f.ns, "flow-kn-sequence-0")
 		if err := f.api.Get(f.ctx, types.NamespacedName{Namespace: f.ns, Name: u.GetName()}, u); err != nil {
 			return err
@@ -135,7 +137,7 @@ func TestABackendThatDoesNotAnswerChangesNothing(t *testing.T) {
 	f.post(rate...)
 	f.flowing()
 	f.configure(map[string]any{"backend": "nats", "nats": "url: nats://nobody." + f.ns + ".svc:4222\n"})
-	f.await("an event that says why", func() error {
+	await.For(f.t, "an event that says why", func() error {
 		l, err := f.kube.CoreV1().Events(system).List(f.ctx, metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning + ",involvedObject.name=config-sidestep"})
 		if err != nil {
 			return err
@@ -175,7 +177,7 @@ func TestPayloadsGoByReferenceToWhoAsksForThat(t *testing.T) {
 	f := newFlow(t, "Always", "a")
 	f.references("a")
 	f.post("--every", "500ms", "--data", "3000000")
-	f.await("data by link", func() error { return f.came("a" + byLink) })
+	await.For(f.t, "data by link", func() error { return f.came("a" + byLink) })
 	f.stop()
 	f.delete("apps/v1", "Deployment", "client")
 	f.post("--every", "50ms")
@@ -200,6 +202,6 @@ func TestPayloadsGoByReferenceWithinAPod(t *testing.T) {
 	s.configure(map[string]any{"dispatch": "checkpointAfter: 1m\n"})
 	f := s.flow("Colocated", "a", "b", "c")
 	f.post("--every", "500ms", "--data", "3000000")
-	f.await("data by file", func() error { return f.came("ab" + byFile + "c") })
+	await.For(f.t, "data by file", func() error { return f.came("ab" + byFile + "c") })
 	f.stop()
 }

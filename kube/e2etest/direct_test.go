@@ -9,6 +9,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // The gateway of Kourier, Knative Serving's ingress on the cluster of hack/cluster.
@@ -56,7 +58,7 @@ func (s *scene) withoutGateway() {
 		if err := scale(1); err != nil {
 			s.t.Error(err)
 		}
-		s.await("the gateway to be back", func() error {
+		await.For(s.t, "the gateway to be back", func() error {
 			if len(s.pods(gatewayNamespace, "app="+gatewayName)) == 0 {
 				return errors.New("no pod runs")
 			}
@@ -66,7 +68,7 @@ func (s *scene) withoutGateway() {
 	if err := scale(0); err != nil {
 		s.t.Fatal(err)
 	}
-	s.await("the gateway to end", func() error {
+	await.For(s.t, "the gateway to end", func() error {
 		if n := len(s.pods(gatewayNamespace, "app="+gatewayName)); n > 0 {
 			return fmt.Errorf("%d pods run", n)
 		}
@@ -85,7 +87,7 @@ func toKnative(name string) string {
 // atZero waits until a Knative Service has no pod.
 func (s *scene) atZero(service string) {
 	s.t.Helper()
-	s.awaitFor(2*guard, service+" to go to zero", func() error {
+	await.Within(s.t, 2*guard, service+" to go to zero", func() error {
 		if n := len(s.pods(s.ns, "serving.knative.dev/service="+service)); n > 0 {
 			return fmt.Errorf("%d pods run", n)
 		}
@@ -109,7 +111,7 @@ func TestKnativeServicesAreCalledWithoutTheGateway(t *testing.T) {
 	f.withoutGateway()
 	before := f.ways()
 	f.flowing()
-	f.await("2,000 events", func() error {
+	await.For(f.t, "2,000 events", func() error {
 		if n := len(f.collected().Came); n < 2000 {
 			return fmt.Errorf("%d came", n)
 		}
@@ -125,7 +127,7 @@ func TestKnativeServicesAreCalledWithoutTheGateway(t *testing.T) {
 	f.delete("apps/v1", "Deployment", "client")
 	began := time.Now()
 	f.post(append(rate, "--events", "200")...)
-	f.await("events that wake them", func() error {
+	await.For(f.t, "events that wake them", func() error {
 		if n := len(f.collected().Came); n < 200+now["a"]+now["b"] {
 			return fmt.Errorf("%d came", n)
 		}

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // withSink is a Sequence of steps with names of one letter, whose dead letters go to the Service "dead".
@@ -45,7 +47,7 @@ func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 			f.flowing()
 
 			f.delete("apps/v1", "Deployment", "b")
-			f.await("the pod of b to end", func() error {
+			await.For(f.t, "the pod of b to end", func() error {
 				if len(f.pods(f.ns, "app=b")) > 0 {
 					return errors.New("it runs")
 				}
@@ -60,7 +62,7 @@ func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 					t.Fatalf("%d dead letters before a step was removed", len(dead.Came))
 				}
 				edit(steps)
-				f.await("events to go the new way", func() error { return f.came(steps) })
+				await.For(f.t, "events to go the new way", func() error { return f.came(steps) })
 				f.flowing()
 			}
 
@@ -74,8 +76,8 @@ func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 // stopWithSink stops the client, and waits until each accepted event is at the end or at the dead letter sink.
 func (f *flow) stopWithSink() (came, dead collected) {
 	f.t.Helper()
-	f.await("the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })
-	f.await("all that was accepted", func() error {
+	await.For(f.t, "the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })
+	await.For(f.t, "all that was accepted", func() error {
 		p := f.posted()
 		came, dead = f.collected(), f.deadLetters()
 		missing := slices.DeleteFunc(p.Accepted, func(id string) bool { return came.Came[id].Times+dead.Came[id].Times > 0 })
@@ -108,7 +110,7 @@ func wantWays(t *testing.T, where string, c collected, want string) {
 
 func (f *flow) deadLetters() (c collected) {
 	f.t.Helper()
-	f.await("the sink's report", func() error { return f.ask("GET", "dead", "report", &c) })
+	await.For(f.t, "the sink's report", func() error { return f.ask("GET", "dead", "report", &c) })
 	return c
 }
 
@@ -116,7 +118,7 @@ func (f *flow) deadLetters() (c collected) {
 func (s *scene) called(step string) {
 	s.t.Helper()
 	had := s.work(step).Calls
-	s.await("calls of "+step, func() error {
+	await.For(s.t, "calls of "+step, func() error {
 		if n := s.work(step).Calls - had; n < 50 {
 			return fmt.Errorf("there were %d", n)
 		}
@@ -163,7 +165,7 @@ func TestABranchOfAParallelIsChangedByItsSubscription(t *testing.T) {
 	f.gone(object("messaging.sidestep.dev/v1alpha1", "SidestepChannel", f.ns, "flow-kn-parallel-1"))
 
 	f.apply(parallel("c"))
-	f.await("Knative to say that it cannot", func() error {
+	await.For(f.t, "Knative to say that it cannot", func() error {
 		all, err := f.kube.CoreV1().Events(f.ns).List(f.ctx, metav1.ListOptions{FieldSelector: "involvedObject.kind=Parallel,reason=InternalError"})
 		for i := 0; err == nil && i < len(all.Items); i++ {
 			if strings.Contains(all.Items[i].Message, "must be specified for an update") {

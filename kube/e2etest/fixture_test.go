@@ -22,6 +22,8 @@ import (
 	"k8s.io/client-go/rest"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // guard is how long a test waits for what must come; a broken cluster is the only
@@ -148,7 +150,7 @@ func (s *scene) delete(apiVersion, kind, name string) {
 // gone waits until an object is.
 func (s *scene) gone(u *unstructured.Unstructured) {
 	s.t.Helper()
-	s.await(u.GetKind()+" "+u.GetName()+" to be gone", func() error {
+	await.For(s.t, u.GetKind()+" "+u.GetName()+" to be gone", func() error {
 		err := s.api.Get(s.ctx, client.ObjectKeyFromObject(u), u)
 		if err == nil {
 			return errors.New("it is there")
@@ -166,28 +168,10 @@ func object(apiVersion, kind, ns, name string) *unstructured.Unstructured {
 	return u
 }
 
-// await waits until ok returns nil.
-func (s *scene) await(what string, ok func() error) {
-	s.t.Helper()
-	s.awaitFor(guard, what, ok)
-}
-
-// awaitFor is await for what may take longer.
-func (s *scene) awaitFor(most time.Duration, what string, ok func() error) {
-	s.t.Helper()
-	var err error
-	for deadline := time.Now().Add(most); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		if err = ok(); err == nil {
-			return
-		}
-	}
-	s.t.Fatalf("waited %v for %s: %v", most, what, err)
-}
-
 // ready waits until an object is, as of its present spec.
 func (s *scene) ready(apiVersion, kind, name string) {
 	s.t.Helper()
-	s.await(kind+" "+name+" to be ready", func() error {
+	await.For(s.t, kind+" "+name+" to be ready", func() error {
 		u := object(apiVersion, kind, s.ns, name)
 		if err := s.api.Get(s.ctx, client.ObjectKeyFromObject(u), u); err != nil {
 			return err
@@ -252,7 +236,7 @@ spec:
 // served waits until a Service has an endpoint that is ready.
 func (s *scene) served(name string) {
 	s.t.Helper()
-	s.await("a pod of "+name, func() error {
+	await.For(s.t, "a pod of "+name, func() error {
 		l, err := s.kube.DiscoveryV1().EndpointSlices(s.ns).List(s.ctx, metav1.ListOptions{LabelSelector: "kubernetes.io/service-name=" + name})
 		if err != nil {
 			return err
@@ -273,7 +257,7 @@ func (s *scene) rolledOut(deployment string) { s.t.Helper(); s.rolledOutIn(s.ns,
 
 func (s *scene) rolledOutIn(ns, deployment string) {
 	s.t.Helper()
-	s.await("the rollout of "+deployment, func() error {
+	await.For(s.t, "the rollout of "+deployment, func() error {
 		d, err := s.kube.AppsV1().Deployments(ns).Get(s.ctx, deployment, metav1.GetOptions{})
 		if err != nil {
 			return err

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // knativeFlow starts a Sequence over Knative Services that may go to zero.
@@ -34,7 +36,7 @@ func TestAFlowOfKnativeServicesGoesToZeroAndComesBack(t *testing.T) {
 		}
 		had, began := len(f.collected().Came), time.Now()
 		f.post(append(rate, "--events", fmt.Sprint(events))...)
-		f.await("all events", func() error {
+		await.For(f.t, "all events", func() error {
 			if n := len(f.collected().Came) - had; n < events {
 				return fmt.Errorf("%d came", n)
 			}
@@ -96,7 +98,7 @@ func TestRevisionsGetWhatTheGatewayGivesThem(t *testing.T) {
 	shares := make(map[string]map[string]int)
 	for _, by := range []string{"direct", "gateway"} {
 		f.edit(map[string]any{"dispatch": "knativeServices: " + by + "\n"})
-		f.await("dispatchers to follow "+by, func() error {
+		await.For(f.t, "dispatchers to follow "+by, func() error {
 			for _, text := range f.metrics() {
 				if strings.Contains(text, "\nsidestep_direct_steps 0\n") == (by == "direct") {
 					return errors.New("one does not")
@@ -106,7 +108,7 @@ func TestRevisionsGetWhatTheGatewayGivesThem(t *testing.T) {
 		})
 		before := f.ways()
 		f.post("--every", "2ms", "--events", fmt.Sprint(events))
-		f.await("all events", func() error {
+		await.For(f.t, "all events", func() error {
 			time.Sleep(time.Second) // the report is long
 			if n := len(f.collected().Came); n < events+before["a"]+before["b"]+before["c"] {
 				return fmt.Errorf("%d came", n)

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // flow is a client that posts to the first channel of a Sequence, and a collector at
@@ -112,14 +114,14 @@ func (f *flow) post(args ...string) {
 func (f *flow) posted() posted {
 	f.t.Helper()
 	var p posted
-	f.await("the client's report", func() error { return f.ask("GET", "client", "report", &p) })
+	await.For(f.t, "the client's report", func() error { return f.ask("GET", "client", "report", &p) })
 	return p
 }
 
 func (f *flow) collected() collected {
 	f.t.Helper()
 	var c collected
-	f.await("the collector's report", func() error { return f.ask("GET", "end", "report", &c) })
+	await.For(f.t, "the collector's report", func() error { return f.ask("GET", "end", "report", &c) })
 	return c
 }
 
@@ -145,7 +147,7 @@ func (f *flow) came(way string) error {
 func (f *flow) flowing() {
 	f.t.Helper()
 	had := len(f.collected().Came)
-	f.await("more events at the end", func() error {
+	await.For(f.t, "more events at the end", func() error {
 		if n := len(f.collected().Came); n < had+10 {
 			return fmt.Errorf("%d came since", n-had)
 		}
@@ -157,9 +159,9 @@ func (f *flow) flowing() {
 // end, with its data as it was sent.
 func (f *flow) stop() collected {
 	f.t.Helper()
-	f.await("the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })
+	await.For(f.t, "the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })
 	var p posted
-	f.await("its last answers", func() error {
+	await.For(f.t, "its last answers", func() error {
 		if p = f.posted(); p.Posting > 0 {
 			return fmt.Errorf("%d requests are under way", p.Posting)
 		}
@@ -169,7 +171,7 @@ func (f *flow) stop() collected {
 		f.t.Fatalf("nothing was accepted: %v", p.Refused)
 	}
 	var c collected
-	f.await("all that was accepted", func() error {
+	await.For(f.t, "all that was accepted", func() error {
 		c = f.collected()
 		missing := slices.DeleteFunc(slices.Clone(p.Accepted), func(id string) bool { return c.Came[id].Times > 0 })
 		if len(missing) > 0 {

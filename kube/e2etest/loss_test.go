@@ -10,6 +10,8 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // ours are the labels of our pods.
@@ -75,7 +77,7 @@ func TestNothingAcceptedIsLostWhenPodsAreEvicted(t *testing.T) {
 // evict evicts a pod when its budget allows, and waits until it is gone.
 func (s *scene) evict(p *corev1.Pod) {
 	s.t.Helper()
-	s.await(p.Name+" to be evicted", func() error {
+	await.For(s.t, p.Name+" to be evicted", func() error {
 		err := s.kube.PolicyV1().Evictions(p.Namespace).Evict(s.ctx, &policyv1.Eviction{
 			ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
 		})
@@ -84,7 +86,7 @@ func (s *scene) evict(p *corev1.Pod) {
 		}
 		return err
 	})
-	s.await(p.Name+" to be gone", func() error {
+	await.For(s.t, p.Name+" to be gone", func() error {
 		got, err := s.kube.CoreV1().Pods(p.Namespace).Get(s.ctx, p.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) || err == nil && got.UID != p.UID {
 			return nil

@@ -8,6 +8,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // What users may not write is refused, with a message that names the field.
@@ -106,7 +108,7 @@ func (s *scene) defaultsTo() {
 	}
 	before := m.Data["default-ch-config"]
 	set := func(to string) {
-		s.await("the default channel to be set", func() error {
+		await.For(s.t, "the default channel to be set", func() error {
 			m, err := maps.Get(s.ctx, "default-ch-webhook", metav1.GetOptions{})
 			if err != nil {
 				return err
@@ -120,7 +122,7 @@ func (s *scene) defaultsTo() {
 		strings.TrimSpace(strings.Split(before, "namespaceDefaults:")[0]), s.ns))
 	s.t.Cleanup(func() { set(before) })
 	// The webhook has to have seen it: a channel made too early is of another kind.
-	s.await("the webhook to know", func() error {
+	await.For(s.t, "the webhook to know", func() error {
 		s.apply("apiVersion: messaging.knative.dev/v1\nkind: Channel\nmetadata: {name: probe}\n")
 		defer s.delete("messaging.knative.dev/v1", "Channel", "probe")
 		u := object("messaging.knative.dev/v1", "Channel", s.ns, "probe")

@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // work is what a step has had to do.
@@ -17,7 +19,7 @@ type work struct{ Calls, Most int }
 
 func (s *scene) work(step string) (w work) {
 	s.t.Helper()
-	s.await("the work of "+step, func() error { return s.ask("GET", step, "work", &w) })
+	await.For(s.t, "the work of "+step, func() error { return s.ask("GET", step, "work", &w) })
 	return w
 }
 
@@ -33,7 +35,7 @@ func TestAPausedStepHoldsWhatComes(t *testing.T) {
 	for _, p := range f.pods(system, dispatchers) {
 		f.kill(&p)
 	}
-	f.await("the step before it to go on", func() error {
+	await.For(f.t, "the step before it to go on", func() error {
 		if n := f.work("a").Calls; n < a.Calls+200 {
 			return fmt.Errorf("it was called %d times since", n-a.Calls)
 		}
@@ -79,7 +81,7 @@ func TestLimitsOfAStepHoldForAllWhoCallIt(t *testing.T) {
 		t.Fatalf("%d dispatchers run, want 2", n)
 	}
 	f.post(rate...)
-	f.await("hops within the pod", func() error {
+	await.For(f.t, "hops within the pod", func() error {
 		if f.hops("flow-kn-sequence-1", "colocated") == 0 {
 			return errors.New("there were none")
 		}
@@ -130,7 +132,7 @@ spec:
 	f, o := s.made(), s.operator()
 	const events = 3000
 	f.post("--every", "2ms", "--events", fmt.Sprint(events))
-	f.await("all to be dead letters", func() error {
+	await.For(f.t, "all to be dead letters", func() error {
 		sent := f.posted()
 		answered := len(sent.Accepted)
 		for _, refused := range sent.Refused {
@@ -142,7 +144,7 @@ spec:
 		}
 		return err
 	})
-	f.await("an event that tells of them", func() error { return s.told("DeadLettersKept") })
+	await.For(f.t, "an event that tells of them", func() error { return s.told("DeadLettersKept") })
 
 	s.part("a", "answer", "--name", "a")
 	s.rolledOut("a")
@@ -157,7 +159,7 @@ spec:
 	if err := <-over; err != nil {
 		t.Log(err) // it was asked of the one that died
 	}
-	f.await("all to be sent again", func() error {
+	await.For(f.t, "all to be sent again", func() error {
 		step, err := o.step("flow a")
 		if err != nil || step.DeadLetters == 0 {
 			return err
@@ -202,14 +204,14 @@ spec:
 `)
 	f, o := s.made(), s.operator()
 	f.post("--events", "20")
-	f.await("an event that tells that some were dropped", func() error { return s.told("EventsDropped") })
+	await.For(f.t, "an event that tells that some were dropped", func() error { return s.told("EventsDropped") })
 	if step, err := o.step("flow a"); err != nil || step.DeadLetters != 0 {
 		t.Errorf("the step is told as %+v, %v; want no dead letter", step, err)
 	}
 	s.kubectl("-n", s.ns, "patch", "sidestepchannel", "flow-kn-sequence-0", "--type=merge", "-p", `{"spec": {"keepDeadLetters": "72h"}}`)
 	f.delete("apps/v1", "Deployment", "client")
 	f.post(rate...)
-	f.await("dead letters", func() error {
+	await.For(f.t, "dead letters", func() error {
 		step, err := o.step("flow a")
 		if err == nil && step.DeadLetters == 0 {
 			err = errors.New("there are none")

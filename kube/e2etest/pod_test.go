@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // together starts a pod whose two containers are the steps a and b, and a sidecar that
@@ -106,7 +108,7 @@ func TestStepsThatShareAPodAreCalledInIt(t *testing.T) {
 	s.together(2)
 	f := s.flow("Colocated", "a", "b")
 	f.post(rate...)
-	f.await("hops within a pod", func() error {
+	await.For(f.t, "hops within a pod", func() error {
 		if n := f.hops("flow-kn-sequence-1", "colocated"); n < 10 {
 			return fmt.Errorf("there were %d", n)
 		}

@@ -19,6 +19,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // attempt is a request that the actor "try" is to make, and outcome what came of it.
@@ -46,7 +48,7 @@ func (s *scene) try(t *testing.T, a attempt) (o outcome) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.await("the stranger's answer", func() error {
+	await.For(s.t, "the stranger's answer", func() error {
 		b, err := s.kube.CoreV1().RESTClient().Post().Namespace(s.ns).Resource("services").Name("stranger:80").SubResource("proxy").
 			Body(b).DoRaw(s.ctx)
 		if err != nil {
@@ -93,7 +95,7 @@ func bearer(token string) map[string]string {
 // one returns a pod that is ready. Another one may still wait to be started again after an earlier test has killed it.
 func (s *scene) one(label string) (ready *corev1.Pod) {
 	s.t.Helper()
-	s.await("a ready pod of "+label, func() error {
+	await.For(s.t, "a ready pod of "+label, func() error {
 		for _, p := range s.pods(system, label) {
 			if slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 				return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
@@ -245,7 +247,7 @@ func TestALinkLeadsToNoOtherNamespacesPayload(t *testing.T) {
 	s.references("end")
 	f := s.flow("Always", "end")
 	f.post("--data", "1000000", "--events", "1")
-	f.await("the event", func() error {
+	await.For(f.t, "the event", func() error {
 		if len(f.collected().Came) == 0 {
 			return errors.New("it has not come")
 		}

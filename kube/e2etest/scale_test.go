@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Many Sequences become ready and deliver. How long that takes, beside the same on
@@ -53,7 +55,7 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 				s.apply(many(fmt.Sprintf("m%d", i), kind.apiVersion, kind.name, steps))
 			}
 			// On a busy machine InMemoryChannel's take seconds each.
-			s.awaitFor(guard+time.Duration(n)*5*time.Second, "all Sequences to be ready", func() error {
+			await.Within(s.t, guard+time.Duration(n)*5*time.Second, "all Sequences to be ready", func() error {
 				if got := sequences.count(); got < n {
 					return fmt.Errorf("%d of %d are", got, n)
 				}
@@ -85,7 +87,7 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 // making them, and would slow down whatever runs next.
 func (s *scene) awaitRemoval(most time.Duration) {
 	s.t.Helper()
-	s.awaitFor(most, "the namespace to be gone", func() error {
+	await.Within(s.t, most, "the namespace to be gone", func() error {
 		_, err := s.kube.CoreV1().Namespaces().Get(context.Background(), s.ns, metav1.GetOptions{})
 		if err == nil {
 			return errors.New("it is being deleted")
@@ -119,7 +121,7 @@ func (s *scene) deliverTo(urls []string, steps int) {
 	}
 	s.part("client", "post", append(args, "--every", "5ms", "--events", strconv.Itoa(len(urls)))...)
 	f := &flow{scene: s}
-	s.await("the events to be posted", func() error {
+	await.For(s.t, "the events to be posted", func() error {
 		if p := f.posted(); len(p.Accepted) < len(urls) {
 			return fmt.Errorf("%d of %d were accepted; others: %v", len(p.Accepted), len(urls), p.Refused)
 		}

@@ -10,6 +10,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // longChain is how long a chain of three steps takes: SIDESTEP_CHAIN, or 3.5 minutes. Serving allows
@@ -100,7 +102,7 @@ func TestALongChainInAKnativeServiceRunsEachStepOnce(t *testing.T) {
 	// addresses meanwhile. There are fewer dispatchers than events.
 	const events = 8
 	f.post("--every", "5s", "--events", fmt.Sprint(events))
-	f.awaitFor(2*takes+guard, "all events at the end", func() error {
+	await.Within(f.t, 2*takes+guard, "all events at the end", func() error {
 		if n := len(f.collected().Came); n < events {
 			return fmt.Errorf("%d came", n)
 		}

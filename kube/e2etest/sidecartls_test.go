@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
@@ -93,7 +94,7 @@ spec:
 	colocated := func() {
 		t.Helper()
 		had := f.hops("flow-kn-sequence-1", "colocated")
-		f.await("hops within the pod", func() error {
+		await.For(f.t, "hops within the pod", func() error {
 			if n := f.hops("flow-kn-sequence-1", "colocated") - had; n < 200 {
 				return fmt.Errorf("there were %d", n)
 			}

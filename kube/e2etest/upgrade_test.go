@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // The install files of two releases, the older first. See hack/upgrade.
@@ -124,7 +126,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(newerFile, allButStore)
 	f.untroubled("with newer dispatchers")
 	parted = append(parted, s.feed("by-newer", "wide", 200)...)
-	s.await("what went to partitions", func() error { return s.got("wide", parted) })
+	await.For(s.t, "what went to partitions", func() error { return s.got("wide", parted) })
 	s.install(newerFile)
 	f.untroubled("with a newer store")
 	s.kubectl("-n", s.ns, "delete", "subscription/wide", "sidestepchannel/wide", "--timeout=60s") // a rollback wants that
@@ -145,7 +147,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 
 	s.kubectl("-n", s.ns, "scale", "deployment/late", "--replicas=1")
 	for _, name := range []string{"late", "paused"} {
-		s.await("what was held for "+name, func() error { return s.got(name, ids) })
+		await.For(s.t, "what was held for "+name, func() error { return s.got(name, ids) })
 	}
 	for id, a := range f.stop().Came {
 		if a.Way != "abc" {
@@ -193,7 +195,7 @@ func (s *scene) feed(name, channel string, n int) []string {
 	s.t.Helper()
 	s.part(name, "post", "--to", "http://"+channel+"-kn-channel."+s.ns+".svc.cluster.local", "--events", strconv.Itoa(n))
 	var fed posted
-	s.await("all to be answered", func() error {
+	await.For(s.t, "all to be answered", func() error {
 		if err := s.ask("GET", name, "report", &fed); err != nil {
 			return err
 		}

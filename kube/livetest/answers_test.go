@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -54,7 +55,7 @@ func TestEachDispatcherHasTheAnswerOfAFlow(t *testing.T) {
 	both := []*running{w.dispatcher("d-1", "127.0.0.1"), w.dispatcher("d-2", "127.0.0.2")}
 	w.make("c", v1alpha1.SidestepChannelSpec{Ordering: v1alpha1.PerKey, Carry: []string{"subject"}})
 	w.subscribe("c", patient(t, "a", step.URL))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	post := func(d *running, id, wait string) (*http.Response, string) {
 		return d.call(http.MethodPost, "/", "Ce-Specversion", "1.0", "Ce-Id", id, "Ce-Source", "s", "Ce-Type", "t", "Ce-Subject", "lamp", "Prefer", wait)
 	}
@@ -90,10 +91,10 @@ func TestAFlowAwaitsAnotherFlow(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("inner", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("inner", patient(t, "a", step.URL))
-	await(t, "the inner subscription", w.subscribed("inner", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the inner subscription", w.subscribed("inner", "a", corev1.ConditionTrue, ""))
 	w.make("c", v1alpha1.SidestepChannelSpec{AwaitFlows: true})
 	w.subscribe("c", patient(t, "b", "http://inner-kn-channel."+w.namespace+".svc.cluster.local"))
-	await(t, "the outer subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
+	await.For(t, "the outer subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
 	res, body := d.call(http.MethodPost, "/", "Ce-Specversion", "1.0", "Ce-Id", "1", "Ce-Source", "s", "Ce-Type", "t", "Prefer", "wait=60")
 	if res.StatusCode != http.StatusOK || body != "inner 1" {
 		t.Errorf("got %s, %q, want the inner flow's answer", res.Status, body)

@@ -12,6 +12,7 @@ import (
 	"knative.dev/pkg/apis"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/eventing"
 )
@@ -65,21 +66,21 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	w.trigger("wants", "b", "t", wants.url) // before its Broker
 	b := w.broker("b")
 	w.trigger("other", "b", "u", other.url)
-	await(t, "the Broker", func() error {
+	await.For(t, "the Broker", func() error {
 		if err := w.client.Get(t.Context(), client.ObjectKeyFromObject(b), b); err != nil || !b.IsReady() {
 			return fmt.Errorf("%w %+v", err, b.Status)
 		}
 		return nil
 	})
-	await(t, "a Trigger", w.triggerReady("wants"))
-	await(t, "the other Trigger", w.triggerReady("other"))
+	await.For(t, "a Trigger", w.triggerReady("wants"))
+	await.For(t, "the other Trigger", w.triggerReady("other"))
 	if want := "b-kn-broker-kn-channel." + w.namespace + ".svc.cluster.local"; b.Status.Address.URL.Host != want {
 		t.Errorf("the Broker's address is %s", b.Status.Address.URL)
 	}
 	if status := d.post("b-kn-broker", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the event", func() error { return wants.has("1") })
+	await.For(t, "the event", func() error { return wants.has("1") })
 	if status := d.post("wants-kn-trigger", "2"); status != 404 {
 		t.Errorf("an event that passes by the Broker is answered %d", status)
 	}
@@ -93,14 +94,14 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	if err := w.client.Update(t.Context(), is); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "its new filter", w.triggerReady("other"))
+	await.For(t, "its new filter", w.triggerReady("other"))
 	if other.has("1") == nil {
 		t.Error("it got an event that it did not want")
 	}
 	if status := d.post("b-kn-broker", "3"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "both", func() error { return firstError(wants.has("3"), other.has("3")) })
+	await.For(t, "both", func() error { return firstError(wants.has("3"), other.has("3")) })
 
 	// What belongs to a Trigger goes with it, and the others go on. The garbage collector may not
 	// know the kinds yet, or be quicker.
@@ -111,7 +112,7 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	if err := w.client.Delete(t.Context(), c); client.IgnoreNotFound(err) != nil {
 		t.Fatal(err)
 	}
-	await(t, "its channel to be gone", func() error {
+	await.For(t, "its channel to be gone", func() error {
 		err := w.client.Get(t.Context(), client.ObjectKeyFromObject(c), c)
 		if err == nil {
 			return fmt.Errorf("it is there: %+v", c.Status)
@@ -121,7 +122,7 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	if status := d.post("b-kn-broker", "4"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the event", func() error { return wants.has("4") })
+	await.For(t, "the event", func() error { return wants.has("4") })
 }
 
 // A channel that says that it is a Trigger's would get the events of any Broker.

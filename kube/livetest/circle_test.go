@@ -9,6 +9,7 @@ import (
 
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -30,12 +31,12 @@ func TestABrokerNamesTheTriggersOfACircle(t *testing.T) {
 	w.trigger("pong", "b", "u", answering("t"))
 	w.trigger("watcher", "b", "u", newLedger(t).url)
 	for _, name := range []string{"ping", "pong", "watcher"} {
-		await(t, "Trigger "+name, w.triggerReady(name))
+		await.For(t, "Trigger "+name, w.triggerReady(name))
 	}
 	if status := d.post("b-kn-broker", "1"); status != http.StatusAccepted {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the Broker's condition", func() error {
+	await.For(t, "the Broker's condition", func() error {
 		if err := w.client.Get(t.Context(), client.ObjectKeyFromObject(b), b); err != nil {
 			return err
 		}

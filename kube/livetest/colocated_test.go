@@ -22,6 +22,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
 	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
@@ -148,7 +149,7 @@ func TestStepsThatShareAPodRunThere(t *testing.T) {
 	// On a busy machine a step takes long, and what was stored before the next one would
 	// never reach it.
 	w.configure(map[string]string{"dispatch": "checkpointAfter: " + guard.String()})
-	await(t, "that to be in effect", func() error {
+	await.For(t, "that to be in effect", func() error {
 		if got := w.state().Config.Dispatch.CheckpointAfter; got != guard {
 			return fmt.Errorf("it is %v", got)
 		}
@@ -175,11 +176,11 @@ func TestStepsThatShareAPodRunThere(t *testing.T) {
 		w.subscribe(s.channel, sub)
 	}
 	for channel, uid := range map[string]string{"a": "resize", "b": "caption", "c": "last"} {
-		await(t, "the subscription", w.subscribed(channel, uid, corev1.ConditionTrue, ""))
+		await.For(t, "the subscription", w.subscribed(channel, uid, corev1.ConditionTrue, ""))
 	}
 	// One that comes before the pod is used is sent to a name that leads nowhere.
 	n := 0
-	await(t, "an event at the end", func() error {
+	await.For(t, "an event at the end", func() error {
 		n++
 		time.Sleep(100 * time.Millisecond) // those that go nowhere take a place each
 		if status := d.post("a", fmt.Sprint(n)); status != 202 {

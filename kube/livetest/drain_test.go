@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
@@ -77,7 +78,7 @@ func TestADrainTakesDispatchersOneAtATime(t *testing.T) {
 	}
 	run := func(n int) (names []string) {
 		t.Helper()
-		await(t, "pods to be made", func() error {
+		await.For(t, "pods to be made", func() error {
 			var all corev1.PodList
 			if err := w.client.List(t.Context(), &all, client.InNamespace(w.namespace)); err != nil {
 				return err
@@ -107,10 +108,10 @@ func TestADrainTakesDispatchersOneAtATime(t *testing.T) {
 		})
 	}
 	names := run(int(replicas))
-	await(t, "the first to be evicted", func() error { return evict(names[0]) })
+	await.For(t, "the first to be evicted", func() error { return evict(names[0]) })
 	if err := evict(names[1]); !apierrors.IsTooManyRequests(err) {
 		t.Errorf("the second one, while the first has no successor: error %v", err)
 	}
 	run(int(replicas)) // its successor runs
-	await(t, "the second to be evicted", func() error { return evict(names[1]) })
+	await.For(t, "the second to be evicted", func() error { return evict(names[1]) })
 }

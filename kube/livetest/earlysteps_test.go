@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
@@ -19,8 +20,8 @@ func TestAnEventRunsOnceWhicheverDispatcherReceivesIt(t *testing.T) {
 	first, second := w.dispatcher("d-1", "127.0.0.1"), w.dispatcher("d-2", "127.0.0.2")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
-	await(t, "word that all dispatchers know of it", func() error {
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "word that all dispatchers know of it", func() error {
 		state := new(corev1.ConfigMap)
 		err := w.client.Get(t.Context(), types.NamespacedName{Namespace: w.namespace, Name: clusterbackends.StateName}, state)
 		if err == nil && !clusterbackends.StepsBeginEarly(state) {
@@ -37,7 +38,7 @@ func TestAnEventRunsOnceWhicheverDispatcherReceivesIt(t *testing.T) {
 			t.Fatalf("answered %d", status)
 		}
 	}
-	await(t, "all to be settled", func() error {
+	await.For(t, "all to be settled", func() error {
 		lag, err := w.backend.Lag(t.Context(), w.namespace+"/c", "a")
 		if err == nil && lag.Records > 0 {
 			err = fmt.Errorf("%d are left", lag.Records)

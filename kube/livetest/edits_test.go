@@ -16,6 +16,7 @@ import (
 	"knative.dev/pkg/apis"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -64,7 +65,7 @@ func (s *sequence) object(kind, name string, spec map[string]any) *unstructured.
 	o := &unstructured.Unstructured{Object: map[string]any{"apiVersion": version, "kind": kind}}
 	o.SetNamespace(s.w.namespace)
 	o.SetName(name)
-	await(s.w.t, "the "+kind, func() error {
+	await.For(s.w.t, "the "+kind, func() error {
 		if err := s.w.client.Get(s.w.t.Context(), client.ObjectKeyFromObject(o), o); client.IgnoreNotFound(err) != nil {
 			return err
 		}
@@ -105,7 +106,7 @@ func (s *sequence) change(i int) {
 		sub.ReplyURI = apis.HTTP(fmt.Sprintf("s-kn-sequence-%d-kn-channel.%s.svc.cluster.local", i+1, s.w.namespace))
 	}
 	s.w.subscribe(name, sub)
-	await(s.w.t, "the subscription to be known", func() error {
+	await.For(s.w.t, "the subscription to be known", func() error {
 		for _, is := range s.w.get(name).Status.Subscribers {
 			if is.UID == sub.UID && is.ObservedGeneration == sub.Generation && is.Ready == corev1.ConditionTrue {
 				return nil
@@ -134,7 +135,7 @@ func TestNothingOfASequenceIsDeliveredWhileItIsBeingChanged(t *testing.T) {
 	s.change(1)
 	post := func(channel, id string) {
 		t.Helper()
-		await(t, "the channel to take events", func() error {
+		await.For(t, "the channel to take events", func() error {
 			if got, err := d.send(channel, id, []byte("x")); err != nil || got != http.StatusAccepted {
 				return fmt.Errorf("status %d, %w", got, err)
 			}
@@ -142,7 +143,7 @@ func TestNothingOfASequenceIsDeliveredWhileItIsBeingChanged(t *testing.T) {
 		})
 	}
 	post("s-kn-sequence-0", "1")
-	await(t, "the event at both steps", func() error { return v.want("1", "ab") })
+	await.For(t, "the event at both steps", func() error { return v.want("1", "ab") })
 
 	// Knative changes one after the other.
 	s.edit(x, a, b)
@@ -150,8 +151,8 @@ func TestNothingOfASequenceIsDeliveredWhileItIsBeingChanged(t *testing.T) {
 	s.change(0)
 	post("s-kn-sequence-0", "2")
 	post("other", "3")
-	await(t, "an event that came later", func() error { return l.has("3") })
+	await.For(t, "an event that came later", func() error { return l.has("3") })
 	s.change(1)
 	s.change(2)
-	await(t, "the event at all steps", func() error { return v.want("2", "xab") })
+	await.For(t, "the event at all steps", func() error { return v.want("2", "xab") })
 }

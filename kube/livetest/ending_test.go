@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -19,7 +20,7 @@ func TestADeletedNamespaceDoesNotWaitForStepsThatAreGone(t *testing.T) {
 	gone.setFail(true)
 	c := w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", gone.url))
-	await(t, "the subscription", func() error {
+	await.For(t, "the subscription", func() error {
 		if is := w.get("c"); len(is.Status.Subscribers) != 1 || is.Status.Subscribers[0].Ready != corev1.ConditionTrue {
 			return fmt.Errorf("status %+v", is.Status)
 		}
@@ -31,13 +32,13 @@ func TestADeletedNamespaceDoesNotWaitForStepsThatAreGone(t *testing.T) {
 	if err := w.client.Delete(t.Context(), namespaceOf(w.namespace)); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "events to be refused", func() error {
+	await.For(t, "events to be refused", func() error {
 		if status := d.post("c", "2"); status == 202 {
 			return fmt.Errorf("answered %d", status)
 		}
 		return nil
 	})
-	await(t, "the channel to be gone", func() error {
+	await.For(t, "the channel to be gone", func() error {
 		err := w.client.Get(t.Context(), client.ObjectKeyFromObject(c), c)
 		if err == nil {
 			return fmt.Errorf("status %+v", c.Status)

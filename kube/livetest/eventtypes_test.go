@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/yaml"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
@@ -40,7 +41,7 @@ func (w *world) eventTypes() {
 	if err := w.client.Create(w.t.Context(), crd); err != nil && !apierrors.IsAlreadyExists(err) {
 		w.t.Fatal(err)
 	}
-	await(w.t, "EventTypes to be served", func() error { return w.client.List(w.t.Context(), &eventingv1beta3.EventTypeList{}) })
+	await.For(w.t, "EventTypes to be served", func() error { return w.client.List(w.t.Context(), &eventingv1beta3.EventTypeList{}) })
 }
 
 // made are the EventTypes of the namespace: whose, and the type and the source.
@@ -74,10 +75,10 @@ func TestEventTypesAreMadeForWhatEnters(t *testing.T) {
 	defer step.Close()
 	w.broker("b")
 	w.trigger("asks", "b", "t", step.URL)
-	await(t, "the Trigger", w.triggerReady("asks"))
+	await.For(t, "the Trigger", w.triggerReady("asks"))
 	w.make("plain", v1alpha1.SidestepChannelSpec{})
 	for _, name := range []string{"b-kn-broker", "plain"} {
-		await(t, name+" to take events", func() error {
+		await.For(t, name+" to take events", func() error {
 			if status, err := d.send(name, "1", nil); err != nil || status != http.StatusAccepted {
 				return fmt.Errorf("answered %d, %w", status, err)
 			}
@@ -85,7 +86,7 @@ func TestEventTypesAreMadeForWhatEnters(t *testing.T) {
 		})
 	}
 	want := []string{"Broker b answer /step", "Broker b t s", "SidestepChannel plain t s"}
-	await(t, "the EventTypes", func() error {
+	await.For(t, "the EventTypes", func() error {
 		got, err := w.made()
 		if err == nil && !slices.Equal(got, want) {
 			err = fmt.Errorf("there are %q, want %q", got, want)
@@ -99,7 +100,7 @@ func TestEventTypesAreMadeForWhatEnters(t *testing.T) {
 			t.Fatal(status, err)
 		}
 	}
-	await(t, "as many as there may be", func() error {
+	await.For(t, "as many as there may be", func() error {
 		got, err := w.made()
 		if err == nil && len(got) != 100+1 { // the Broker's, and the channel's
 			err = fmt.Errorf("there are %d", len(got))
@@ -120,7 +121,7 @@ func TestADispatcherMakesEventTypesAndNoMore(t *testing.T) {
 	for _, name := range []string{"type", "source", "specversion", "id"} {
 		et.Spec.Attributes = append(et.Spec.Attributes, eventingv1beta3.EventAttributeDefinition{Name: name, Required: true})
 	}
-	await(t, "an EventType to be made", func() error { return api.Create(t.Context(), et.DeepCopy()) })
+	await.For(t, "an EventType to be made", func() error { return api.Create(t.Context(), et.DeepCopy()) })
 	if err := api.List(t.Context(), &eventingv1beta3.EventTypeList{}, client.InNamespace(w.namespace)); err != nil {
 		t.Error(err)
 	}

@@ -44,6 +44,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
@@ -133,7 +134,7 @@ func install(t *testing.T, c client.Client) {
 	} {
 		apply(t, ctx, c, f)
 	}
-	await(t, "the CRDs to be served", func() error {
+	await.For(t, "the CRDs to be served", func() error {
 		return firstError(c.List(ctx, &v1alpha1.SidestepChannelList{}), c.List(ctx, &eventingv1alpha1.EventPolicyList{}),
 			c.List(ctx, &eventingv1.BrokerList{}), c.List(ctx, &eventingv1.TriggerList{}))
 	})
@@ -177,18 +178,6 @@ func namespaceOf(name string) *corev1.Namespace {
 	n := &corev1.Namespace{}
 	n.Name = name
 	return n
-}
-
-// await waits until f returns nil.
-func await(t *testing.T, what string, f func() error) {
-	t.Helper()
-	var err error
-	for end := time.Now().Add(guard); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if err = f(); err == nil {
-			return
-		}
-	}
-	t.Fatalf("waiting for %s: %v", what, err)
 }
 
 // world is a controller with dispatchers on an API server.
@@ -364,7 +353,7 @@ func (w *world) dispatcher(name, ip string) *running {
 			Listen: d.address, Admin: net.JoinHostPort(ip, w.admin), Drain: 5 * time.Second, Logger: w.logger.With("dispatcher", name),
 		})
 	})
-	await(w.t, "the dispatcher to be ready", func() error {
+	await.For(w.t, "the dispatcher to be ready", func() error {
 		resp, err := http.Get("http://" + net.JoinHostPort(ip, w.admin) + "/readyz")
 		if err != nil {
 			return err
@@ -395,7 +384,7 @@ func (w *world) pod(name, ip string) {
 	var none bool
 	p.Spec.AutomountServiceAccountToken = &none
 	p.Spec.SchedulerName = "nobody"
-	await(w.t, "the namespace to take pods", func() error { return w.client.Create(w.t.Context(), p.DeepCopy()) })
+	await.For(w.t, "the namespace to take pods", func() error { return w.client.Create(w.t.Context(), p.DeepCopy()) })
 	if err := w.client.Get(w.t.Context(), client.ObjectKeyFromObject(p), p); err != nil {
 		w.t.Fatal(err)
 	}
@@ -410,7 +399,7 @@ func (w *world) pod(name, ip string) {
 	if w.cache == nil {
 		return
 	}
-	await(w.t, "the controller to know the pod", func() error {
+	await.For(w.t, "the controller to know the pod", func() error {
 		seen := new(corev1.Pod)
 		if err := w.cache.Get(w.t.Context(), client.ObjectKeyFromObject(p), seen); err != nil || seen.Status.PodIP == ip {
 			return err

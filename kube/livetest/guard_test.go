@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
@@ -58,7 +59,7 @@ func TestADispatcherSeesWhetherTheIngressAuthorizesRequests(t *testing.T) {
 	// want awaits what is said of an ingress; "": it may be gone around.
 	want := func(ingress, why string) {
 		t.Helper()
-		await(t, "what is known of "+ingress, func() error {
+		await.For(t, "what is known of "+ingress, func() error {
 			guard, err := direct.LookForGuard(t.Context(), api)
 			if err != nil {
 				return err

@@ -22,6 +22,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/webhook"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/inject"
 	"github.com/sidestep-dev/sidestep/kube/pods"
 	"github.com/sidestep-dev/sidestep/kube/ring"
@@ -158,7 +159,7 @@ func (w *world) asking(namespace string) *corev1.Pod {
 func (in *injector) made(p *corev1.Pod) *corev1.Pod {
 	in.t.Helper()
 	out := new(corev1.Pod)
-	await(in.t, "the namespace to take pods", func() error {
+	await.For(in.t, "the namespace to take pods", func() error {
 		out = p.DeepCopy()
 		return in.client.Create(in.t.Context(), out)
 	})
@@ -177,7 +178,7 @@ func injected(p *corev1.Pod) error {
 // awaitInjection waits until the API server asks us and trusts us.
 func (in *injector) awaitInjection() (p *corev1.Pod) {
 	in.t.Helper()
-	await(in.t, "pods to get sidecars", func() error {
+	await.For(in.t, "pods to get sidecars", func() error {
 		p = in.made(in.asking(in.namespace))
 		return injected(p)
 	})
@@ -218,7 +219,7 @@ func TestAPodThatAsksGetsASidecar(t *testing.T) {
 			}
 		}
 	}
-	await(t, "the keys to be published", in.keysAre(w.namespace, 1))
+	await.For(t, "the keys to be published", in.keysAre(w.namespace, 1))
 	cm := new(corev1.ConfigMap)
 	if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: w.namespace, Name: inject.TrustName}, cm); err != nil {
 		t.Fatal(err)
@@ -244,7 +245,7 @@ func TestAPodThatAsksGetsASidecar(t *testing.T) {
 	t.Run("a dry run publishes nothing", func(t *testing.T) {
 		other := begin(t)
 		p := other.asking(other.namespace)
-		await(t, "the namespace to take pods", func() error {
+		await.For(t, "the namespace to take pods", func() error {
 			return w.client.Create(t.Context(), p.DeepCopy(), client.DryRunAll)
 		})
 		if _, err := in.keys(other.namespace); !apierrors.IsNotFound(err) {
@@ -256,7 +257,7 @@ func TestAPodThatAsksGetsASidecar(t *testing.T) {
 		if err := w.client.Update(t.Context(), cm); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "the keys to be back", in.keysAre(w.namespace, 1))
+		await.For(t, "the keys to be back", in.keysAre(w.namespace, 1))
 	})
 	t.Run("an empty one is filled", func(t *testing.T) {
 		other := begin(t)
@@ -264,7 +265,7 @@ func TestAPodThatAsksGetsASidecar(t *testing.T) {
 		if err := w.client.Create(t.Context(), cm); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "it to be filled", in.keysAre(other.namespace, 1))
+		await.For(t, "it to be filled", in.keysAre(other.namespace, 1))
 	})
 	t.Run("without us it goes on", func(t *testing.T) {
 		in.stop()
@@ -293,7 +294,7 @@ func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 	}
 	// The slip key is renewed by hand, the certificate since it is due.
 	s := new(corev1.Secret)
-	await(t, "the annotation to be taken away", func() error {
+	await.For(t, "the annotation to be taken away", func() error {
 		if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: system, Name: inject.SlipSecret}, s); err != nil {
 			return err
 		}
@@ -313,7 +314,7 @@ func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 		in.ahead.Add(int64(state.ahead))
 		// The ring first: in two states the API server trusts as many, and a clock that
 		// goes on before a state has begun gives that state a beginning in the future.
-		await(t, "the certificate's turn", func() error {
+		await.For(t, "the certificate's turn", func() error {
 			s := new(corev1.Secret)
 			if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: system, Name: inject.CertificateSecret}, s); err != nil {
 				return err
@@ -325,7 +326,7 @@ func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 			}
 			return nil
 		})
-		await(t, "the API server to be told", func() error {
+		await.For(t, "the API server to be told", func() error {
 			if got := bundle(); got != state.trusted {
 				return fmt.Errorf("%d certificates are trusted, want %d", got, state.trusted)
 			}
@@ -337,7 +338,7 @@ func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 			}
 		}
 	}
-	await(t, "the new key to be published alone", func() error {
+	await.For(t, "the new key to be published alone", func() error {
 		keys, err := in.keys(w.namespace)
 		if err != nil || keys == first || strings.Contains(keys, strings.Split(first, "\n")[1]) {
 			return fmt.Errorf("the former one is still trusted, error %v", err)

@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -50,7 +51,7 @@ func TestTheBranchesOfAParallelAreJoinedByTwoDispatchers(t *testing.T) {
 			map[string]any{"subscriber": map[string]any{"uri": steps[1]}, "reply": map[string]any{"uri": reply.url}},
 		}},
 	}}
-	await(t, "the Parallel", func() error { return w.client.Create(t.Context(), parallel) })
+	await.For(t, "the Parallel", func() error { return w.client.Create(t.Context(), parallel) })
 
 	// What Knative makes of it.
 	spec := v1alpha1.SidestepChannelSpec{Join: &v1alpha1.Join{Within: "1h"}}
@@ -62,21 +63,21 @@ func TestTheBranchesOfAParallelAreJoinedByTwoDispatchers(t *testing.T) {
 		branch := subscriber(t, name, url)
 		branch.Name, branch.ReplyURI = &name, subscriber(t, "", reply.url).SubscriberURI
 		w.subscribe(name, branch)
-		await(t, "a branch", w.subscribed(name, name, corev1.ConditionTrue, ""))
+		await.For(t, "a branch", w.subscribed(name, name, corev1.ConditionTrue, ""))
 		filter := subscriber(t, filterName, apis.HTTP(name+"-kn-channel."+w.namespace+".svc.cluster.local").String())
 		filter.Name = &filterName
 		filters = append(filters, filter)
 	}
 	w.subscribe("p-kn-parallel", filters...)
 	for _, f := range filters {
-		await(t, "a filter", w.subscribed("p-kn-parallel", string(f.UID), corev1.ConditionTrue, ""))
+		await.For(t, "a filter", w.subscribed("p-kn-parallel", string(f.UID), corev1.ConditionTrue, ""))
 	}
-	await(t, "the branch's own reply to be reported", w.condition("p-kn-parallel", v1alpha1.ConditionJoinFollowed, corev1.ConditionFalse, ""))
+	await.For(t, "the branch's own reply to be reported", w.condition("p-kn-parallel", v1alpha1.ConditionJoinFollowed, corev1.ConditionFalse, ""))
 
 	const events = 40
 	for i := range events {
 		if i == events/2 {
-			await(t, "the first half", reply.joined(i))
+			await.For(t, "the first half", reply.joined(i))
 			ds[0].kill()
 			w.gone("d-1")
 			ds[0] = ds[1]
@@ -85,7 +86,7 @@ func TestTheBranchesOfAParallelAreJoinedByTwoDispatchers(t *testing.T) {
 			t.Fatalf("answered %d", status)
 		}
 	}
-	await(t, "all joined events", reply.joined(events, `"outcome":"arrived"`, `"outcome":"empty"`))
+	await.For(t, "all joined events", reply.joined(events, `"outcome":"arrived"`, `"outcome":"empty"`))
 
 	spec.Ordering = v1alpha1.PerKey
 	ordered := &v1alpha1.SidestepChannel{Spec: spec}
@@ -102,7 +103,7 @@ func TestATriggerJoinsEventsOnceItsAnnotationsAreRight(t *testing.T) {
 	w.broker("b")
 	trigger := w.trigger("ship", "b", "", l.url) // of any type
 	w.annotate(trigger, join.TypesAnnotation, "paid, packed")
-	await(t, "the mistake to be a condition", func() error {
+	await.For(t, "the mistake to be a condition", func() error {
 		if err := w.client.Get(t.Context(), client.ObjectKeyFromObject(trigger), trigger); err != nil {
 			return err
 		}
@@ -113,7 +114,7 @@ func TestATriggerJoinsEventsOnceItsAnnotationsAreRight(t *testing.T) {
 	})
 	w.annotate(trigger, join.ByAnnotation, "order")
 	w.annotate(trigger, join.WithinAnnotation, "1d")
-	await(t, "the Trigger", w.triggerReady("ship"))
+	await.For(t, "the Trigger", w.triggerReady("ship"))
 	const orders = 10
 	for n, eventType := range []string{"paid", "other", "packed"} {
 		for order := range orders {
@@ -133,5 +134,5 @@ func TestATriggerJoinsEventsOnceItsAnnotationsAreRight(t *testing.T) {
 			}
 		}
 	}
-	await(t, "all orders", l.joined(orders, `"type":"paid"`, `"type":"packed"`))
+	await.For(t, "all orders", l.joined(orders, `"type":"paid"`, `"type":"packed"`))
 }

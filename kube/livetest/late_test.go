@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"knative.dev/pkg/apis"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -18,7 +19,7 @@ func TestASequenceLosesNothingWhileItsSecondSubscriptionIsMissing(t *testing.T) 
 	const first, second = "s-kn-sequence-0", "s-kn-sequence-1"
 	for _, name := range []string{first, second} {
 		w.make(name, v1alpha1.SidestepChannelSpec{})
-		await(t, "the channel", w.condition(name, v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+		await.For(t, "the channel", w.condition(name, v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	}
 	if status := d.post(first, "early"); status != http.StatusServiceUnavailable {
 		t.Errorf("without any Subscription an event is answered %d", status)
@@ -27,11 +28,11 @@ func TestASequenceLosesNothingWhileItsSecondSubscriptionIsMissing(t *testing.T) 
 	a := subscriber(t, "a", v.step(t, "a"))
 	a.ReplyURI = apis.HTTP(fmt.Sprintf("%s-kn-channel.%s.svc.cluster.local", second, w.namespace))
 	w.subscribe(first, a)
-	await(t, "the first Subscription", w.subscribed(first, "a", corev1.ConditionTrue, ""))
+	await.For(t, "the first Subscription", w.subscribed(first, "a", corev1.ConditionTrue, ""))
 	if status := d.post(first, "1"); status != http.StatusAccepted {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the event at the first step", func() error { return v.want("1", "a") })
+	await.For(t, "the event at the first step", func() error { return v.want("1", "a") })
 	w.subscribe(second, subscriber(t, "b", v.step(t, "b")))
-	await(t, "the event at both steps", func() error { return v.want("1", "ab") })
+	await.For(t, "the event at both steps", func() error { return v.want("1", "ab") })
 }

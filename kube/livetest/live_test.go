@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -109,12 +110,12 @@ func patient(t *testing.T, uid, url string) eventingduckv1.SubscriberSpec {
 func TestAChannelIsReadyWhenEveryDispatcherTakesItsEvents(t *testing.T) {
 	w := begin(t)
 	w.make("c", v1alpha1.SidestepChannelSpec{})
-	await(t, "the missing dispatcher to be said", w.condition("c", v1alpha1.ConditionDispatchersReady, corev1.ConditionFalse, "NoDispatcher"))
+	await.For(t, "the missing dispatcher to be said", w.condition("c", v1alpha1.ConditionDispatchersReady, corev1.ConditionFalse, "NoDispatcher"))
 	if a := w.get("c").Status.Address; a != nil {
 		t.Errorf("there is an address, and nobody behind it: %v", a.URL)
 	}
 	d := w.dispatcher("d-1", "127.0.0.1")
-	await(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	c := w.get("c")
 	if want := "http://c-kn-channel." + w.namespace + ".svc.cluster.local"; c.Status.Address.URL.String() != want {
 		t.Errorf("address is %s, want %s", c.Status.Address.URL, want)
@@ -142,29 +143,29 @@ func TestASubscriptionIsReadyOnlyWhenEveryReplicaDelivers(t *testing.T) {
 	l := newLedger(t)
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
-	await(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 
 	w.pod("mute", "127.0.0.9") // nobody answers there
 	w.subscribe("c", subscriber(t, "a", l.url))
-	await(t, "the mute one to be named", w.subscribed("c", "a", corev1.ConditionUnknown, "dispatcher mute does not answer"))
+	await.For(t, "the mute one to be named", w.subscribed("c", "a", corev1.ConditionUnknown, "dispatcher mute does not answer"))
 	w.gone("mute")
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	if status := d.post("c", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the event", func() error { return l.has("1") })
+	await.For(t, "the event", func() error { return l.has("1") })
 
 	// A second dispatcher, and a second subscription.
 	other := w.dispatcher("d-2", "127.0.0.2")
 	second := newLedger(t)
 	w.subscribe("c", subscriber(t, "a", l.url), subscriber(t, "b", second.url))
-	await(t, "the second subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
+	await.For(t, "the second subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
 	for i, at := range []*running{d, other} {
 		id := fmt.Sprint("at-", i)
 		if status := at.post("c", id); status != 202 {
 			t.Fatalf("answered %d", status)
 		}
-		await(t, "the event at both", func() error { return firstError(l.has(id), second.has(id)) })
+		await.For(t, "the event at both", func() error { return firstError(l.has(id), second.has(id)) })
 	}
 
 	// It changes in place: another subscriber of the same uid.
@@ -172,7 +173,7 @@ func TestASubscriptionIsReadyOnlyWhenEveryReplicaDelivers(t *testing.T) {
 	changed := subscriber(t, "b", third.url)
 	changed.Generation = 2
 	w.subscribe("c", subscriber(t, "a", l.url), changed)
-	await(t, "the change to be observed", func() error {
+	await.For(t, "the change to be observed", func() error {
 		for _, s := range w.get("c").Status.Subscribers {
 			if s.UID == "b" && s.ObservedGeneration == 2 && s.Ready == corev1.ConditionTrue {
 				return nil
@@ -183,7 +184,7 @@ func TestASubscriptionIsReadyOnlyWhenEveryReplicaDelivers(t *testing.T) {
 	if status := other.post("c", "last"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the event where it goes now", func() error { return third.has("last") })
+	await.For(t, "the event where it goes now", func() error { return third.has("last") })
 }
 
 func TestASubscriptionThatCannotBeUsedSaysWhy(t *testing.T) {
@@ -194,7 +195,7 @@ func TestASubscriptionThatCannotBeUsedSaysWhy(t *testing.T) {
 	timeout := "5 seconds"
 	bad.Delivery = &eventingduckv1.DeliverySpec{Timeout: &timeout}
 	w.subscribe("c", bad)
-	await(t, "the reason", w.subscribed("c", "a", corev1.ConditionFalse, "delivery.timeout"))
+	await.For(t, "the reason", w.subscribed("c", "a", corev1.ConditionFalse, "delivery.timeout"))
 }
 
 func TestALostUpdateLosesNoEvent(t *testing.T) {
@@ -203,10 +204,10 @@ func TestALostUpdateLosesNoEvent(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 
 	w.subscribe("c") // and it is gone
-	await(t, "its position to be held", func() error {
+	await.For(t, "its position to be held", func() error {
 		ps := w.get("c").Status.Positions
 		if len(ps) == 1 && ps[0].State == v1alpha1.Held {
 			return nil
@@ -217,8 +218,8 @@ func TestALostUpdateLosesNoEvent(t *testing.T) {
 		t.Fatalf("answered %d", status)
 	}
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription to be back", w.subscribed("c", "a", corev1.ConditionTrue, ""))
-	await(t, "the event that came meanwhile", func() error { return l.has("meanwhile") })
+	await.For(t, "the subscription to be back", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the event that came meanwhile", func() error { return l.has("meanwhile") })
 }
 
 func TestADeletedChannelDeliversWhatItHasBeforeItGoes(t *testing.T) {
@@ -227,7 +228,7 @@ func TestADeletedChannelDeliversWhatItHasBeforeItGoes(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	c := w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	l.setFail(true)
 	if status := d.post("c", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
@@ -235,16 +236,16 @@ func TestADeletedChannelDeliversWhatItHasBeforeItGoes(t *testing.T) {
 	if err := w.client.Delete(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "it to say that it drains", w.condition("c", v1alpha1.ConditionDrained, corev1.ConditionFalse, "Draining"))
-	await(t, "no more events to be taken", func() error {
+	await.For(t, "it to say that it drains", w.condition("c", v1alpha1.ConditionDrained, corev1.ConditionFalse, "Draining"))
+	await.For(t, "no more events to be taken", func() error {
 		if status := d.post("c", "2"); status != 404 {
 			return fmt.Errorf("answered %d", status)
 		}
 		return nil
 	})
 	l.setFail(false)
-	await(t, "the event", func() error { return l.has("1") })
-	await(t, "the channel to be gone", func() error {
+	await.For(t, "the event", func() error { return l.has("1") })
+	await.For(t, "the channel to be gone", func() error {
 		err := w.client.Get(t.Context(), client.ObjectKeyFromObject(c), &v1alpha1.SidestepChannel{})
 		if apierrors.IsNotFound(err) {
 			return nil
@@ -261,7 +262,7 @@ func TestEventsThatAreDroppedWithAChannelAreCounted(t *testing.T) {
 	l := newLedger(t)
 	l.setFail(true)
 	w.configure(map[string]string{"dispatch": "drainOnDelete: 1s"})
-	await(t, "that to be in effect", func() error {
+	await.For(t, "that to be in effect", func() error {
 		if got := w.state().Config.Dispatch.DrainOnDelete; got != time.Second {
 			return fmt.Errorf("it is %v", got)
 		}
@@ -270,14 +271,14 @@ func TestEventsThatAreDroppedWithAChannelAreCounted(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	c := w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	if status := d.post("c", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
 	if err := w.client.Delete(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the channel to be gone", func() error {
+	await.For(t, "the channel to be gone", func() error {
 		err := w.client.Get(t.Context(), client.ObjectKeyFromObject(c), &v1alpha1.SidestepChannel{})
 		if apierrors.IsNotFound(err) {
 			return nil
@@ -287,7 +288,7 @@ func TestEventsThatAreDroppedWithAChannelAreCounted(t *testing.T) {
 	if got := testutil.ToFloat64(w.discarded); got != 0 {
 		t.Errorf("%v events were dropped before somebody decided", got)
 	}
-	await(t, "its event to be dropped", func() error {
+	await.For(t, "its event to be dropped", func() error {
 		// Those that wait are in a channel of their own.
 		if err := w.client.DeleteAllOf(t.Context(), new(v1alpha1.SidestepChannel), client.InNamespace(w.namespace)); err != nil {
 			return err
@@ -307,8 +308,8 @@ func TestAFlowIsDrainedFromItsBeginning(t *testing.T) {
 	step := patient(t, "1", l.url)
 	step.ReplyURI = apis.HTTP("b-kn-channel." + w.namespace + ".svc.cluster.local")
 	w.subscribe("a", step)
-	await(t, "the subscription", w.subscribed("a", "1", corev1.ConditionTrue, ""))
-	await(t, "the last channel", w.condition("b", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("a", "1", corev1.ConditionTrue, ""))
+	await.For(t, "the last channel", w.condition("b", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	l.setFail(true)
 	if status := d.post("a", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
@@ -318,7 +319,7 @@ func TestAFlowIsDrainedFromItsBeginning(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	await(t, "the last to wait for the first", func() error {
+	await.For(t, "the last to wait for the first", func() error {
 		got := w.get("b").Conditions().GetCondition(v1alpha1.ConditionDrained)
 		if got == nil || !strings.Contains(got.Message, w.namespace+"/a still leads here") {
 			return fmt.Errorf("Drained is %+v", got)
@@ -326,7 +327,7 @@ func TestAFlowIsDrainedFromItsBeginning(t *testing.T) {
 		return nil
 	})
 	l.setFail(false)
-	await(t, "both to be gone", func() error {
+	await.For(t, "both to be gone", func() error {
 		var list v1alpha1.SidestepChannelList
 		if err := w.client.List(t.Context(), &list, client.InNamespace(w.namespace)); err != nil {
 			return err
@@ -344,15 +345,15 @@ func TestAControllerThatTakesOverGoesOn(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", subscriber(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	second := newLedger(t)
 	w.controller() // beside the first: whichever writes first, the other goes by it
 	w.subscribe("c", subscriber(t, "a", l.url), subscriber(t, "b", second.url))
-	await(t, "the second subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
+	await.For(t, "the second subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
 	if status := d.post("c", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the event at both", func() error { return firstError(l.has("1"), second.has("1")) })
+	await.For(t, "the event at both", func() error { return firstError(l.has("1"), second.has("1")) })
 }
 
 func TestADeadLetterSinkIsResolved(t *testing.T) {
@@ -366,12 +367,12 @@ func TestADeadLetterSinkIsResolved(t *testing.T) {
 	var spec v1alpha1.SidestepChannelSpec
 	spec.Delivery = ref("SidestepChannel", "messaging.sidestep.dev/v1alpha1", "dead")
 	w.make("c", spec)
-	await(t, "the missing sink to be said", w.condition("c", v1alpha1.ConditionDeadLetterSinkResolved, corev1.ConditionFalse, "DeadLetterSinkUnresolved"))
+	await.For(t, "the missing sink to be said", w.condition("c", v1alpha1.ConditionDeadLetterSinkResolved, corev1.ConditionFalse, "DeadLetterSinkUnresolved"))
 	if w.get("c").Conditions().IsHappy() {
 		t.Error("it is ready without its dead letter sink")
 	}
 	w.make("dead", v1alpha1.SidestepChannelSpec{})
-	await(t, "the sink", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "the sink", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	if u := w.get("c").Status.DeadLetterSinkURI; u.String() != "http://dead-kn-channel."+w.namespace+".svc.cluster.local" {
 		t.Errorf("resolved to %s", u)
 	}

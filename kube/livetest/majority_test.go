@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/internal/store"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
@@ -60,8 +61,8 @@ func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 	w.make("busy", v1alpha1.SidestepChannelSpec{})
 	w.make("idle", v1alpha1.SidestepChannelSpec{}) // nothing of it is asked for
 	w.subscribe("busy", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("busy", "a", corev1.ConditionTrue, ""))
-	await(t, "the other channel", w.condition("idle", v1alpha1.ConditionBackendReady, corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("busy", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the other channel", w.condition("idle", v1alpha1.ConditionBackendReady, corev1.ConditionTrue, ""))
 	if status := d.post("busy", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
@@ -84,7 +85,7 @@ func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 	stop[1]()
 	stop[2]()
 	for _, name := range []string{"busy", "idle"} {
-		await(t, "channel "+name+" to say so", func() error {
+		await.For(t, "channel "+name+" to say so", func() error {
 			c := w.get(name).Conditions().GetCondition(v1alpha1.ConditionBackendReady)
 			if !c.IsFalse() || c.Reason != "BackendUnavailable" || !strings.Contains(c.Message, "component=store") ||
 				!strings.Contains(c.Message, "start those that are missing") {
@@ -93,15 +94,15 @@ func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 			return nil
 		})
 	}
-	await(t, "the metric", unreachable("1"))
+	await.For(t, "the metric", unreachable("1"))
 
 	start(1)
 	start(2)
 	for _, name := range []string{"busy", "idle"} {
-		await(t, "channel "+name+" to be ready again", w.condition(name, v1alpha1.ConditionBackendReady, corev1.ConditionTrue, ""))
+		await.For(t, "channel "+name+" to be ready again", w.condition(name, v1alpha1.ConditionBackendReady, corev1.ConditionTrue, ""))
 	}
-	await(t, "the metric", unreachable("0"))
-	await(t, "a new event to be taken", func() error {
+	await.For(t, "the metric", unreachable("0"))
+	await.For(t, "a new event to be taken", func() error {
 		if status := d.post("busy", "2"); status != 202 {
 			return fmt.Errorf("answered %d", status)
 		}
@@ -150,7 +151,7 @@ func (w *world) readiness(name string) (history func() []corev1.ConditionStatus)
 		}
 	}()
 	return func() []corev1.ConditionStatus {
-		await(w.t, "the watch to show that it is ready again", func() error {
+		await.For(w.t, "the watch to show that it is ready again", func() error {
 			if unready.Load() {
 				return errors.New("it does not")
 			}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -66,7 +67,7 @@ func (w *world) flowTo(k *weak) (s *corev1.Service, a, b *running) {
 	name := "pay"
 	sub.Name = &name
 	w.subscribe("c", sub)
-	await(w.t, "the subscription", w.subscribed("c", "1", corev1.ConditionTrue, ""))
+	await.For(w.t, "the subscription", w.subscribed("c", "1", corev1.ConditionTrue, ""))
 	return s, a, b
 }
 
@@ -96,7 +97,7 @@ func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 	w, k := begin(t), newWeak(t)
 	s, a, b := w.flowTo(k)
 	stop := load(t, a, b)
-	await(t, "more than one event at a time", func() error {
+	await.For(t, "more than one event at a time", func() error {
 		if k.most.Load() < 2 {
 			return fmt.Errorf("there were %d", k.most.Load())
 		}
@@ -105,7 +106,7 @@ func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 	more := func() {
 		t.Helper()
 		before := k.calls.Load()
-		await(t, "the step to get more", func() error {
+		await.For(t, "the step to get more", func() error {
 			if n := k.calls.Load() - before; n < 50 {
 				return fmt.Errorf("it got %d", n)
 			}
@@ -131,7 +132,7 @@ func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 		time.Sleep(heard)
 		const span = 5
 		// A busy machine may stay below the rate for a while, but never above it.
-		await(t, "the step to get its rate", func() error {
+		await.For(t, "the step to get its rate", func() error {
 			before, began := k.calls.Load(), time.Now()
 			time.Sleep(span * time.Second)
 			got := float64(k.calls.Load()-before) / time.Since(began).Seconds()
@@ -146,7 +147,7 @@ func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 	}
 	w.annotate(s, "sidestep.dev/rate", "")
 	accepted := stop()
-	await(t, "all events", func() error {
+	await.For(t, "all events", func() error {
 		if got := k.calls.Load(); got < accepted {
 			return fmt.Errorf("%d of %d have come", got, accepted)
 		}
@@ -163,7 +164,7 @@ func TestAPausedStepGetsNothingFromAnyDispatcher(t *testing.T) {
 	if got := a.post("c", "0"); got != http.StatusAccepted {
 		t.Fatalf("answered %d", got)
 	}
-	await(t, "the first event", func() error { return k.got(1) })
+	await.For(t, "the first event", func() error { return k.got(1) })
 	w.annotate(c, "sidestep.dev/paused", "pay")
 	time.Sleep(2 * time.Second)
 	for i := range 20 {
@@ -180,7 +181,7 @@ func TestAPausedStepGetsNothingFromAnyDispatcher(t *testing.T) {
 		t.Errorf("the paused step got %d events", got-1)
 	}
 	w.annotate(c, "sidestep.dev/paused", "")
-	await(t, "what was held", func() error { return k.got(41) })
+	await.For(t, "what was held", func() error { return k.got(41) })
 }
 
 // got fails until the step has got so many events.
@@ -206,7 +207,7 @@ func TestAShadowGetsWhatAllDispatchersSend(t *testing.T) {
 				}
 			}
 		}
-		await(t, "all calls", func() error { return k.got(calls) })
+		await.For(t, "all calls", func() error { return k.got(calls) })
 		time.Sleep(time.Second)
 		if got := k.calls.Load(); got != calls {
 			t.Errorf("%s: there were %d calls, want %d", round, got, calls)

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -34,7 +35,7 @@ func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	ds := []*running{w.dispatcher("d-1", "127.0.0.1"), w.dispatcher("d-2", "127.0.0.2")}
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	l.setFail(true)
 	if status := ds[0].postData("c", "before", large); status != 202 {
 		t.Fatalf("answered %d", status)
@@ -46,7 +47,7 @@ func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	w.configure(map[string]string{"claim-check": "store: file://" + next})
 	ids := []string{"before"}
 	for i, d := range ds {
-		await(t, "payloads to go to the new store", func() error {
+		await.For(t, "payloads to go to the new store", func() error {
 			was, id := w.payloads(next), fmt.Sprintf("after-%d-%d", i, len(ids))
 			if status := d.postData("c", id, large); status != 202 {
 				return fmt.Errorf("answered %d", status)
@@ -74,7 +75,7 @@ func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 		}
 	}
 	w.configure(map[string]string{"claim-check": "store: 's3://'"})
-	await(t, "a store that is none to be said", w.condition("c", v1alpha1.ConditionConfigured, corev1.ConditionFalse, "ConfigRefused"))
+	await.For(t, "a store that is none to be said", w.condition("c", v1alpha1.ConditionConfigured, corev1.ConditionFalse, "ConfigRefused"))
 	if status := third.postData("c", "last", large); status != 202 {
 		t.Errorf("answered %d", status)
 	}
@@ -97,14 +98,14 @@ func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 		}
 	}
 	w.subscribe("c", subscriber(t, "a", l.url))
-	await(t, "early deletion to be allowed", early(v1alpha1.EarlyAllowed))
+	await.For(t, "early deletion to be allowed", early(v1alpha1.EarlyAllowed))
 	w.make("later", v1alpha1.SidestepChannelSpec{}) // a dispatcher that knows it knows the change before it
-	await(t, "a later channel", w.condition("later", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "a later channel", w.condition("later", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	if status := d.postData("c", "1", large); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
 	w.delivered(l, []string{"1"})
-	await(t, "its payload to be deleted", func() error {
+	await.For(t, "its payload to be deleted", func() error {
 		if n := w.payloads(w.servers.claims); n > 0 {
 			return fmt.Errorf("%d are there", n)
 		}
@@ -113,15 +114,15 @@ func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 
 	w.pod("mute", "127.0.0.9") // nobody answers there
 	w.subscribe("c", subscriber(t, "a", l.url), subscriber(t, "b", second.url))
-	await(t, "it to be taken back", early(v1alpha1.EarlyEnding))
-	await(t, "the mute one to be named", w.subscribed("c", "b", corev1.ConditionUnknown, "dispatcher mute"))
+	await.For(t, "it to be taken back", early(v1alpha1.EarlyEnding))
+	await.For(t, "the mute one to be named", w.subscribed("c", "b", corev1.ConditionUnknown, "dispatcher mute"))
 	for _, p := range w.get("c").Status.Positions {
 		if p.Subscriber.UID == types.UID("b") && p.State != v1alpha1.Pending {
 			t.Errorf("its group was made: %s", p.State)
 		}
 	}
 	w.gone("mute")
-	await(t, "the second subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
+	await.For(t, "the second subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
 	if err := early("")(); err != nil {
 		t.Error(err)
 	}
@@ -141,7 +142,7 @@ func TestLimitsAreChangedWithoutARestart(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", subscriber(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	post := func(id string, status int) func() error {
 		return func() error {
 			if got := d.postData("c", id, large); got != status {
@@ -151,10 +152,10 @@ func TestLimitsAreChangedWithoutARestart(t *testing.T) {
 		}
 	}
 	w.configure(map[string]string{"claim-check": "{threshold: 1Ki, maxEventBytes: 100Ki}"})
-	await(t, "large events to be refused", post("refused", http.StatusRequestEntityTooLarge))
+	await.For(t, "large events to be refused", post("refused", http.StatusRequestEntityTooLarge))
 	w.configure(map[string]string{"claim-check": "threshold: 512Ki"})
-	await(t, "them to be taken", post("taken", http.StatusAccepted))
-	await(t, "them to travel in records", func() error {
+	await.For(t, "them to be taken", post("taken", http.StatusAccepted))
+	await.For(t, "them to travel in records", func() error {
 		was := w.payloads(w.servers.claims)
 		if err := post("in-a-record", http.StatusAccepted)(); err != nil {
 			return err

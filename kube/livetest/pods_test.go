@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/colocate"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/inject"
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
@@ -39,7 +40,7 @@ func (w *world) ready(name, node, ip string) *corev1.Pod {
 	if err := inject.Inject(p, "none"); err != nil {
 		w.t.Fatal(err)
 	}
-	await(w.t, "the namespace to take pods", func() error { return w.client.Create(w.t.Context(), p) })
+	await.For(w.t, "the namespace to take pods", func() error { return w.client.Create(w.t.Context(), p) })
 	p.Status.Phase, p.Status.PodIP, p.Status.PodIPs = corev1.PodRunning, ip, []corev1.PodIP{{IP: ip}}
 	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	if err := w.client.Status().Update(w.t.Context(), p); err != nil {
@@ -100,7 +101,7 @@ func TestPodsAreFoundByWhatKubernetesMakesOfServices(t *testing.T) {
 	resize := w.service("resize", 9101)
 	w.service("caption", 9102)
 	p := w.ready("pics-0", w.node("west"), "10.9.0.7")
-	await(t, "both to be found", found("resize:80 in west at http://10.9.0.7:9300 9101", "caption:80 in west at http://10.9.0.7:9300 9102"))
+	await.For(t, "both to be found", found("resize:80 in west at http://10.9.0.7:9300 9101", "caption:80 in west at http://10.9.0.7:9300 9102"))
 	if zone := last.Load().Map.Zone; zone != "west" {
 		t.Errorf("the process itself is in zone %q, want west", zone)
 	}
@@ -108,21 +109,21 @@ func TestPodsAreFoundByWhatKubernetesMakesOfServices(t *testing.T) {
 	if err := w.client.Update(t.Context(), resize); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "one to opt out", found("caption:80 in west at http://10.9.0.7:9300 9102"))
+	await.For(t, "one to opt out", found("caption:80 in west at http://10.9.0.7:9300 9102"))
 	p.Status.Conditions[0].Status = corev1.ConditionFalse
 	if err := w.client.Status().Update(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "a pod that is not ready to be left out", found())
+	await.For(t, "a pod that is not ready to be left out", found())
 	p.Status.Conditions[0].Status = corev1.ConditionTrue
 	if err := w.client.Status().Update(t.Context(), p); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "it to be back", found("caption:80 in west at http://10.9.0.7:9300 9102"))
+	await.For(t, "it to be back", found("caption:80 in west at http://10.9.0.7:9300 9102"))
 	if err := w.client.Delete(t.Context(), p, client.GracePeriodSeconds(0)); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "a pod that is gone to be left out", found())
+	await.For(t, "a pod that is gone to be left out", found())
 	checkKept(t, w, c)
 }
 
@@ -162,7 +163,7 @@ func checkKept(t *testing.T, w *world, c cache.Cache) {
 	if err := w.client.Create(t.Context(), byHand); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the pod to be known", func() error {
+	await.For(t, "the pod to be known", func() error {
 		got := new(corev1.Pod)
 		if err := c.Get(t.Context(), types.NamespacedName{Namespace: w.namespace, Name: "plain"}, got); err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/ops/command"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
 )
@@ -40,7 +41,7 @@ func TestEventsOfADeletedFlowWaitUntilSomebodyDecides(t *testing.T) {
 			c, s, name := w.make("c", v1alpha1.SidestepChannelSpec{}), patient(t, "a", step.url), "pay"
 			s.Name = &name
 			w.subscribe("c", s)
-			await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+			await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 			if status := d.post("c", "1"); status != 202 {
 				t.Fatalf("answered %d", status)
 			}
@@ -49,7 +50,7 @@ func TestEventsOfADeletedFlowWaitUntilSomebodyDecides(t *testing.T) {
 			}
 			var all []adminapi.Removed
 			user := w.user()
-			await(t, "the event to wait", func() (err error) {
+			await.For(t, "the event to wait", func() (err error) {
 				if all, err = user.Removed(t.Context()); err == nil && (len(all) != 1 || all[0].Events != 1) {
 					err = fmt.Errorf("%+v wait", all)
 				}
@@ -58,7 +59,7 @@ func TestEventsOfADeletedFlowWaitUntilSomebodyDecides(t *testing.T) {
 			if all[0].Name != w.namespace+"/pay" || all[0].Until == nil {
 				t.Errorf("%+v waits", all[0])
 			}
-			await(t, "the channel to be gone", func() error {
+			await.For(t, "the channel to be gone", func() error {
 				err := w.client.Get(t.Context(), client.ObjectKeyFromObject(c), new(v1alpha1.SidestepChannel))
 				if err == nil {
 					return errors.New("it is there")
@@ -72,7 +73,7 @@ func TestEventsOfADeletedFlowWaitUntilSomebodyDecides(t *testing.T) {
 			if err := decide(w, user, s, all[0].Name); err != nil {
 				t.Fatal(err)
 			}
-			await(t, "the event to be delivered", func() error { return step.has("1") })
+			await.For(t, "the event to be delivered", func() error { return step.has("1") })
 		})
 	}
 }

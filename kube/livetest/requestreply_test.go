@@ -10,6 +10,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // The Secret and the Triggers are as Knative's controller makes them for a RequestReply.
@@ -36,7 +38,7 @@ func TestARequestReplyGetsItsReplies(t *testing.T) {
 		if err := w.client.Patch(t.Context(), trigger, client.MergeFrom(was)); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "the Trigger "+name, w.triggerReady(name))
+		await.For(t, "the Trigger "+name, w.triggerReady(name))
 		if err := w.client.Get(t.Context(), client.ObjectKeyFromObject(trigger), trigger); err != nil {
 			t.Fatal(err)
 		}
@@ -56,14 +58,14 @@ func TestARequestReplyGetsItsReplies(t *testing.T) {
 	}
 	reply("forged", "order-8"+id[len("order-7"):])
 	reply("paid", id)
-	await(t, "the reply", func() error { return pay.has("paid") })
+	await.For(t, "the reply", func() error { return pay.has("paid") })
 
 	// A RequestReply that is made while dispatchers run adds its key.
 	keys.Data[w.namespace+".ship.key-0"] = []byte(key)
 	if err := w.client.Update(t.Context(), keys); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "a reply to the newer RequestReply", func() error {
+	await.For(t, "a reply to the newer RequestReply", func() error {
 		reply("shipped", id)
 		return ship.has("shipped")
 	})
@@ -76,7 +78,7 @@ func TestARequestReplyGetsItsReplies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	await(t, "a dispatcher's right to read the keys", func() error {
+	await.For(t, "a dispatcher's right to read the keys", func() error {
 		_, err := api.CoreV1().Secrets(system).List(t.Context(), metav1.ListOptions{FieldSelector: "metadata.name=" + keys.Name})
 		return err
 	})

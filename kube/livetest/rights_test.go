@@ -20,6 +20,7 @@ import (
 	"knative.dev/eventing/pkg/auth"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -49,16 +50,16 @@ func TestADispatcherReadsPodsWithTheirRoleAlone(t *testing.T) {
 		}
 	}
 	watch := authorizationv1.ResourceAttributes{Verb: "watch", Resource: "pods"}
-	await(t, "Pods not to be read", may(false, watch))
-	await(t, "tokens to be looked at", may(true, authorizationv1.ResourceAttributes{
+	await.For(t, "Pods not to be read", may(false, watch))
+	await.For(t, "tokens to be looked at", may(true, authorizationv1.ResourceAttributes{
 		Verb: "create", Group: "authentication.k8s.io", Resource: "tokenreviews",
 	}))
-	await(t, "rights to be looked at", may(true, authorizationv1.ResourceAttributes{
+	await.For(t, "rights to be looked at", may(true, authorizationv1.ResourceAttributes{
 		Verb: "create", Group: "authorization.k8s.io", Resource: "subjectaccessreviews",
 	}))
 	apply(t, t.Context(), w.client, pods)
 	defer remove()
-	await(t, "Pods to be read", may(true, watch))
+	await.For(t, "Pods to be read", may(true, watch))
 }
 
 // A dispatcher makes tokens of Subscriptions and Triggers alone, and none for the API server.
@@ -77,7 +78,7 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 		if client.IgnoreAlreadyExists(err) != nil {
 			t.Fatal(err)
 		}
-		await(t, fmt.Sprintf("a token of %s for %q", account, audiences), func() error {
+		await.For(t, fmt.Sprintf("a token of %s for %q", account, audiences), func() error {
 			_, err := api.CoreV1().ServiceAccounts(w.namespace).CreateToken(t.Context(), account,
 				&authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{Audiences: audiences}}, metav1.CreateOptions{})
 			if refused == "" {
@@ -177,7 +178,7 @@ func TestEventsAreShownByTheRightsOfWhoAsks(t *testing.T) {
 			return err
 		}
 	}
-	await(t, "who may read the channels to be let in", ask(reader, w.namespace, http.StatusOK))
+	await.For(t, "who may read the channels to be let in", ask(reader, w.namespace, http.StatusOK))
 	for name, asked := range map[string]func() error{
 		"another namespace":   ask(reader, "default", http.StatusForbidden),
 		"all namespaces":      ask(reader, "", http.StatusForbidden),

@@ -18,6 +18,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
@@ -96,7 +97,7 @@ func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", waits, subscriber(t, "b", bad.URL), subscriber(t, "c", well.url))
 	for _, uid := range []string{"a", "b", "c"} {
-		await(t, "the subscription", w.subscribed("c", uid, corev1.ConditionTrue, ""))
+		await.For(t, "the subscription", w.subscribed("c", uid, corev1.ConditionTrue, ""))
 	}
 	away.setFail(true)
 	const n = 20
@@ -112,7 +113,7 @@ func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 		post(fmt.Sprint("e", i), []byte("x"))
 	}
 	post("large", large)
-	await(t, "all to wait, or to be dead letters", func() error {
+	await.For(t, "all to wait, or to be dead letters", func() error {
 		if waits, kept := w.aside("retry-"), w.aside("dead-letters"); waits != n || kept != n {
 			return fmt.Errorf("%d wait, %d are dead letters, want %d", waits, kept, n)
 		}
@@ -133,7 +134,7 @@ func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 
 	// An older release may run beside these from now on.
 	post("late", []byte("x"))
-	await(t, "the late one to be tried", func() error { return well.has("late") })
+	await.For(t, "the late one to be tried", func() error { return well.has("late") })
 	time.Sleep(time.Second)
 	if waits := w.aside("retry-"); waits != 0 {
 		t.Errorf("%d events wait where it does not look", waits)
@@ -149,7 +150,7 @@ func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 		t.Errorf("large came with %d bytes", len(data))
 	}
 	w.ahead.Store(int64(2 * time.Hour))
-	await(t, "the channel that was made for them to be removed", func() error {
+	await.For(t, "the channel that was made for them to be removed", func() error {
 		made := w.returned()
 		for i := range made { // the controller looks at it now, and not in a minute
 			touch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata": {"annotations": {"touched": "%d"}}}`, time.Now().Unix()))

@@ -18,6 +18,7 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/command"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
 )
@@ -59,7 +60,7 @@ func TestARunIsFoundByAViewerAndCancelledByAnEditorAtAllDispatchers(t *testing.T
 	nobody, viewer, editor := w.commandOf("nobody"), w.commandOf("viewer", "sidestep-view"), w.commandOf("editor", "sidestep-view", "sidestep-edit")
 	says := func(user func(string) (string, int), line string, status int, texts ...string) {
 		t.Helper()
-		await(t, line, func() error {
+		await.For(t, line, func() error {
 			out, got := user(line)
 			for _, text := range texts {
 				if got != status || !strings.Contains(out, text) {
@@ -82,7 +83,7 @@ func TestARunIsFoundByAViewerAndCancelledByAnEditorAtAllDispatchers(t *testing.T
 	s.Name, s.ReplyURI = &name, subscriber(t, "", ship.url).SubscriberURI
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", s)
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	var paths []string
 	for i, d := range ds {
 		if status := d.post("c", fmt.Sprint("order-", i)); status != http.StatusAccepted {
@@ -121,7 +122,7 @@ func TestARunIsFoundByAViewerAndCancelledByAnEditorAtAllDispatchers(t *testing.T
 	if status, text := post(ds[0], paths[1]); status != http.StatusAccepted {
 		t.Fatalf("the other link answers %d: %s", status, text)
 	}
-	await(t, "the other order", func() error { return ship.has("order-1") })
+	await.For(t, "the other order", func() error { return ship.has("order-1") })
 	if ship.has("order-0") == nil {
 		t.Error("the cancelled order has gone on")
 	}
@@ -139,16 +140,16 @@ func TestATrapIsAConditionUntilItIsMended(t *testing.T) {
 	s.Name, s.ReplyURI = &name, address("s-kn-sequence-1")
 	s.Delivery = &eventingduckv1.DeliverySpec{DeadLetterSink: &duckv1.Destination{URI: s.SubscriberURI}}
 	w.subscribe(name, s)
-	await(t, "a sink without retries", w.condition(name, v1alpha1.ConditionTrapFree, corev1.ConditionFalse, "NoRetries"))
-	await(t, "the channel", w.condition(name, v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "a sink without retries", w.condition(name, v1alpha1.ConditionTrapFree, corev1.ConditionFalse, "NoRetries"))
+	await.For(t, "the channel", w.condition(name, v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 
 	s.Generation, s.SubscriberURI = 2, address("inner-kn-sequence-0")
 	w.subscribe(name, s)
-	await(t, "a step after a flow", w.condition(name, v1alpha1.ConditionTrapFree, corev1.ConditionFalse, "StepsNeverRun"))
+	await.For(t, "a step after a flow", w.condition(name, v1alpha1.ConditionTrapFree, corev1.ConditionFalse, "StepsNeverRun"))
 
 	s.Generation, s.SubscriberURI, s.Delivery.Retry = 3, s.Delivery.DeadLetterSink.URI, new(int32)
 	w.subscribe(name, s)
-	await(t, "no trap", func() error {
+	await.For(t, "no trap", func() error {
 		if c := w.get(name).Conditions().GetCondition(v1alpha1.ConditionTrapFree); c != nil {
 			return fmt.Errorf("it is %+v", c)
 		}

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -68,14 +69,14 @@ func TestTheControllerScalesUnlessSomebodyElseDoes(t *testing.T) {
 	limits.Min = 3
 	for _, how := range []func(){func() {}, func() { byHand(1) }} {
 		how()
-		await(t, "as many dispatchers as there are to be at least", func() error {
+		await.For(t, "as many dispatchers as there are to be at least", func() error {
 			look() // in vain where the Deployment has just changed
 			return number(3)()
 		})
 	}
 
 	byHand(4)
-	await(t, "the controller to leave it to others", func() error {
+	await.For(t, "the controller to leave it to others", func() error {
 		look() // in vain where the Deployment has just changed
 		for len(said.Events) > 0 {
 			if strings.Contains(<-said.Events, "The number was set to 4") {
@@ -89,7 +90,7 @@ func TestTheControllerScalesUnlessSomebodyElseDoes(t *testing.T) {
 	}
 	now = now.Add(time.Hour + time.Minute)
 	limits.Max = 3
-	await(t, "the controller to scale again an hour later", func() error {
+	await.For(t, "the controller to scale again an hour later", func() error {
 		look() // in vain where the Deployment has just changed
 		return number(3)()
 	})
@@ -115,7 +116,7 @@ func TestTheControllerMayScaleTheDispatchersAlone(t *testing.T) {
 		{"update", "", "sidestep-dispatcher", false},
 		{"update", "scale", "eventing-controller", false},
 	} {
-		await(t, "the rights", func() error {
+		await.For(t, "the rights", func() error {
 			review, err := api.AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
 				Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{
 					Namespace: system, Group: "apps", Resource: "deployments", Subresource: tt.subresource, Verb: tt.verb, Name: tt.name,

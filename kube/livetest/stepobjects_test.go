@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/yaml"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -26,7 +27,7 @@ func (w *world) createYAML(format string, args ...any) *unstructured.Unstructure
 		w.t.Fatal(err)
 	}
 	u.SetNamespace(w.namespace)
-	await(w.t, "a new "+u.GetKind(), func() error { return w.client.Create(w.t.Context(), u) })
+	await.For(w.t, "a new "+u.GetKind(), func() error { return w.client.Create(w.t.Context(), u) })
 	return u
 }
 
@@ -50,7 +51,7 @@ func TestAnnotationsAreReadFromTheObjectThatARefNames(t *testing.T) {
 	t.Cleanup(server.Close)
 	hasLink := func(job, id string) (has bool) {
 		t.Helper()
-		await(t, "event "+id+" at "+job, func() error {
+		await.For(t, "event "+id+" at "+job, func() error {
 			is, came := links.Load("/" + job + " " + id)
 			if has = is == true; !came {
 				return fmt.Errorf("%s has not got it", job)
@@ -72,7 +73,7 @@ func TestAnnotationsAreReadFromTheObjectThatARefNames(t *testing.T) {
 		s.Name = &name
 		w.make(name, v1alpha1.SidestepChannelSpec{})
 		w.subscribe(name, s)
-		await(t, "the subscription", w.subscribed(name, string(s.UID), corev1.ConditionTrue, ""))
+		await.For(t, "the subscription", w.subscribed(name, string(s.UID), corev1.ConditionTrue, ""))
 		d.post(name, "first")
 	}
 	if late, plain := hasLink("late", "first"), hasLink("plain", "first"); !late || plain {
@@ -81,7 +82,7 @@ func TestAnnotationsAreReadFromTheObjectThatARefNames(t *testing.T) {
 
 	w.broker("b")
 	w.createYAML("{apiVersion: eventing.knative.dev/v1, kind: Trigger, metadata: {name: t}, spec: {broker: b, subscriber: "+ref+"}}", "late")
-	await(t, "the Trigger", w.triggerReady("t"))
+	await.For(t, "the Trigger", w.triggerReady("t"))
 	if d.post("b-kn-broker", "triggered"); !hasLink("late", "triggered") {
 		t.Error("a Trigger's JobSink has got no link")
 	}
@@ -90,7 +91,7 @@ func TestAnnotationsAreReadFromTheObjectThatARefNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	sent := 0
-	await(t, "the annotation to be taken off", func() error {
+	await.For(t, "the annotation to be taken off", func() error {
 		sent++
 		id := fmt.Sprint("after-", sent)
 		if d.post("late", id); hasLink("late", id) {
@@ -123,14 +124,14 @@ func TestBackoffMaxLimitsThePause(t *testing.T) {
 	if err := asKnative.Patch(t.Context(), w.make("c", v1alpha1.SidestepChannelSpec{}), subscribers); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	w.broker("b")
 	w.createYAML("{apiVersion: eventing.knative.dev/v1, kind: Trigger, metadata: {name: t}, spec: {broker: b, subscriber: {uri: %q}, delivery: %s}}", step.URL, delivery)
-	await(t, "the Trigger", w.triggerReady("t"))
+	await.For(t, "the Trigger", w.triggerReady("t"))
 
 	for _, channel := range []string{"c", "b-kn-broker"} {
 		d.post(channel, channel)
-		await(t, "the second attempt", func() error {
+		await.For(t, "the second attempt", func() error {
 			if _, ok := delivered.Load(channel); !ok {
 				return fmt.Errorf("the event of %s was not delivered", channel)
 			}
@@ -144,7 +145,7 @@ func TestAJoinOnATriggerOfAnotherClassIsWarnedOf(t *testing.T) {
 	w.createYAML("{apiVersion: eventing.knative.dev/v1, kind: Broker, metadata: {name: b, annotations: {eventing.knative.dev/broker.class: Kafka}}}")
 	w.createYAML(`{apiVersion: eventing.knative.dev/v1, kind: Trigger, metadata: {name: t, annotations: {sidestep.dev/join-by: orderid}},
   spec: {broker: b, subscriber: {uri: "http://step.invalid"}}}`)
-	await(t, "a warning at the Trigger", func() error {
+	await.For(t, "a warning at the Trigger", func() error {
 		var all corev1.EventList
 		if err := w.client.List(t.Context(), &all, client.InNamespace(w.namespace)); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/sidestep-dev/sidestep/internal/store"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
@@ -42,7 +43,7 @@ func TestTheStoreThatComesWithSidestepHasLogsAndPayloads(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	if got := w.state().ClaimStores; !slices.Equal(got, []string{"nats://sidestep-claims"}) {
 		t.Errorf("payloads are in %v", got)
 	}
@@ -58,12 +59,12 @@ func TestTheStoreThatComesWithSidestepHasLogsAndPayloads(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.configure(map[string]string{"backend": "nats", "nats": fmt.Sprintf("{url: 'nats://%s', user: %s, secret: login}", clients, clusterbackends.User)})
-	await(t, "the wrong password to be said", w.condition("c", v1alpha1.ConditionConfigured, corev1.ConditionFalse, "ConfigRefused"))
+	await.For(t, "the wrong password to be said", w.condition("c", v1alpha1.ConditionConfigured, corev1.ConditionFalse, "ConfigRefused"))
 	secret.Data["password"] = []byte(password)
 	if err := w.client.Update(t.Context(), secret); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the log to be there", w.at("c", natsID("nats://"+clients)))
+	await.For(t, "the log to be there", w.at("c", natsID("nats://"+clients)))
 	l.setFail(false)
 	w.delivered(l, []string{"small", "large"})
 	if got := l.dataOf("large"); len(got) != len(large) {

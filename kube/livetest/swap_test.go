@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/watch"
@@ -97,7 +98,7 @@ func (w *world) traffic(channel string, ds ...*running) (stop func() []string) {
 
 func (w *world) delivered(l *ledger, ids []string) {
 	w.t.Helper()
-	await(w.t, "all that was accepted to be delivered", func() error {
+	await.For(w.t, "all that was accepted to be delivered", func() error {
 		for _, id := range ids {
 			if err := l.has(id); err != nil {
 				return err
@@ -118,7 +119,7 @@ func TestTheBackendIsSwappedByEditingTheConfigMap(t *testing.T) {
 		w.make(name, v1alpha1.SidestepChannelSpec{Ordering: ordering})
 		w.subscribe(name, subscriber(t, name+"-a", l.url), subscriber(t, name+"-b", first.url))
 		for _, s := range []string{"-a", "-b"} {
-			await(t, "the subscription", w.subscribed(name, name+s, corev1.ConditionTrue, ""))
+			await.For(t, "the subscription", w.subscribed(name, name+s, corev1.ConditionTrue, ""))
 		}
 	}
 	for _, ordering := range []string{"unordered", "perkey"} {
@@ -133,7 +134,7 @@ func TestTheBackendIsSwappedByEditingTheConfigMap(t *testing.T) {
 			default:
 				w.configure(natsData("nats://a:1"))
 			}
-			await(t, "the log to be on "+id, w.at(ordering, id))
+			await.For(t, "the log to be on "+id, w.at(ordering, id))
 		}
 		ids := stop()
 		if len(ids) < 100 {
@@ -161,18 +162,18 @@ func TestABackendThatCannotBeUsedIsSaid(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", subscriber(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	id := natsID("nats://a:1")
 	w.servers.setDown(id, errors.New("nobody is at home"))
 	w.configure(natsData("nats://a:1"))
-	await(t, "the reason to be in a condition", func() error {
+	await.For(t, "the reason to be in a condition", func() error {
 		got := w.get("c").Conditions().GetCondition(v1alpha1.ConditionConfigured)
 		if got == nil || got.Status != corev1.ConditionFalse || !strings.Contains(got.Message, "nobody is at home") {
 			return fmt.Errorf("it is %+v", got)
 		}
 		return nil
 	})
-	await(t, "the reason to be in an event", func() error {
+	await.For(t, "the reason to be in an event", func() error {
 		var all corev1.EventList
 		if err := w.client.List(t.Context(), &all, client.InNamespace(w.namespace)); err != nil {
 			return err
@@ -190,14 +191,14 @@ func TestABackendThatCannotBeUsedIsSaid(t *testing.T) {
 	if status := d.post("c", "meanwhile"); status != 202 {
 		t.Errorf("answered %d", status)
 	}
-	await(t, "the event", func() error { return l.has("meanwhile") })
+	await.For(t, "the event", func() error { return l.has("meanwhile") })
 
 	// A controller that takes over, and a dispatcher that starts, go by what is in effect.
 	w.stop()
 	w.controller()
 	second := w.dispatcher("d-2", "127.0.0.2")
 	w.make("new", v1alpha1.SidestepChannelSpec{})
-	await(t, "a new channel", w.condition("new", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "a new channel", w.condition("new", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	if err := w.at("new", "embedded")(); err != nil {
 		t.Error(err)
 	}
@@ -205,8 +206,8 @@ func TestABackendThatCannotBeUsedIsSaid(t *testing.T) {
 		t.Errorf("answered %d", status)
 	}
 	w.servers.setDown(id, nil)
-	await(t, "it to be used after all", w.at("c", id))
-	await(t, "the reason to be gone", func() error {
+	await.For(t, "it to be used after all", w.at("c", id))
+	await.For(t, "the reason to be gone", func() error {
 		if got := w.get("c").Conditions().GetCondition(v1alpha1.ConditionConfigured); got != nil {
 			return fmt.Errorf("it is %+v", got)
 		}
@@ -221,10 +222,10 @@ func TestNothingMovesBeforeEveryDispatcherCanFollow(t *testing.T) {
 	w := begin(t)
 	w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
-	await(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	w.pod("mute", "127.0.0.9") // nobody answers there
 	w.configure(natsData("nats://a:1"))
-	await(t, "the mute one to be named", func() error {
+	await.For(t, "the mute one to be named", func() error {
 		got := w.get("c").Conditions().GetCondition(v1alpha1.ConditionMoved)
 		if got == nil || !strings.Contains(got.Message, "dispatcher mute does not answer") {
 			return fmt.Errorf("it is %+v", got)
@@ -235,7 +236,7 @@ func TestNothingMovesBeforeEveryDispatcherCanFollow(t *testing.T) {
 		t.Errorf("it is at %+v", p)
 	}
 	w.gone("mute")
-	await(t, "the move", w.at("c", natsID("nats://a:1")))
+	await.For(t, "the move", w.at("c", natsID("nats://a:1")))
 }
 
 func TestANamespaceHasABackendOfItsOwn(t *testing.T) {
@@ -244,7 +245,7 @@ func TestANamespaceHasABackendOfItsOwn(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	id := natsID("nats://a:1")
 	w.configure(map[string]string{"nats": "url: nats://a:1", "namespaces": w.namespace + ": {backend: nats}"})
-	await(t, "it to be in effect", func() error {
+	await.For(t, "it to be in effect", func() error {
 		if got := w.state().Homes; got.Default != "embedded" || got.Of(w.namespace) != id {
 			return fmt.Errorf("it is %+v", got)
 		}
@@ -255,16 +256,16 @@ func TestANamespaceHasABackendOfItsOwn(t *testing.T) {
 	})
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", subscriber(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	if err := w.at("c", id)(); err != nil {
 		t.Error(err)
 	}
 	if status := d.post("c", "1"); status != 202 {
 		t.Errorf("answered %d", status)
 	}
-	await(t, "the event", func() error { return l.has("1") })
+	await.For(t, "the event", func() error { return l.has("1") })
 	w.configure(map[string]string{"nats": "url: nats://a:1"})
-	await(t, "it to be where all are", w.at("c", "embedded"))
+	await.For(t, "it to be where all are", w.at("c", "embedded"))
 }
 
 // TestAControllerThatTakesOverInAMoveGoesOn from the place that is written down.
@@ -274,14 +275,14 @@ func TestAControllerThatTakesOverInAMoveGoesOn(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("c", patient(t, "a", l.url))
-	await(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	l.setFail(true)
 	if status := d.post("c", "in-the-old-log"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
 	id := natsID("nats://a:1")
 	w.configure(natsData("nats://a:1"))
-	await(t, "the log to have two places", func() error {
+	await.For(t, "the log to have two places", func() error {
 		if p := w.get("c").Status.Place; p.Home != id || len(p.Former) != 1 {
 			return fmt.Errorf("it is at %+v", p)
 		}
@@ -294,6 +295,6 @@ func TestAControllerThatTakesOverInAMoveGoesOn(t *testing.T) {
 		t.Fatalf("answered %d", status)
 	}
 	l.setFail(false)
-	await(t, "the former place to be left", w.at("c", id))
+	await.For(t, "the former place to be left", w.at("c", id))
 	w.delivered(l, []string{"in-the-old-log", "in-the-new-log"})
 }

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -23,7 +24,7 @@ func TestAMisspeltFieldOfATemplateIsSaid(t *testing.T) {
 		"apiVersion": "flows.knative.dev/v1", "kind": "Sequence", "metadata": map[string]any{"namespace": w.namespace, "name": "s"},
 		"spec": map[string]any{"channelTemplate": template, "steps": []any{map[string]any{"uri": "http://x.example"}}},
 	}}
-	await(t, "the Sequence to be taken", func() error { return w.client.Create(t.Context(), s) })
+	await.For(t, "the Sequence to be taken", func() error { return w.client.Create(t.Context(), s) })
 	// As Knative's controller makes it.
 	c := &unstructured.Unstructured{Object: map[string]any{"apiVersion": template["apiVersion"], "kind": v1alpha1.Kind, "spec": spec}}
 	c.SetNamespace(w.namespace)
@@ -32,7 +33,7 @@ func TestAMisspeltFieldOfATemplateIsSaid(t *testing.T) {
 	if err := w.client.Create(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "a channel that is ready and says what is wrong", func() error {
+	await.For(t, "a channel that is ready and says what is wrong", func() error {
 		is := w.get(c.GetName())
 		says := is.Conditions().GetCondition(v1alpha1.ConditionTemplateFollowed)
 		if !is.Conditions().IsHappy() || says == nil || !strings.Contains(says.Message, "spec.orderring (did you mean ordering?)") {

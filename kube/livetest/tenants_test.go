@@ -19,6 +19,7 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -57,7 +58,7 @@ func TestNoFlowGoesPastABroker(t *testing.T) {
 	wants, dead := newLedger(t), newLedger(t)
 	w.broker("b")
 	w.trigger("wants", "b", "wanted", wants.url)
-	await(t, "the Trigger", w.triggerReady("wants"))
+	await.For(t, "the Trigger", w.triggerReady("wants"))
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	sink, err := apis.ParseURL(dead.url)
 	if err != nil {
@@ -66,11 +67,11 @@ func TestNoFlowGoesPastABroker(t *testing.T) {
 	past := subscriber(t, "past", "http://"+dispatcher+"/"+w.namespace+"/wants-kn-trigger")
 	past.Delivery = &eventingduckv1.DeliverySpec{Retry: new(int32), DeadLetterSink: &duckv1.Destination{URI: sink}}
 	w.subscribe("c", past)
-	await(t, "the subscription", w.subscribed("c", "past", corev1.ConditionTrue, ""))
+	await.For(t, "the subscription", w.subscribed("c", "past", corev1.ConditionTrue, ""))
 	if status := d.post("c", "1"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}
-	await(t, "the event not to be delivered", func() error { return dead.has("1") })
+	await.For(t, "the event not to be delivered", func() error { return dead.has("1") })
 	if wants.has("1") == nil {
 		t.Error("the Trigger's step got an event that its filter refuses")
 	}
@@ -83,7 +84,7 @@ func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 	key := types.NamespacedName{Name: v1alpha1.Resource + "." + v1alpha1.Group}
 	// looks has the API server look at URLs by rules, and returns those before.
 	looks := func(by apiextensionsv1.ValidationRules) (before apiextensionsv1.ValidationRules) {
-		await(t, "the CRD to change", func() error {
+		await.For(t, "the CRD to change", func() error {
 			if err := w.client.Get(context.Background(), key, crd); err != nil {
 				return err
 			}
@@ -103,22 +104,22 @@ func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 	bad.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind(v1alpha1.Kind))
 	bad.SetNamespace(w.namespace)
 	bad.SetName("bad")
-	await(t, "the channel to be stored", func() error { return w.client.Create(t.Context(), bad) })
+	await.For(t, "the channel to be stored", func() error { return w.client.Create(t.Context(), bad) })
 	// Who starts now lists all of them.
 	w.stop()
 	w.controller()
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("good", v1alpha1.SidestepChannelSpec{})
-	await(t, "the other channel", w.condition("good", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "the other channel", w.condition("good", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	if status := d.post("good", "1"); status != 202 {
 		t.Errorf("an event is answered %d", status)
 	}
-	await(t, "the channel to say what is wrong", w.condition("bad", v1alpha1.ConditionBackendReady, corev1.ConditionFalse, "SpecUnreadable"))
+	await.For(t, "the channel to say what is wrong", w.condition("bad", v1alpha1.ConditionBackendReady, corev1.ConditionFalse, "SpecUnreadable"))
 	patch := client.RawPatch(types.MergePatchType, []byte(`{"spec": {"delivery": null}}`))
 	if err := w.client.Patch(t.Context(), w.get("bad"), patch); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the corrected channel", w.condition("bad", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
+	await.For(t, "the corrected channel", w.condition("bad", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 }
 
 // A role cannot tell the Services of channels from others, or a finalizer from an image.
@@ -159,7 +160,7 @@ func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 		how(d)
 		return ours.Patch(t.Context(), d, client.MergeFrom(was))
 	}
-	await(t, "its finalizer to be taken away", func() error { return change(func(d *appsv1.Deployment) { d.Finalizers = nil }) })
+	await.For(t, "its finalizer to be taken away", func() error { return change(func(d *appsv1.Deployment) { d.Finalizers = nil }) })
 	refused("another account", change(func(d *appsv1.Deployment) { d.Spec.Template.Spec.ServiceAccountName = "eventing-controller" }))
 	refused("another image", change(func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = "other" }))
 
@@ -169,7 +170,7 @@ func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 	get := func() error {
 		return w.client.Get(t.Context(), types.NamespacedName{Namespace: w.namespace, Name: "c-kn-channel"}, s)
 	}
-	await(t, "the channel's Service", get)
+	await.For(t, "the channel's Service", get)
 	w.stop()
 	if err := get(); err != nil {
 		t.Fatal(err)

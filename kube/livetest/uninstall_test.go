@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
@@ -134,7 +135,7 @@ func (in *installation) channel() {
 	in.t.Helper()
 	c := &v1alpha1.SidestepChannel{}
 	c.Namespace, c.Name, c.Finalizers = "default", "left", []string{reconcile.Finalizer}
-	await(in.t, "a channel to be made", func() error { return in.client.Create(in.t.Context(), c.DeepCopy()) })
+	await.For(in.t, "a channel to be made", func() error { return in.client.Create(in.t.Context(), c.DeepCopy()) })
 }
 
 func same(file string) string { return file }
@@ -156,10 +157,10 @@ func TestAnUpgradedInstallationIsUninstalledWithItsChannels(t *testing.T) {
 		}
 		return strings.Join(docs, "\n---\n")
 	})
-	await(t, "the older file", in.finalizers(true))
+	await.For(t, "the older file", in.finalizers(true))
 	in.run()
 	in.kubectl(in.file, "apply", "-f", "-")
-	await(t, "the controller to put its finalizers on", in.finalizers(true))
+	await.For(t, "the controller to put its finalizers on", in.finalizers(true))
 	in.channel()
 	in.uninstall()
 }
@@ -179,7 +180,7 @@ func TestTheLastRequestsOfAnUninstallationNeedNotBeAsFastAsEachOther(t *testing.
 	in.run(func(c *rest.Config) {
 		c.Wrap(func(next http.RoundTripper) http.RoundTripper { return slowForRoles{next} })
 	})
-	await(t, "the controller to put its finalizers on", in.finalizers(true))
+	await.For(t, "the controller to put its finalizers on", in.finalizers(true))
 	in.uninstall()
 }
 
@@ -187,7 +188,7 @@ func TestTheLastRequestsOfAnUninstallationNeedNotBeAsFastAsEachOther(t *testing.
 func TestAControllerThatIsStoppedFirstUninstallsTheRest(t *testing.T) {
 	in := fromFile(t, same)
 	stop := in.run()
-	await(t, "the controller to put its finalizers on", in.finalizers(true))
+	await.For(t, "the controller to put its finalizers on", in.finalizers(true))
 	in.channel()
 	in.kubectl(in.file, "delete", "-f", "-", "--cascade=foreground", "--wait=false")
 	stop()
@@ -228,7 +229,7 @@ func TestAnotherFinalizerThatGoesMeanwhileHoldsNothingUp(t *testing.T) {
 			}}
 		})
 	})
-	await(t, "the controller to put its finalizers on", in.finalizers(true))
+	await.For(t, "the controller to put its finalizers on", in.finalizers(true))
 	patch(`"finalizers"`)
 	deleting.Store(true)
 	in.uninstall()
@@ -264,7 +265,7 @@ func TestAControllerThatIsGoneHoldsNothingUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			in := fromFile(t, same)
 			stop := in.run()
-			await(t, "the controller to put its finalizers on", in.finalizers(true))
+			await.For(t, "the controller to put its finalizers on", in.finalizers(true))
 			if tt.channel {
 				in.channel()
 			}
@@ -283,7 +284,7 @@ func TestAControllerThatIsGoneHoldsNothingUp(t *testing.T) {
 func TestChannelsAreLetGoThoughTheDeploymentIsDeletedFirst(t *testing.T) {
 	in := fromFile(t, same)
 	in.run()
-	await(t, "the controller to put its finalizers on", in.finalizers(true))
+	await.For(t, "the controller to put its finalizers on", in.finalizers(true))
 	in.channel()
 	in.kubectl("", "delete", "--wait=false", "-n", system, "deployment/sidestep-controller")
 	time.Sleep(3 * time.Second)

@@ -14,6 +14,7 @@ import (
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
@@ -46,7 +47,7 @@ func TestAKindThatMayNotBeWatchedIsSaidOnce(t *testing.T) {
 		"apiVersion": "flows.knative.dev/v1", "kind": "Sequence", "metadata": map[string]any{"namespace": w.namespace, "name": "s"},
 		"spec": map[string]any{"steps": []any{map[string]any{"uri": "http://x.example"}}},
 	}}
-	await(t, "the Sequence to be taken", func() error { return w.client.Create(t.Context(), s) })
+	await.For(t, "the Sequence to be taken", func() error { return w.client.Create(t.Context(), s) })
 	s.Object["status"] = map[string]any{"address": map[string]any{"url": "http://s.example"}}
 	if err := w.client.Status().Update(t.Context(), s); err != nil {
 		t.Fatal(err)
@@ -69,12 +70,12 @@ func TestAKindThatMayNotBeWatchedIsSaidOnce(t *testing.T) {
 			return nil
 		}
 	}
-	await(t, "the Trigger to say so", says("NotWatched"))
+	await.For(t, "the Trigger to say so", says("NotWatched"))
 	role.Rules[0].Verbs = []string{"get", "list", "watch"}
 	if err := w.client.Update(t.Context(), role); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the Trigger to say it no more", says(""))
+	await.For(t, "the Trigger to say it no more", says(""))
 	if n := strings.Count(log.String(), "may not watch sequences.flows.knative.dev"); n != 1 {
 		t.Errorf("the log says it %d times", n)
 	}

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
 
@@ -42,7 +43,7 @@ func TestTheControllerMaySeeWhyTheStoreHasNoVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := &reconcile.Volumes{Client: c, Namespace: system, Replicas: 1}
-	await(t, "the reason", func() error { // the API server may not know the roles yet
+	await.For(t, "the reason", func() error { // the API server may not know the roles yet
 		if err := v.Check(t.Context()); !errors.Is(err, reconcile.ErrNoVolume) || !strings.Contains(err.Error(), class) {
 			return fmt.Errorf("got %w", err)
 		}

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
@@ -51,7 +52,7 @@ func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *t
 		s.Name, s.ReplyURI = &name, subscriber(t, "", reply.url).SubscriberURI
 		c := w.make("c", v1alpha1.SidestepChannelSpec{})
 		w.subscribe("c", s)
-		await(t, "the subscription", w.subscribed("c", string(s.UID), corev1.ConditionTrue, ""))
+		await.For(t, "the subscription", w.subscribed("c", string(s.UID), corev1.ConditionTrue, ""))
 		return []client.Object{c, u}
 	}
 	waits := func() error {
@@ -83,7 +84,7 @@ func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *t
 				t.Fatal(err)
 			}
 		}
-		await(t, "the wait to be counted", func() error {
+		await.For(t, "the wait to be counted", func() error {
 			all, err := user.Removed(t.Context())
 			if err != nil || len(all) != 1 || all[0].Events != 1 {
 				return errors.Join(err, fmt.Errorf("%+v wait", all))
@@ -91,7 +92,7 @@ func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *t
 			flow = all[0].Name
 			return nil
 		})
-		await(t, "the channel to be gone", func() error {
+		await.For(t, "the channel to be gone", func() error {
 			err := w.client.Get(t.Context(), client.ObjectKeyFromObject(objects[0]), new(v1alpha1.SidestepChannel))
 			if err == nil {
 				return errors.New("it is there")
@@ -103,21 +104,21 @@ func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *t
 
 	objects := applyFlow()
 	d.post("c", "1")
-	await(t, "the wait", waits)
+	await.For(t, "the wait", waits)
 	deleteFlow(objects)
 	if status := click(); status != http.StatusServiceUnavailable {
 		t.Errorf("while the flow is away its link answers %d", status)
 	}
 	objects = applyFlow()
-	await(t, "the wait to be back", waits)
+	await.For(t, "the wait to be back", waits)
 	if status := click(); status != http.StatusAccepted {
 		t.Errorf("the link answers %d", status)
 	}
-	await(t, "the event to go on", func() error { return reply.has("1") })
+	await.For(t, "the event to go on", func() error { return reply.has("1") })
 
 	first := token.Load()
 	d.post("c", "2")
-	await(t, "the second wait", func() error {
+	await.For(t, "the second wait", func() error {
 		if token.Load() == first {
 			return errors.New("the step has no second link")
 		}
@@ -126,7 +127,7 @@ func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *t
 	if err := user.Decide(t.Context(), deleteFlow(objects), false); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the link of the dropped event to end", func() error {
+	await.For(t, "the link of the dropped event to end", func() error {
 		if status := click(); status != http.StatusGone {
 			return fmt.Errorf("it answers %d", status)
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
@@ -117,11 +118,7 @@ func TestServingIsWatchedUntilItIsUninstalled(t *testing.T) {
 	}})
 	ended := make(chan error, 1)
 	go func() { ended <- watchServing(t.Context(), &rest.Config{Host: server.URL}, router, true) }()
-	for end := time.Now().Add(20 * time.Second); router.Choose(host, new(event.Event)) == nil; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the step is not called directly")
-		}
-	}
+	await.For(t, "the step to be called directly", func() bool { return router.Choose(host, new(event.Event)) != nil })
 	api.gone.Store(true)
 	if err := <-ended; err != nil || router.Steps() != 0 {
 		t.Errorf("after it was uninstalled: %v, %d steps are called directly", err, router.Steps())

@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
@@ -156,11 +157,7 @@ func TestNobodyIsReadyWithoutATable(t *testing.T) {
 	a.err = nil
 	a.mu.Unlock()
 	w.Mark()
-	for end := time.Now().Add(20 * time.Second); !w.Synced(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it is not ready although it has a table")
-		}
-	}
+	await.For(t, "it to be ready, as it has a table", w.Synced)
 }
 
 func TestASubscriptionSpeaksForItsOwnAccountAlone(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // watch is how long the suite waits to see that something does not happen, where there is no fence.
@@ -280,21 +281,8 @@ func (f *fixture) nothing(s backend.Subscription, why string) {
 	}
 }
 
-// eventually polls until check says nil.
+// eventually waits with the patience that the backend's facts ask for.
 func (f *fixture) eventually(what string, check func() error) {
 	f.Helper()
-	ctx := f.ctx()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			f.Fatalf("%s: %v", what, err)
-		}
-	}
+	await.Within(f, f.h.Facts.patience(), what, check)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Load publishes to a log, and receives from it, until it is told to stop: for tests
@@ -75,13 +76,13 @@ func (l *Load) Finish(t testing.TB) {
 	t.Helper()
 	l.stop()
 	l.publishing.Wait()
-	l.eventually(t, "all that was accepted", func() error {
+	await.For(t, "all that was accepted", func() error {
 		if accepted, seen := l.count(); seen < accepted {
 			return fmt.Errorf("%d of %d were received", seen, accepted)
 		}
 		return nil
 	})
-	l.eventually(t, "records", func() error {
+	await.For(t, "records", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), loadPatience)
 		defer cancel()
 		lag, err := l.b.Lag(ctx, l.Log, loadGroup)
@@ -98,25 +99,12 @@ func (l *Load) Finish(t testing.TB) {
 func (l *Load) GoesOn(t testing.TB, more int) {
 	t.Helper()
 	accepted, seen := l.count()
-	l.eventually(t, "records that go through", func() error {
+	await.For(t, "records that go through", func() error {
 		if a, s := l.count(); a < accepted+more || s < seen+more {
 			return fmt.Errorf("ordered %v: %d more accepted and %d received, want %d", l.ordered, a-accepted, s-seen, more)
 		}
 		return nil
 	})
-}
-
-func (l *Load) eventually(t testing.TB, what string, check func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(loadPatience); ; time.Sleep(5 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
 }
 
 // publish retries each record until it is accepted, as a client of ingress does.

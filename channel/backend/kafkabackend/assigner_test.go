@@ -9,13 +9,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // awaitMember waits for a condition, which it checks with the group's lock.
 func awaitMember(t *testing.T, sub backend.Subscription, what string, ok func(*member) bool) {
 	t.Helper()
 	m := sub.(*member)
-	eventually(t, what, func() error {
+	await.For(t, what, func() error {
 		m.group.mu.Lock()
 		defer m.group.mu.Unlock()
 		if !ok(m) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
@@ -111,7 +112,7 @@ func TestPartitionsThatMoveLoseNothing(t *testing.T) {
 			t.Errorf("%.5s… did not arrive", id)
 		}
 	}
-	eventually(t, "lag", settledAll(t, b, log, "g"))
+	await.For(t, "lag", settledAll(t, b, log, "g"))
 }
 
 // A topic is new to brokers that lag: it is gone when no broker knows it.

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
@@ -66,7 +67,7 @@ func TestPartitionsThatAreAddedAreReadFromTheirFirstRecord(t *testing.T) {
 	more.Topic, more.Count = topic, 4
 	r.Topics = append(r.Topics, more)
 	admin := client(t, address)
-	eventually(t, "add partitions", func() error { // on a busy machine the broker counts as away for moments
+	await.For(t, "add partitions", func() error { // on a busy machine the broker counts as away for moments
 		answer, err := r.RequestWith(ctxOf(t), admin)
 		if err != nil {
 			return err
@@ -74,7 +75,7 @@ func TestPartitionsThatAreAddedAreReadFromTheirFirstRecord(t *testing.T) {
 		return kerr.ErrorForCode(answer.Topics[0].ErrorCode)
 	})
 	other := client(t, address, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(50*time.Millisecond))
-	eventually(t, "publish to a new partition", func() error {
+	await.For(t, "publish to a new partition", func() error {
 		other.ForceMetadataRefresh()
 		return other.ProduceSync(ctxOf(t), &kgo.Record{Topic: topic, Partition: 3, Value: []byte("new")}).FirstErr()
 	})
@@ -104,7 +105,7 @@ func TestTheBrokerRefusesRecordsForASealedLog(t *testing.T) {
 	for range 2 {
 		must(t, sub.Ack(receive(t, sub)))
 	}
-	eventually(t, "lag", settledAll(t, b, log, "g"))
+	await.For(t, "lag", settledAll(t, b, log, "g"))
 }
 
 // One record is held while a thousand behind it come and go, in a window of four.
@@ -129,7 +130,7 @@ func TestARecordThatIsHeldDoesNotStopItsPartition(t *testing.T) {
 		for range n - 1 {
 			must(t, sub.Ack(receive(t, sub)))
 		}
-		eventually(t, "lag", func() error {
+		await.For(t, "lag", func() error {
 			lag, err := b.Lag(ctxOf(t), log, "g")
 			if err == nil && (lag.Records != 1 || !lag.Oldest.Equal(held.Stored)) {
 				err = fmt.Errorf("lag %v, want the one of %v", lag, held.Stored)
@@ -143,7 +144,7 @@ func TestARecordThatIsHeldDoesNotStopItsPartition(t *testing.T) {
 		} else {
 			must(t, sub.Ack(d))
 		}
-		eventually(t, "lag", settledAll(t, b, log, "g"))
+		await.For(t, "lag", settledAll(t, b, log, "g"))
 	}
 }
 
@@ -303,7 +304,7 @@ func TestAKilledProcessUnderLoadLosesNothing(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatalf("%d of %d records arrived", len(seen), n)
 	}
-	eventually(t, "lag", settledAll(t, b, log, "g"))
+	await.For(t, "lag", settledAll(t, b, log, "g"))
 }
 
 func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
@@ -364,7 +365,7 @@ func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
 	})
 	for range 2 {
 		more := count(accepted) + 500
-		eventually(t, "publishing", func() error {
+		await.For(t, "publishing", func() error {
 			if n := count(accepted); n < more {
 				return fmt.Errorf("%d accepted, want %d", n, more)
 			}
@@ -373,7 +374,7 @@ func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
 		broker.Restart(t)
 	}
 	more := count(accepted) + 500
-	eventually(t, "publishing after the restarts", func() error {
+	await.For(t, "publishing after the restarts", func() error {
 		if n := count(accepted); n < more {
 			return fmt.Errorf("%d accepted, want %d", n, more)
 		}
@@ -381,7 +382,7 @@ func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
 	})
 	close(stop)
 	publishing.Wait()
-	eventually(t, "delivery", func() error {
+	await.For(t, "delivery", func() error {
 		mu.Lock()
 		defer mu.Unlock()
 		for id := range accepted {
@@ -391,7 +392,7 @@ func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
 		}
 		return nil
 	})
-	eventually(t, "lag", settledAll(t, b, log, "g"))
+	await.For(t, "lag", settledAll(t, b, log, "g"))
 	cancel()
 	receiving.Wait()
 }

@@ -105,20 +105,6 @@ func receive(t testing.TB, s backend.Subscription) *backend.Delivery {
 	return d
 }
 
-// eventually polls until check says nil.
-func eventually(t testing.TB, what string, check func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
-}
-
 // settledAll returns an error for as long as the group has records to settle.
 func settledAll(t testing.TB, b *Backend, log, group string) func() error {
 	return unsettled(t, b, log, group, 0)

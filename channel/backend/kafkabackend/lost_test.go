@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // Topics have no ids before Kafka 3.1, and with other programs that speak its protocol. backendtest has the
@@ -22,7 +23,7 @@ func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 	log := makeLog(t, b, false, "g")
 	publish(t, b, log, "lost")
 	empty(t)
-	eventually(t, "find out", func() error {
+	await.For(t, "find out", func() error {
 		err := b.Publish(ctxOf(t), log, &backend.Record{})
 		switch {
 		case errors.Is(err, backend.ErrLost):
@@ -32,7 +33,7 @@ func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 		}
 		return err
 	})
-	eventually(t, "make anew", func() error {
+	await.For(t, "make anew", func() error {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: log, Groups: &backend.Groups{{Name: "g"}}})
 		if !errors.Is(err, backend.ErrUnavailable) { // the catalog's reader may still be starting over
 			must(t, err)
@@ -72,7 +73,7 @@ func TestACatalogThatLosesRecordsEndsNoSubscription(t *testing.T) {
 	})
 	_, _ = b.EnsureLog(ctxOf(t), backend.Log{Name: "test/other"}) // has the reader ask again
 	<-said
-	eventually(t, "make another log", func() error {
+	await.For(t, "make another log", func() error {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: "test/other"})
 		return err
 	})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func ensure(t *testing.T, b *Backend, l backend.Log) {
@@ -19,7 +20,7 @@ func ensure(t *testing.T, b *Backend, l backend.Log) {
 // keepsFor waits until a topic keeps its records for so long.
 func keepsFor(t *testing.T, address, topic, want string) {
 	t.Helper()
-	eventually(t, "retention of "+topic, func() error {
+	await.For(t, "retention of "+topic, func() error {
 		if is := inForce(t, address, topic)[retentionTime]; is != want {
 			return fmt.Errorf("it is %s, want %s", is, want)
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -40,7 +41,7 @@ func TestAcksThatADeadLeaderDidNotCommitAreNotLost(t *testing.T) {
 		} else {
 			must(t, third.Ack(d))
 		}
-		eventually(t, "lag", settledAll(t, b, log, "g"))
+		await.For(t, "lag", settledAll(t, b, log, "g"))
 	}
 }
 
@@ -60,7 +61,7 @@ func TestAProcessThatWasExpelledTakesPartAgain(t *testing.T) {
 	me := a.peers.membership.me
 	a.peers.mu.Unlock()
 	b.peers.send(message{Kind: msgExpel, Peer: me, Upto: expelAnyway})
-	eventually(t, "another identity", func() error {
+	await.For(t, "another identity", func() error {
 		if a.peers.isStill(me) || !a.peers.holdsLease() {
 			return fmt.Errorf("still %s", me)
 		}
@@ -74,7 +75,7 @@ func TestAProcessThatWasExpelledTakesPartAgain(t *testing.T) {
 		t.Errorf("received %q, redelivered %v", d.Data, d.Redelivered)
 	}
 	must(t, other.Ack(d))
-	eventually(t, "lag", settledAll(t, b, log, "g"))
+	await.For(t, "lag", settledAll(t, b, log, "g"))
 	again := subscribe(t, a, log, "g", backend.Options{})
 	must(t, other.Close())
 	publish(t, b, log, "2")

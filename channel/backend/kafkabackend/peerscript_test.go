@@ -11,6 +11,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // script has one process read a fleet topic that the test writes.
@@ -149,7 +150,7 @@ func TestAnAckThatIsSaidAgainWaitsForItsOwnConfirmation(t *testing.T) {
 
 	s.reads("first", message{Kind: msgLeave}) // so that it is up to us, until the last one comes
 	s.reads("last", enter)
-	eventually(t, "the assigner that never began to be over", sh.openAssigners)
+	await.For(t, "the assigner that never began to be over", sh.openAssigners)
 	s.reads(me, message{Kind: msgAck, Group: g, Member: 7, Nr: once, Offsets: map[int32][]int64{0: {5}}})
 	s.reads("last", message{Kind: msgConfirm, Group: g, Upto: s.offset})
 	again := s.numberOf(sh)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -42,7 +43,7 @@ func TestRecordsOutliveAPurgeOfTheCatalog(t *testing.T) {
 
 	var said testlog.Buffer
 	next := connectTo(t, Config{Brokers: brokers, Prefix: b.config.Prefix, Logger: said.Logger(), Refresh: time.Hour})
-	eventually(t, "the side log", func() error {
+	await.For(t, "the side log", func() error {
 		_, err := next.IsOrdered(ctxOf(t), parts)
 		return err
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // firstOf is the first record that a topic of one partition has.
@@ -36,7 +37,7 @@ func settleTen(t *testing.T, b *Backend, log, group string, first int) {
 		}
 	}
 	must(t, sub.Close())
-	eventually(t, "commit", unsettled(t, b, log, group, 10-first)) // Close does not wait for a broker that stalls
+	await.For(t, "commit", unsettled(t, b, log, group, 10-first)) // Close does not wait for a broker that stalls
 }
 
 // removeTwice looks twice: what was not there at the first look stays at the second.
@@ -119,7 +120,7 @@ func commitAs(t *testing.T, address, group, topic string, offset int64) {
 	p.Offset = offset
 	r.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{p}}}
 	c := client(t, address, kgo.MaxVersions(kversion.V3_0_0())) // later ones name topics by their ids
-	eventually(t, "commit", func() error {
+	await.For(t, "commit", func() error {
 		answer, err := r.RequestWith(ctxOf(t), c)
 		if err == nil && answer.Topics[0].Partitions[0].ErrorCode != 0 {
 			err = fmt.Errorf("error %d", answer.Topics[0].Partitions[0].ErrorCode)
@@ -177,7 +178,7 @@ func joinOnly(t *testing.T, address, group, topic string) (leave func()) {
 	r.Group, r.ProtocolType, r.SessionTimeoutMillis, r.RebalanceTimeoutMillis = group, "consumer", 60_000, 60_000
 	r.Protocols = append(r.Protocols, p)
 	c := client(t, address)
-	eventually(t, "join the group", func() error {
+	await.For(t, "join the group", func() error {
 		answer, err := r.RequestWith(ctxOf(t), c)
 		if err == nil {
 			r.MemberID = answer.MemberID // the broker wants it back
@@ -249,7 +250,7 @@ func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64)
 		}
 		must(t, c.FlushAcks(ctxOf(t)))
 	}
-	eventually(t, "the share group's position", func() error {
+	await.For(t, "the share group's position", func() error {
 		r := kmsg.NewDescribeShareGroupOffsetsRequest()
 		g := kmsg.NewDescribeShareGroupOffsetsRequestGroup()
 		g.GroupID = group
@@ -302,13 +303,13 @@ func TestOneProcessRemovesWhatIsSettled(t *testing.T) {
 	must(t, b.peers.join(ctxOf(t)))
 	log := makeLog(t, a, false, "g")
 	settleTen(t, a, log, "g", 10)
-	eventually(t, "removal", func() error {
+	await.For(t, "removal", func() error {
 		if n := firstOf(t, a, log); n != 10 {
 			return fmt.Errorf("the first record is %d", n)
 		}
 		return nil
 	})
-	eventually(t, "both to know each other", func() error {
+	await.For(t, "both to know each other", func() error {
 		if m, n := len(a.peers.present()), len(b.peers.present()); m != 2 || n != 2 {
 			return fmt.Errorf("they know of %d and %d processes", m, n)
 		}

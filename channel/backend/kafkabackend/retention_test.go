@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
@@ -76,7 +77,7 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 		if older {
 			const marker = "1000000" // shows that the broker no longer answers with the settings from before
 			setTopic(t, broker.Address, topic, map[string]*string{"retention.bytes": nil, "retention.ms": nil, "flush.messages": value(marker)})
-			eventually(t, "mend", func() error {
+			await.For(t, "mend", func() error {
 				if has := inForce(t, broker.Address, topic); has["flush.messages"] != marker || has["retention.bytes"] != "-1" || has["retention.ms"] != "-1" {
 					return fmt.Errorf("retention.bytes=%s retention.ms=%s", has["retention.bytes"], has["retention.ms"])
 				}
@@ -107,7 +108,7 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 // lookedOnce returns when the look with which a connection begins is over.
 func lookedOnce(t *testing.T, b *Backend) {
 	t.Helper()
-	eventually(t, "first look", func() error {
+	await.For(t, "first look", func() error {
 		b.retention.mu.Lock()
 		defer b.retention.mu.Unlock()
 		if len(b.retention.checked) < 2 {

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
@@ -86,7 +87,7 @@ func TestPositionsAreSavedWhileAGroupRests(t *testing.T) {
 	settleSome(t, b, log)
 	_, g, err := b.catalog.findGroup(ctxOf(t), log, "g")
 	must(t, err)
-	eventually(t, "save", func() error {
+	await.For(t, "save", func() error {
 		at := b.catalog.savedOf(g.ID)
 		if len(at) != 1 {
 			return fmt.Errorf("%v is saved", at)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // These tests have a broker apply a rule that a service documents, as the service itself cannot
@@ -157,7 +158,7 @@ func TestSealEndsWhereChecksumsComeFirst(t *testing.T) {
 	}
 	sub := subscribe(t, b, log, "g", backend.Options{})
 	must(t, sub.Ack(receive(t, sub)))
-	eventually(t, "lag", settledAll(t, b, log, "g"))
+	await.For(t, "lag", settledAll(t, b, log, "g"))
 }
 
 // boundedRequests passes requests on to a broker, and closes a connection on which comes a larger

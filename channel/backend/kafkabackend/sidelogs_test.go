@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // makeSide makes a side log of a log.
@@ -83,13 +84,13 @@ func TestSideLogsGoAlsoWhenTheirLogWasDeletedByOthers(t *testing.T) {
 		}
 		// Its topic goes with the next process that looks.
 		late := connectTo(t, c)
-		eventually(t, "topic", func() error {
+		await.For(t, "topic", func() error {
 			if !late.cluster.UnknownToAll(ctxOf(t), topic) {
 				return fmt.Errorf("topic %s is there", topic)
 			}
 			return nil
 		})
-		eventually(t, "claim", func() error {
+		await.For(t, "claim", func() error {
 			if n := len(b.catalog.orphans("")); n > 0 {
 				return fmt.Errorf("%d claims are left", n)
 			}

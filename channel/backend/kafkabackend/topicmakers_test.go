@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // forEver is longer than a test lasts: whoever waits for it fails the test.
@@ -72,7 +73,7 @@ func ensuring(ctx context.Context, t *testing.T, b *Backend, e *logEntry) <-chan
 		}
 		done <- err
 	}()
-	eventually(t, "wait for the claimant", func() error {
+	await.For(t, "wait for the claimant", func() error {
 		b.catalog.mu.Lock()
 		defer b.catalog.mu.Unlock()
 		if b.catalog.makers.waiting[string(e.Name)] == nil {

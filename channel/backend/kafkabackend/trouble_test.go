@@ -9,6 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -28,7 +29,7 @@ func TestTroubledConnectionsLoseNoRecord(t *testing.T) {
 				l.GoesOn(t, 20)
 				p.Poison(trouble.Kind, trouble.Attributes)
 				if trouble.Breaks {
-					eventually(t, trouble.Kind, func() error {
+					await.For(t, trouble.Kind, func() error {
 						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 						defer cancel()
 						if b.Publish(ctx, probe, &backend.Record{}) == nil {

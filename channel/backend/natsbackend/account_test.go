@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
@@ -58,8 +59,8 @@ func everything(t *testing.T, b *Backend) {
 		publish(t, b, log, "1", "2")
 		sub := subscribe(t, b, log, "g", backend.Options{})
 		ackAll(t, sub, receive(t, sub), receive(t, sub))
-		eventually(t, "records", settled(t, b, log, "g"))
-		eventually(t, "records of the other group", left(t, b, log, "h", 2))
+		await.For(t, "records", settled(t, b, log, "g"))
+		await.For(t, "records of the other group", left(t, b, log, "h", 2))
 		if lag, err := b.Lag(ctxOf(t), log, "h"); err != nil || lag.Records != 2 || lag.Oldest.IsZero() {
 			t.Errorf("lag %+v, %v", lag, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -89,7 +90,7 @@ func TestRecentAcksAreKeptUntilTheServerHasSettledThem(t *testing.T) {
 		publish(t, b, log, fmt.Sprint(i))
 		ackAll(t, m, receive(t, m))
 	}
-	eventually(t, "acks to be forgotten", func() error {
+	await.For(t, "acks to be forgotten", func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if n := m.recentAcks.len(); n > 0 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // anchors are the messages on a shard's anchor subject.
@@ -25,7 +26,7 @@ func anchors(t testing.TB, b *Backend, shard int) (uint64, error) {
 
 func awaitAnchor(t testing.TB, b *Backend, shard int) {
 	t.Helper()
-	eventually(t, "anchor", func() error {
+	await.For(t, "anchor", func() error {
 		n, err := anchors(t, b, shard)
 		if err == nil && n == 0 {
 			err = errors.New("there is none")
@@ -46,7 +47,7 @@ func TestAStreamThatIsNotPublishedToHasNoAnchor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "another anchor", func() error {
+		await.For(t, "another anchor", func() error {
 			publish(t, b, log, "")
 			n, err := anchors(t, b, used)
 			if err == nil && n <= was {
@@ -74,7 +75,7 @@ func TestAnchorsDoNotCountAsLag(t *testing.T) {
 	}
 	sub := subscribe(t, b, log, "g", backend.Options{})
 	ackAll(t, sub, receive(t, sub))
-	eventually(t, "the only record", settled(t, b, log, "g"))
+	await.For(t, "the only record", settled(t, b, log, "g"))
 }
 
 func TestARestartDoesNotLeaveAnchorsForEver(t *testing.T) {
@@ -92,7 +93,7 @@ func TestARestartDoesNotLeaveAnchorsForEver(t *testing.T) {
 	stopServer(t, s)
 
 	b = connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: dir})})
-	eventually(t, "anchors of the process before", func() error {
+	await.For(t, "anchors of the process before", func() error {
 		n, err := anchors(t, b, shardOf(log))
 		if err == nil && n > 0 {
 			err = fmt.Errorf("%d are there", n)

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/percent"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // head is a header of names and values.
@@ -202,7 +203,7 @@ func client(t *testing.T, s *Server) jetstream.JetStream {
 func subjectOf(t *testing.T, b *Backend, log string) (stream, subject string) {
 	t.Helper()
 	// A cluster that has just lost a node may not answer at once.
-	eventually(t, "catalog", func() error {
+	await.For(t, "catalog", func() error {
 		e, err := b.catalog.read(ctxOf(t), log)
 		if err == nil {
 			stream, subject = b.names.shardStream(e.shard), e.subject
@@ -288,7 +289,7 @@ func TestWhatOthersPublishIsDelivered(t *testing.T) {
 			ackAll(t, sub, d)
 		}
 		ackAll(t, sub, one)
-		eventually(t, "records", settled(t, b, log, "g"))
+		await.For(t, "records", settled(t, b, log, "g"))
 	}
 }
 
@@ -334,7 +335,7 @@ func TestRecordsFromBeforeTheBindingAreRead(t *testing.T) {
 		}
 		ackAll(t, sub, d)
 	}
-	eventually(t, "records", settled(t, b, log, "g"))
+	await.For(t, "records", settled(t, b, log, "g"))
 }
 
 func BenchmarkBinding(b *testing.B) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // A publisher that finds no subject for a live log adds it. The log may be sealed, or deleted, after
@@ -29,7 +30,7 @@ func TestAPublisherDoesNotOpenALogThatIsClosedMeanwhile(t *testing.T) {
 			server.shards[e.shard].Lock()
 			done := make(chan error, 1)
 			go func() { done <- b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("late")}) }()
-			eventually(t, "the publisher to add the subject", func() error {
+			await.For(t, "the publisher to add the subject", func() error {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				if !s.busy {

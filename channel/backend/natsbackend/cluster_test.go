@@ -14,6 +14,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -61,7 +62,7 @@ func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	b := connectTo(t, replicated(brokertest.StartCluster(t).Addresses()))
 	log := makeLog(t, b, false, "g")
 	publish(t, b, log, numbered("r", records)...)
-	eventually(t, "the records to be counted", left(t, b, log, "g", records))
+	await.For(t, "the records to be counted", left(t, b, log, "g", records))
 	var asked atomic.Int64
 	if _, err := b.nc.Subscribe(b.config.api()+".CONSUMER.INFO.*.*", func(m *nats.Msg) {
 		if asked.Add(1)%2 == 1 {
@@ -86,7 +87,7 @@ func inSync(t *testing.T, b *Backend, log string) {
 	t.Helper()
 	stream, _ := subjectOf(t, b, log)
 	for _, name := range []string{stream, b.names.catalogStream()} {
-		eventually(t, "replicas", func() error {
+		await.For(t, "replicas", func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // nobody answers during an election
 			defer cancel()
 			s, err := b.js.Stream(ctx, name)

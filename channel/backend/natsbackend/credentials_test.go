@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nkeys"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
@@ -173,7 +174,7 @@ func rotate(t *testing.T, c Config, before *server.Options, reload func(s *serve
 	publish(t, b, name, "before")
 	ackAll(t, sub, receive(t, sub))
 	reload(s)
-	eventually(t, "refusals", func() error {
+	await.For(t, "refusals", func() error {
 		if n := strings.Count(strings.ToLower(log.String()), "auth"); n < 3 {
 			return fmt.Errorf("%d in the log", n)
 		}
@@ -182,7 +183,7 @@ func rotate(t *testing.T, c Config, before *server.Options, reload func(s *serve
 	err := b.Publish(ctxOf(t), name, &backend.Record{})
 	wantError(t, "Publish while refused", err, backend.ErrUnavailable)
 	replace()
-	eventually(t, "publish with the new secret", func() error {
+	await.For(t, "publish with the new secret", func() error {
 		return b.Publish(ctxOf(t), name, &backend.Record{Data: []byte("after")})
 	})
 	if d := receive(t, sub); string(d.Data) != "after" {
@@ -215,7 +216,7 @@ func reloaded(t *testing.T, o *server.Options) func(*server.Server) {
 func idle(t *testing.T, s *server.Server) {
 	t.Helper()
 	before := int64(-1)
-	eventually(t, "silence", func() error {
+	await.For(t, "silence", func() error {
 		v, err := s.Varz(&server.VarzOptions{})
 		if err != nil {
 			return err
@@ -345,7 +346,7 @@ func TestAClientCertificateIsAskedForAndRotated(t *testing.T) {
 		}
 		write(t, to, string(content))
 	}
-	eventually(t, "publish with the new certificate", func() error {
+	await.For(t, "publish with the new certificate", func() error {
 		return b.Publish(ctxOf(t), log, &backend.Record{})
 	})
 }
@@ -367,7 +368,7 @@ func TestPersistWaitsForAServer(t *testing.T) {
 		connected <- b
 	}()
 	said := func(text string) {
-		eventually(t, text, func() error {
+		await.For(t, text, func() error {
 			if !strings.Contains(log.String(), text) {
 				return errors.New(log.String())
 			}
@@ -413,6 +414,6 @@ func TestAnErrorOfTheServerDoesNotEndTheBackend(t *testing.T) {
 	reloaded(t, o)(s)
 	large := &backend.Record{Data: make([]byte, 256<<10)}
 	wantError(t, "Publish", b.Publish(ctxOf(t), log, large), backend.ErrUnavailable)
-	eventually(t, "publish", func() error { return b.Publish(ctxOf(t), log, &backend.Record{}) })
+	await.For(t, "publish", func() error { return b.Publish(ctxOf(t), log, &backend.Record{}) })
 	wantError(t, "Publish", b.Publish(ctxOf(t), log, large), backend.ErrTooLarge)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -22,7 +23,7 @@ func cuttable(t testing.TB, c *brokertest.Broker) (*Backend, *brokertest.Proxy) 
 func cutOff(t testing.TB, b *Backend, p *brokertest.Proxy) {
 	t.Helper()
 	p.Cut()
-	eventually(t, "connection that is cut", func() error {
+	await.For(t, "connection that is cut", func() error {
 		if b.nc.IsConnected() {
 			return errors.New("still connected")
 		}
@@ -39,7 +40,7 @@ func mend(t testing.TB, b *Backend, p *brokertest.Proxy, members ...*member) {
 	}
 	p.Mend()
 	for i, m := range members {
-		eventually(t, "member that has reconnected", func() error {
+		await.For(t, "member that has reconnected", func() error {
 			if m.inboxNow() == inboxes[i] {
 				return errors.New("not yet")
 			}
@@ -73,7 +74,7 @@ func TestAcksWhileCutOffAreNotForgotten(t *testing.T) {
 	ackAll(t, sub, ds...)
 	mend(t, b, p, sub)
 	other := connectTo(t, Config{URL: "nats://" + c.Address})
-	eventually(t, "acks", settled(t, other, log, "g"))
+	await.For(t, "acks", settled(t, other, log, "g"))
 	publish(t, other, log, "next")
 	if d := receive(t, sub); string(d.Data) != "next" {
 		t.Fatalf("received %q, redelivered %v; want the record that was published last", d.Data, d.Redelivered)
@@ -103,7 +104,7 @@ func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 		}
 		// The broker takes acks in beside requests: for a moment it may count a record
 		// that was acked together with the one that took its place.
-		eventually(t, "window", func() error {
+		await.For(t, "window", func() error {
 			i, err := other.consumerInfo(ctxOf(t), sub.entry.shard, sub.consumer)
 			if err == nil && i.NumAckPending > window {
 				err = fmt.Errorf("%d records are with the member, its window is %d", i.NumAckPending, window)
@@ -146,7 +147,7 @@ func TestACutLeaderDoesNotBreakTheOrder(t *testing.T) {
 		checkOrder(t, handled, d)
 		ackAll(t, follower, d)
 	}
-	eventually(t, "records", settled(t, b, log, "g"))
+	await.For(t, "records", settled(t, b, log, "g"))
 }
 
 // checkOrder: first deliveries of a key come in the order of the log.
@@ -219,7 +220,7 @@ func TestATroubledConnectionLosesNoRecord(t *testing.T) {
 				l.GoesOn(t, 20)
 				p.Poison(trouble.Kind, trouble.Attributes)
 				if trouble.Breaks {
-					eventually(t, trouble.Kind, func() error {
+					await.For(t, trouble.Kind, func() error {
 						if b.nc.IsConnected() {
 							return errors.New("still connected")
 						}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
@@ -25,7 +26,7 @@ func deleteByHand(t *testing.T, b *Backend, log, group string) {
 
 func awaitLogged(t *testing.T, log *testlog.Buffer, text string) {
 	t.Helper()
-	eventually(t, "the log", func() error {
+	await.For(t, "the log", func() error {
 		if !strings.Contains(log.String(), text) {
 			return fmt.Errorf("%q is not in %q", text, log.String())
 		}
@@ -84,7 +85,7 @@ func TestALogTakesNoRecordWhileAConsumerIsLost(t *testing.T) {
 			wantError(t, "Publish", b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("refused")}), backend.ErrLost)
 			_, err := connectTo(t, tt.config).Subscribe(ctxOf(t), log, "g", backend.Options{})
 			wantError(t, "Subscribe in a new process", err, backend.ErrLost)
-			eventually(t, "the other group", left(t, b, log, "other", 1))
+			await.For(t, "the other group", left(t, b, log, "other", 1))
 
 			publishAnew(t, b, log)
 			wantReceived(t, subscribe(t, b, log, "g", backend.Options{}), "x")
@@ -145,7 +146,7 @@ func TestADeletedAnchorConsumerIsMadeAnew(t *testing.T) {
 	log := makeLog(t, b, false, "g")
 	stream := b.names.shardStream(b.names.shardOf(log))
 	for range 2 {
-		eventually(t, "delete the anchor's consumer", func() error {
+		await.For(t, "delete the anchor's consumer", func() error {
 			publish(t, b, log, "x")
 			return b.js.DeleteConsumer(ctxOf(t), stream, anchorConsumer)
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // A server that restarts may have taken a connection that nobody serves any more.
@@ -67,7 +68,7 @@ func TestAConnectionThatNobodyAnswersIsGivenUpSoon(t *testing.T) {
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("it is back after %v", took)
 		}
-		eventually(t, "publish", func() error { // the backend is told a moment after the library
+		await.For(t, "publish", func() error { // the backend is told a moment after the library
 			return b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("through")})
 		})
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
@@ -20,7 +21,7 @@ import (
 // publishAnew publishes until the record is stored. If the log is lost, it makes the log anew.
 func publishAnew(t *testing.T, b *Backend, log string) (lost bool) {
 	t.Helper()
-	eventually(t, "publish", func() error {
+	await.For(t, "publish", func() error {
 		err := b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("x")})
 		if errors.Is(err, backend.ErrLost) {
 			lost = true
@@ -105,7 +106,7 @@ func TestAServerEmptiedDuringSubscribeHasLostTheLog(t *testing.T) {
 	log := makeLog(t, b, false, "g")
 	b.js = beforeConsumer{b.js, sync.OnceFunc(func() {
 		server.Empty(t)
-		eventually(t, "connect again", func() error { return b.catalog.renew(ctxOf(t)) })
+		await.For(t, "connect again", func() error { return b.catalog.renew(ctxOf(t)) })
 	})}
 	_, err := b.Subscribe(ctxOf(t), log, "g", backend.Options{})
 	wantError(t, "subscribe", err, backend.ErrLost)

@@ -117,22 +117,6 @@ func ackAll(t testing.TB, s backend.Subscription, ds ...*backend.Delivery) {
 	}
 }
 
-// eventually polls until check says nil.
-func eventually(t testing.TB, what string, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(patience)
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
-
 // settled: the group has nothing left to settle.
 func settled(t testing.TB, b *Backend, log, group string) func() error {
 	return left(t, b, log, group, 0)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // What the conformance suite has of giving records is skipped where that cannot be done. Here it can.
@@ -13,7 +14,7 @@ func TestMembersHaveAnAddress(t *testing.T) {
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: t.TempDir()})})
 	log := makeLog(t, b, false, "g")
 	sub := subscribe(t, b, log, "g", backend.Options{})
-	eventually(t, "an address", func() error {
+	await.For(t, "an address", func() error {
 		if !isAddress(sub.Address()) {
 			return errors.New("it is " + sub.Address())
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -58,7 +59,7 @@ func TestWhatIsPublishedWhileAGroupIsMadeIsKept(t *testing.T) {
 	working.Wait()
 	for i := range logs {
 		name := fmt.Sprintf("ns/log-%d", i)
-		eventually(t, name, func() error { // the server counts a record a moment after it has confirmed it
+		await.For(t, name, func() error { // the server counts a record a moment after it has confirmed it
 			lag, err := finder.Lag(ctxOf(t), name, "g")
 			if err == nil && lag.Records != records {
 				err = fmt.Errorf("it has %d records, want %d", lag.Records, records)

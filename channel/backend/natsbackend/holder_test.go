@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -111,7 +112,7 @@ func (h *holder) expect(t testing.TB, want string) {
 func (h *holder) pause(t testing.TB) {
 	t.Helper()
 	h.signal(t, syscall.SIGSTOP)
-	eventually(t, "pause of the holder", func() error {
+	await.For(t, "pause of the holder", func() error {
 		var s syscall.WaitStatus
 		_, err := syscall.Wait4(h.cmd.Process.Pid, &s, syscall.WUNTRACED|syscall.WNOHANG, nil)
 		if err == nil && !s.Stopped() {

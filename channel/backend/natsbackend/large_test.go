@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 const smallBuffer = 4 << 10
@@ -71,7 +72,7 @@ func TestLargeRecordsDoNotStarveAnySubscription(t *testing.T) {
 		})
 	}
 	running.Wait()
-	eventually(t, "places for large records that nobody uses", func() error {
+	await.For(t, "places for large records that nobody uses", func() error {
 		if n := len(b.large); n > 0 {
 			return fmt.Errorf("%d are taken", n)
 		}
@@ -116,7 +117,7 @@ func TestCancelledReceivesDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 		sub.pulls.oversize = true
 		sub.mu.Unlock()
 	}
-	eventually(t, "large records that are fetched", func() error {
+	await.For(t, "large records that are fetched", func() error {
 		if n := b.unreceived(); n < largeAtOnce {
 			return fmt.Errorf("%d are here", n)
 		}
@@ -127,7 +128,7 @@ func TestCancelledReceivesDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 		s.waiting--
 		s.mu.Unlock()
 	}
-	eventually(t, "places for large records", func() error {
+	await.For(t, "places for large records", func() error {
 		if n := len(b.large); n > 0 {
 			return fmt.Errorf("%d are taken", n)
 		}
@@ -148,7 +149,7 @@ func TestAStalledReceiveDoesNotGiveRecordsToOthers(t *testing.T) {
 	log := makeLog(t, b, false, "g")
 	stalled := subscribe(t, b, log, "g", backend.Options{Window: records})
 	publish(t, b, log, numbered("", records)...)
-	eventually(t, "records that are ready", func() error {
+	await.For(t, "records that are ready", func() error {
 		if n := stalled.readyNow(); n < records {
 			return fmt.Errorf("%d are", n)
 		}

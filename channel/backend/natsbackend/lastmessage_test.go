@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -52,7 +53,7 @@ func TestNoStreamEndsWithARecord(t *testing.T) {
 		time.Sleep(2 * anchorInterval) // anchors of what was before have come
 		last := abandon(t, b, log)
 		do()
-		eventually(t, "anchor after "+what, endsAfter(t, b, log, last))
+		await.For(t, "anchor after "+what, endsAfter(t, b, log, last))
 	}
 }
 
@@ -67,12 +68,12 @@ func TestARecordThatWasLastForLongIsCopied(t *testing.T) {
 	for range 3 {
 		connectTo(t, c)
 	}
-	eventually(t, "what follows the record", endsAfter(t, b, log, last))
+	await.For(t, "what follows the record", endsAfter(t, b, log, last))
 	sub := subscribe(t, b, log, "g", backend.Options{})
 	first, second := receive(t, sub), receive(t, sub)
 	if string(first.Data) != "accepted" || string(second.Data) != "accepted" || first.Offset != last {
 		t.Errorf("received %q and %q", first.Data, second.Data)
 	}
 	ackAll(t, sub, first, second)
-	eventually(t, "records", settled(t, b, log, "g"))
+	await.For(t, "records", settled(t, b, log, "g"))
 }

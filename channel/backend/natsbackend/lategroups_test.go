@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // hasConsumer asks the server itself.
@@ -301,7 +302,7 @@ func TestAConsumerThatCollidesWithItsPredecessorIsMadeAgain(t *testing.T) {
 	b.js = failsOnce{b.js, &failed}
 	log := makeLog(t, b, false, "g")
 	publish(t, b, log, "1")
-	eventually(t, "the record to be counted", left(t, b, log, "g", 1))
+	await.For(t, "the record to be counted", left(t, b, log, "g", 1))
 	if !failed.Load() {
 		t.Error("no consumer was refused")
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -25,7 +26,7 @@ func TestALeaseIsNotTakenOverBeforeItsTime(t *testing.T) {
 		t.Fatalf("renewal: %v", err)
 	}
 	until := first.until
-	eventually(t, "lease of one that does not renew it", func() error { return second.acquire(ctxOf(t)) })
+	await.For(t, "lease of one that does not renew it", func() error { return second.acquire(ctxOf(t)) })
 	if early := time.Until(until); early > 0 {
 		t.Errorf("taken over %v before its end", early)
 	}
@@ -97,7 +98,7 @@ func TestARecordOfALostLeaseDoesNotStandForOneThatIsMissing(t *testing.T) {
 	if want := numbered("r", 6)[1:]; !slices.Equal(got, want) {
 		t.Errorf("received %q, want %q", got, want)
 	}
-	eventually(t, "records", settled(t, a, log, "g"))
+	await.For(t, "records", settled(t, a, log, "g"))
 }
 
 // purgeLease has the broker forget who leads m's group.
@@ -112,7 +113,7 @@ func purgeLease(t testing.TB, b *Backend, m *member) {
 // takeLease has to lead in place of from.
 func takeLease(t testing.TB, b *Backend, from, to *member) {
 	t.Helper()
-	eventually(t, "another leader", func() error {
+	await.For(t, "another leader", func() error {
 		if to.order.leads() {
 			return nil
 		}
@@ -121,7 +122,7 @@ func takeLease(t testing.TB, b *Backend, from, to *member) {
 		}
 		return errors.New("the first leads still")
 	})
-	eventually(t, "the first", func() error {
+	await.For(t, "the first", func() error {
 		if from.order.phase.Load() != waiting {
 			return errors.New("does not know that it does not lead any more")
 		}
@@ -143,7 +144,7 @@ func TestAPausedHolderDoesNotDeliverOnceItsLeaseIsOver(t *testing.T) {
 		publish(t, b, log, id)
 		h.expect(t, id)
 	}
-	eventually(t, "acks", settled(t, b, log, "g"))
+	await.For(t, "acks", settled(t, b, log, "g"))
 	h.pause(t)
 	publish(t, b, log, all[before:before+meanwhile]...)
 	sub := subscribe(t, b, log, "g", backend.Options{})
@@ -161,7 +162,7 @@ func TestAPausedHolderDoesNotDeliverOnceItsLeaseIsOver(t *testing.T) {
 	if more := h.end(t); len(more) > 0 {
 		t.Errorf("the holder, whose lease was over, delivered %q", more)
 	}
-	eventually(t, "records", settled(t, b, log, "g"))
+	await.For(t, "records", settled(t, b, log, "g"))
 }
 
 // What the stopped holder has asked for stands at the broker, which answers it
@@ -178,7 +179,7 @@ func TestWhatAPausedHolderHasAskedForDoesNotOutliveItsLease(t *testing.T) {
 		publish(t, b, log, id)
 		h.expect(t, id)
 	}
-	eventually(t, "acks", settled(t, b, log, "g"))
+	await.For(t, "acks", settled(t, b, log, "g"))
 	h.pause(t)
 	publish(t, b, log, all[before:]...)
 	sub := subscribe(t, b, log, "g", backend.Options{})
@@ -189,7 +190,7 @@ func TestWhatAPausedHolderHasAskedForDoesNotOutliveItsLease(t *testing.T) {
 		}
 		ackAll(t, sub, d)
 	}
-	eventually(t, "records", settled(t, b, log, "g"))
+	await.For(t, "records", settled(t, b, log, "g"))
 }
 
 func TestARecordThatWentBackDoesNotCountAsHeldUntilItIsHereAgain(t *testing.T) {
@@ -213,5 +214,5 @@ func TestARecordThatWentBackDoesNotCountAsHeldUntilItIsHereAgain(t *testing.T) {
 		t.Fatalf("received %q, want the second record", next.Data)
 	}
 	ackAll(t, sub, slow, next)
-	eventually(t, "records", settled(t, b, log, "g"))
+	await.For(t, "records", settled(t, b, log, "g"))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -47,7 +48,7 @@ func deletedAtOnce(t *testing.T, c Config, then func()) *Backend {
 			if err = errors.Join(err, b.js.DeleteConsumer(ctxOf(t), stream, "marker")); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the notices", func() error {
+			await.For(t, "the notices", func() error {
 				if !b.consumers.anyDoubt.Load() {
 					return errors.New("they have not come")
 				}

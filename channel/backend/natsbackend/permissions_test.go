@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
@@ -174,7 +175,7 @@ func TestAnAccountMayForbidToGiveRecords(t *testing.T) {
 	everything(t, b)
 	log := makeLog(t, b, false, "g")
 	sub := subscribe(t, b, log, "g", backend.Options{})
-	eventually(t, "word that records cannot be given", func() error {
+	await.For(t, "word that records cannot be given", func() error {
 		if !strings.Contains(complaints.String(), "the account has no permission for that") {
 			return errors.New("there is none")
 		}

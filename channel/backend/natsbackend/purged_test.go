@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
@@ -65,7 +66,7 @@ func TestOnlyALogThatItsStreamStillHasIsRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	purgeCatalog(t, other)
-	eventually(t, "the log that was kept", left(t, b, kept, "g", 1))
+	await.For(t, "the log that was kept", left(t, b, kept, "g", 1))
 	wantError(t, "Publish to the deleted log", b.Publish(ctxOf(t), deleted, &backend.Record{}), backend.ErrNotFound)
 }
 

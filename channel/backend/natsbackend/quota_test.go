@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // logOf makes a log of a namespace, with one group.
@@ -76,7 +77,7 @@ func TestABacklogOfOneNamespaceLeavesRoomForTheOthers(t *testing.T) {
 
 	// It comes to life.
 	late := subscribe(t, b, dead, "g", backend.Options{})
-	eventually(t, "room", func() error {
+	await.For(t, "room", func() error {
 		for range 50 {
 			lag, err := b.Lag(ctxOf(t), dead, "g")
 			if err != nil || lag.Records == 0 {
@@ -107,7 +108,7 @@ func TestTheOnlyNamespaceMayUseMoreThanHalfOfTheDisk(t *testing.T) {
 	}
 	logOf(t, b, "next/log")
 	b.quota.again.Store(true)
-	eventually(t, "refusal", func() error {
+	await.For(t, "refusal", func() error {
 		if b.Room(log) == nil {
 			return errors.New("there is room, and another namespace")
 		}
@@ -124,7 +125,7 @@ func TestAQuotaHoldsForLogsAndTheirSideLogs(t *testing.T) {
 	publish(t, b, side, string(make([]byte, 1<<20)))
 	publish(t, b, other, "small")
 	b.SetQuota(1 << 19)
-	eventually(t, "refusal", func() error {
+	await.For(t, "refusal", func() error {
 		if b.Room(log) == nil {
 			return errors.New("there is room")
 		}
@@ -135,7 +136,7 @@ func TestAQuotaHoldsForLogsAndTheirSideLogs(t *testing.T) {
 		t.Error(err)
 	}
 	b.SetQuota(-1)
-	eventually(t, "room", func() error { return b.Room(log) })
+	await.For(t, "room", func() error { return b.Room(log) })
 }
 
 // Logs of one stream, with records of different sizes.
@@ -176,7 +177,7 @@ func TestTheLimitsOfAnAccountAreShared(t *testing.T) {
 	b := connectTo(t, Config{URL: "nats://" + address, User: "a", Password: "a", AccountLimits: true})
 	dead, alive := logOf(t, b, "dead/log"), logOf(t, b, "alive/log")
 	publish(t, b, dead, slices.Repeat([]string{string(make([]byte, 1<<19))}, 10)...)
-	eventually(t, "refusal", func() error {
+	await.For(t, "refusal", func() error {
 		if b.Room(dead) == nil {
 			return errors.New("there is room")
 		}

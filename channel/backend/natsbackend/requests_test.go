@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -63,7 +64,7 @@ func TestLogsThatAreMadeAtOnceChangeEachStreamOnce(t *testing.T) {
 		t.Error("logs that are being made do not hold back the changes of streams")
 	}
 	var changes int
-	eventually(t, "an advisory of each stream", func() (err error) {
+	await.For(t, "an advisory of each stream", func() (err error) {
 		if changes, _, err = advisories.Pending(); err == nil && changes < shardCount {
 			err = fmt.Errorf("%d have come", changes)
 		}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestRoomOutsideEndsBeforeRoomInside(t *testing.T) {
@@ -53,7 +54,7 @@ func TestAFullDiskDoesNotLoseRecordsNorEndTheServer(t *testing.T) {
 	filler := filepath.Join(dir, "filler")
 	fill(t, filler)
 	accepted := overfill(t, b, log, s)
-	eventually(t, "refusal", func() error {
+	await.For(t, "refusal", func() error {
 		err := b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("refused")})
 		if !errors.Is(err, backend.ErrFull) {
 			return fmt.Errorf("Publish: %w, want ErrFull", err)
@@ -63,7 +64,7 @@ func TestAFullDiskDoesNotLoseRecordsNorEndTheServer(t *testing.T) {
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "server that has started again", func() error {
+	await.For(t, "server that has started again", func() error {
 		if err := b.Room(log); err != nil {
 			return err
 		}
@@ -119,7 +120,7 @@ func overfill(t testing.TB, b *Backend, log string, s *Server) []string {
 		t.Fatal(err)
 	}
 	var accepted []string
-	eventually(t, "store that cannot be written", func() error {
+	await.For(t, "store that cannot be written", func() error {
 		if broken(s.runningNow()) != nil {
 			return nil
 		}
@@ -152,7 +153,7 @@ func TestCloseOfAServerDoesNotOutlastItsContext(t *testing.T) {
 		t.Errorf("second Close: %v", err)
 	}
 	close(blocked)
-	eventually(t, "server that closes its files", func() error {
+	await.For(t, "server that closes its files", func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.current.Running() {

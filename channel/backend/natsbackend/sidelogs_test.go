@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func makeSideLog(t testing.TB, b *Backend, log, purpose string) string {
@@ -42,7 +43,7 @@ func TestListingSideLogsAsksOnlyForWhatIsNew(t *testing.T) {
 		all = append(all, makeSideLog(t, b, log, purpose))
 	}
 	wantSideLogs(t, b, all...)
-	eventually(t, "a listing with one request", func() error { // anchors and quota checks share the connection
+	await.For(t, "a listing with one request", func() error { // anchors and quota checks share the connection
 		before := b.nc.Stats().OutMsgs
 		wantSideLogs(t, b, all...)
 		if n := b.nc.Stats().OutMsgs - before; n != 1 {
@@ -69,7 +70,7 @@ func TestSideLogsAreListedAnewOverAnotherConnection(t *testing.T) {
 	if err := b.nc.ForceReconnect(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "another connection", func() error {
+	await.For(t, "another connection", func() error {
 		if !b.side.doubt.Load() {
 			return errors.New("not yet")
 		}
@@ -149,5 +150,5 @@ func TestALogHasNoMostRecords(t *testing.T) {
 			t.Fatalf("publish to %s: %v", log, err)
 		}
 	}
-	eventually(t, "records of the side log", left(t, b, side, "g", most+more))
+	await.For(t, "records of the side log", left(t, b, side, "g", most+more))
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -76,14 +77,14 @@ func TestProcessesShareThePartitionsOfAnOrderedLog(t *testing.T) {
 		}
 	}
 	s.join(first)
-	eventually(t, "one process to lead all", s.spread)
+	await.For(t, "one process to lead all", s.spread)
 	for i := range partitions {
 		publish(t, first, backend.Partition(s.log, i), "a", "b")
 	}
 	for range 3 {
 		s.join(connect())
 	}
-	eventually(t, "four processes to lead three each", s.spread)
+	await.For(t, "four processes to lead three each", s.spread)
 	for i := range partitions {
 		for _, members := range s.members {
 			if term, _ := members[i].Term(); term == 0 {
@@ -105,6 +106,6 @@ func TestProcessesShareThePartitionsOfAnOrderedLog(t *testing.T) {
 		}
 	}
 	s.members[0] = nil
-	eventually(t, "three processes to lead four each", s.spread)
+	await.For(t, "three processes to lead four each", s.spread)
 	t.Logf("after %v", time.Since(began))
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -63,7 +64,7 @@ func startOld(t *testing.T, dir, address string) (stop func()) {
 
 func awaitServer(t *testing.T, address string) {
 	t.Helper()
-	eventually(t, "server", func() error {
+	await.For(t, "server", func() error {
 		nc, err := nats.Connect("nats://" + address)
 		if err == nil {
 			defer nc.Close()
@@ -104,7 +105,7 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 		publish(t, b, log, "1")
 		sub := subscribe(t, b, log, "g", backend.Options{})
 		ackAll(t, sub, receive(t, sub))
-		eventually(t, "record", settled(t, b, log, "g"))
+		await.For(t, "record", settled(t, b, log, "g"))
 		time.Sleep(2 * anchorInterval)
 		if n, err := anchors(t, b, shardOf(log)); err != nil || n != 0 {
 			t.Errorf("%d anchors, %v: they stay for ever", n, err)
@@ -175,7 +176,7 @@ func TestAServerThatIsUpgradedTakesLogsWithAnOrder(t *testing.T) {
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
 	awaitServer(t, address)
-	eventually(t, "log with an order", func() error {
+	await.For(t, "log with an order", func() error {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: newLogName(), Ordered: true})
 		return err
 	})

@@ -15,8 +15,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
@@ -164,16 +164,14 @@ func startProgram(t *testing.T, language, code string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = step.Wait() }) // the context has ended it
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		c, err := net.Dial("tcp", address)
+	await.For(t, "the step to listen", func() error {
+		conn, err := net.Dial("tcp", address)
 		if err == nil {
-			c.Close()
-			return address
+			conn.Close()
 		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
+		return err
+	})
+	return address
 }
 
 func compile(t *testing.T, code string) (program string) {

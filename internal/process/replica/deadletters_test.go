@@ -7,9 +7,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestKeptDeadLettersAreListedForWhoeverAsks(t *testing.T) {
@@ -44,11 +44,7 @@ func TestKeptDeadLettersAreListedForWhoeverAsks(t *testing.T) {
 			all = append(all, l)
 		}
 	}
-	for end := time.Now().Add(guard); len(list("")) < 2; time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("no dead letter is listed")
-		}
-	}
+	await.For(t, "two dead letters", func() bool { return len(list("")) >= 2 })
 	l := list("?channel=n/c&subscription=n/s&limit=1")
 	if len(l) != 1 || l[0].ID != "1" || l[0].Status != 422 || l[0].Attempts != 1 || l[0].Destination != step.URL+"/pay" ||
 		!strings.Contains(l[0].Answer, "cannot be paid") {

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -24,6 +25,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -179,11 +181,7 @@ func TestAReplicaThatIsToldToStopServesOnAndFinishesWhatItHas(t *testing.T) {
 		t.Fatalf("answered %d", got)
 	}
 	stop()
-	for end := time.Now().Add(guard); get(t, admin+"/readyz") != http.StatusServiceUnavailable; {
-		if time.Now().After(end) {
-			t.Fatal("it is ready, and was told to stop")
-		}
-	}
+	await.For(t, "it to be ready no more, as it was told to stop", func() bool { return get(t, admin+"/readyz") == http.StatusServiceUnavailable })
 	// Who has not learned of it yet is served.
 	if got := post(t, http.DefaultClient, events); got != http.StatusAccepted {
 		t.Errorf("while it lingers: answered %d", got)
@@ -224,11 +222,12 @@ func TestAReplicaThatStopsSaysWhatItWaitsFor(t *testing.T) {
 	<-called
 	stop()
 	const want = "step charge of n/c, which has 1 event; a second Ctrl-C or SIGTERM ends the process at once"
-	for end := time.Now().Add(guard); !strings.Contains(said.String(), want); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the log has\n%s", said.String())
+	await.For(t, want, func() error {
+		if !strings.Contains(said.String(), want) {
+			return fmt.Errorf("the log has\n%s", said.String())
 		}
-	}
+		return nil
+	})
 }
 
 func TestTheTwoDoorsHaveAGateEach(t *testing.T) {

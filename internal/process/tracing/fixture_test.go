@@ -29,6 +29,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestMain(m *testing.M) {
@@ -188,16 +189,7 @@ func (f *flow) share(pods *colocate.Pods, key ed25519.PrivateKey) {
 	if err := pods.SetMap(&m); err != nil {
 		f.t.Fatal(err)
 	}
-	f.eventually("the pod is used", func() bool { return pods.Usable() == 1 })
-}
-
-func (f *flow) eventually(what string, ok func() bool) {
-	f.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			f.t.Fatalf("it does not come to be: %s", what)
-		}
-	}
+	await.For(f.t, "the pod is used", func() bool { return pods.Usable() == 1 })
 }
 
 // run publishes an event, with a trace context or "", and waits until all is settled.
@@ -213,7 +205,7 @@ func (f *flow) run(parent string) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	f.eventually("all is settled", func() bool {
+	await.For(f.t, "all is settled", func() bool {
 		for _, c := range f.channels {
 			l, err := f.backend.Lag(f.t.Context(), c.Log().Name, c.Subscriptions[0].UID)
 			if err != nil {

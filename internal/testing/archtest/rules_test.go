@@ -99,7 +99,7 @@ var rules = []rule{
 		of:      []string{"channel/backend/..."}, deep: true, never: []string{
 			"channel", "channel/event/...", "channel/egress/...", "channel/ingress/...",
 			"sequence/...", "claimcheck/...", "colocate/...", "internal/...",
-		}, unless: []string{"internal/base/sleep", "internal/base/natsserver"},
+		}, unless: []string{"internal/base/sleep", "internal/base/natsserver", "internal/testing/await"},
 	},
 	{
 		name:    "the changes to the NATS server know nothing of ours",
@@ -309,11 +309,11 @@ var rules = []rule{
 		instead: "import it from a _test.go file",
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
-			"claimcheck/storetest/...", "internal/base/panics", // which asks whether it is in a test binary
+			"claimcheck/storetest/...", "internal/testing/await", "internal/base/panics", // which asks whether it is in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
-			"claimcheck/storetest/...", "internal/testing/flowmodel",
+			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await",
 			"testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},

@@ -19,8 +19,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/ops/scaling"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
-	"github.com/sidestep-dev/sidestep/kube/internal/scaling"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/capacity"
-	"github.com/sidestep-dev/sidestep/kube/internal/scaling"
+	"github.com/sidestep-dev/sidestep/internal/ops/scaling"
 )
 
 // seedOfLoad repeats one history of the tests in this file.

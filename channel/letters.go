@@ -52,6 +52,9 @@ func deadLetter(e *event.Event, f *failure) *event.Event {
 	if lost && len(res.Body) == 0 {
 		res.Body = []byte(res.Err.Error())
 	}
+	if f.task != "" {
+		e = flow.AtTasks(e, f.task)
+	}
 	letter := egress.DeadLetter(e, f.dest, res)
 	if lost {
 		letter.Payload = nil // DeadLetter made it: it is ours

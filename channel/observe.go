@@ -59,6 +59,7 @@ type UnderWay struct {
 	Subscription *Subscription
 	Event        *event.Event
 	Dest, Task   string
+	Began        *flow.Trail
 	Attempt      int
 	Start        time.Time
 	// Called is when the destination had a place for the event, and was called; zero: it has none yet.
@@ -148,6 +149,8 @@ type reporter struct {
 	hop      Hop             // the hop under way
 	underWay attemptUnderWay // likewise, for Dispatcher.UnderWay
 	spilled  SpillReason     // why the event was given back in mid-chain, until it has gone on
+	began    *flow.Trail     // tasks of a workflow that no hop has told of
+	emitting string          // the task of a workflow whose event is being stored
 }
 
 // call returns the Hop of the next attempt to send e to dest.
@@ -155,6 +158,9 @@ func (rep *reporter) call(s *flow.Step, leg Leg, dest string, e *event.Event) *H
 	rep.hop = Hop{
 		Leg: leg, Travel: rep.at.travel, Channel: s.Channel, Subscription: s.Subscription, Event: e,
 		Start: time.Now(), Dest: dest, Spilled: rep.spilled, Attempt: rep.at.tried.Attempts + 1,
+	}
+	if s.Workflow != nil {
+		rep.nameTasks(&rep.hop)
 	}
 	return &rep.hop
 }
@@ -171,7 +177,8 @@ func (rep *reporter) begins(h *Hop, timeout time.Duration, steps int) {
 	u := &rep.underWay
 	u.UnderWay = UnderWay{
 		Leg: h.Leg, Travel: h.Travel, Stores: h.Stores, Channel: h.Channel, Subscription: h.Subscription, Event: h.Event,
-		Dest: h.Dest, Task: h.Task, Attempt: h.Attempt, Start: h.Start, Timeout: timeout, Steps: steps, Record: rep.r.uid, Due: rep.in.due,
+		Dest: h.Dest, Task: h.Task, Began: h.Began, Attempt: h.Attempt, Start: h.Start, Timeout: timeout, Steps: steps,
+		Record: rep.r.uid, Due: rep.in.due,
 	}
 	u.called.Store(0)
 	if h.Stores || steps > 0 {

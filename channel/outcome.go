@@ -82,6 +82,7 @@ func (o outcome) at(s *flow.Step, p place) outcome {
 // failure is why an event is to be dead-lettered.
 type failure struct {
 	dest   string // the URL that failed; "": the step's
+	task   string // of a workflow
 	result egress.Result
 	letter *event.Event
 }

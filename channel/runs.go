@@ -348,8 +348,8 @@ type StoredRun struct {
 	// Key and Subject are the wait's in a join, as in join.Part. Missing are the names of the parts that have not come.
 	Key, Subject string
 	Missing      []string
-	// Task is where a workflow's run sleeps.
-	Task   string
+	// Tasks are the paths at which a workflow's run stood when it was stored.
+	Tasks  []string
 	Cursor string
 
 	context flow.Context

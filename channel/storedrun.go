@@ -22,6 +22,9 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		Run: flow.RecordedRun(rec), Event: e, Step: l.step, Waits: ForTurn, Since: sidelog.SinceOf(rec),
 		Cursor: runCursor{l.key(), rec.Position()}.String(), context: flow.ContextOf(e),
 	}
+	if l.step.Workflow != nil {
+		r.Tasks = flow.TasksOf(e)
+	}
 	steps := flow.RecordedSteps(&entered)
 	part, isPart := join.PartOf(&rec.Record)
 	if isPart {
@@ -45,7 +48,7 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		r.Letter = d.letters.LetterOf(l.step, rec)
 		r.Waits, r.Since = AsDeadLetter, r.Letter.Time
 	case untilDue(e) > 0:
-		r.Waits, r.Until, r.Task = ForDelay, e.DeliverAt(), sleepingTask(e)
+		r.Waits, r.Until = ForDelay, e.DeliverAt()
 	case l.step.Paused || l.step.Full() != nil:
 		r.Waits = ForResume
 	case r.Progress != nil:

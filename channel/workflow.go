@@ -6,15 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -61,6 +58,7 @@ type stint struct {
 	step   *flow.Step
 	run    *workflow.Run
 	memory runMemory
+	tasks  []string // at which the run stands
 
 	calls   map[*workflow.Effect]*workflowCall // under way
 	results chan *workflowCall
@@ -119,6 +117,7 @@ func (w *stint) open() outcome {
 	if err != nil {
 		return w.fail(err)
 	}
+	w.run.Began = w.hops.taskBegins
 	return outcome{}
 }
 
@@ -126,7 +125,8 @@ func (w *stint) open() outcome {
 func (w *stint) fail(why error) outcome {
 	o := refusedAt("", 0, why)
 	h := w.hops.call(w.step, ToStep, w.step.Destination(), w.at.event)
-	h.Result, h.Final = &o.failure.result, true
+	h.Result, h.Final, h.Task = &o.failure.result, true, firstTask(w.tasks)
+	o.failure.task = h.Task
 	w.r.d.end(h, nil)
 	return o
 }
@@ -139,7 +139,7 @@ func (w *stint) runOf(e *event.Event, data []byte) (*workflow.Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.Start(w.key(""), messageOf(e, data))
+	return p.Start(w.key(""), messageOf(e.Drop(flow.TaskAttribute), data))
 }
 
 // key returns the Idempotency-Key of an effect. With "" it is the run's id.
@@ -179,6 +179,7 @@ func (w *stint) advance() (step workflow.Step) {
 	w.run.Draining = len(w.calls) > 0 && (len(w.putOff) > 0 || w.atRisk(drainAfter))
 	w.r.d.workflows.compute(func() { step = w.run.Advance(time.Now) })
 	w.memory.fit(w.run.Size())
+	w.tasks = step.Tasks
 	return step
 }
 
@@ -231,6 +232,7 @@ func (w *stint) mustStore(ready []*workflow.Effect) bool {
 // tryLater has the run wait for the first effect that was put off, or until it is to wake.
 func (w *stint) tryLater(step workflow.Step) outcome {
 	o := w.putOff[step.Effects[0]]
+	w.tasks = []string{step.Effects[0].Task}
 	if o.retry != nil && !step.Wake.IsZero() && step.Wake.Before(o.retry.tried.NotBefore) {
 		o.retry.tried.NotBefore = step.Wake
 	}
@@ -239,31 +241,18 @@ func (w *stint) tryLater(step workflow.Step) outcome {
 
 // sleep has the stored run wait until it is to wake.
 func (w *stint) sleep(step workflow.Step) outcome {
-	o := w.suspend(outcome{verdict: delayed},
-		event.Attribute{Name: deliverAtAttribute, Value: step.Wake.UTC().Format(time.RFC3339Nano)},
-		event.Attribute{Name: taskAttribute, Value: url.PathEscape(join.Short(step.Sleeper))})
+	o := w.suspend(outcome{verdict: delayed}, event.Attribute{Name: deliverAtAttribute, Value: step.Wake.UTC().Format(time.RFC3339Nano)})
 	if o.verdict == delayed {
 		w.halt(flow.RunSleeps, o.place.event, egress.Result{})
 	}
 	return o
 }
 
-// sleepingTask returns the name of the task in which a stored run sleeps, or "".
-func sleepingTask(e *event.Event) string {
-	if e.Type != flow.StoredRunType {
-		return ""
-	}
-	name, _ := url.PathUnescape(e.Get(taskAttribute)) // sleep has escaped it
-	return strings.Clone(name)
-}
-
 // halt tells the Observer that the run makes no more calls: its last call does not say so.
 func (w *stint) halt(why flow.Halt, e *event.Event, res egress.Result) {
 	h := w.hops.call(w.step, ToStep, w.step.Destination(), e)
 	res.Status, res.Attempts = http.StatusOK, 1
-	if h.Halt, h.Attempt, h.Result = why, 1, &res; why == flow.RunSleeps {
-		h.Task = sleepingTask(e)
-	}
+	h.Halt, h.Attempt, h.Result, h.Task = why, 1, &res, firstTask(w.tasks)
 	w.r.d.Observer.Hop(h)
 }
 
@@ -277,15 +266,12 @@ func (w *stint) suspend(o outcome, attributes ...event.Attribute) outcome {
 	return o.at(w.step, place{event: stored.With(attributes...), steps: w.at.steps, travel: Stored})
 }
 
-// Attributes of a stored run that sleeps.
-const (
-	deliverAtAttribute = "deliverat"
-	taskAttribute      = "sidesteptask"
-)
+// deliverAtAttribute is when a stored run that sleeps is to wake.
+const deliverAtAttribute = "deliverat"
 
 func (w *stint) stored() (e *event.Event) {
 	w.r.d.workflows.compute(func() {
-		e = w.r.d.sign.StoreRun(w.step.Channel, w.at.event.Without(deliverAtAttribute, taskAttribute), w.run.Save())
+		e = w.r.d.sign.StoreRun(w.step.Channel, flow.AtTasks(w.at.event.Drop(deliverAtAttribute), w.tasks...), w.run.Save())
 	})
 	return e
 }

@@ -88,8 +88,6 @@ func (w *stint) startBeside(c *workflowCall) {
 	}()
 }
 
-var errAbandoned = errors.New("the run no longer waits for the call: a timeout has ended, or another branch has decided")
-
 func (c *workflowCall) abandon() {
 	c.abandoned = true
 	c.cancel()
@@ -124,7 +122,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *workflowCall, err error) {
 			return nil, err
 		}
 	}
-	c.hops = reporter{r: w.r, at: &w.at, in: &w.in}
+	c.hops = reporter{r: w.r, at: &w.at, in: &w.in, began: w.hops.takeBegan()}
 	h := c.hops.call(w.step, ToStep, dest, w.at.event)
 	h.Task, h.Attempt = e.Task, w.tried.Attempts+1
 	c.span = c.d.begin(h)
@@ -150,7 +148,7 @@ func (w *stint) settle(c *workflowCall) {
 		w.deliver(e, c.outcome)
 	}
 	if c.abandoned && errors.Is(res.Err, context.Canceled) {
-		res.Err = errAbandoned
+		res.Err = flow.ErrAbandoned
 	}
 	c.memory.release()
 	res.Attempts, h.Took, h.Result = h.Attempt, time.Since(h.Start), res
@@ -194,9 +192,9 @@ func (w *stint) deliver(e *workflow.Effect, o workflow.Outcome) {
 func (w *stint) emit(effect *workflow.Effect) {
 	e, err := w.eventOf(effect)
 	if broker := w.view.Broker(w.step.Workflow.Broker); err == nil && broker != nil {
-		w.in.effect = w.key(effect.Key)
+		w.in.effect, w.hops.emitting = w.key(effect.Key), effect.Task
 		wanted, refused := w.out.publishToTriggers(w.step, ToReply, broker, e)
-		w.in.effect = ""
+		w.in.effect, w.hops.emitting = "", ""
 		switch o := w.published(broker.Channel, refused); {
 		case refused == nil && !wanted:
 			w.r.d.routed(&Route{Broker: broker.Channel, Event: e, Start: time.Now()})

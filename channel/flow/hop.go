@@ -139,8 +139,10 @@ type Hop struct {
 	// Dest is the URL without its password, or "namespace/name" for a channel of ours.
 	Dest   string
 	Result *egress.Result
-	// Task is the name of the workflow's task that has made the call; "" for any other step.
-	Task string
+	// Task is the path of the workflow's task that has made the call or has failed, or at which the run is stored; "" for any
+	// other step. Began has the tasks since the run's last hop, or is nil.
+	Task  string
+	Began *Trail
 	// Halt is set if the hop is no attempt, but says that a workflow's run has ended or sleeps.
 	Halt Halt
 	// Pod ran the step, "" if it was called by its address. With a Pod, Event is the event that
@@ -161,6 +163,9 @@ type Hop struct {
 	// Late: the join is the wait for a late answer.
 	Late bool
 }
+
+// IsTaskCall reports whether the hop is a call that a workflow makes. If it fails, the run may well go on.
+func (h *Hop) IsTaskCall() bool { return h.Task != "" && h.Leg == ToStep && h.Halt == "" && !h.Final }
 
 // Halt is why a workflow's run makes no more calls, for now or for good.
 type Halt string

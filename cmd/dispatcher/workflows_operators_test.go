@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -59,7 +60,7 @@ func TestOperatorsFindAndCancelRunsOfWorkflows(t *testing.T) {
 	}
 	await.For(t, "the store to have the run asleep", func() bool {
 		runs, _ := api.Runs(t.Context(), adminapi.Choice{ID: "sleeps"}, false)
-		return len(runs) == 1 && runs[0].Because == "it sleeps in its task rest ü"
+		return len(runs) == 1 && runs[0].Reason == adminapi.ForDelay && slices.Equal(runs[0].Tasks, []string{"rest ü"})
 	})
 	for _, id := range []string{"sleeps", "hangs"} {
 		if _, err := api.Cancel(t.Context(), adminapi.Choice{ID: id}, false); err != nil {

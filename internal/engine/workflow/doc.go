@@ -21,6 +21,7 @@
 //	control.go              do, set, switch, raise, wait, and calls of functions
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go
+//	outline.go              the paths of tasks, and the shape of a definition for people
 //	expression.go           jq, and values with jq in them
 //	limits.go, jqguard.go   what a run may use, and how jq is held to that
 //

@@ -14,7 +14,7 @@ import (
 type Effect struct {
 	// Key is unique within the run, and the same if the run is repeated. A retry of a try has another one.
 	Key string
-	// Task is the name of the task.
+	// Task is the path of the task.
 	Task string
 	// Guarded: the workflow deals with a failure itself, so the effect should not be tried again.
 	Guarded bool
@@ -82,7 +82,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		}
 	}
 	if f.effect == nil {
-		e := &Effect{Key: at.scope.key, Task: at.task.name, Guarded: at.scope.guarded, Once: at.scope.once, frame: f, task: b.task}
+		e := &Effect{Key: at.scope.key, Task: at.scope.task, Guarded: at.scope.guarded, Once: at.scope.once, frame: f, task: b.task}
 		if err := b.task.describe(e, object(f.Arguments.data)); err != nil {
 			return nil, err
 		}

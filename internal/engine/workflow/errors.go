@@ -18,6 +18,7 @@ type Error struct {
 	Instance string `json:"instance,omitempty"`
 
 	raised bool
+	task   string // the path of the innermost task that has ended with it
 }
 
 func (e *Error) Error() string {

@@ -25,6 +25,7 @@ type Program struct {
 	Literals []Place
 
 	root       *task
+	tasks      []*task // all, as they are written
 	definition any
 }
 

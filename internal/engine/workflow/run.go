@@ -13,7 +13,7 @@ import (
 type Run struct {
 	// Draining keeps parallel loops from beginning more rounds, so that a moment comes without any call under way.
 	Draining bool
-	// Began, unless nil, is called with the name of each task that begins.
+	// Began, unless nil, is called with the path of each task that begins.
 	Began func(task string)
 
 	program *Program
@@ -28,7 +28,7 @@ type Run struct {
 	made    int // bytes of new values since the run's size was checked
 }
 
-// Step is where a run stands after Advance. At most one of Output and Fault is set, and then nothing else is.
+// Step is where a run stands after Advance. At most one of Output and Fault is set, and then nothing else is but Tasks.
 type Step struct {
 	// Output is the JSON that a completed run gives.
 	Output []byte
@@ -38,8 +38,8 @@ type Step struct {
 	Effects []*Effect
 	// Wake is when Advance is due even if no effect has ended; zero: never.
 	Wake time.Time
-	// Sleeper is the name of the first task that waits for a time.
-	Sleeper string
+	// Tasks are the paths of the tasks that wait, or of the one with the Fault. They have none for a fault of the whole run.
+	Tasks []string
 }
 
 // errWaiting is returned by a task that needs an effect, or time.
@@ -80,7 +80,10 @@ func (r *Run) Advance(clock func() time.Time) Step {
 		return Step{Output: encode(output.data)}
 	}
 	r.state.Root.walk(func(f *frame) { f.Deadline, f.AttemptDeadline = 0, 0 }) // a run that goes on later has its time anew
-	return Step{Fault: fault}
+	if fault.task == "" {
+		return Step{Fault: fault}
+	}
+	return Step{Fault: fault, Tasks: []string{fault.task}}
 }
 
 // activation is a task at its frame, for the time of one Advance.
@@ -99,6 +102,7 @@ type scope struct {
 	// key names the way from the root, with the round of each loop and try on it. It is the same after a crash, in whichever
 	// order branches have run.
 	key       string
+	task      string // the path
 	variables *variable
 	guarded   bool // a try or a competition deals with its failures
 	once      bool // it must not be repeated
@@ -121,6 +125,7 @@ func (r *Run) runList(tasks list, f *frame, outer scope) (*value, error) {
 		t := tasks[f.At]
 		at := activation{Run: r, task: t, frame: f, scope: outer}
 		at.scope.key += "/" + strconv.Itoa(f.Round) + "." + strconv.Itoa(f.Lap) + "/" + pointerEscapes.Replace(t.name)
+		at.scope.task = cmp.Or(t.path, outer.task)
 		at.scope.once = outer.once || t.unrepeatable
 		output, err := at.run()
 		if err != nil {
@@ -152,7 +157,7 @@ func (at *activation) run() (*value, error) {
 	}
 	at.step = before // the effects of its branches are no longer wanted
 	if fault := (*Error)(nil); errors.As(err, &fault) {
-		fault.Instance = cmp.Or(fault.Instance, at.task.pointer)
+		fault.Instance, fault.task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.task, at.scope.task)
 		if !at.scope.once || at.frame.Result == nil { // else the call has succeeded, and must not be made again
 			at.frame.forgetEffect()
 		}
@@ -195,8 +200,8 @@ func (at *activation) begin() (wanted bool, err error) {
 	if wanted, err := at.holds(t.when, f.Raw, true); err != nil || !wanted {
 		return false, err
 	}
-	if at.Began != nil && t != at.program.root {
-		at.Began(t.name)
+	if at.Began != nil && t.path != "" {
+		at.Began(t.path)
 	}
 	if err := at.validate(t.input.schema, f.Raw, "input"); err != nil {
 		return false, err
@@ -261,14 +266,16 @@ func (at *activation) sleepUntil(m moment) error {
 	if m.time().Sub(at.state.Root.Started.time()) > maxLife {
 		return LimitError("the run would last for more than %d days", maxLife/(24*time.Hour))
 	}
-	at.step.Sleeper = cmp.Or(at.step.Sleeper, at.task.name)
 	at.wakeAt(m)
 	return at.wait()
 }
 
-func (r *Run) wait() error {
-	if r.waiting++; r.waiting > maxBranches {
+func (at *activation) wait() error {
+	if at.waiting++; at.waiting > maxBranches {
 		return LimitError("more than %d branches of the run wait at once", maxBranches)
+	}
+	if !slices.Contains(at.step.Tasks, at.scope.task) {
+		at.step.Tasks = append(at.step.Tasks, at.scope.task)
 	}
 	return errWaiting
 }

@@ -57,7 +57,7 @@ func (w *world) finish(r *Run) (Step, *Run) {
 				panic(err)
 			}
 		}
-		r.Began = func(task string) { w.tasks = append(w.tasks, task) }
+		r.Began = func(task string) { w.tasks = append(w.tasks, nameOf(task)) }
 		step := r.Advance(func() time.Time { return w.now })
 		if step.Output != nil || step.Fault != nil {
 			return step, r
@@ -79,6 +79,8 @@ func (w *world) finish(r *Run) (Step, *Run) {
 		r.Deliver(first, w.answer(first))
 	}
 }
+
+func nameOf(task string) string { return task[strings.LastIndexByte(task, '/')+1:] }
 
 func (w *world) begin(e *Effect) (end time.Time) {
 	path := "event"
@@ -170,7 +172,7 @@ func TestAFaultedRunGoesOnAtTheFailingTask(t *testing.T) {
 	t.Parallel()
 	p := mustParse(t, header+"timeout: {after: PT1M}\ndo: [a: {for: {in: '[1]'}, do: [b: {"+post("/b", "1")+"}, c: {"+post("/c", ". + 1")+"}]}]")
 	w := world{saves: true, perform: func(e *Effect) Outcome {
-		return Outcome{Status: map[string]int{"b": 200, "c": 500}[e.Task], Message: Message{Data: e.Request.Body}}
+		return Outcome{Status: map[string]int{"b": 200, "c": 500}[nameOf(e.Task)], Message: Message{Data: e.Request.Body}}
 	}}
 	step, r := w.start(p, "")
 	if step.Fault == nil {

@@ -9,6 +9,7 @@ import (
 // task has the fields that all tasks share. The workflow as a whole is a task too.
 type task struct {
 	name, pointer string
+	path          string // see outline.go; "" within a function
 	definition    any
 
 	when                  *expression // the field "if"
@@ -82,7 +83,8 @@ var kindFields = [][]string{
 var sharedFields = []string{"if", "input", "output", "export", "timeout", "then", "metadata"}
 
 func (c *compiler) task(name string, n node, others siblings) *task {
-	t := &task{name: name, pointer: n.pointer, definition: n.data}
+	t := &task{name: name, pointer: n.pointer, path: pathOf(routeOf(n.pointer)), definition: n.data}
+	c.program.tasks = append(c.program.tasks, t)
 	if c.tasks++; c.tasks == maxDefinedTasks+1 {
 		n.problem("a workflow has %d tasks at most", maxDefinedTasks)
 	}

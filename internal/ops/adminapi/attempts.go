@@ -25,6 +25,8 @@ type Attempt struct {
 	Step      string `json:"step,omitempty"`
 	Entry     string `json:"entry,omitempty"`
 	StoredFor string `json:"storedFor,omitempty"`
+	// Task is the Path of the workflow's task that makes the call.
+	Task string `json:"task,omitempty"`
 	// Attempt counts from 1. It was begun at Since, and ends at Until if the step has not answered by then; nil:
 	// it may go on for any time, or waits for a place at the step.
 	Attempt int        `json:"attempt"`

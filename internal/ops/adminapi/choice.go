@@ -28,6 +28,8 @@ type Choice struct {
 	Reason, ID, Source, Type string
 	// Entry is that of a Run, and is refused where something else is meant.
 	Entry string
+	// Task is one of the Tasks of a Run, and is refused where something else is meant.
+	Task string
 	// OlderThan is how long ago it was given up, at least.
 	OlderThan time.Duration
 	// Limit is the most that are meant, the oldest first. 0: DefaultLimit where they are listed,
@@ -110,6 +112,9 @@ func (c Choice) Query() url.Values {
 	if c.Entry != "" {
 		q.Set(entryParameter, c.Entry)
 	}
+	if c.Task != "" {
+		q.Set(taskParameter, c.Task)
+	}
 	c.Events.query(q)
 	return q
 }
@@ -147,6 +152,8 @@ func parseChoice(q url.Values, also ...string) (Choice, error) {
 			c.After = value
 		case slices.Contains(also, name) && name == entryParameter:
 			c.Entry = value
+		case slices.Contains(also, name) && name == taskParameter:
+			c.Task = value
 		case slices.Contains(also, name) && name == dataBytes:
 			if c.DataBytes, err = strconv.Atoi(value); err != nil || c.DataBytes < 1 || c.DataBytes > MaxWholeData {
 				return c, bad("data-bytes is %.32q: want a number from 1 to %d", value, MaxWholeData)

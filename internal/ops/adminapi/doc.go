@@ -6,6 +6,7 @@
 //	GET  /api/v1/flows                  one Step a line
 //	GET  /api/v1/attempts               one Attempt a line
 //	GET  /api/v1/hours                  one Hour a line
+//	GET  /api/v1/workflows              one Workflow a line
 //	GET  /api/v1/shadows                one Shadow a line
 //	GET  /api/v1/dead-letters           one DeadLetter a line
 //	POST /api/v1/dead-letters/redrive   Progress, a line now and then; the last one is Over

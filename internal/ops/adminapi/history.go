@@ -57,8 +57,12 @@ type Hop struct {
 	Answered     bool   `json:"answered,omitempty"`
 	AnswerID     string `json:"answerId,omitempty"`
 	AnswerSource string `json:"answerSource,omitempty"`
-	// Task is the name of the workflow's task that has made the call.
-	Task string `json:"task,omitempty"`
+	// Task is the Path of the workflow's task that has made the call or has failed, or at which the run is stored. Began has
+	// the tasks since the run's last hop; of very many, the history has the first.
+	Task  string  `json:"task,omitempty"`
+	Began []Begun `json:"began,omitempty"`
+	// Abandoned: the workflow has cut the call off, as it no longer needs the answer.
+	Abandoned bool `json:"abandoned,omitempty"`
 	// Final: the attempt has failed, and no other follows.
 	Final bool `json:"final,omitempty"`
 	// Onward: the step's answer goes on to where the subscription wants it.

@@ -24,6 +24,8 @@ type Now struct {
 	Step         string `json:"step,omitempty"`
 	Flow         string `json:"flow,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
+	// Tasks are the paths at which a workflow's run stands, or has failed.
+	Tasks []string `json:"tasks,omitempty"`
 	// Paused: it waits until somebody resumes the step.
 	Paused bool `json:"paused,omitempty"`
 	// Wait is the ID of the wait in a join that it is a part of.

@@ -30,6 +30,8 @@ type Run struct {
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
 	Step         string `json:"step"`
+	// Tasks are the paths at which a workflow's run stands, or has failed.
+	Tasks []string `json:"tasks,omitempty"`
 	// Reason is why it is there: one of RunReasons. Because is the last failure, in words.
 	Reason  string `json:"reason"`
 	Because string `json:"because,omitempty"`
@@ -82,13 +84,19 @@ func RunReasons() []string {
 // chains began.
 func WithAttempts(runs []Run, attempts []Attempt) {
 	byRecord := make(map[[2]string]*Attempt, len(attempts))
+	tasks := make(map[[2]string][]string)
 	for i := range attempts {
-		byRecord[[2]string{attempts[i].Entry, attempts[i].StoredFor}] = &attempts[i]
+		a := &attempts[i]
+		record := [2]string{a.Entry, a.StoredFor}
+		if byRecord[record] = a; a.Task != "" && !slices.Contains(tasks[record], a.Task) {
+			tasks[record] = append(tasks[record], a.Task)
+		}
 	}
 	for i := range runs {
 		r := &runs[i]
 		if a := byRecord[[2]string{r.Entry, r.Subscription}]; a != nil && r.Reason != AsDeadLetter && r.Reason != Cancelled {
 			r.Channel, r.Subscription, r.Step, r.Reason, r.Since, r.Until = a.Channel, a.Subscription, a.Step, ForStep, a.Since, a.Until
+			r.Tasks = slices.Sorted(slices.Values(tasks[[2]string{a.Entry, a.StoredFor}]))
 		}
 	}
 }
@@ -111,6 +119,7 @@ type RunKeeper interface {
 const (
 	entryParameter = "entry"
 	waitParameter  = "wait"
+	taskParameter  = "task"
 )
 
 // RunsHandler serves RunsPath and the routes beneath it. A nil guard admits every caller.
@@ -130,7 +139,7 @@ func RunsHandler(k RunKeeper, guard Guard) http.Handler {
 			lines(w, all)
 		}
 		return err
-	}, entryParameter, "data", dataBytes, after))
+	}, entryParameter, taskParameter, "data", dataBytes, after))
 	mux.Handle("POST "+CancelPath, h.act(func(w http.ResponseWriter, r *http.Request, c Choice) error {
 		if c.ID+c.Entry == "" || c != (Choice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry}) {
 			return bad("one run is cancelled at a time: say which by id or entry, and perhaps by source and namespace")

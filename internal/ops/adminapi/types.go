@@ -35,6 +35,8 @@ type Step struct {
 	PartName string `json:"partName,omitempty"`
 	// CallsFlow is the flow, "namespace/name", that takes the place of a Destination.
 	CallsFlow string `json:"callsFlow,omitempty"`
+	// Workflow: the step is one, which takes the place of a Destination. WorkflowsPath has its tasks.
+	Workflow bool `json:"workflow,omitempty"`
 	// Destination is the address that is called, "" if events go straight to Reply. Reply and
 	// DeadLetterSink are addresses, or "namespace/name" of a channel; "": there is none. Possible
 	// secrets in an address are hidden.
@@ -111,6 +113,8 @@ type DeadLetter struct {
 	Why   string `json:"why,omitempty"`
 	// Step is the Name of the step that it failed at, "" if that is gone.
 	Step string `json:"step,omitempty"`
+	// Task is the Path of the workflow's task that it failed at.
+	Task string `json:"task,omitempty"`
 	// Answered: the step has run, and its answer could not be delivered.
 	Answered bool `json:"answered,omitempty"`
 	// InJoin: the join of its Parallel was told of the failure, and takes the answer of a redrive only while it still waits.

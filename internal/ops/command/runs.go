@@ -57,6 +57,7 @@ func (a *app) runsCommand() *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&choice.ID, "id", "", "only the run with this id")
 	f.StringVar(&choice.Reason, "reason", "", "only runs that wait for this reason: "+strings.Join(adminapi.RunReasons(), ", "))
+	f.StringVar(&choice.Task, "task", "", "only runs at this task of a workflow, such as deliver/ship")
 	f.IntVar(&choice.Limit, "limit", 0, "how many at most")
 	f.StringVar(&choice.After, "after", "", "only those behind the one with this cursor, which -o json shows")
 	_ = c.RegisterFlagCompletionFunc("reason", cobra.FixedCompletions(adminapi.RunReasons(), cobra.ShellCompDirectiveNoFileComp))
@@ -117,6 +118,9 @@ func waitsFor(r *adminapi.Run) string {
 		adminapi.ForResume: "the step to resume", adminapi.ForAnswer: "a late answer", adminapi.AsDeadLetter: "a redrive",
 		adminapi.ForParts: cmp.Or(strings.Join(r.Missing, ", "), "its join"), adminapi.Cancelled: "nothing: cancelled",
 	}[r.Reason], r.Reason)
+	if len(r.Tasks) > 0 {
+		text += " at " + timeline.TaskNames(r.Tasks...)
+	}
 	if r.Because != "" {
 		text += ": " + r.Because
 	}

@@ -91,6 +91,7 @@ func (a *app) api(f *Fleet) http.Handler {
 	mux.Handle(adminapi.RunsPath, runs)
 	mux.Handle(adminapi.RunsPath+"/", runs)
 	mux.Handle(adminapi.HoursPath, adminapi.HoursHandler(all.Hours, nil))
+	mux.Handle(adminapi.WorkflowsPath, adminapi.WorkflowsHandler(all.Workflows, nil))
 	return mux
 }
 
@@ -219,6 +220,28 @@ func (u *mergedFleet) Hours(c adminapi.Choice) (all []adminapi.Hour) {
 		all = append(all, one)
 	}
 	return all
+}
+
+// Workflows adds up what the dispatchers do at each task. One of them counts the stored runs.
+func (u *mergedFleet) Workflows(ctx context.Context, c adminapi.Choice) ([]adminapi.Workflow, error) {
+	c = u.in(c)
+	var by Dispatcher
+	all, err := one(u.fleet, func(d Dispatcher) ([]adminapi.Workflow, error) {
+		by = d
+		return d.Workflows(ctx, c)
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.NamesOnly = true
+	answers, _ := each(ctx, u.fleet, u.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Workflow, error) {
+		if d == by {
+			return nil, nil // so there is an answer, and no error
+		}
+		return d.Workflows(ctx, c)
+	})
+	adminapi.AddActivity(all, slices.Concat(answers...))
+	return all, nil
 }
 
 func (u *mergedFleet) trouble(err error) {

@@ -25,6 +25,12 @@ func busy(t *testing.T, calls string) Dispatcher {
 			_, _ = io.WriteString(w, `{"channel":"shop/c","subscription":"shop/s","lag":3,"inFlight":`+calls+`}`)
 		case adminapi.ActivityPath:
 			_, _ = io.WriteString(w, `{"channel":"shop/c","subscription":"shop/s","seconds":60,"calls":`+calls+`}`)
+		case adminapi.WorkflowsPath:
+			stored := `,"stored":{"a":{"waiting":3}}`
+			if r.URL.Query().Has("names-only") {
+				stored = ""
+			}
+			_, _ = io.WriteString(w, `{"subscription":"shop/s","activity":{"a":{"calls":`+calls+`}}`+stored+`}`)
 		default:
 			http.NotFound(w, r)
 		}
@@ -72,6 +78,11 @@ func TestThePageIsAboutAllDispatchers(t *testing.T) {
 	ask(ctx, t, browser, link.JoinPath(adminapi.ActivityPath), &seen)
 	if seen.Calls != 12 {
 		t.Errorf("%d calls, want those of both", seen.Calls)
+	}
+	var workflow adminapi.Workflow
+	ask(ctx, t, browser, link.JoinPath(adminapi.WorkflowsPath), &workflow)
+	if workflow.Activity["a"].Calls != 12 || workflow.Stored["a"].Waiting != 3 {
+		t.Errorf("the workflow is %+v, want the calls of both and the stored runs once", workflow)
 	}
 	stop()
 	if s := <-status; s != exitOK {

@@ -63,7 +63,11 @@ func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 // inJoins returns the places of the parts that no hop has taken out of their joins.
 func (w *whereabouts) inJoins() (all []adminapi.Now) {
 	for _, key := range slices.Sorted(maps.Keys(w.parts)) {
-		all = append(all, w.inJoin(w.parts[key]))
+		n := w.inJoin(w.parts[key])
+		if n.Tasks = tasksOf(w.parts[key]); n.Tasks != nil && n.State == adminapi.Waiting {
+			n.Text += ", at " + TaskNames(n.Tasks...)
+		}
+		all = append(all, n)
 	}
 	return all
 }

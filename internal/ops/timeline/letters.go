@@ -12,7 +12,7 @@ import (
 
 // deadLetter describes a dead letter that has no sink.
 func (w *whereabouts) deadLetter(at string, s *stay) adminapi.Now {
-	step := stepOf(s.letter)
+	step := stepAndTask(s.letter)
 	n := w.about(at, adminapi.Now{State: adminapi.Dead, Since: s.since, Text: "at " + step, Because: w.because(s, s.letter)})
 	if w.Letters == nil {
 		return n
@@ -52,6 +52,9 @@ func OfLetter(l *adminapi.DeadLetter) adminapi.Now {
 	n := adminapi.Now{
 		ID: cmp.Or(l.RunID, l.ID), State: adminapi.Dead, Since: l.Time, Step: l.Step, Subscription: l.Subscription, Because: why,
 		Letter: l.ID, LetterSource: l.Source, Text: "at " + cmp.Or(terminal.Text(l.Step), Place(l.Destination)),
+	}
+	if l.Task != "" {
+		n.Tasks, n.Text = []string{l.Task}, "at "+withTasks(terminal.Text(l.Step), l.Task)
 	}
 	if l.Answered {
 		n.Text += ", whose answer " + Place(l.Destination) + " did not take"

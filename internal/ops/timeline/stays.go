@@ -22,7 +22,11 @@ func (w *whereabouts) places(at string, s *stay) []adminapi.Now {
 	case at == inChannel+channel:
 		return w.inChannel(channel, s)
 	}
-	return []adminapi.Now{w.now(at, s)}
+	n := w.now(at, s)
+	if n.Tasks == nil && n.State != adminapi.NotKnown {
+		n.Tasks = tasksOf(s.underWay, s.task, s.letter, s.stored, s.failed)
+	}
+	return []adminapi.Now{n}
 }
 
 // now says in words why an event stays at a subscription.
@@ -112,7 +116,7 @@ func (w *whereabouts) waiting(at string, s *stay) adminapi.Now {
 	due := s.stored.Due
 	if due != nil && due.After(w.Now) {
 		n.Text, n.Next = "due at "+Clock(*due, w.Now)+", in "+terminal.Age(due.Sub(w.Now)), due
-		n.Because = SleepsIn(s.stored.Task)
+		n.Because = sleepsIn(tasksOf(s.stored))
 		return n
 	}
 	if !w.certain(s.since) && (due == nil || !w.certain(*due)) {
@@ -124,7 +128,7 @@ func (w *whereabouts) waiting(at string, s *stay) adminapi.Now {
 		return n
 	}
 	name := cmp.Or(terminal.Text(step.Name), Place(step.Destination))
-	n.Text = "for " + name
+	n.Text = "for " + withTasks(name, tasksOf(s.stored)...)
 	if s.stored.Ending == adminapi.Redriven {
 		n.Text += ", to which it was sent again"
 	}

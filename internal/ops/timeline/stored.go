@@ -15,10 +15,10 @@ import (
 
 // OfRun describes a place at which a run is stored.
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
-	step := terminal.Text(r.Step)
+	step := withTasks(terminal.Text(r.Step), r.Tasks...)
 	n := adminapi.Now{
 		ID: r.ID, Entry: r.Entry, State: adminapi.Waiting, Text: "for " + step, Since: r.Since, Because: r.Because,
-		Step: r.Step, Flow: cmp.Or(r.Flow, r.Channel), Subscription: r.Subscription, Wait: r.Wait,
+		Step: r.Step, Flow: cmp.Or(r.Flow, r.Channel), Subscription: r.Subscription, Wait: r.Wait, Tasks: r.Tasks,
 	}
 	switch r.Reason {
 	case adminapi.ForStep:
@@ -26,15 +26,16 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	case adminapi.ForRetry:
 		n.Text, n.Next = "for its next attempt at "+step, r.Until
 	case adminapi.ForDelay:
+		n.Because = cmp.Or(n.Because, sleepsIn(r.Tasks))
 		if n.Next = r.Until; r.Until != nil {
 			n.Text = "due at " + Clock(*r.Until, now) + ", in " + terminal.Age(r.Until.Sub(now))
 		}
 	case adminapi.ForResume:
-		n.Paused, n.Text = true, step+" is paused"
+		n.Paused, n.Text = true, terminal.Text(r.Step)+" is paused"
 	case adminapi.ForAnswer:
 		n.Late, n.Text, n.Because, n.Until = true, "for the late answer of "+step, noAnswerYet, r.Until
 	case adminapi.ForParts:
-		if n.Text, n.Until = "in the join of "+r.Join, r.Until; len(r.Missing) > 0 {
+		if n.Text, n.Until = "in the join of "+withTasks(r.Join, r.Tasks...), r.Until; len(r.Missing) > 0 {
 			n.Text += ", for " + strings.Join(r.Missing, ", ")
 		}
 		if strings.HasSuffix(r.Flow, "/"+r.Join) {
@@ -70,6 +71,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	}
 	for i, stored := range owned {
 		e := &seen.Events[i]
+		withStoredTasks(e.Now, stored)
 		switch {
 		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
 		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // the hops do not tell which run was cancelled

@@ -93,8 +93,10 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		if h.Leg == adminapi.ToSpill {
 			r.remark, r.short = "stored, and goes on from here", "stored, goes on"
 		}
-	case h.Task != "":
+	case isTaskCall(h):
 		r.how = "call"
+	case h.Task != "" && h.Leg == adminapi.ToStep:
+		r.how = "ends the run"
 	case h.Leg == adminapi.ToDeadLetter:
 		r.how, r.paint = "dead letter", d.Yellow
 	case h.Leg != adminapi.ToStep:
@@ -168,8 +170,8 @@ func (d *Drawer) bar(at, took, total time.Duration, width int, paint func(string
 // target returns the display name of a hop's destination. A channel within a flow is called after its step.
 func (d *Drawer) target(h *adminapi.Hop, later []adminapi.Hop) string {
 	switch {
-	case h.Task != "":
-		return terminal.Text(h.Task)
+	case h.Task != "" && h.Leg == adminapi.ToStep:
+		return d.pathEnd(h.Task, d.layout().to-len("-> "))
 	case h.Step != "" && (h.Leg == adminapi.ToStep || h.Leg == adminapi.ToSpill):
 		return stepOf(h)
 	case h.Late:

@@ -2,6 +2,7 @@ package timeline
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
@@ -14,9 +15,10 @@ func (w *whereabouts) followWorkflow(h *adminapi.Hop) bool {
 	at := subscriptionOf(h)
 	if h.Ending == adminapi.Faulted {
 		now := adminapi.Now{State: adminapi.Done, Since: h.End(), Text: stepOf(h) + " has ended with an error", Because: h.Answer}
+		now.Tasks = tasksOf(h)
 		w.ends = append(w.ends, w.about(at, now))
 	}
-	if h.Task == "" {
+	if !isTaskCall(h) && h.Ending != adminapi.Sleeps {
 		return false
 	}
 	if step := stepOf(h); !slices.Contains(w.seen, step) {
@@ -45,16 +47,66 @@ func (w *whereabouts) inWorkflow(at string, s *stay) adminapi.Now {
 
 // stepAndTask is stepOf with the task of a workflow.
 func stepAndTask(h *adminapi.Hop) string {
-	if h.Task == "" {
-		return stepOf(h)
-	}
-	return "task " + terminal.Text(h.Task) + " of " + stepOf(h)
+	return withTasks(stepOf(h), tasksOf(h)...)
 }
 
-// SleepsIn says why a run waits for its time; "" unless it is a workflow's, and so has a task.
-func SleepsIn(task string) string {
-	if task == "" {
+// withTasks returns the name of a step, behind its tasks if it has any.
+func withTasks(step string, tasks ...string) string {
+	if len(tasks) == 0 {
+		return step
+	}
+	return TaskNames(tasks...) + " of " + step
+}
+
+// TaskNames returns "task a", or "tasks a, b".
+func TaskNames(tasks ...string) string {
+	if len(tasks) == 1 {
+		return "task " + terminal.Text(tasks[0])
+	}
+	return "tasks " + terminal.Text(strings.Join(tasks, ", "))
+}
+
+// isTaskCall reports whether a hop is a call that a workflow has made.
+func isTaskCall(h *adminapi.Hop) bool {
+	return h.Task != "" && h.Leg == adminapi.ToStep && h.Ending == "" && !h.Final
+}
+
+// tasksOf returns the task of the first of the hops that has one. Hops may be nil, and an emitted event is at no task.
+func tasksOf(hops ...*adminapi.Hop) []string {
+	for _, h := range hops {
+		if h != nil && h.Task != "" && (h.Leg != adminapi.ToReply || isJoin(h.Dest)) {
+			return []string{h.Task}
+		}
+	}
+	return nil
+}
+
+// withStoredTasks gives the places that wait all tasks at which the store has their run: a hop names only the first.
+func withStoredTasks(places, stored []adminapi.Now) {
+	for i := range places {
+		for _, s := range stored {
+			if n := &places[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && len(n.Tasks) == 1 && slices.Contains(s.Tasks, n.Tasks[0]) {
+				n.Tasks = s.Tasks
+			}
+		}
+	}
+}
+
+// pathEnd shortens the path of a task to the innermost names that fit into so many columns.
+func (d *Drawer) pathEnd(task string, columns int) string {
+	task = terminal.Text(task)
+	for rest, more := task, true; more && terminal.Columns(task) > columns; {
+		if _, rest, more = strings.Cut(rest, "/"); more {
+			task = d.Sign("…/", "~/") + rest
+		}
+	}
+	return task
+}
+
+// sleepsIn says why a run waits for its time; "" unless it is a workflow's, and so has tasks.
+func sleepsIn(tasks []string) string {
+	if len(tasks) == 0 {
 		return ""
 	}
-	return "it sleeps in its task " + terminal.Text(task)
+	return "it sleeps in its " + TaskNames(tasks...)
 }

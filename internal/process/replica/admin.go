@@ -58,6 +58,7 @@ func (r *Replica) adminHandler(life *Life) http.Handler {
 	mux.Handle("POST "+adminapi.TryNowPath, adminapi.TryNowHandler(o.tryNow, guardAPI(life)))
 	mux.Handle("POST "+adminapi.SendPath, adminapi.SendHandler(r.send, guardAPI(life)))
 	mux.Handle("GET "+adminapi.HoursPath, adminapi.HoursHandler(r.history.Hours, guardAPI(life)))
+	mux.Handle("GET "+adminapi.WorkflowsPath, adminapi.WorkflowsHandler(o.workflows, guardAPI(life)))
 	mux.Handle("GET "+adminapi.ShadowsPath, adminapi.ShadowHandler(o.shadows, guardAPI(life)))
 	joins := adminapi.JoinsHandler(o, guardAPI(life))
 	mux.Handle(adminapi.JoinsPath, joins)

@@ -24,7 +24,7 @@ func (o *operator) attempts(c adminapi.Choice) (all []adminapi.Attempt) {
 			Channel: u.Channel.LogName(), Subscription: u.Subscription.FullName(),
 			ID: strings.Clone(e.ID), Source: strings.Clone(e.Source), Type: strings.Clone(e.Type), Attempt: u.Attempt, Since: u.Start,
 		}
-		one.Step, one.Entry = u.Subscription.StepName(), strings.Clone(flow.RunOf(e).Entry)
+		one.Step, one.Task, one.Entry = u.Subscription.StepName(), u.Task, strings.Clone(flow.RunOf(e).Entry)
 		if s := v.Step(u.Record); s != nil && !u.Called.IsZero() {
 			one.StoredFor = s.FullName()
 		}

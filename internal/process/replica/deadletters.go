@@ -66,6 +66,7 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 			DeadLetter: l.DeadLetter, Cause: string(l.Cause), Why: adminapi.Why(l.Status, l.Reason, l.Answer),
 			Step: names.of(l), Answered: l.Answered, InJoin: l.InJoin, Cursor: l.Cursor,
 		}
+		all[i].Task = names.taskOf(l)
 		if data && l.Event != nil {
 			show(ctx, &all[i], l.Event, cmp.Or(c.DataBytes, adminapi.MaxDataBytes))
 		}

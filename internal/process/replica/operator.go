@@ -138,7 +138,7 @@ func stepOf(s *channel.Status) adminapi.Step {
 		flow, _ := adminapi.FlowOf(sub.Calls)
 		step.CallsFlow = cmp.Or(flow, sub.Calls)
 	}
-	step.Unanswered, step.Unjoined = s.Unanswered, s.Unjoined
+	step.Unanswered, step.Unjoined, step.Workflow = s.Unanswered, s.Unjoined, sub.Workflow != nil
 	if s.Channel.Trigger != nil {
 		step.Filter = s.Channel.Trigger.Filter.String()
 	}

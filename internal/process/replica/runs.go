@@ -33,16 +33,16 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 	for _, a := range attempts {
 		underWay[a.Entry] = append(underWay[a.Entry], a)
 	}
-	reasonOf := func(r *channel.StoredRun) string {
-		one := []adminapi.Run{{Entry: r.Run.Entry, Subscription: r.Step.FullName(), Reason: string(r.Waits)}}
+	waitsAsChosen := func(r *channel.StoredRun) bool {
+		one := []adminapi.Run{{Entry: r.Run.Entry, Subscription: r.Step.FullName(), Reason: string(r.Waits), Tasks: r.Tasks}}
 		adminapi.WithAttempts(one, underWay[r.Run.Entry])
-		return one[0].Reason
+		return (c.Reason == "" || c.Reason == one[0].Reason) && (c.Task == "" || slices.Contains(one[0].Tasks, c.Task))
 	}
 	choice := runChoice(&c)
 	choice.Limit, choice.After, choice.Events = c.Limit, c.After, data
 	choice.Of = func(ch *channel.Channel, s *channel.Subscription) bool { return chosen(&c, ch, s) }
 	choice.Fits = func(r *channel.StoredRun) bool {
-		return (c.Reason == "" || c.Reason == reasonOf(r)) && (c.Type == "" || c.Type == r.Event.Type) &&
+		return (c.Reason+c.Task == "" || waitsAsChosen(r)) && (c.Type == "" || c.Type == r.Event.Type) &&
 			(c.OlderThan == 0 || time.Since(r.Since) >= c.OlderThan)
 	}
 	stored, err := o.Dispatcher.Runs(ctx, choice)
@@ -70,7 +70,7 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 		}
 	}
 	adminapi.WithAttempts(all, attempts)
-	if c.ID+c.Entry != "" && c.Reason+c.After+c.Type == "" {
+	if c.ID+c.Entry != "" && c.Reason+c.After+c.Type+c.Task == "" {
 		all = append(all, o.cancelled(&c)...)
 	}
 	if c.Limit > 0 {
@@ -87,7 +87,7 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 	s, e := r.Step, r.Event
 	out := adminapi.Run{
 		ID: r.Run.ID, Source: r.Run.Source, Entry: r.Run.Entry, Channel: s.Channel.LogName(), Subscription: s.FullName(), Step: removedStep,
-		Reason: string(r.Waits), Since: r.Since.UTC(), Wait: r.Subject, Cursor: r.Cursor, Because: timeline.SleepsIn(r.Task),
+		Reason: string(r.Waits), Since: r.Since.UTC(), Wait: r.Subject, Cursor: r.Cursor, Tasks: r.Tasks,
 		Event: &adminapi.StoredEvent{ID: e.ID, Source: e.Source, Type: e.Type},
 	}
 	if out.Flow, _ = flowOf(s.Channel, s.Subscription); r.For != nil {

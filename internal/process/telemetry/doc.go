@@ -7,7 +7,7 @@
 //	                                              +--> History --> /api/v1/events, /api/v1/activity
 //	                                              +--> trouble --> the log: failures, and their end
 //
-// Labels are bounded by the table: namespace, channel and subscription names, never ids, URLs or
+// Labels are bounded by the table: namespace, channel, subscription and task names, never ids, URLs or
 // error texts of events.
 //
 // # Decisions

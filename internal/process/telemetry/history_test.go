@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http/httptest"
+	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -36,7 +38,7 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 		Leg: "step", Travel: "stored", Namespace: "n", Channel: "c", Subscription: "u", Dest: "d",
 		Attempt: 2, Status: 503, Error: "e", Pause: time.Minute, Answered: true, AnswerID: "a", AnswerSource: "b", Pod: "p", Spilled: "because",
 		Trace: "f", Answer: "not today", Slow: true, Step: "s", Final: true, Onward: true, For: "n/a,n/b", Ending: "dropped", Why: "answered 503",
-		RunID: "r", RunSource: "o", Late: true,
+		RunID: "r", RunSource: "o", Late: true, Task: "a/b", Began: []adminapi.Begun{{Task: "a", Times: 1}, {Task: "a/b", Times: 300}}, Abandoned: true,
 	}
 	due := h.Start.Add(time.Hour)
 	h.Due = &due
@@ -44,12 +46,13 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 	if got.Due == nil || !got.Due.Equal(due) {
 		t.Errorf("it is due at %v, want %v", got.Due, due)
 	}
-	if got.Due = h.Due; got != h {
+	if got.Due = h.Due; !reflect.DeepEqual(got, h) {
 		t.Errorf("got  %+v\nwant %+v", got, h)
 	}
 	for _, text := range texts(&h) {
 		*text = strings.Repeat("x", 1<<20)
 	}
+	h.Began = slices.Repeat([]adminapi.Begun{{Task: strings.Repeat("x", 120), Times: 100_000}}, 256)
 	h.Leg, h.Travel, h.Spilled, h.Ending = "step", "stored", "", ""
 	if n := len(encodeHop(nil, &h)); n > chunkBytes-16 {
 		t.Errorf("a hop with long texts takes %d bytes, more than there is room for", n)

@@ -12,6 +12,9 @@ import (
 // maxText bounds each text of a hop, in bytes.
 const maxText = 440
 
+// maxBegan bounds the tasks of a hop, in bytes.
+const maxBegan = 2 << 10
+
 // cut shortens a text to maxText, at a character boundary.
 func cut(text string) string {
 	if len(text) <= maxText {
@@ -52,7 +55,8 @@ const (
 	slow
 	final
 	lateAnswer
-	onward // all are in the first byte: see decoder.renamed
+	onward // these are in the first byte: see decoder.renamed
+	abandoned
 )
 
 func flagsOf(h *adminapi.Hop) (flags uint64) {
@@ -77,6 +81,9 @@ func flagsOf(h *adminapi.Hop) (flags uint64) {
 	if h.Onward {
 		flags |= onward
 	}
+	if h.Abandoned {
+		flags |= abandoned
+	}
 	return flags
 }
 
@@ -95,6 +102,14 @@ func encodeHop(b []byte, h *adminapi.Hop) []byte {
 		b = binary.AppendUvarint(b, uint64(len(text)))
 		b = append(b, text...)
 	}
+	most := min(len(b)+maxBegan, chunkBytes-maxText)
+	for _, one := range h.Began {
+		if len(b) >= most {
+			break
+		}
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(one.Times)), uint64(len(one.Task)))
+		b = append(b, one.Task...)
+	}
 	return b
 }
 
@@ -102,6 +117,7 @@ func decodeHop(d decoder) (h adminapi.Hop) {
 	flags := d.number()
 	h.Reference, h.Answered, h.Slow = flags&byReference != 0, flags&answered != 0, flags&slow != 0
 	h.Final, h.Onward, h.Late = flags&final != 0, flags&onward != 0, flags&lateAnswer != 0
+	h.Abandoned = flags&abandoned != 0
 	h.Start = time.Unix(0, int64(d.number())).UTC()
 	h.Took, h.Pause = time.Duration(d.number()), time.Duration(d.number())
 	h.Bytes, h.Attempt, h.Status = int64(d.number()), int(d.number()), int(d.number())
@@ -111,6 +127,9 @@ func decodeHop(d decoder) (h adminapi.Hop) {
 	}
 	for _, t := range texts(&h) {
 		*t = string(d.text())
+	}
+	for len(d) > 0 {
+		h.Began = append(h.Began, adminapi.Begun{Times: int(d.number()), Task: string(d.text())})
 	}
 	h.Why = adminapi.Why(h.Status, h.Error, h.Answer)
 	return h

@@ -3,6 +3,7 @@ package telemetry
 import (
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -45,7 +46,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		ID: h.Event.ID, Source: h.Event.Source, Type: h.Event.Type, Trace: traceID(h.Event), Bytes: h.Event.Size(), Reference: h.Reference,
 		Leg: h.Leg.String(), Travel: h.Travel.String(),
 		Namespace: h.Channel.Namespace, Channel: h.Channel.Name, Subscription: h.Subscription.Name, Step: h.Subscription.StepName(),
-		Task: h.Task, Dest: h.Dest, Attempt: h.Result.Attempts, Status: h.Result.Status,
+		Task: h.Task, Began: begunOf(h.Began), Dest: h.Dest, Attempt: h.Result.Attempts, Status: h.Result.Status,
 		Pod: h.Pod, Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Event)
@@ -58,7 +59,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		l.Answer = string(why[:min(len(why), maxAnswer)])
 	}
 	if h.Result.Err != nil {
-		l.Error = h.Result.Err.Error()
+		l.Error, l.Abandoned = h.Result.Err.Error(), errors.Is(h.Result.Err, flow.ErrAbandoned)
 	}
 	if h.Result.Err != nil || h.Halt == flow.RunFaulted {
 		l.Answer = string(h.Result.Body[:min(len(h.Result.Body), maxAnswer)])

@@ -94,8 +94,7 @@ func (s *meters) tidy(now time.Time) {
 
 func (s *meters) read(c *adminapi.Choice) (all []adminapi.Activity) {
 	now := time.Now()
-	counted := time.Minute - meterPart + time.Duration(now.UnixNano()%int64(meterPart)) // the last part is under way
-	seconds := max(time.Second, min(counted, now.Sub(s.began))).Seconds()
+	seconds := secondsCounted(s.began, now)
 	s.all.Range(func(_, one any) bool {
 		m := one.(*meter)
 		if a := m.read(now); c.Has(m.flow, a.Channel, a.Subscription) && a.Calls > 0 {
@@ -105,6 +104,12 @@ func (s *meters) read(c *adminapi.Choice) (all []adminapi.Activity) {
 		return true
 	})
 	return all
+}
+
+// secondsCounted returns the time that the parts of the last minute cover.
+func secondsCounted(began, now time.Time) float64 {
+	counted := time.Minute - meterPart + time.Duration(now.UnixNano()%int64(meterPart)) // the last part is under way
+	return max(time.Second, min(counted, now.Sub(began))).Seconds()
 }
 
 func newMeter(c *channel.Channel, s *channel.Subscription, now time.Time) *meter {

@@ -37,6 +37,7 @@ type Metrics struct {
 	risk        prometheus.Histogram
 	unwanted    *prometheus.CounterVec
 	joined      *prometheus.CounterVec
+	tasks       *taskMeters
 	types       types
 	series      hopSeriesCache
 }
@@ -51,6 +52,7 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 	m := &Metrics{
 		hops:   hops,
 		joined: newJoined(),
+		tasks:  newTaskMeters(r),
 		ingress: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "sidestep_ingress_events_total",
 			Help: "Requests at ingress by channel and HTTP status.",
@@ -200,6 +202,9 @@ var statusLabels = func() (all [600]string) {
 
 // Hop implements channel.Observer.
 func (m *Metrics) Hop(h *channel.Hop) {
+	if h.Task != "" || h.Began != nil {
+		m.tasks.hop(h)
+	}
 	if h.Halt != "" { // no attempt to count
 		m.remember(h, nil)
 		return

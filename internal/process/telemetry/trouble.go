@@ -120,7 +120,7 @@ func newTrouble(l *slog.Logger) *trouble {
 
 func (t *trouble) hop(h *channel.Hop) {
 	err := h.Result.Err
-	if h.Task != "" && h.Pause <= 0 { // its workflow deals with a failure, or fails in a hop of its own
+	if h.IsTaskCall() && h.Pause <= 0 { // its workflow deals with a failure, or fails in a hop of its own
 		err = nil
 	}
 	if err == nil && t.open.Load() == 0 {

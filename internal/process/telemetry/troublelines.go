@@ -236,7 +236,7 @@ func fault(h *channel.Hop) string {
 	switch {
 	case h.Stores:
 		return "does not take an event"
-	case h.Subscription != nil && h.Subscription.Workflow != nil && h.Task == "" && h.Leg == channel.ToStep:
+	case h.Subscription != nil && h.Subscription.Workflow != nil && !h.IsTaskCall() && h.Leg == channel.ToStep:
 		return "meets an error that it does not catch" // whose text may have the event's data
 	case errors.Is(r.Err, egress.ErrReply):
 		return "answers wrongly (" + adminapi.Why(r.Status, r.Err.Error(), "") + ")"

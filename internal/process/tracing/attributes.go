@@ -76,6 +76,9 @@ func describeHop(s trace.Span, h *channel.Hop) {
 			semconv.MessagingDestinationSubscriptionName(h.Subscription.FullName()),
 			attribute.String("sidestep.travel", h.Travel.String()))
 	}
+	if h.Task != "" {
+		all = append(all, attribute.String("sidestep.task", h.Task))
+	}
 	if h.Pod != "" {
 		all = append(all, attribute.String("sidestep.pod", h.Pod))
 	}

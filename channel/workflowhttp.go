@@ -69,8 +69,6 @@ func (c *workflowCall) callOperation(ctx context.Context) {
 	switch request, err := document.Request(c.effect.Operation); {
 	case err != nil:
 		c.refuse(err)
-	case workflow.IsLinkLocal(request.URL) && !workflow.Allows(c.step.Workflow.Hosts, request.URL):
-		c.refuse(workflow.ConfigurationError("the OpenAPI document names the link-local address %s", request.URL.Host))
 	default:
 		c.callHTTP(ctx, request, c.key)
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
@@ -58,8 +59,13 @@ const PlaceWait = time.Second
 
 // Call implements Caller.
 func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (response *Response, res Result) {
-	server := Target{URL: call.URL.Scheme + "://" + call.URL.Host + "/" + url.PathEscape(call.Lane)}
+	server := Target{URL: call.URL.Scheme + "://" + call.URL.Host + "/" + url.PathEscape(call.Lane), LimitKey: forCalls}
 	e, err := c.endpoint(&server)
+	if err == nil && !e.lean { // a proxy may dial in our place
+		if to, notAddress := netip.ParseAddrPort(e.pool.addr); notAddress == nil {
+			err = c.mayCall(to)
+		}
+	}
 	if err != nil {
 		return nil, Result{Err: err}
 	}
@@ -78,6 +84,9 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		err = c.callLean(ctx, e, &x, t)
 	} else {
 		err = x.callFull(ctx, e, t)
+	}
+	if forbidden := (forbiddenError{}); errors.As(err, &forbidden) {
+		err = forbidden // and no ErrDial, which is worth another attempt
 	}
 	if err == nil {
 		response, res = &x.Response, x.result()
@@ -124,6 +133,7 @@ func (x *callExchange) fields(add func(name, value string)) {
 			add(name, value)
 		}
 	}
+	addUnlessGiven(CallHeader, "workflow")
 	addUnlessGiven("user-agent", userAgent)
 	addUnlessGiven("idempotency-key", x.IdempotencyKey)
 	for _, field := range x.Extra {

@@ -12,7 +12,6 @@ import (
 	"net/url"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -173,6 +172,9 @@ type Config struct {
 	// Refuse returns an error if connections to a resolved address of a target are forbidden. A nil
 	// func allows all addresses.
 	Refuse func(to netip.AddrPort) error
+	// RefuseCalls is a Refuse that only a Call asks. No Call reaches a link-local address. Behind a proxy, only
+	// addresses that a URL spells out are checked.
+	RefuseCalls func(to netip.AddrPort) error
 	// Direct chooses the server for an event to a step, or to several steps in one pod, in place of the
 	// load balancer behind the URL. host is the URL's host. It is called only for plain http without a
 	// proxy, and must not block. If Direct is nil or returns nil, the event goes to the URL.
@@ -194,11 +196,7 @@ func (c Config) withDefaults() Config {
 		c.IdleTimeout = 90 * time.Second
 	}
 	if c.Dial == nil {
-		d := &net.Dialer{Timeout: c.DialTimeout}
-		if c.Refuse != nil {
-			d.Control = c.mayDial
-		}
-		c.Dial = d.DialContext
+		c.Dial = (&net.Dialer{Timeout: c.DialTimeout, ControlContext: c.mayDial}).DialContext
 	}
 	if c.Proxy == nil {
 		c.Proxy = http.ProxyFromEnvironment
@@ -249,15 +247,6 @@ func New(c Config) *Client {
 	cl.stopped.Add(1)
 	go cl.reap()
 	return cl
-}
-
-// mayDial is net.Dialer.Control, which is called for each address that a host name has.
-func (c *Config) mayDial(_, address string, _ syscall.RawConn) error {
-	to, err := netip.ParseAddrPort(address)
-	if err != nil {
-		return err
-	}
-	return c.Refuse(to)
 }
 
 // Close closes the idle connections, and busy connections as soon as their attempts end. Attempts
@@ -327,7 +316,12 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 		e.host, e.path, e.filter = cmp.Or(t.Host, u.Host), u.RequestURI(), isFilter(u)
 		proxy, err := c.Proxy(&http.Request{URL: u})
 		e.lean = u.Scheme == "http" && proxy == nil && err == nil && u.User == nil
-		if e.standard, e.err = c.transportsFor(t.CACerts); e.err == nil {
+		if t.LimitKey == forCalls && proxy == nil {
+			e.standard, e.err = c.callTransports()
+		} else {
+			e.standard, e.err = c.transportsFor(t.CACerts)
+		}
+		if e.err == nil {
 			e.pool, e.lane = c.poolFor(hostPort(u), t.LimitKey), new(lane)
 			if t.Rate > 0 {
 				e.paced = newQueue()

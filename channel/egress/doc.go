@@ -18,7 +18,8 @@
 //
 // # Other services for the engine
 //
-//   - Caller.Call, in call.go: any other HTTP request, for workflows, with the same limiter and connections
+//   - Caller.Call, in call.go: any other HTTP request, for workflows, with the same limiter. forbidden.go has the
+//     addresses that it may not reach
 //   - Pacer.Turn, in pacer.go: whether a step with a rate may get one more event now
 //   - Retryable and Policy.Pause, in backoff.go: whether another attempt may turn out better, and how
 //     long it has to wait

@@ -61,6 +61,9 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 	p := c.pools[key]
 	if p == nil {
 		p = newPool(addr, c.Dial, c.MaxConnsPerHost)
+		if limitKey == forCalls { // the server's places are the same for calls and events
+			p.dial, p.limiter = dialForCalls(c.Dial), c.pool(addr).limiter
+		}
 		c.pools[key] = p
 	}
 	return p

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"net"
-	"net/netip"
 	"net/url"
 	"regexp"
 	"slices"
@@ -388,10 +387,4 @@ func Allows(allowed []string, u *url.URL) bool {
 		domain, isWildcard := strings.CutPrefix(name, "*.")
 		return (host == name || isWildcard && strings.HasSuffix(host, "."+domain)) && (port == only || only == "" && (port == "80" || port == "443"))
 	})
-}
-
-// IsLinkLocal reports whether a URL has a link-local address, where clouds serve their credentials.
-func IsLinkLocal(u *url.URL) bool {
-	address, err := netip.ParseAddr(u.Hostname())
-	return err == nil && address.Unmap().IsLinkLocalUnicast()
 }

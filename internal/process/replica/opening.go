@@ -33,7 +33,7 @@ func (r *Replica) Opening(progress func() string, add map[string]http.Handler, f
 		http.Error(w, text, http.StatusServiceUnavailable)
 	})
 	l := &borrowedListener{Listener: r.admin}
-	admin := &http.Server{Handler: panics.Handler(r.Logger, mux), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout}
+	admin := &http.Server{Handler: panics.Handler(r.Logger, notForWorkflows(mux)), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout}
 	over := make(chan error, 1)
 	go func() { over <- admin.Serve(shortage.Listener(l, r.Logger)) }()
 	err := f()

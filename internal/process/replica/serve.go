@@ -46,7 +46,7 @@ func (r *Replica) Serve(ctx context.Context, life Life) error {
 	s := &serving{Replica: r, life: life, failed: make(chan error, 3)}
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer s.running.Wait()
-	admin := s.server(panics.Handler(r.Logger, r.adminHandler(&life)))
+	admin := s.server(panics.Handler(r.Logger, notForWorkflows(r.adminHandler(&life))))
 	admin.BaseContext = func(net.Listener) context.Context { return work }
 	s.start(admin.Serve, shortage.Listener(r.admin, r.Logger))
 

@@ -1,0 +1,43 @@
+package replica
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+)
+
+// refuseAdmin returns an egress.Config.RefuseCalls that keeps workflows from the admin server, which may trust all its callers.
+func refuseAdmin(listens net.Addr) func(to netip.AddrPort) error {
+	admin := listens.(*net.TCPAddr).AddrPort()
+	own := admin.Addr().Unmap()
+	return func(to netip.AddrPort) error {
+		ip := to.Addr().Unmap().WithZone("")
+		if to.Port() == admin.Port() && (ip == own || ip.IsUnspecified() || own.IsUnspecified() && isOfThisMachine(ip)) {
+			return fmt.Errorf("%s is the dispatcher's admin address", to)
+		}
+		return nil
+	}
+}
+
+func isOfThisMachine(ip netip.Addr) bool {
+	all, _ := net.InterfaceAddrs() // without them, notForWorkflows still refuses the request
+	return ip.IsLoopback() || slices.ContainsFunc(all, func(a net.Addr) bool {
+		network, is := a.(*net.IPNet)
+		return is && network.IP.Equal(ip.AsSlice())
+	})
+}
+
+// notForWorkflows refuses the calls that no address gives away: those of other dispatchers, and through a Service or a proxy.
+func notForWorkflows(admin http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Values(egress.CallHeader) != nil {
+			http.Error(w, "workflows may not call a dispatcher's admin address", http.StatusForbidden)
+			return
+		}
+		admin.ServeHTTP(w, r)
+	})
+}

@@ -31,6 +31,8 @@ type Config struct {
 	Listen string
 	// Admin serves the page of flows, the API and metrics, to anyone who reaches it. Default: 127.0.0.1:9090.
 	Admin string
+	// Secrets is a folder with the files NAMESPACE/NAME/KEY of the secrets that workflows may use. Default: none.
+	Secrets string
 	// Drain is how long calls in progress may take once the context has ended. Default: 30 s.
 	Drain time.Duration
 	// Ready is called for each flow, Broker and channel once its address takes events, also for
@@ -66,6 +68,6 @@ func Run(ctx context.Context, c Config) error {
 	return standalone.Run(ctx, standalone.Config{
 		Paths: c.Files, Data: c.Data, Listen: cmp.Or(c.Listen, "127.0.0.1:8080"), Admin: cmp.Or(c.Admin, "127.0.0.1:9090"),
 		Drain: cmp.Or(c.Drain, 30*time.Second), Announce: c.Ready, Logger: cmp.Or(c.Logger, slog.Default()), Guest: true,
-		Clients: standalone.Clients{Kafka: c.Kafka, Buckets: c.Buckets, Traces: c.Traces},
+		Secrets: c.Secrets, Clients: standalone.Clients{Kafka: c.Kafka, Buckets: c.Buckets, Traces: c.Traces},
 	})
 }

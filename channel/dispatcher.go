@@ -44,6 +44,8 @@ type Config struct {
 	Claims *Claims
 	// Pods runs steps that share a pod; nil: none do.
 	Pods Pods
+	// Secrets are for the calls of workflows; nil: there are none.
+	Secrets Secrets
 	// Tuning has the settings that Dispatcher.Tune can change later.
 	Tuning Tuning
 	// Window is the most records of one subscription in flight. 0: 256.

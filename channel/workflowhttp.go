@@ -2,6 +2,8 @@ package channel
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"net/url"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
@@ -11,33 +13,83 @@ import (
 
 // destinationOf checks that a request is allowed, and returns its URL as it may be shown.
 func (w *stint) destinationOf(r *workflow.Request) (string, error) {
-	if !workflow.Allows(w.step.Workflow.Hosts, r.URL) {
-		return "", workflow.ConfigurationError("the host %s is not allowed: add it to sidestep.dev/allow-hosts in document.metadata", r.URL.Host)
+	return withoutQuery(r.URL), checkHost(w.step.Workflow.Hosts, r.URL)
+}
+
+func checkHost(allowed []string, u *url.URL) error {
+	if !workflow.Allows(allowed, u) {
+		return workflow.ConfigurationError("the host %s is not allowed: add it to sidestep.dev/allow-hosts in document.metadata", u.Host)
 	}
-	return withoutQuery(r.URL), nil
+	return nil
 }
 
 // withoutQuery returns a URL as it may be shown: a query may have a key in it.
 func withoutQuery(u *url.URL) string { return u.Scheme + "://" + u.Host + u.EscapedPath() }
 
 func (c *workflowCall) callHTTP(ctx context.Context, r *workflow.Request, key string) {
-	caller, able := c.d.Sender.(egress.Caller)
-	if !able {
-		c.refuse(workflow.ConfigurationError("this program's Sender makes no plain HTTP calls"))
-		return
+	if r.Credentials == nil {
+		c.send(ctx, r, key)
+	} else if access, err := c.resolve(ctx, r.Credentials); err != nil {
+		c.failBefore(err)
+	} else {
+		c.sendWith(ctx, access, r, key)
 	}
-	call := egress.Call{
-		Method: r.Method, URL: r.URL, Header: r.Header, Body: r.Body, MaxAnswer: workflow.MaxData,
-		Lane:    c.step.UID + c.effect.Task,
+}
+
+// sendWith adds credentials to a request, and keeps them out of all that is told of the call.
+func (c *workflowCall) sendWith(ctx context.Context, access *workflow.Access, open *workflow.Request, key string) {
+	for refused := ""; ; {
+		var token string
+		var isOld bool
+		var err error
+		if access.NeedsToken() {
+			if token, isOld, err = c.token(ctx, access, refused); err != nil {
+				c.failBefore(err)
+				return
+			}
+			access.UseToken(token)
+		}
+		r, err := access.Apply(open)
+		if err != nil {
+			c.failBefore(err)
+			return
+		}
+		c.send(ctx, r, key)
+		if c.result.Status != http.StatusUnauthorized || !isOld || refused != "" {
+			c.outcome.Request = open
+			c.hide(&access.Mask)
+			return
+		}
+		refused = token // it may have been revoked before its time, and the server has done nothing
+	}
+}
+
+// send makes a request as it is, and sets result and outcome.
+func (c *workflowCall) send(ctx context.Context, r *workflow.Request, key string) {
+	var response *egress.Response
+	response, c.result = c.exchange(ctx, r, &egress.Call{
+		MaxAnswer: workflow.MaxData, Lane: c.step.UID + c.effect.Task,
 		Reserve: func(n int) error { return c.memory.take(ctx, n) },
 		Request: egress.Request{IdempotencyKey: key, Once: c.effect.Once, Called: &c.hops.underWay.called},
-	}
-	call.Extra = traceFields(c.hops.hop.Event.Transport)
-	var response *egress.Response
-	response, c.result = caller.Call(ctx, &call, c.d.timeout(c.step))
+	})
 	if c.outcome = (workflow.Outcome{Status: c.result.Status, Request: r}); response != nil {
 		c.outcome.Header, c.outcome.ContentType, c.outcome.Data = response.Header, response.Header["content-type"], response.Body
 	}
+}
+
+// exchange makes a request with the options of call.
+func (c *workflowCall) exchange(ctx context.Context, r *workflow.Request, call *egress.Call) (*egress.Response, egress.Result) {
+	caller, able := c.d.Sender.(egress.Caller)
+	if !able {
+		return nil, egress.Result{Err: workflow.ConfigurationError("this program's Sender makes no plain HTTP calls")}
+	}
+	call.Method, call.URL, call.Header, call.Body = r.Method, r.URL, r.Header, r.Body
+	call.Extra = traceFields(c.hops.hop.Event.Transport)
+	response, res := caller.Call(ctx, call, c.d.timeout(c.step))
+	if errors.Is(res.Err, egress.ErrForbidden) {
+		res.Err = workflow.ConfigurationError("workflows may not call %s: %v", r.URL.Host, res.Err)
+	}
+	return response, res
 }
 
 // traceFields leaves out the sender's other fields, such as baggage: the server may be a stranger's.
@@ -52,11 +104,17 @@ func traceFields(transport []event.Attribute) (fields []event.Attribute) {
 
 // callOperation fetches the OpenAPI document unless that is known, and makes the request that it describes.
 func (c *workflowCall) callOperation(ctx context.Context) {
-	fetch := c.effect.Request
-	name := documentName{c.step.UID, c.step.Workflow.Definition, fetch.URL.String(), fetch.Header["authorization"]}
-	document, err := c.d.workflows.documents.get(name), error(nil)
+	fetch, access, err := c.effect.Request, new(workflow.Access), error(nil)
+	if fetch.Credentials != nil {
+		if access, err = c.resolve(ctx, fetch.Credentials); err != nil {
+			c.failBefore(err)
+			return
+		}
+	}
+	name := documentName{c.step.UID, c.step.Workflow.Definition, fetch.URL.String(), access.Identity()}
+	document := c.d.workflows.documents.get(name)
 	if document == nil {
-		if c.callHTTP(ctx, fetch, ""); c.result.Err != nil {
+		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil {
 			return
 		}
 		c.d.workflows.compute(func() { document, err = workflow.ParseDocument(c.outcome.Data, fetch.URL) })
@@ -66,10 +124,9 @@ func (c *workflowCall) callOperation(ctx context.Context) {
 		}
 		c.d.workflows.documents.put(name, document, len(c.outcome.Data))
 	}
-	switch request, err := document.Request(c.effect.Operation); {
-	case err != nil:
+	if request, err := document.Request(c.effect.Operation); err != nil {
 		c.refuse(err)
-	default:
+	} else {
 		c.callHTTP(ctx, request, c.key)
 	}
 }

@@ -2,6 +2,7 @@ package channel
 
 import (
 	"context"
+	"crypto/sha256"
 	"io"
 	"runtime"
 	"sync"
@@ -18,10 +19,16 @@ type workflows struct {
 	computing chan struct{} // an element for each run that the interpreter works on
 	programs  cache[string, workflow.Program]
 	documents cache[documentName, workflow.Document]
+	tokens    tokens
+	// moving is held while a dead run gets the newest definition. The budget does not count its memory, so it is one at a time.
+	moving sync.Mutex
 }
 
 // documentName says for which workflow an OpenAPI document was fetched, and how. An edit of the workflow fetches it anew.
-type documentName struct{ uid, definition, url, login string }
+type documentName struct {
+	uid, definition, url string
+	login                [sha256.Size]byte
+}
 
 // mostComputing bounds the memory that expressions use while they run, which the budget does not count.
 const mostComputing = 8

@@ -66,6 +66,7 @@ func standaloneFlags(args []string, stderr io.Writer) (standalone.Config, error)
 		"drop the events of flows that the files no longer name, once they had dispatch.drainOnDelete to be delivered; without it they wait")
 	flags.StringVar(&c.Key, "key", "",
 		"`FILE` of a key for processes that run the same files on one external broker, each with its own --data, or after one is lost; made if it is absent")
+	flags.StringVar(&c.Secrets, "secrets", "", "`FOLDER` with the files NAMESPACE/NAME/KEY of the secrets that workflows may use")
 	flags.Var((*duration)(&c.Drain), "drain", "`DURATION` that what is in flight may take when told to stop")
 	flags.String(replayFlag, "", replayUsage) // see runReplay
 	flags.StringVar(&c.SlipKey, "slip-key", "", "`FILE` of the Ed25519 key that signs slips, made if it is absent")

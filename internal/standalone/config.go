@@ -30,6 +30,8 @@ type Config struct {
 	// Key is the file of the key that this process shares with others that run the same files on the
 	// same external broker. It is made if it is absent; "" for none.
 	Key string
+	// Secrets is the folder of the secrets that workflows may use; "" for none.
+	Secrets string
 	// JSON prints addresses as one JSON object a line instead of text.
 	JSON bool
 	// DiscardRemoved discards the events of flows that the files no longer name, if they cannot be
@@ -80,6 +82,9 @@ func (c *Config) Validate() error {
 	}
 	if c.Listen == "" || c.Admin == "" {
 		errs = append(errs, errors.New("an address to listen on is empty: want host:port"))
+	}
+	if info, err := os.Stat(c.Secrets); c.Secrets != "" && (err != nil || !info.IsDir()) {
+		errs = append(errs, fmt.Errorf("the secrets %s are no folder: want one with the files NAMESPACE/NAME/KEY", c.Secrets))
 	}
 	if c.Drain < 0 {
 		errs = append(errs, fmt.Errorf("drain is %v: want 0s or more", c.Drain))

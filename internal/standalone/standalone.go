@@ -300,6 +300,7 @@ func (p *process) openEngine(payloads *channel.Claims) error {
 		Backend: p.brokers.swap, Key: keys[0].Bytes,
 		Claims: payloads, Links: p.claims.Room().Handler(),
 		SlipKey:   p.slipKey,
+		Secrets:   secretsIn(p.Secrets),
 		Settings:  settings.Of(&p.set.Config),
 		HeadStart: p.brokers.headStart(&p.set.Config),
 		Tracer:    p.tracer.Engine(),

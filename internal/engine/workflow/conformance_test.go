@@ -45,8 +45,8 @@ func TestExamplesOfTheSpecification(t *testing.T) {
 			t.Errorf("%s is refused without saying what to use instead: %v", name, err)
 		}
 	}
-	if t.Logf("%d of %d examples load", loaded, len(examples)); loaded < 32 {
-		t.Error("want at least 32")
+	if t.Logf("%d of %d examples load", loaded, len(examples)); loaded < 36 {
+		t.Error("want at least 36")
 	}
 }
 
@@ -84,6 +84,9 @@ func performAt(t *testing.T, server *httptest.Server) func(*Effect) Outcome {
 	send := func(r *Request) Outcome {
 		if "http://"+r.URL.Host != server.URL {
 			t.Fatalf("the scenario calls %s, which has no stand-in", r.URL.Host)
+		}
+		if r.Credentials != nil {
+			r, _ = sent(t, r, nil)
 		}
 		request, _ := http.NewRequestWithContext(t.Context(), r.Method, r.URL.String(), nil)
 		for name, value := range r.Header {

@@ -22,6 +22,8 @@
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go
 //	outline.go              the paths of tasks, and the shape of a definition for people
+//	secrets.go              what a request gets only when it is sent: login.go, oauth.go; mask.go hides it in the answer
+//	newest.go               moves a faulted run to a corrected definition
 //	expression.go           jq, and values with jq in them
 //	limits.go, jqguard.go   what a run may use, and how jq is held to that
 //

@@ -31,9 +31,10 @@ type expression struct {
 	text      string
 	code      *gojq.Code
 	variables []string // that code wants, in this order
+	secrets   []string // that it reads
 }
 
-var standardVariables = []string{"$context", "$input", "$output", "$task", "$workflow", "$runtime"}
+var standardVariables = []string{"$context", "$input", "$output", "$task", "$workflow", "$runtime", secretsVariable}
 
 // anyVariable among the compiler's variables makes all names known.
 const anyVariable = "*"
@@ -114,9 +115,14 @@ func (c *compiler) expression(n node) *expression {
 	}
 	e := new(expression)
 	e.text, _ = unwrap(text)
-	if err := e.compile(slices.Concat(standardVariables, c.variables)); err != nil && innerExpression.MatchString(e.text) {
+	switch err := e.compile(slices.Concat(standardVariables, c.variables)); {
+	case err == nil:
+		e.secrets = c.secretsOf(n, e)
+	case innerExpression.MatchString(e.text):
 		n.problem("%s", WholeValue)
-	} else if err != nil {
+	case dashedSecret.MatchString(e.text):
+		n.problem("jq takes '-' for a minus: write $secrets[%q]", dashedSecret.FindStringSubmatch(e.text)[1])
+	default:
 		n.problem("%v", err)
 	}
 	return e
@@ -159,6 +165,8 @@ func (e *expression) fill(at *activation, input any) (result any, err error) {
 			return nil, at.meter.exceeded
 		case !more:
 			return result, nil
+		case failed && e.secrets != nil: // jq quotes the value, or its beginning
+			return nil, expressionError("%.100s: has failed; the reason may have a secret in it, and is not shown", e.text)
 		case failed:
 			return nil, expressionError("%.100s: %v", e.text, failure)
 		case n > 0:
@@ -197,6 +205,11 @@ func (at *activation) fill(t template, input *value) (any, error) {
 }
 
 func (at *activation) lookUp(name string) any {
+	for v := at.scope.variables; v != nil; v = v.outer {
+		if v.name == name {
+			return v.data
+		}
+	}
 	switch root := at.state.Root; name {
 	case meterVariable:
 		return &at.meter
@@ -218,11 +231,7 @@ func (at *activation) lookUp(name string) any {
 	case "$runtime":
 		return map[string]any{"name": "Sidestep", "metadata": map[string]any{}}
 	}
-	v := at.scope.variables
-	for v.name != name { // the compiler has seen to it that it is there
-		v = v.outer
-	}
-	return v.data
+	return nil // the compiler has seen to it that there is no other name
 }
 
 // data returns the moment as expressions see it.

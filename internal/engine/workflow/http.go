@@ -2,7 +2,6 @@ package workflow
 
 import (
 	"cmp"
-	"encoding/base64"
 	"errors"
 	"maps"
 	"net"
@@ -18,11 +17,13 @@ type Request struct {
 	URL    *url.URL
 	Header map[string]string // names in lower case
 	Body   []byte
+	// Credentials, unless nil, are to be added when the request is sent.
+	Credentials *Credentials
 }
 
 type httpCall struct {
 	endpoint endpoint
-	with     template // method, headers, query and body
+	with     template // method, body, and the headers and query that read no secret
 	answers  answerOptions
 }
 
@@ -33,8 +34,8 @@ type answerOptions struct {
 }
 
 type endpoint struct {
-	uri   template
-	login template // nil: none
+	uri         template
+	credentials *credentialsTemplate // nil: none
 }
 
 func (c *compiler) httpCall(n node) body {
@@ -53,7 +54,16 @@ func (c *compiler) httpCall(n node) body {
 			n.get("headers").get(name).problem("%s", err.Detail)
 		}
 	}
-	return effectBody{httpCall{c.endpoint(n.need("endpoint")), c.fields(n, "method", "headers", "query", "body"), c.answerOptions(n)}}
+	with := c.fields(n, "method", "body")
+	secretPart := func(key string) template {
+		open, secret := splitSecret(c.withSecrets(n.get(key)))
+		if open != nil {
+			with = append(with, member{key, open})
+		}
+		return secret
+	}
+	to := c.endpoint(n.need("endpoint"), secretPart("headers"), secretPart("query"))
+	return effectBody{httpCall{to, with, c.answerOptions(n)}}
 }
 
 // fields returns the template of an object with some fields of n.
@@ -78,11 +88,18 @@ var (
 	writtenOrigin = regexp.MustCompile(`(?i)(?:^|")(https?://[\w.:\[\]-]+)(?:[/?"]|$)`)
 )
 
-func (c *compiler) endpoint(n node) (e endpoint) {
-	uri := n
+// endpoint takes the headers and the query of its request that read secrets. They may be nil.
+func (c *compiler) endpoint(n node, headers, query template) endpoint {
+	uri, l := n, login{}
 	if n.isObject() {
-		uri, e.login = n.only("uri", "authentication").need("uri"), c.login(n.get("authentication"))
+		uri, l = n.only("uri", "authentication").need("uri"), c.login(n.get("authentication"))
 	}
+	c.checkURI(uri)
+	return endpoint{c.template(uri), newCredentials(l, headers, query)}
+}
+
+// checkURI also allows the hosts that the URI spells out.
+func (c *compiler) checkURI(uri node) {
 	text := as[string](uri, "a URL")
 	for _, found := range writtenOrigin.FindAllStringSubmatch(text, -1) {
 		if u, err := parseURL(found[1]); err == nil && !slices.Contains(c.program.Hosts, hostOf(u)) {
@@ -98,40 +115,9 @@ func (c *compiler) endpoint(n node) (e endpoint) {
 			uri.problem("%s", err.Detail)
 		}
 	}
-	e.uri = c.template(uri)
-	return e
 }
 
-// login returns the template of an object with a username and a password, or a token.
-func (c *compiler) login(n node) template {
-	if n.get("use").given {
-		if n = n.only("use").get("use").declared("authentications"); n.get("use").given {
-			n.problem("want basic or bearer")
-			return nil
-		}
-	}
-	n.only("basic", "bearer", "digest", "oauth2", "oidc")
-	for _, kind := range []string{"digest", "oauth2", "oidc"} {
-		n.get(kind).refuse("use basic or bearer; a call before this one can fetch the token")
-	}
-	if n.isObject() && len(object(n.data)) != 1 {
-		n.problem("want one of basic and bearer")
-	}
-	for kind, keys := range map[string][]string{"basic": {"username", "password"}, "bearer": {"token"}} {
-		switch fields := n.get(kind); {
-		case fields.get("use").given:
-			fields.get("use").refuse(noSecrets)
-		case fields.given:
-			for _, key := range keys {
-				fields.only(keys...).need(key)
-			}
-			return c.fields(fields, keys...)
-		}
-	}
-	return nil
-}
-
-// evaluate adds the fields uri and authorization to the arguments of a call.
+// evaluate adds the field uri, and the variables of the credentials, to the arguments of a call.
 func (e endpoint) evaluate(at *activation, arguments map[string]any) error {
 	uri, err := at.fill(e.uri, at.frame.Input)
 	if err != nil {
@@ -147,7 +133,15 @@ func (e endpoint) evaluate(at *activation, arguments map[string]any) error {
 		}
 	}
 	arguments["uri"] = text
-	arguments["authorization"], err = authorization(at, e.login)
+	e.credentials.remember(at, arguments)
+	return nil
+}
+
+// describe gives an effect its request.
+func (e endpoint) describe(effect *Effect, arguments map[string]any) (err error) {
+	if effect.Request, err = newRequest(arguments); err == nil {
+		effect.Request.Credentials = e.credentials.of(effect, arguments)
+	}
 	return err
 }
 
@@ -170,28 +164,6 @@ func expand(uri string, values map[string]any) (_ string, err error) {
 	}), err
 }
 
-// authorization returns the value of that header, "" without a login.
-func authorization(at *activation, login template) (string, error) {
-	if login == nil {
-		return "", nil
-	}
-	data, err := at.fill(login, at.frame.Input)
-	if err != nil {
-		return "", err
-	}
-	texts := map[string]string{}
-	for key, field := range object(data) {
-		var isScalar bool
-		if texts[key], isScalar = scalarText(field); !isScalar {
-			return "", expressionError("the %s of the login is %s, want a text", key, kindOf(field))
-		}
-	}
-	if token, isBearer := texts["token"]; isBearer {
-		return "Bearer " + token, nil
-	}
-	return "Basic " + base64.StdEncoding.EncodeToString([]byte(texts["username"]+":"+texts["password"])), nil
-}
-
 func (t httpCall) arguments(at *activation) (map[string]any, error) {
 	with, err := at.fill(t.with, at.frame.Input)
 	if err != nil {
@@ -200,15 +172,14 @@ func (t httpCall) arguments(at *activation) (map[string]any, error) {
 	return object(with), t.endpoint.evaluate(at, object(with))
 }
 
-func (t httpCall) describe(e *Effect, arguments map[string]any) (err error) {
-	e.Request, err = newRequest(arguments)
-	return err
+func (t httpCall) describe(e *Effect, arguments map[string]any) error {
+	return t.endpoint.describe(e, arguments)
 }
 
 // maxRequestHead bounds the URL of a request, and its header, in bytes.
 const maxRequestHead = 64 << 10
 
-// newRequest makes a request of the fields method, uri, query, headers, authorization and body.
+// newRequest makes a request of the fields method, uri, query, headers and body.
 func newRequest(arguments map[string]any) (*Request, error) {
 	text := func(key string) string {
 		s, _ := arguments[key].(string)
@@ -231,23 +202,27 @@ func newRequest(arguments map[string]any) (*Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	if login := text("authorization"); login != "" {
-		r.Header["authorization"] = login
-	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		r.Header[strings.ToLower(name)] = strings.Join(fields[name], ", ")
 	}
+	if err := r.checkHead(); err != nil {
+		return nil, err
+	}
+	return r, r.setBody(arguments["body"])
+}
+
+func (r *Request) checkHead() error {
 	size := len(r.URL.Path) + len(r.URL.RawQuery)
 	for name, value := range r.Header {
 		if err := checkField(name, value); err != nil {
-			return nil, err
+			return err
 		}
 		size += len(name) + len(value)
 	}
 	if size > maxRequestHead {
-		return nil, LimitError("the URL and the headers are longer than %d KiB", maxRequestHead>>10)
+		return LimitError("the URL and the headers are longer than %d KiB", maxRequestHead>>10)
 	}
-	return r, r.setBody(arguments["body"])
+	return nil
 }
 
 func (r *Request) setBody(data any) error {

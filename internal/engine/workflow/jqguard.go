@@ -60,8 +60,8 @@ func (e *expression) compile(known []string) error {
 		return nil
 	}
 	switch name, unknown := strings.CutPrefix(err.Error(), "variable not defined: "); {
-	case name == "$secrets" || name == "$authorization":
-		return fmt.Errorf("%s is not supported: %s", name, noSecrets)
+	case name == "$authorization":
+		return errors.New("$authorization is not supported: a run does not see its logins; give each call its authentication")
 	case unknown:
 		return fmt.Errorf("unknown variable %s%s", name, hint(name, known))
 	}

@@ -12,15 +12,15 @@ import (
 
 // Operation is the call of an operation of an OpenAPI document.
 type Operation struct {
-	id            string
-	parameters    map[string]any
-	authorization string
+	id          string
+	parameters  map[string]any
+	credentials *Credentials
 }
 
 type openAPICall struct {
 	document endpoint
-	with     template // operationId and parameters
-	login    template
+	with     template             // operationId and parameters
+	login    *credentialsTemplate // nil: none
 	answers  answerOptions
 }
 
@@ -30,8 +30,9 @@ func (c *compiler) openAPICall(n node) body {
 		as[map[string]any](parameters, "an object or an expression")
 	}
 	return effectBody{openAPICall{
-		document: c.endpoint(n.need("document").only("name", "endpoint").need("endpoint")),
-		with:     c.fields(n, "operationId", "parameters"), login: c.login(n.get("authentication")), answers: c.answerOptions(n),
+		document: c.endpoint(n.need("document").only("name", "endpoint").need("endpoint"), nil, nil),
+		with:     c.fields(n, "operationId", "parameters"), login: newCredentials(c.login(n.get("authentication")), nil, nil),
+		answers: c.answerOptions(n),
 	}}
 }
 
@@ -41,19 +42,15 @@ func (t openAPICall) arguments(at *activation) (map[string]any, error) {
 		return nil, err
 	}
 	arguments := object(with)
-	if arguments["login"], err = authorization(at, t.login); err != nil {
-		return nil, err
-	}
+	t.login.remember(at, arguments)
 	arguments["method"] = "GET"
 	return arguments, t.document.evaluate(at, arguments)
 }
 
-func (t openAPICall) describe(e *Effect, arguments map[string]any) (err error) {
-	e.Operation = &Operation{parameters: object(arguments["parameters"])}
+func (t openAPICall) describe(e *Effect, arguments map[string]any) error {
+	e.Operation = &Operation{parameters: object(arguments["parameters"]), credentials: t.login.of(e, arguments)}
 	e.Operation.id, _ = arguments["operationId"].(string)
-	e.Operation.authorization, _ = arguments["login"].(string)
-	e.Request, err = newRequest(arguments)
-	return err
+	return t.document.describe(e, arguments)
 }
 
 func (t openAPICall) result(_ map[string]any, o *Outcome) (any, error) { return t.answers.result(o) }
@@ -148,10 +145,14 @@ func (d *Document) request(o *Operation, method, path string, item, operation ma
 	if err != nil {
 		return nil, err
 	}
-	return newRequest(map[string]any{
+	r, err := newRequest(map[string]any{
 		"method": method, "uri": strings.TrimSuffix(d.server(item, operation), "/") + path,
-		"query": places["query"], "headers": places["header"], "body": body, "authorization": o.authorization,
+		"query": places["query"], "headers": places["header"], "body": body,
 	})
+	if err == nil {
+		r.Credentials = o.credentials
+	}
+	return r, err
 }
 
 func items(data any) []any {

@@ -16,7 +16,7 @@ var mistakes = []struct{ text, want string }{
 	{"do:\n- a: {set: 'halt'}", `jq has no function halt/0 here`},
 	{"do:\n- a: {set: '$_meter'}", `are reserved`},
 	{"do:\n- a: {set: 'test(.pattern)'}", `written out`},
-	{"do:\n- a: {set: $secrets.a}", `$secrets is not supported`},
+	{"do:\n- a: {set: $secrets.a}", `$secrets is only for the authentication, headers and query of a call`},
 	{"do:\n- a: {swich: []}", `line 3: do[0].a.swich: unknown field; did you mean "switch"?`},
 	{"do:\n- a:\n  set: '1'", `line 3: do[0]: want one name, with its fields indented beneath it`},
 	{"do:\n- a: {wait: 30s}", `line 3: do[0].a.wait: want a duration such as PT30S or {seconds: 30}, got "30s"`},

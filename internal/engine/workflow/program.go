@@ -19,6 +19,8 @@ type Program struct {
 	Schedule Schedule
 	// Hosts are the hosts that the definition spells out, each as host:port.
 	Hosts []string
+	// Secrets are the names in use.secrets.
+	Secrets []string
 	// Emits and Targets are the places that need a Broker, and a target with a name.
 	Emits, Targets []Place
 	// Literals are the texts that seem to have an expression within them, and are taken as they are.
@@ -45,10 +47,11 @@ type compiler struct {
 	problems Problems
 	misspelt map[string]bool // fields that are missing because of a typo that is reported
 
-	functions    map[string]*function
-	variables    []string // of the loops and catches around the task at hand
-	tasks        int
-	unrepeatable int // tasks so far, and calls of functions that have some
+	functions     map[string]*function
+	variables     []string // of the loops and catches around the task at hand
+	inCredentials bool     // $secrets is allowed
+	tasks         int
+	unrepeatable  int // tasks so far, and calls of functions that have some
 }
 
 // Parse compiles a file with one document in YAML or JSON. The error is of type Problems.
@@ -136,7 +139,7 @@ func (c *compiler) document(n node) {
 // use checks the entries of "use", also the ones that no task refers to.
 func (c *compiler) use(n node) {
 	n.only("authentications", "errors", "functions", "retries", "timeouts", "secrets", "extensions", "catalogs")
-	n.get("secrets").refuse(noSecrets)
+	c.declareSecrets(n.get("secrets"))
 	n.get("extensions").refuse("write the tasks out, or call a function of use.functions")
 	n.get("catalogs").refuse("copy the function into use.functions")
 	for _, entry := range n.get("functions").members() {
@@ -157,5 +160,3 @@ func (c *compiler) use(n node) {
 	}
 	c.variables = nil
 }
-
-const noSecrets = "there are no secrets; pass the value in the input, or call through a proxy that adds it"

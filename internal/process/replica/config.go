@@ -66,6 +66,8 @@ type Engine struct {
 	SlipKey ed25519.PrivateKey
 	// Egress of the client that calls steps. MaxReplyBytes and Payloads are derived from the other fields.
 	Egress egress.Config
+	// Secrets is channel.Config.Secrets.
+	Secrets channel.Secrets
 	// Settings are the initial settings; Use changes them.
 	Settings Settings
 	// Circle, if set, is flow.CircleObserver.Circled.

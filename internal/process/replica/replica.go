@@ -112,6 +112,7 @@ func (r *Replica) Open(e Engine) (err error) {
 		Key:       e.Key,
 		Claims:    e.Claims,
 		Pods:      pods,
+		Secrets:   e.Secrets,
 		Tuning:    set.Tuning,
 		Window:    set.Window,
 		Observer:  &observer{Metrics: r.metrics, history: r.history, entered: e.Entered, circled: e.Circle},

@@ -1,0 +1,150 @@
+package workflow
+
+import (
+	"cmp"
+	"encoding/base64"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// login is an authentication policy. The zero value is none.
+type login struct {
+	kind string // basic, bearer, oauth2 or oidc
+	// fields have paths as their keys, such as client.id. So have the keys of the secret, which stands for them unless it is "".
+	fields objectTemplate
+	secret string
+}
+
+// neededFields are the fields that each kind of login must have.
+var neededFields = map[string][]string{
+	"basic": {"username", "password"}, "bearer": {"token"},
+	"oauth2": {"authority", "client.id", "client.secret"}, "oidc": {"authority", "client.id", "client.secret"},
+}
+
+func (c *compiler) login(n node) (l login) {
+	const kinds = "basic, bearer, oauth2 and oidc"
+	if n.get("use").given {
+		if n = n.only("use").get("use").declared("authentications"); n.get("use").given {
+			n.problem("want one of " + kinds)
+			return l
+		}
+	}
+	n.only("basic", "bearer", "digest", "oauth2", "oidc").get("digest").refuse("use one of " + kinds)
+	if n.isObject() && len(object(n.data)) != 1 {
+		n.problem("want one of " + kinds)
+	}
+	for _, kind := range slices.Sorted(maps.Keys(neededFields)) {
+		switch fields := n.get(kind); {
+		case !fields.given:
+		case fields.get("use").isString():
+			l = login{kind: kind, secret: fields.only("use").get("use").text()}
+			c.checkSecret(fields.get("use"), l.secret)
+		case kind == "oauth2" || kind == "oidc":
+			l = login{kind: kind, fields: c.clientFields(fields, kind)}
+		default:
+			l = login{kind: kind}
+			for _, key := range neededFields[kind] {
+				l.fields = c.addField(l.fields, key, fields.only(neededFields[kind]...).need(key))
+			}
+		}
+	}
+	return l
+}
+
+// addField adds the field of a login at n, unless that is left out.
+func (c *compiler) addField(fields objectTemplate, path string, n node) objectTemplate {
+	if !n.given {
+		return fields
+	}
+	return append(fields, member{path, c.withSecrets(n)})
+}
+
+// logIn sets the authorization, or the client that gets a token for it.
+func (r *resolution) logIn(l login) error {
+	if l.kind == "" {
+		return nil
+	}
+	fields, err := r.fieldsOf(l)
+	if err != nil {
+		return err
+	}
+	switch l.kind {
+	case "basic":
+		r.authorization = basic(fields["username"], fields["password"])
+	case "bearer":
+		r.authorization = "Bearer " + fields["token"]
+	default:
+		return r.setClient(l, fields)
+	}
+	if l.secret != "" || readsSecrets(l.fields) {
+		r.Mask.add(r.authorization)
+	}
+	return nil
+}
+
+func basic(username, password string) string {
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(username+":"+password))
+}
+
+// fieldsOf returns the fields of a login as texts. A list has spaces between its items.
+func (r *resolution) fieldsOf(l login) (map[string]string, error) {
+	if l.secret != "" {
+		return r.fieldsInSecret(l)
+	}
+	data, err := r.at.fill(l.fields, r.input)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := newValue(data, "the login"); err != nil {
+		return nil, err
+	}
+	fields := map[string]string{}
+	for _, m := range l.fields {
+		field := object(data)[m.key]
+		if text, _ := scalarText(field); isCredential(m.key, text) {
+			if err := r.hide(m.template, field); err != nil {
+				return nil, err
+			}
+		}
+		parts := []any{field}
+		if list, isList := field.([]any); isList && (m.key == "scopes" || m.key == "audiences") {
+			parts = list
+		}
+		texts := make([]string, len(parts))
+		for i, part := range parts {
+			var isScalar bool
+			if texts[i], isScalar = scalarText(part); !isScalar {
+				return nil, expressionError("the %s of the login is %s, want a text", m.key, kindOf(part))
+			}
+		}
+		fields[m.key] = strings.Join(texts, " ")
+		if _, written := m.template.(literal); written && m.key == "authority" {
+			if fields[m.key], err = expand(fields[m.key], object(r.input.data)); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return fields, nil
+}
+
+func (r *resolution) fieldsInSecret(l login) (_ map[string]string, err error) {
+	fields := r.secrets[l.secret]
+	for _, key := range neededFields[l.kind] {
+		if _, given := fields[key]; !given {
+			err = cmp.Or(err, error(r.lacks(l.secret, "the login needs the key "+key)))
+		} else if isCredential(key, fields[key]) {
+			r.Mask.add(fields[key])
+		}
+	}
+	return fields, err
+}
+
+// keyAsName is the least length of a username that is taken for an API key, in bytes.
+const keyAsName = 20
+
+// isCredential reports whether a field of a login proves who calls. Names, addresses and scopes are not hidden: answers have words
+// such as "orders" anyway, and would be spoilt.
+func isCredential(path, text string) bool {
+	return path == "password" || path == "token" || path == "client.secret" || path == "username" && len(text) >= keyAsName
+}

@@ -1,0 +1,115 @@
+package workflow
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"html"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Mask hides secrets in what a server says, which may repeat the request. The zero value hides nothing.
+type Mask struct {
+	texts []string // the longest first, so that none is left in part
+}
+
+const (
+	hidden = "***"
+	// shortestHidden spares texts such as "1" or "eu", which any answer has by chance.
+	shortestHidden = 4
+)
+
+// add hides a secret, also as it is escaped for JSON, a URL or HTML.
+func (m *Mask) add(secret string) {
+	if len(secret) < shortestHidden || slices.Contains(m.texts, secret) {
+		return
+	}
+	inQuery := url.QueryEscape(secret)
+	for _, text := range []string{
+		secret, inJSON(secret), strings.ReplaceAll(inJSON(secret), "/", `\/`), html.EscapeString(secret),
+		inQuery, strings.ReplaceAll(inQuery, "+", "%20"), url.PathEscape(secret),
+	} {
+		if !slices.Contains(m.texts, text) {
+			m.texts = append(m.texts, text)
+		}
+	}
+	slices.SortStableFunc(m.texts, func(a, b string) int { return len(b) - len(a) })
+	for _, scheme := range []string{"Basic ", "Bearer "} {
+		if rest, has := strings.CutPrefix(secret, scheme); has {
+			m.add(rest)
+		}
+	}
+}
+
+// inJSON returns a text as it stands between the quotes of a string.
+func inJSON(text string) string {
+	quoted := encode(text)
+	return string(quoted[1 : len(quoted)-1])
+}
+
+// IsEmpty reports whether there is nothing to hide.
+func (m *Mask) IsEmpty() bool { return len(m.texts) == 0 }
+
+// Text returns a text without the secrets.
+func (m *Mask) Text(text string) string {
+	for _, secret := range m.texts {
+		text = strings.ReplaceAll(text, secret, hidden)
+	}
+	return text
+}
+
+// Body returns the body of an answer without the secrets. JSON stays valid, and a body without secrets stays as it is.
+func (m *Mask) Body(body []byte) []byte {
+	plain := slices.ContainsFunc(m.texts, func(secret string) bool { return bytes.Contains(body, []byte(secret)) })
+	if m.IsEmpty() || !plain && !bytes.Contains(body, []byte(`\`)) { // JSON may escape any letter
+		return body
+	}
+	data, err := decode(body)
+	if err != nil {
+		return []byte(m.Text(string(body)))
+	}
+	found := false
+	if data = m.inData(data, &found); found {
+		return encode(data)
+	}
+	return body
+}
+
+func (m *Mask) inData(data any, found *bool) any {
+	inText := func(text string) string {
+		without := m.Text(text)
+		*found = *found || without != text
+		return without
+	}
+	switch v := data.(type) {
+	case string:
+		return inText(v)
+	case json.Number:
+		if slices.Contains(m.texts, string(v)) {
+			return inText(string(v))
+		}
+	case []any:
+		for i, item := range v {
+			v[i] = m.inData(item, found)
+		}
+	case map[string]any:
+		members := make(map[string]any, len(v))
+		for key, member := range v {
+			members[inText(key)] = m.inData(member, found)
+		}
+		return members
+	}
+	return data
+}
+
+// inError returns an *Error without the secrets.
+func (m *Mask) inError(err error) error {
+	if fault := (*Error)(nil); errors.As(err, &fault) {
+		own := *fault
+		own.Detail = m.Text(own.Detail)
+		return &own
+	}
+	return err
+}

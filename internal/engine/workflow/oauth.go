@@ -1,0 +1,210 @@
+package workflow
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// client gets tokens by the client credentials grant of OAuth 2.0 (RFC 6749, 4.4).
+type client struct {
+	authority string
+	discovers bool              // OpenID Connect: the authority tells its token endpoint
+	fields    map[string]string // of the login
+}
+
+const (
+	clientCredentials = "client_credentials"
+	secretInHeader    = "client_secret_basic"
+)
+
+// clientChoices are the values that we run of some fields of a login. The first is the default.
+var clientChoices = map[string][]string{
+	"grant":                 {clientCredentials},
+	"client.authentication": {"client_secret_post", secretInHeader},
+	"request.encoding":      {formType, "application/json"},
+}
+
+func (c *compiler) clientFields(n node, kind string) (fields objectTemplate) {
+	known := []string{"authority", "grant", "client", "request", "scopes", "audiences"}
+	if kind == "oauth2" {
+		known = append(known, "endpoints")
+	}
+	others := []string{"issuers", "username", "password", "subject", "actor"}
+	n.only(slices.Concat(known, others)...)
+	for _, key := range others {
+		n.get(key).refuse("leave it out, and use the grant " + clientCredentials)
+	}
+	who := n.need("client").only("id", "secret", "assertion", "authentication")
+	who.get("assertion").refuse("use client.secret")
+	c.checkURI(n.need("authority"))
+	for _, field := range []struct {
+		path string
+		node
+	}{
+		{"authority", n.get("authority")},
+		{"grant", n.need("grant")},
+		{"client.id", who.need("id")},
+		{"client.secret", who.need("secret")},
+		{"client.authentication", who.get("authentication")},
+		{"request.encoding", n.get("request").only("encoding").get("encoding")},
+		{"endpoints.token", n.get("endpoints").only("token", "revocation", "introspection").get("token")},
+		{"scopes", n.get("scopes")},
+		{"audiences", n.get("audiences")},
+	} {
+		if choices := clientChoices[field.path]; choices != nil && !isExpression(field.data) && !slices.Contains(choices, field.text()) {
+			field.refuse("use " + strings.Join(choices, " or "))
+		}
+		fields = c.addField(fields, field.path, field.node)
+	}
+	return fields
+}
+
+func (r *resolution) setClient(l login, fields map[string]string) error {
+	for path, choices := range clientChoices {
+		if !slices.Contains(choices, cmp.Or(fields[path], choices[0])) {
+			return ConfigurationError("the %s of the login must be %s", path, strings.Join(choices, " or "))
+		}
+	}
+	if _, err := parseURL(fields["authority"]); err != nil { // whose text has the value, and that may be a secret in the wrong key
+		return ConfigurationError("the authority of the login must be a URL with http:// or https://, and without a password")
+	}
+	r.client = &client{authority: strings.TrimSuffix(fields["authority"], "/"), discovers: l.kind == "oidc", fields: fields}
+	r.Mask.add(fields["client.secret"])
+	if fields["client.authentication"] == secretInHeader {
+		r.Mask.add(r.client.authorization())
+	}
+	return nil
+}
+
+func (c *client) authorization() string {
+	return basic(url.QueryEscape(c.fields["client.id"]), url.QueryEscape(c.fields["client.secret"]))
+}
+
+// NeedsToken reports whether UseToken must come before Apply.
+func (a *Access) NeedsToken() bool { return a.client != nil }
+
+// Identity is the same for two attempts that log in as the same caller.
+func (a *Access) Identity() [sha256.Size]byte {
+	who := cmp.Or(a.client, new(client))
+	return sha256.Sum256(fmt.Appendf(nil, "%q %t %q", who.fields, who.discovers, a.ownAuthorization()))
+}
+
+func (a *Access) ownAuthorization() string {
+	if a.NeedsToken() {
+		return ""
+	}
+	return a.authorization
+}
+
+// UseToken has requests sent with a token.
+func (a *Access) UseToken(token string) {
+	a.authorization = "Bearer " + token
+	a.Mask.add(token)
+}
+
+// Token is an access token, and for how long it may be used.
+type Token struct {
+	Text   string
+	UseFor time.Duration
+}
+
+const (
+	maxToken = 16 << 10 // bytes
+	// A token lasts for usualTokenLife unless its server says otherwise. It is renewed tokenMargin before its end, or after half
+	// of a short life.
+	usualTokenLife = 5 * time.Minute
+	tokenMargin    = 30 * time.Second
+)
+
+// FetchToken gets a token. send makes a request; an error of send is returned as it is, and all others are an *Error.
+func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error) {
+	c := a.client
+	endpoint, err := a.tokenEndpoint(send)
+	if err != nil {
+		return Token{}, err
+	}
+	headers := map[string]any{"accept": "application/json", "content-type": cmp.Or(c.fields["request.encoding"], formType)}
+	body := map[string]any{"grant_type": clientCredentials}
+	if c.fields["client.authentication"] == secretInHeader {
+		headers["authorization"] = c.authorization()
+	} else {
+		body["client_id"], body["client_secret"] = c.fields["client.id"], c.fields["client.secret"]
+	}
+	if scopes := strings.Fields(c.fields["scopes"]); len(scopes) > 0 {
+		body["scope"] = strings.Join(scopes, " ")
+	}
+	var audiences []any
+	for audience := range strings.FieldsSeq(c.fields["audiences"]) {
+		audiences = append(audiences, audience)
+	}
+	if len(audiences) == 1 {
+		body["audience"] = audiences[0]
+	} else if len(audiences) > 1 {
+		body["audience"] = audiences
+	}
+	answer, err := a.ask(send, map[string]any{"method": "POST", "uri": endpoint, "headers": headers, "body": body})
+	if err != nil {
+		return Token{}, err
+	}
+	token, _ := answer["access_token"].(string)
+	kind, _ := answer["token_type"].(string)
+	if token == "" || len(token) > maxToken || checkField("authorization", token) != nil || !strings.EqualFold(cmp.Or(kind, "bearer"), "bearer") {
+		return Token{}, authenticationError("the answer of the token endpoint has no access_token of the type Bearer")
+	}
+	life := usualTokenLife
+	text, _ := scalarText(answer["expires_in"]) // some servers put quotes around it
+	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 {
+		life = time.Duration(min(seconds, maxLife.Seconds()) * float64(time.Second))
+	}
+	return Token{token, life - min(tokenMargin, life/2)}, nil
+}
+
+func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, error) {
+	c := a.client
+	if !c.discovers {
+		return c.authority + "/" + strings.TrimPrefix(cmp.Or(c.fields["endpoints.token"], "/oauth2/token"), "/"), nil
+	}
+	answer, err := a.ask(send, map[string]any{"method": "GET", "uri": c.authority + "/.well-known/openid-configuration"})
+	if err != nil {
+		return "", err
+	}
+	endpoint, _ := answer["token_endpoint"].(string)
+	switch u, bad := parseURL(endpoint); {
+	case bad != nil:
+		return "", authenticationError("the authority names no token_endpoint")
+	case u.Scheme == "http" && strings.HasPrefix(strings.ToLower(c.authority), "https:"):
+		return "", authenticationError("the authority has TLS, and names a token_endpoint without")
+	}
+	return endpoint, nil
+}
+
+// ask returns the object with which the authority answers a request.
+func (a *Access) ask(send func(*Request) (*Outcome, error), arguments map[string]any) (map[string]any, error) {
+	r, err := newRequest(arguments)
+	if err != nil {
+		return nil, err
+	}
+	o, err := send(r)
+	if err != nil {
+		return nil, err
+	}
+	data, _ := decode(o.Data) // the caller misses its fields
+	answer := object(data)
+	if o.Status > 299 {
+		code, _ := answer["error"].(string)
+		description, _ := answer["error_description"].(string)
+		return nil, authenticationError("%s", a.Mask.Text(strings.TrimSpace(
+			fmt.Sprintf("%s%s has answered %d %s %s", r.URL.Host, r.URL.Path, o.Status, code, description))))
+	}
+	return answer, nil
+}
+
+func authenticationError(format string, args ...any) *Error {
+	return newError(standardTypes+"authentication", 401, "No token", format, args...)
+}

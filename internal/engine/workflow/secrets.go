@@ -1,0 +1,296 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A run never has a secret. The parts of a call that may need one stay templates until the call is made:
+//
+//	Request.Credentials --Resolve(secrets)--> Access --Apply--> the request that is sent
+//	                                            '-----Mask----> the answer, as the run may have it
+
+const secretsVariable = "$secrets"
+
+var (
+	secretName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,251}[a-zA-Z0-9])?$`)
+	// secretMention finds $secrets, and the name after it if that is written out.
+	secretMention = regexp.MustCompile(`\$secrets\b(?:\.([a-zA-Z_]\w*)|\.?\[?\s*"([^"\\]+)")?`)
+	// dashedSecret finds a name that jq takes for a subtraction.
+	dashedSecret = regexp.MustCompile(`\$secrets\.(\w+-[\w-]+)`)
+)
+
+// declareSecrets reads use.secrets.
+func (c *compiler) declareSecrets(n node) {
+	for _, item := range n.items() {
+		if name := item.text(); item.isString() && !secretName.MatchString(name) {
+			item.problem("want a name of letters, digits, '-' and '.', as a Secret of Kubernetes has")
+		}
+		c.program.Secrets = append(c.program.Secrets, item.text())
+	}
+}
+
+// checkSecret reports at n unless the secret is declared.
+func (c *compiler) checkSecret(n node, name string) {
+	if !slices.Contains(c.program.Secrets, name) {
+		n.problem("use.secrets has no %.40q%s", name, hint(name, c.program.Secrets))
+	}
+}
+
+// secretsOf returns the names of the secrets that the expression at n reads.
+func (c *compiler) secretsOf(n node, e *expression) (names []string) {
+	if !slices.Contains(e.variables, secretsVariable) {
+		return nil
+	}
+	if !c.inCredentials {
+		n.problem("$secrets is only for the authentication, headers and query of a call, which are not stored with the run")
+		return nil
+	}
+	for _, found := range secretMention.FindAllStringSubmatch(e.text, -1) {
+		name := cmp.Or(found[1], found[2])
+		if name == "" {
+			n.problem(`write the name of the secret out, as in $secrets.shop.token or $secrets["my-shop"].token`)
+			return nil
+		}
+		c.checkSecret(n, name)
+		names = append(names, name)
+	}
+	return names
+}
+
+// withSecrets is template for a field in which $secrets is allowed.
+func (c *compiler) withSecrets(n node) template {
+	c.inCredentials = true
+	defer func() { c.inCredentials = false }()
+	return c.template(n)
+}
+
+func expressionsOf(t template) (all []*expression) {
+	switch t := t.(type) {
+	case *expression:
+		return []*expression{t}
+	case listTemplate:
+		for _, item := range t {
+			all = append(all, expressionsOf(item)...)
+		}
+	case objectTemplate:
+		for _, m := range t {
+			all = append(all, expressionsOf(m.template)...)
+		}
+	}
+	return all
+}
+
+func readsSecrets(t template) bool {
+	return slices.ContainsFunc(expressionsOf(t), func(e *expression) bool { return e.secrets != nil })
+}
+
+// splitSecret returns the fields of an object's template that read no secret, and those that do. Either may be nil.
+func splitSecret(t template) (open, secret template) {
+	members, isObject := t.(objectTemplate)
+	switch {
+	case !readsSecrets(t):
+		return t, nil
+	case !isObject:
+		return nil, t
+	}
+	return slices.DeleteFunc(slices.Clone(members), func(m member) bool { return readsSecrets(m.template) }),
+		slices.DeleteFunc(slices.Clone(members), func(m member) bool { return !readsSecrets(m.template) })
+}
+
+// credentialsTemplate is the login of a request, and its headers and query as far as they read secrets.
+type credentialsTemplate struct {
+	login          login
+	headers, query template
+
+	secrets, variables []string // that they read
+}
+
+// newCredentials returns nil if there are none.
+func newCredentials(l login, headers, query template) *credentialsTemplate {
+	if l.kind == "" && headers == nil && query == nil {
+		return nil
+	}
+	t := &credentialsTemplate{login: l, headers: headers, query: query}
+	if l.secret != "" {
+		t.secrets = []string{l.secret}
+	}
+	for _, e := range expressionsOf(listTemplate{l.fields, headers, query}) {
+		t.secrets, t.variables = append(t.secrets, e.secrets...), append(t.variables, e.variables...)
+	}
+	slices.Sort(t.secrets)
+	t.secrets = slices.Compact(t.secrets)
+	t.variables = slices.DeleteFunc(t.variables, func(name string) bool { return name == secretsVariable || name == meterVariable })
+	return t
+}
+
+// remember adds the variables that t reads to the arguments of a call. t may be nil.
+func (t *credentialsTemplate) remember(at *activation, arguments map[string]any) {
+	if t == nil {
+		return
+	}
+	for _, name := range t.variables {
+		arguments[name] = at.lookUp(name)
+	}
+}
+
+// of returns the Credentials of an effect, whose arguments remember has seen. t may be nil.
+func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentials {
+	if t == nil {
+		return nil
+	}
+	c := &Credentials{template: t, input: e.frame.Input.data}
+	for _, name := range t.variables {
+		c.scope = c.scope.with(name, arguments[name])
+	}
+	return c
+}
+
+// Credentials are the parts of a Request that are computed when it is sent. They do not change.
+type Credentials struct {
+	template *credentialsTemplate
+	input    any
+	scope    scope
+}
+
+// Secrets returns the names of the secrets that Resolve needs.
+func (c *Credentials) Secrets() []string { return c.template.secrets }
+
+// Access is what Credentials add to one attempt at a request.
+type Access struct {
+	// Mask hides the secrets that the attempt sends.
+	Mask Mask
+
+	authorization string
+	header        map[string]string
+	query         url.Values
+	client        *client // nil: the login needs no token
+}
+
+// resolution is the state of one Resolve.
+type resolution struct {
+	Access
+	at      activation
+	input   *value
+	secrets map[string]map[string]string
+}
+
+// Resolve computes the credentials with secrets, which has the keys and values of each by its name. The error is an *Error.
+func (c *Credentials) Resolve(secrets map[string]map[string]string, clock func() time.Time) (*Access, error) {
+	all := make(map[string]any, len(secrets))
+	for name, keys := range secrets {
+		all[name] = anyValues(keys)
+	}
+	run := &Run{meter: meter{Context: context.Background(), clock: clock, read: clock()}}
+	r := &resolution{at: activation{Run: run, scope: c.scope.with(secretsVariable, all)}, input: &value{data: c.input}, secrets: secrets}
+	if err := r.logIn(c.template.login); err != nil {
+		return nil, r.Mask.inError(err)
+	}
+	fields, err := r.form(c.template.headers, "headers")
+	if err != nil {
+		return nil, r.Mask.inError(err)
+	}
+	r.header = map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		r.header[strings.ToLower(name)] = strings.Join(fields[name], ", ")
+	}
+	if _, given := r.header["content-type"]; given { // the body is encoded already
+		return nil, expressionError("the header content-type cannot come from an expression with $secrets; write it as a field of its own")
+	}
+	r.Mask.add(r.header["authorization"])
+	if r.query, err = r.form(c.template.query, "query"); err != nil {
+		return nil, r.Mask.inError(err)
+	}
+	return &r.Access, nil
+}
+
+// form fills the template of headers or a query, which may be nil.
+func (r *resolution) form(t template, what string) (url.Values, error) {
+	if t == nil {
+		return nil, nil
+	}
+	data, err := r.at.fill(t, r.input)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := newValue(data, what); err != nil {
+		return nil, err
+	}
+	if err := r.hide(t, data); err != nil {
+		return nil, err
+	}
+	form, fault := formOf(data, what)
+	if fault != nil {
+		return nil, fault
+	}
+	return form, nil
+}
+
+// hide adds to the mask what t has made of secrets. data is the result of t.
+func (r *resolution) hide(t template, data any) (err error) {
+	switch t := t.(type) {
+	case listTemplate:
+		for i, item := range t {
+			err = cmp.Or(err, r.hide(item, items(data)[i]))
+		}
+	case objectTemplate:
+		for _, m := range t {
+			err = cmp.Or(err, r.hide(m.template, object(data)[m.key]))
+		}
+	case *expression:
+		if t.secrets == nil {
+			return nil
+		}
+		if data == nil { // else a misspelt key would send the request without it
+			return r.lacks(t.secrets[0], t.text+" is null")
+		}
+		if text, isScalar := scalarText(data); isScalar {
+			r.Mask.add(text)
+		}
+		r.hideWithin(string(encode(data)), t.secrets)
+	}
+	return err
+}
+
+// hideWithin adds the values of secrets to the mask that are in JSON. The longest are taken out first: a name such as "shop" is not
+// sent just because a token has it.
+func (r *resolution) hideWithin(sent string, names []string) {
+	var values []string
+	for _, name := range names {
+		values = slices.AppendSeq(values, maps.Values(r.secrets[name]))
+	}
+	slices.SortFunc(values, func(a, b string) int { return len(b) - len(a) })
+	for _, secret := range values {
+		if escaped := inJSON(secret); secret != "" && strings.Contains(sent, escaped) {
+			r.Mask.add(secret)
+			sent = strings.ReplaceAll(sent, escaped, "\n")
+		}
+	}
+}
+
+// lacks returns the error of a secret without a key that is needed.
+func (r *resolution) lacks(secret, what string) *Error {
+	return ConfigurationError("%.100s: the secret %s has the keys [%s]", what, secret, strings.Join(slices.Sorted(maps.Keys(r.secrets[secret])), ", "))
+}
+
+// Apply returns a request with the credentials in it. The error is an *Error.
+func (a *Access) Apply(open *Request) (*Request, error) {
+	r, u := *open, *open.URL
+	r.URL, r.Header, r.Credentials = &u, map[string]string{}, nil
+	if a.authorization != "" {
+		r.Header["authorization"] = a.authorization
+	}
+	maps.Copy(r.Header, open.Header)
+	maps.Copy(r.Header, a.header)
+	u.RawQuery = strings.Trim(u.RawQuery+"&"+a.query.Encode(), "&")
+	if err := r.checkHead(); err != nil {
+		return nil, a.Mask.inError(err)
+	}
+	return &r, nil
+}

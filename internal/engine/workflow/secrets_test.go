@@ -1,0 +1,179 @@
+package workflow
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+const password = `s3cr/t "+<pass>`
+
+var granted = map[string]map[string]string{
+	"shop":   {"username": "orders", "password": password, "token": "orders-s3cr-token", "pin": "73195"},
+	"my-idp": {"authority": "https://idp/realm/", "client.id": "orders", "client.secret": password, "scopes": "a b"},
+}
+
+const useSecrets = "use: {secrets: [shop, my-idp]}\n"
+
+// sent returns a request with its credentials.
+func sent(t *testing.T, open *Request, secrets map[string]map[string]string) (*Request, *Access) {
+	t.Helper()
+	access, err := open.Credentials.Resolve(secrets, time.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := access.Apply(open)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r, access
+}
+
+func loggingIn(login string) string {
+	return "endpoint: {uri: 'http://a/', authentication: {" + login + "}}"
+}
+
+// firstRequest returns the request of a call with these fields, after the run was saved and restored.
+func firstRequest(t *testing.T, fields string) *Request {
+	t.Helper()
+	p := mustParse(t, header+useSecrets+"do: [a: {for: {in: [7]}, do: [b: {call: http, with: {method: get, "+fields+"}}]}]")
+	r, _ := p.Start("run", Message{Data: []byte(`{"id":"order-1"}`)})
+	r.Advance(time.Now)
+	r, err := Restore(r.Save(), Compile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	step := r.Advance(time.Now)
+	if step.Fault != nil {
+		t.Fatal(step.Fault)
+	}
+	return step.Effects[0].Request
+}
+
+func TestSecretsAreSentAndHidden(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ fields, want, masked string }{
+		{loggingIn("bearer: {use: shop}"), "/ map[authorization:Bearer orders-s3cr-token]", "/ map[authorization:***]"},
+		{loggingIn("basic: {use: shop}"), "/ map[authorization:" + basic("orders", password) + "]", "/ map[authorization:***]"},
+		{loggingIn("basic: {username: me, password: '${ $secrets.shop.pin }'}"), "/ map[authorization:Basic bWU6NzMxOTU=]", "/ map[authorization:***]"},
+		{loggingIn("bearer: {token: '${ .id }'}"), "/ map[authorization:Bearer order-1]", "/ map[authorization:Bearer order-1]"},
+		{
+			`endpoint: 'http://a/?x=1', query: {id: '${ .id }', key: '${ $secrets["shop"].password }'}`,
+			"/?x=1&id=order-1&key=s3cr%2Ft+%22%2B%3Cpass%3E map[]", "/?x=1&id=order-1&key=*** map[]",
+		},
+		{
+			`endpoint: 'http://a/', headers: {A: orders, B: '${ "\($item):" + $secrets.shop.token | @base64 }'}`,
+			"/ map[a:orders b:NzpvcmRlcnMtczNjci10b2tlbg==]", "/ map[a:orders b:***]",
+		},
+		{
+			`endpoint: 'http://a/', headers: '${ {a: .id, b: "orders", c: ("Key " + $secrets.shop.token)} | del(.b) }'`,
+			"/ map[a:order-1 c:Key orders-s3cr-token]", "/ map[a:order-1 c:Key ***]",
+		},
+	} {
+		r, access := sent(t, firstRequest(t, c.fields), granted)
+		if got := fmt.Sprint(r.URL.RequestURI(), " ", r.Header); got != c.want || access.Mask.Text(got+" orders") != c.masked+" orders" {
+			t.Errorf("%s:\n got %s, masked %s\nwant %s, masked %s", c.fields, got, access.Mask.Text(got+" orders"), c.want, c.masked)
+		}
+	}
+}
+
+func TestErrorsOfCredentialsHaveNoSecret(t *testing.T) {
+	t.Parallel()
+	for fields, want := range map[string]string{
+		`endpoint: 'http://a', headers: {a: '${ $secrets.shop.token | tonumber }'}`:                                         "the reason may have a secret in it",
+		`endpoint: 'http://a', headers: {a: '${ $secrets.shop.tokn }'}`:                                                     "$secrets.shop.tokn is null: the secret shop has the keys [password, pin, token, username]",
+		`endpoint: 'http://a', headers: {a: '${ $secrets.shop.token + "\n" }'}`:                                             "the header a has a line break",
+		`endpoint: 'http://a', query: '${ {($secrets.shop.token): {}} }'`:                                                   "query.*** has an object",
+		loggingIn("bearer: {use: my-idp}"):                                                                                  "the login needs the key token",
+		loggingIn("oauth2: {authority: '${ $secrets.shop.token }', grant: client_credentials, client: {id: a, secret: b}}"): "must be a URL",
+	} {
+		open := firstRequest(t, fields)
+		access, err := open.Credentials.Resolve(granted, time.Now)
+		if err == nil {
+			_, err = access.Apply(open)
+		}
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cr") {
+			t.Errorf("%s:\n got %v\nwant %s", fields, err, want)
+		}
+	}
+}
+
+func TestMistakesWithSecretsAreFoundAtLoad(t *testing.T) {
+	t.Parallel()
+	const client = "authority: 'http://idp', client: {id: a, secret: b}"
+	for fields, want := range map[string]string{
+		`endpoint: 'http://a', body: '${ $secrets.shop.token }'`:           "$secrets is only for",
+		`endpoint: '${ "http://a/" + $secrets.shop.token }'`:               "$secrets is only for",
+		`endpoint: 'http://a', headers: {a: '${ $secrets.shp.token }'}`:    `use.secrets has no "shp"; did you mean "shop"?`,
+		`endpoint: 'http://a', headers: {a: '${ $secrets[.name].token }'}`: "write the name of the secret out",
+		`endpoint: 'http://a', headers: {a: '${ $secrets.my-idp.token }'}`: `write $secrets["my-idp"]`,
+		loggingIn("basic: {use: other}"):                                   `use.secrets has no "other"`,
+		loggingIn("oauth2: {grant: password, " + client + "}"):             "grant: is not supported: use client_credentials",
+		loggingIn("oidc: {" + client + "}"):                                "grant: is required",
+	} {
+		_, err := Parse([]byte(header + useSecrets + "do: [a: {call: http, with: {method: get, " + fields + "}}]"))
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s:\n got %v\nwant %s", fields, err, want)
+		}
+	}
+}
+
+func TestAMaskKeepsTheFormOfAnAnswer(t *testing.T) {
+	t.Parallel()
+	var m Mask
+	for _, secret := range []string{password, "73195", "eu"} {
+		m.add(secret)
+	}
+	for body, want := range map[string]string{
+		`{"b": 1, "a": "eu\n"}`:                             `{"b": 1, "a": "eu\n"}`,
+		`{"got":"x \u00733cr\/t \"\u002B\u003cpass\u003e"}`: `{"got":"x ***"}`,
+		`{"73195":[73195,1731950,18446744073709551615]}`:    `{"***":["***",1731950,18446744073709551615]}`,
+		`"{\"p\":\"s3cr/t \\\"+<pass>\"}"`:                  `"{\"p\":\"***\"}"`,
+		`<p>s3cr/t &#34;+&lt;pass&gt;</p>`:                  `<p>***</p>`,
+		"\xff " + password:                                  "\xff ***",
+	} {
+		if got := string(m.Body([]byte(body))); got != want {
+			t.Errorf("%s: got %s, want %s", body, got, want)
+		}
+	}
+}
+
+func TestTokensAreAskedForAsTheLoginSays(t *testing.T) {
+	t.Parallel()
+	const (
+		inline = "authority: 'http://idp', grant: client_credentials, "
+		form   = "client_id=orders&client_secret=s3cr%2Ft+%22%2B%3Cpass%3E&grant_type=client_credentials&scope=a+b"
+	)
+	for _, c := range []struct{ login, discovery, answer, asked, want string }{
+		{"oauth2: {use: my-idp}", "", `{"access_token":"t","expires_in":3600}`, "https://idp/realm/oauth2/token  " + form, "t 59m30s"},
+		{"oidc: {use: my-idp}", "https://other/t", `{"access_token":"t","token_type":"Bearer","expires_in":"10"}`, "https://other/t  " + form, "t 5s"},
+		{"oidc: {use: my-idp}", "http://idp/t", "", "", "the authority has TLS, and names a token_endpoint without"},
+		{
+			"oauth2: {" + inline + "endpoints: {token: /t}, client: {id: a, secret: 'b c', authentication: client_secret_basic}, audiences: [x, y]}", "",
+			`{"access_token":"t"}`, "http://idp/t " + basic("a", "b+c") + " audience=x&audience=y&grant_type=client_credentials", "t 4m30s",
+		},
+		{
+			"oauth2: {" + inline + "request: {encoding: application/json}, client: {id: a, secret: '${ $secrets.shop.pin }'}, audiences: [x]}", "",
+			`{"error":"invalid_client","error_description":"73195 is wrong"}`,
+			`http://idp/oauth2/token  {"audience":"x","client_id":"a","client_secret":"73195","grant_type":"client_credentials"}`,
+			"idp/oauth2/token has answered 401 invalid_client *** is wrong",
+		},
+		{"oauth2: {use: my-idp}", "", `{"access_token":"t\r\nx: y"}`, "https://idp/realm/oauth2/token  " + form, "has no access_token"},
+	} {
+		_, access := sent(t, firstRequest(t, loggingIn(c.login)), granted)
+		asked := ""
+		token, err := access.FetchToken(func(r *Request) (*Outcome, error) {
+			if r.URL.String() == "https://idp/realm/.well-known/openid-configuration" {
+				return &Outcome{Status: 200, Message: Message{Data: []byte(`{"token_endpoint":"` + c.discovery + `"}`)}}, nil
+			}
+			asked = fmt.Sprint(r.URL, " ", r.Header["authorization"], " ", string(r.Body))
+			status := map[bool]int{true: 401}[strings.Contains(c.answer, "error")]
+			return &Outcome{Status: cmp.Or(status, 200), Message: Message{Data: []byte(c.answer)}}, nil
+		})
+		if got := fmt.Sprint(token.Text, " ", token.UseFor, " ", err); asked != c.asked || !strings.Contains(got, c.want) {
+			t.Errorf("%s:\n got %s after %s\nwant %s after %s", c.login, got, asked, c.want, c.asked)
+		}
+	}
+}

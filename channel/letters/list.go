@@ -78,6 +78,8 @@ type LetterChoice struct {
 	// After is the Cursor of a letter: Letters lists only the letters behind it. "": all. Redrive and
 	// DropLetters do not take a cursor.
 	After string
+	// Newest has Redrive give the runs of workflows the definition that these have now.
+	Newest bool
 }
 
 // Letters lists dead letters as DeadLetters does. ErrCursor: After is no Cursor.

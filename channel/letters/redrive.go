@@ -36,7 +36,10 @@ const lettersAtOnce = 256
 // letters under way are then finished, and the rest stay as they were. tell is called for each
 // letter, one at a time.
 func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, tell func(LetterProgress)) error {
-	return st.clear(ctx, &clearing{choice: c, pace: paceOf(rate), progress: progressTeller{tell: tell}, ending: flow.Redriven, act: st.sendAgain})
+	act := func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
+		return st.sendAgain(l, rec, *letter, c.Newest)
+	}
+	return st.clear(ctx, &clearing{choice: c, pace: paceOf(rate), progress: progressTeller{tell: tell}, ending: flow.Redriven, act: act})
 }
 
 // DropLetters removes kept dead letters. It ends as Redrive does.
@@ -155,11 +158,16 @@ type canceller interface {
 	IsCancelled(s *flow.Step, e *event.Event) bool
 }
 
+// renewer is an Engine that runs workflows, likewise.
+type renewer interface {
+	WithNewest(ctx context.Context, s *flow.Step, run *event.Event) (*event.Event, error)
+}
+
 // errStays: a letter cannot be sent again.
 var errStays = errors.New("it stays among the dead letters")
 
 // sendAgain stores a dead letter where its subscription reads it.
-func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter *Letter) error {
+func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, newest bool) (err error) {
 	switch {
 	case l.step == nil:
 		return fmt.Errorf("%w: its subscription is gone; make it again, with the same name", errStays)
@@ -171,7 +179,12 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter *Letter) 
 	if engine, ok := st.Engine.(canceller); ok && engine.IsCancelled(l.step, letter.Event) {
 		return fmt.Errorf("%w, as its run is cancelled: it can only be dropped", errStays)
 	}
-	r, err := st.revived(st.Working, l, &rec.Record, letter)
+	if engine, ok := st.Engine.(renewer); ok && newest && !letter.Answered {
+		if letter.Event, err = engine.WithNewest(st.Working, l.step, letter.Event); err != nil {
+			return fmt.Errorf("%w: %w", errStays, err)
+		}
+	}
+	r, err := st.revived(st.Working, l, &rec.Record, &letter)
 	if err != nil {
 		return err
 	}

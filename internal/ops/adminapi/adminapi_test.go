@@ -183,6 +183,8 @@ func TestMistakesAreAnsweredWithWhatToDo(t *testing.T) {
 		{"GET", DeadLettersPath, "data=true&data-bytes=65537", "with limit=1"},
 		{"GET", FlowsPath, "data-bytes=1", "want one of"},
 		{"POST", RedrivePath, "all=true&rate=0", "events a second"},
+		{"POST", RedrivePath, "newest=true", "nothing is chosen"},
+		{"POST", DropPath, "all=true&newest=true", "there is no parameter"},
 		{"POST", RedrivePath, "all=true&rate=NaN", "events a second"},
 		{"POST", RedrivePath, "all=true&after=x", "want one of"},
 		{"POST", RedrivePath, "", "nothing is chosen"},

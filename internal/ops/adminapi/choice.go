@@ -41,6 +41,9 @@ type Choice struct {
 	// All must be set for an action on everything.
 	All bool
 
+	// NewestDefinition has a redrive give the runs of workflows the definition that these have now. All else refuses it.
+	NewestDefinition bool
+
 	// NamesOnly has flows listed at once, without the numbers that the broker has to be asked for:
 	// waiting events and dead letters.
 	NamesOnly bool
@@ -64,6 +67,7 @@ const (
 	namesOnly = "names-only"
 	dataBytes = "data-bytes"
 	after     = "after"
+	newest    = "newest"
 )
 
 // Rates of a redrive, in events a second.
@@ -99,6 +103,9 @@ func (c Choice) Query() url.Values {
 	}
 	if c.All {
 		q.Set("all", "true")
+	}
+	if c.NewestDefinition {
+		q.Set(newest, "true")
 	}
 	if c.NamesOnly {
 		q.Set(namesOnly, "true")
@@ -148,6 +155,10 @@ func parseChoice(q url.Values, also ...string) (Choice, error) {
 			if c.NamesOnly, err = strconv.ParseBool(value); err != nil {
 				return c, bad("names-only is %.32q: want true or false", value)
 			}
+		case slices.Contains(also, name) && name == newest:
+			if c.NewestDefinition, err = strconv.ParseBool(value); err != nil {
+				return c, bad("newest is %.32q: want true or false", value)
+			}
 		case slices.Contains(also, name) && name == after:
 			c.After = value
 		case slices.Contains(also, name) && name == entryParameter:
@@ -195,7 +206,7 @@ func (c *Choice) settle() error {
 
 // narrow reports whether something is chosen, rather than all.
 func (c Choice) narrow() bool {
-	c.All, c.Limit = false, 0
+	c.All, c.NewestDefinition, c.Limit = false, false, 0
 	return c != Choice{}
 }
 

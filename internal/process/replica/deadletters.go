@@ -19,7 +19,7 @@ import (
 
 // letterChoice converts a choice to the engine's type.
 func letterChoice(c *adminapi.Choice) channel.LetterChoice {
-	out := channel.LetterChoice{Limit: c.Limit, After: c.After, Of: func(log string, s *channel.Subscription) bool {
+	out := channel.LetterChoice{Limit: c.Limit, After: c.After, Newest: c.NewestDefinition, Of: func(log string, s *channel.Subscription) bool {
 		namespace, name, _ := strings.Cut(log, "/")
 		flow, _ := flowOf(&channel.Channel{Namespace: namespace, Name: name}, s)
 		subscription := s.FullName()

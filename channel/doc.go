@@ -90,7 +90,7 @@
 //     or sequence/manifest, and applied by flow.Broker.Wanted before the event is stored.
 //   - a large answer that the next step reads while it comes: relay.go
 //   - a chain that begins while its event is being stored: headstart.go
-//   - an event that is posted twice: repeats.go
+//   - an event that is posted twice: repeats.go; a scheduled run that several dispatchers start: schedule.go
 //   - the answer for a caller: caller.go; a flow as a step of another one: nested.go
 //   - a join: joining.go for its parts, joined.go for its result, joinleader.go for the process that has its journal,
 //     joinedits.go for parts that an edit moves;

@@ -49,8 +49,13 @@ func (d *Dispatcher) Publish(ctx context.Context, c *Channel, e *event.Event) er
 // enter is Publish, and returns the claim of the event's records, or nil.
 func (d *Dispatcher) enter(ctx context.Context, c *Channel, e *event.Event, sender string) (*once.Claim, error) {
 	e, claim := d.beginRun(c, e, sender)
+	return claim, d.acceptTraced(ctx, c, e, claim)
+}
+
+// acceptTraced is accept with a span.
+func (d *Dispatcher) acceptTraced(ctx context.Context, c *Channel, e *event.Event, claim *once.Claim) error {
 	if d.Tracer == nil {
-		return claim, d.accept(ctx, c, e, claim)
+		return d.accept(ctx, c, e, claim)
 	}
 	h := Hop{Leg: FromOutside, Channel: c, Event: e, Stores: true, Start: time.Now(), Dest: c.LogName(), Attempt: 1}
 	span := d.begin(&h)
@@ -59,7 +64,7 @@ func (d *Dispatcher) enter(ctx context.Context, c *Channel, e *event.Event, send
 		endPublish(&h, err)
 		span.End(&h)
 	}
-	return claim, err
+	return err
 }
 
 // endPublish notes in a Hop that Stores how it has ended.

@@ -135,8 +135,9 @@ func (p *process) reload(ctx context.Context, set *manifest.Set) error {
 	if err := p.replica.Use(settings.Of(&set.Config)); err != nil {
 		return err
 	}
+	var table *channel.Table
 	err := p.reconciler.apply(ctx, set.Config.Dispatch.DrainOnDelete,
-		func(uid func(kind, namespace, name string) string) (table *channel.Table, err error) {
+		func(uid func(kind, namespace, name string) string) (_ *channel.Table, err error) {
 			table, p.addresses, err = set.Table(manifest.TableOptions{
 				BaseURL: p.base(),
 				UID:     uid,
@@ -149,7 +150,7 @@ func (p *process) reload(ctx context.Context, set *manifest.Set) error {
 	if err != nil {
 		return err
 	}
-	p.scheduler.use(set.Schedules())
+	p.scheduler.Use(table)
 	names := set.ServiceNames()
 	p.names.Store(&names)
 	return p.replica.SetPods(podMap(set, p.Zone))

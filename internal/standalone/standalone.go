@@ -21,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/ops/page"
 	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
 	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/process/schedule"
 	"github.com/sidestep-dev/sidestep/internal/process/settings"
 	"github.com/sidestep-dev/sidestep/internal/process/signing"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
@@ -43,7 +44,7 @@ type process struct {
 	slipKey    ed25519.PrivateKey // nil: none
 	reconciler *reconciler
 	progress   *progress
-	scheduler  *scheduler
+	scheduler  *schedule.Scheduler
 	successor  *successor      // nil: others have the same names, or nobody needs them later
 	tracer     *tracing.Tracer // nil: none
 	reloads    *prometheus.CounterVec
@@ -68,7 +69,7 @@ func Run(ctx context.Context, c Config) (err error) {
 		started = collectOften()
 	}
 	defer started()
-	p := &process{Config: c, progress: newProgress(c.Logger), scheduler: newScheduler(c.Logger)}
+	p := &process{Config: c, progress: newProgress(c.Logger), scheduler: schedule.New(c.Logger)}
 	defer func() { p.files.close() }()
 	if err = p.read(); err != nil {
 		return err
@@ -336,7 +337,7 @@ func (p *process) life() replica.Life {
 		Run: []func(context.Context){
 			p.reconciler.run, p.brokers.run,
 			func(ctx context.Context) { p.brokers.pool.Watch(ctx, func() {}) },
-			func(ctx context.Context) { p.scheduler.run(ctx, p.replica.Dispatcher) },
+			func(ctx context.Context) { p.scheduler.Run(ctx, p.replica.Dispatcher.StartScheduled) },
 			func(ctx context.Context) { p.claims.Run(ctx, p.reconciler.oldest) },
 		},
 		// Print only then: a reader of an address may use it at once.

@@ -20,5 +20,5 @@
 //
 // Run starts and awaits the caches with their informers, the two Watchers, the Router, and the
 // replica with its servers; and with the replica the loops that follow the state, keep Secrets as
-// files, make EventTypes, and renew the key for slips.
+// files, make EventTypes, start scheduled runs, and renew the key for slips.
 package serve

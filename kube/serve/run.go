@@ -33,6 +33,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/process/schedule"
 	"github.com/sidestep-dev/sidestep/internal/process/settings"
 	"github.com/sidestep-dev/sidestep/internal/process/signing"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
@@ -217,7 +218,8 @@ func (p *process) serve(ctx context.Context) error {
 		API: p.kube.CoordinationV1(), Namespace: p.Namespace, Identity: cmp.Or(p.Pod, rand.Text()), Changed: p.watcher.Mark, Logger: p.Logger,
 	}
 	w := p.watcher
-	w.Applier, w.Status = followed{r.Dispatcher, p.router}, status
+	schedules := schedule.New(p.Logger)
+	w.Applier, w.Status = followed{scheduled{r.Dispatcher, schedules}, p.router}, status
 	w.Trust, w.Places, w.Leads = r.Forget, p.resources.pool.Swap, leads.Of
 	p.running.Go(func() { p.failed <- w.Run(p.work) })
 	p.running.Go(func() {
@@ -254,6 +256,7 @@ func (p *process) serve(ctx context.Context) error {
 			func(ctx context.Context) { p.renewSlipKey(ctx, r) },
 			func(ctx context.Context) { p.followOlderRelease(ctx, r.Dispatcher) },
 			p.eventTypes.run,
+			func(ctx context.Context) { schedules.Run(ctx, r.Dispatcher.StartScheduled) },
 			func(ctx context.Context) { signing.Follow(ctx, signing.Read, p.KeyFile, p.keys, p.useKeys, p.Logger) },
 		},
 	})

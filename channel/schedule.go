@@ -1,0 +1,41 @@
+package channel
+
+import (
+	"context"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/scope"
+)
+
+// scheduledType is the type of the event that starts a scheduled run. Its id is the time.
+const scheduledType = "dev.sidestep.workflow.scheduled"
+
+// StartScheduled stores the event that starts the run of a workflow at a time of its schedule. Until the next time, any number
+// of dispatchers with one payload store may do so: one of their events goes on. No sender can take the name that decides that.
+func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
+	view := d.Hold()
+	defer view.Release()
+	c := view.ByLog(log)
+	if c == nil || !c.IsWorkflow() {
+		return nil // it was removed just now
+	}
+	if err := d.Room(c); err != nil {
+		return err
+	}
+	at := due.UTC().Format(time.RFC3339Nano)
+	e, claim := d.beginRun(c, &event.Event{
+		SpecVersion: "1.0", ID: at, Source: "/" + log, Type: scheduledType, Attributes: []event.Attribute{{Name: "time", Value: at}},
+		DataContentType: "application/json", Data: []byte(`{"time":"` + at + `"}`),
+	}, "")
+	if d.Claims != nil {
+		claim = &once.Claim{
+			Namespace: c.Namespace, Name: scope.Of(c.Name, at), Entry: flow.RunOf(e).Entry,
+			At: due.Truncate(time.Millisecond), Window: min(max(next.Sub(due), time.Second), claimcheck.NoteTTL),
+		}
+	}
+	return d.acceptTraced(ctx, c, e, claim)
+}

@@ -1,0 +1,82 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+)
+
+func TestAScheduledRunIsTriedUntilTheNextOneIsDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithTimeout(t.Context(), 270*time.Minute)
+		defer stop()
+		var log strings.Builder
+		var started []int
+		midnight := time.Now()
+		hourly := func(after time.Time) time.Time { return after.Truncate(time.Hour).Add(time.Hour) }
+		follow(ctx, slog.New(slog.NewTextHandler(&log, nil)), midnight, hourly, func(due time.Time) error {
+			if minute := time.Since(midnight).Minutes(); minute < 61 || minute >= 120 && minute < 190 {
+				return errors.New("the backend is away")
+			}
+			started = append(started, int(due.Sub(midnight).Hours()))
+			return nil
+		})
+		if !slices.Equal(started, []int{1, 3, 4}) || strings.Count(log.String(), "are skipped") != 1 || strings.Count(log.String(), "tried again") != 3 {
+			t.Errorf("the runs of the hours %v have started, want 1, 3 and 4; the log has:\n%s", started, &log)
+		}
+	})
+}
+
+// On a cluster any object's change brings a new table, also at the very time that a run is due.
+func TestEditsSkipNoRunAndRepeatNone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		s, started, midnight := New(slog.New(slog.DiscardHandler)), make(chan int, 100), time.Now()
+		go s.Run(ctx, func(_ context.Context, _ string, due, _ time.Time) error {
+			started <- int(due.Sub(midnight).Minutes())
+			return nil
+		})
+		use := func(version int, every string, removed bool) {
+			definition := fmt.Sprintf(`{"document": {"dsl": "1.0.3", "namespace": "n", "name": "w", "version": "%d"},
+				"schedule": {"every": %q}, "do": [{"a": {"set": {"a": 1}}}]}`, version, every)
+			s.Use(&channel.Table{Channels: []*channel.Channel{{
+				Namespace: "n", Name: "w", Draining: removed, Subscriptions: []*channel.Subscription{{Workflow: &flow.Workflow{Definition: definition}}},
+			}}})
+		}
+		for minute := range 30 {
+			use(minute/2, "PT2M", false)
+			time.Sleep(time.Minute)
+		}
+		time.Sleep(time.Second)
+		use(0, "PT7M", false)
+		time.Sleep(10 * time.Minute)
+		use(0, "PT7M", true)
+		time.Sleep(time.Hour)
+		stop()
+		synctest.Wait()
+		close(started)
+		var got []int
+		for minute := range started {
+			got = append(got, minute)
+		}
+		var want []int
+		for minute := 1; minute <= 40; minute++ {
+			at := midnight.Add(time.Duration(minute) * time.Minute)
+			if minute <= 30 && minute%2 == 0 || minute > 30 && at.Truncate(7*time.Minute).Equal(at) {
+				want = append(want, minute)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("runs have started in the minutes %v, want %v", got, want)
+		}
+	})
+}

@@ -1,0 +1,22 @@
+package serve
+
+import (
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/process/schedule"
+	"github.com/sidestep-dev/sidestep/kube/watch"
+)
+
+// scheduled tells a Scheduler of each table that is applied.
+type scheduled struct {
+	watch.Applier
+	schedules *schedule.Scheduler
+}
+
+// Apply implements watch.Applier.
+func (s scheduled) Apply(t *channel.Table) (uint64, error) {
+	epoch, err := s.Applier.Apply(t)
+	if err == nil {
+		s.schedules.Use(t)
+	}
+	return epoch, err
+}

@@ -195,7 +195,8 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.cluster.ServiceAccount, "service-account", "",
 		"`name` of a ServiceAccount to act as, if the kubeconfig has no token")
 	root.AddCommand(a.flowsCommand(), a.sendCommand(), a.eventsCommand(), a.whyCommand(), a.runsCommand(), a.cancelCommand(), a.captureCommand(),
-		a.deadCommand(), a.joinsCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false), a.removedCommand(), a.shadowCommand(), a.adviseCommand(), a.capacityCommand(), a.uiCommand())
+		a.deadCommand(), a.joinsCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false), a.removedCommand(), a.shadowCommand(), a.adviseCommand(), a.capacityCommand(), a.uiCommand(),
+		a.wrapCommand())
 	plainUse(root)
 	return root
 }

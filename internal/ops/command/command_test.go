@@ -40,7 +40,7 @@ func run(t *testing.T, name string, f *Fleet, args ...string) (stdout, stderr st
 func TestHelpFitsATerminal(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{
-		"", "flows", "events", "why", "capture", "dead", "dead list", "dead show", "dead redrive", "dead drop", "replay", "pause", "resume", "shadow", "advise", "capacity",
+		"", "flows", "events", "why", "capture", "dead", "dead list", "dead show", "dead redrive", "dead drop", "replay", "pause", "resume", "shadow", "advise", "capacity", "wrap",
 	} {
 		out, _, status := run(t, "sidestep", nil, append(strings.Fields(line), "--help")...)
 		if status != 0 || !strings.Contains(out, "Usage:") {

@@ -265,6 +265,29 @@ spec:
                       kind: {type: string}
                       name: {type: string}
                   backoffMax: {type: string}
+                  workflow: {type: string, description: UID of the SidestepWorkflow that stands for the Trigger}
+                  subscriber:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties: *subscriber
+              workflow:
+                type: object
+                description: The last valid definition of the SidestepWorkflow that the channel belongs to. Written by Sidestep's controller alone.
+                required: [subscriber]
+                properties:
+                  definition: {type: string}
+                  hosts: {type: array, items: {type: string}}
+                  broker: {type: string, description: namespace/name of the Broker's channel}
+                  targets:
+                    type: object
+                    additionalProperties: &address
+                      type: object
+                      properties:
+                        name: {type: string}
+                        url: {type: string}
+                        CACerts: {type: string}
+                        audience: {type: string}
+                  backoffMax: {type: string}
                   subscriber:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -289,13 +312,7 @@ spec:
               annotations:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
-              address: &address
-                type: object
-                properties:
-                  name: {type: string}
-                  url: {type: string}
-                  CACerts: {type: string}
-                  audience: {type: string}
+              address: *address
               addresses:
                 type: array
                 items: *address

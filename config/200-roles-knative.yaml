@@ -1,5 +1,5 @@
-# What Knative's own controllers, and users, may do with channels. Each ClusterRole here
-# is part of one that eventing, or Kubernetes, defines.
+# What Knative's own controllers, and users, may do with channels and workflows. Each ClusterRole here
+# but the last is part of one that eventing, or Kubernetes, defines.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -7,7 +7,7 @@ metadata:
   labels: {app.kubernetes.io/name: sidestep, duck.knative.dev/addressable: "true"}
 rules:
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels, sidestepchannels/status]
+  resources: [sidestepchannels, sidestepchannels/status, sidestepworkflows, sidestepworkflows/status]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -50,8 +50,20 @@ metadata:
   labels: {app.kubernetes.io/name: sidestep, rbac.authorization.k8s.io/aggregate-to-view: "true"}
 rules:
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels]
+  resources: [sidestepchannels, sidestepworkflows]
   verbs: [get, list, watch]
+---
+# A workflow chooses the method and headers of its calls and reads whole answers, from where the dispatchers are.
+# So neither edit nor admin has this role: nobody has it until it is bound.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: sidestep-workflow-author
+  labels: {app.kubernetes.io/name: sidestep}
+rules:
+- apiGroups: [messaging.sidestep.dev]
+  resources: [sidestepworkflows]
+  verbs: [get, list, watch, create, update, patch, delete, deletecollection]
 ---
 # For who uses "kubectl sidestep". It lets them connect to the pods of this namespace; what
 # dispatchers show them and do for them is up to their rights in the namespace of a flow.

@@ -7,13 +7,16 @@ metadata:
 rules:
 - apiGroups: [messaging.sidestep.dev]
   resources: [sidestepchannels]
-  verbs: [get, list, watch, patch, create, delete]   # patch: the finalizer and the subscribable annotation; Brokers and Triggers have channels of their own
+  verbs: [get, list, watch, patch, create, delete]   # patch: the finalizer and the subscribable annotation; Brokers, Triggers and workflows have channels of their own
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels/status]
+  resources: [sidestepworkflows]
+  verbs: [get, list, watch]
+- apiGroups: [messaging.sidestep.dev]
+  resources: [sidestepchannels/status, sidestepworkflows/status]
   verbs: [patch]
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels/finalizers]
-  verbs: [update]                       # to own the Services, where that is checked
+  resources: [sidestepchannels/finalizers, sidestepworkflows/finalizers]
+  verbs: [update]                       # to own their Services and channels, where that is checked
 - apiGroups: [""]
   resources: [services]
   verbs: [get, list, watch, create, update]   # the channels' ExternalName Services; 300-admission.yaml lets it write no others
@@ -37,7 +40,7 @@ rules:
   verbs: [get, list, watch]             # the channels of a deleted one take no more events at once
 - apiGroups: [""]
   resources: [serviceaccounts]
-  verbs: [get, create]                  # OIDC: the identity of a Trigger
+  verbs: [get, create]                  # OIDC: the identity of a Trigger or a workflow
 - apiGroups: [messaging.knative.dev]
   resources: [subscriptions]
   verbs: [get]                          # the format that they ask for, and the object that they refer to

@@ -3,6 +3,8 @@
 # others. A new channel has no subscribers, whoever makes it: Knative's controllers copy what a
 # channelTemplate says. Our controller alone makes some, for what waits before a return to an older release.
 # What makes a channel that of a Broker or a Trigger says whose events it gets: our controller asks who may.
+# To write a workflow is a right of its own. Others may not change its channel either, or take that from its owner, which would
+# keep it running as it is.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -29,7 +31,24 @@ spec:
     expression: >-
       (has(object.spec) && has(object.spec.broker) ? [object.spec.broker] : []) +
       (has(object.spec) && has(object.spec.trigger) ? [object.spec.trigger] : [])
+  - name: ofWorkflow
+    expression: >-
+      has(object.spec) && has(object.spec.workflow) || oldObject != null && has(oldObject.spec) && has(oldObject.spec.workflow)
   validations:
+  - expression: >-
+      !variables.ofWorkflow || oldObject != null && object.spec == oldObject.spec ||
+      request.userInfo.username == "system:serviceaccount:knative-eventing:sidestep-controller"
+    reason: Forbidden
+    messageExpression: >-
+      "spec: the channel of a workflow is written by Sidestep's controller alone, not by " + request.userInfo.username +
+      ": make or change a SidestepWorkflow instead; its output goes to sidestep.dev/reply in its document.metadata"
+  - expression: >-
+      !variables.ofWorkflow || oldObject == null ||
+      (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) ==
+      (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : []) ||
+      authorizer.group("messaging.sidestep.dev").resource("sidestepworkflows").namespace(request.namespace).check("update").allowed()
+    reason: Forbidden
+    message: "metadata.ownerReferences: of a workflow's channel are changed only by who may update sidestepworkflows"
   - expression: >-
       variables.was == variables.is ||
       request.userInfo.username == "system:serviceaccount:knative-eventing:" +
@@ -135,7 +154,7 @@ spec:
   policyName: sidestep-dispatcher
   validationActions: [Deny]
 ---
-# Dispatchers need tokens only of the accounts that are made for Subscriptions and Triggers while authentication-oidc
+# Dispatchers need tokens only of the accounts that are made for Subscriptions, Triggers and workflows while authentication-oidc
 # is on. A long name is cut to 63 characters around a hash (kmeta.ChildName).
 # No policy here has a paramKind: after a reinstall the API server would go on with stale parameters, also in the
 # policies of other products (kubernetes/kubernetes#130887).
@@ -157,11 +176,11 @@ spec:
     expression: request.userInfo.username == "system:serviceaccount:knative-eventing:sidestep-dispatcher"
   validations:
   - expression: >-
-      ["-oidc-messaging.knative.dev-subscription", "-oidc-eventing.knative.dev-trigger"].exists(suffix,
-      request.name.endsWith(suffix)) ||
+      ["-oidc-messaging.knative.dev-subscription", "-oidc-eventing.knative.dev-trigger",
+      "-oidc-messaging.sidestep.dev-sidestepworkflow"].exists(suffix, request.name.endsWith(suffix)) ||
       request.name.size() >= 62 && request.name.matches("[0-9a-f]{32}(-(o|oi|oid|oidc|oidc-[a-z.]+))?$")
     reason: Forbidden
-    message: Sidestep's dispatchers make tokens only of the OIDC accounts of Subscriptions and Triggers
+    message: Sidestep's dispatchers make tokens only of the OIDC accounts of Subscriptions, Triggers and workflows
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

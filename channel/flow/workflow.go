@@ -32,8 +32,11 @@ const StoredRunType = "dev.sidestep.run"
 const sealAttribute = "sidestepseal"
 
 func sealedText(c *Channel, e *event.Event) string {
-	digest := Digest(e)
-	return "run " + c.LogName() + " " + RunOf(e).Entry + " " + string(digest[:])
+	digest, workflow := Digest(e), c.LogName()
+	if c.Closed && c.IsWorkflow() { // it holds the runs of a removed workflow, whose name its subscription has
+		workflow = c.Subscriptions[0].FullName()
+	}
+	return "run " + workflow + " " + RunOf(e).Entry + " " + string(digest[:])
 }
 
 // StoreRun returns e as a stored run of the channel's workflow, with the state as its data.

@@ -22,7 +22,10 @@ func TestTheHealthCheckForArgoCDFollowsReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	script := config.Data["resource.customizations.health.messaging.sidestep.dev_SidestepChannel"]
-	for _, kind := range []string{"eventing.knative.dev_Broker", "eventing.knative.dev_Trigger", "flows.knative.dev_Sequence", "flows.knative.dev_Parallel"} {
+	for _, kind := range []string{
+		"messaging.sidestep.dev_SidestepWorkflow",
+		"eventing.knative.dev_Broker", "eventing.knative.dev_Trigger", "flows.knative.dev_Sequence", "flows.knative.dev_Parallel",
+	} {
 		if config.Data["resource.customizations.health."+kind] != script {
 			t.Errorf("%s does not have the health check", kind)
 		}

@@ -30,7 +30,7 @@ import (
 // workers of each kind. They mostly wait for the API server.
 const workers = 8
 
-// Add has a manager reconcile Brokers of our class, and their Triggers. direct reads from the API
+// Add has a manager reconcile Brokers of our class, their Triggers, and workflows. direct reads from the API
 // server, domain is the cluster's, and features returns the enabled features.
 func Add(m ctrl.Manager, direct client.Reader, domain string, features func(context.Context) (feature.Flags, error)) error {
 	// Referenced objects get their own cache, as the manager's cache has only our objects.
@@ -53,8 +53,9 @@ func Add(m ctrl.Manager, direct client.Reader, domain string, features func(cont
 			Sinks: sink.Resolver{Reader: direct, Domain: domain},
 		}
 	}
-	brokers, triggers := &Brokers{shared()}, &Triggers{shared()}
-	return errors.Join(m.Add(named), m.Add(brokers.Refs), m.Add(triggers.Refs), brokers.SetupWithManager(m), triggers.SetupWithManager(m))
+	brokers, triggers, flows := &Brokers{shared()}, &Triggers{shared()}, &workflows{shared()}
+	return errors.Join(m.Add(named), m.Add(brokers.Refs), m.Add(triggers.Refs), m.Add(flows.Refs),
+		brokers.SetupWithManager(m), triggers.SetupWithManager(m), flows.begin(m, "workflow", &v1alpha1.SidestepWorkflow{}, flows.all).Complete(flows))
 }
 
 // watchFailed handles an error of an informer's watch. A missing right is logged once, and not at each new
@@ -119,6 +120,18 @@ func (r *Brokers) all(ctx context.Context) (requests []ctrlreconcile.Request) {
 	var list eventingv1.BrokerList
 	if err := r.Client.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
 		ctrl.LoggerFrom(ctx).Error(err, "list Brokers")
+	}
+	for i := range list.Items {
+		requests = append(requests, ctrlreconcile.Request{NamespacedName: client.ObjectKeyFromObject(&list.Items[i])})
+	}
+	return requests
+}
+
+// all workflows.
+func (r *workflows) all(ctx context.Context) (requests []ctrlreconcile.Request) {
+	var list v1alpha1.SidestepWorkflowList
+	if err := r.Client.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
+		ctrl.LoggerFrom(ctx).Error(err, "list SidestepWorkflows")
 	}
 	for i := range list.Items {
 		requests = append(requests, ctrlreconcile.Request{NamespacedName: client.ObjectKeyFromObject(&list.Items[i])})

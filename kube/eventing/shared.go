@@ -12,7 +12,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/events"
 	"knative.dev/eventing/pkg/apis/feature"
+	"knative.dev/eventing/pkg/auth"
 	"knative.dev/pkg/apis"
+	duckv1 "knative.dev/pkg/apis/duck/v1"
+	"knative.dev/pkg/kmeta"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/log"
@@ -29,7 +32,7 @@ const (
 	resolveAgain = 30 * time.Second
 )
 
-// Shared has the dependencies of both reconcilers. Its fields are not changed once they run.
+// Shared has the dependencies of all reconcilers. Its fields are not changed once they run.
 type Shared struct {
 	// Client reads from a cache; Direct reads from the API server.
 	Client client.Client
@@ -78,6 +81,8 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	case apierrors.IsNotFound(err):
 		if t := want.Spec.Trigger; t != nil {
 			t.Subscriber.Generation = 1
+		} else if w := want.Spec.Workflow; w != nil {
+			w.Subscriber.Generation = 1
 		}
 		if err = r.Client.Create(ctx, want); apierrors.IsAlreadyExists(err) {
 			return nil, errBehind
@@ -106,6 +111,9 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	next := is.DeepCopy()
 	next.Spec.Broker, next.Spec.Trigger, next.Spec.ShortCircuit = want.Spec.Broker, want.Spec.Trigger, want.Spec.ShortCircuit
 	next.Spec.Deduplicate = want.Spec.Deduplicate
+	if want.Spec.Workflow != nil {
+		next.Spec = editedWorkflow(&is.Spec, &want.Spec)
+	}
 	if want.Spec.Ordering != is.Spec.Ordering && want.Spec.Ordering != "" {
 		r.Events.Eventf(owner, is, corev1.EventTypeWarning, "OrderingIsFixed", "Reconcile",
 			"The ordering is %s, and stays so while its channel exists; that is drained and then made anew: kubectl -n %s delete sidestepchannel %s",
@@ -120,6 +128,26 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	return next, nil
 }
 
+// account makes the ServiceAccount whose tokens an object shows.
+func (r *Shared) account(ctx context.Context, of kmeta.OwnerRefable) (*duckv1.AuthStatus, error) {
+	owner := of.GetObjectMeta()
+	want := auth.GetOIDCServiceAccountForResource(of.GetGroupVersionKind(),
+		metav1.ObjectMeta{Namespace: owner.GetNamespace(), Name: owner.GetName(), UID: owner.GetUID()})
+	is := new(corev1.ServiceAccount)
+	err := r.Direct.Get(ctx, client.ObjectKeyFromObject(want), is)
+	if apierrors.IsNotFound(err) {
+		is = want
+		err = r.Client.Create(ctx, is)
+	}
+	if err == nil && !metav1.IsControlledBy(is, owner) {
+		err = errors.New("there is one that belongs to somebody else")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("make ServiceAccount %s: %w", want.Name, err)
+	}
+	return &duckv1.AuthStatus{ServiceAccountName: &want.Name}, nil
+}
+
 // save writes a status that has changed.
 func (r *Shared) save(ctx context.Context, was, is client.Object) error {
 	if equality.Semantic.DeepEqual(was, is) {
@@ -131,8 +159,8 @@ func (r *Shared) save(ctx context.Context, was, is client.Object) error {
 	return nil
 }
 
-// subscribed says whether every dispatcher delivers to the one subscription of a Broker's or
-// a Trigger's channel, as it is wanted now.
+// subscribed says whether every dispatcher delivers to the one subscription of a Broker's,
+// a Trigger's or a workflow's channel, as it is wanted now.
 func subscribed(c *v1alpha1.SidestepChannel) *apis.Condition {
 	unknown := &apis.Condition{Status: corev1.ConditionUnknown, Reason: "NotYetKnown", Message: "its channel is being made"}
 	for _, t := range []apis.ConditionType{v1alpha1.ConditionBackendReady, v1alpha1.ConditionDispatchersReady} {

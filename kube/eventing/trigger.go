@@ -14,7 +14,6 @@ import (
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 	"knative.dev/eventing/pkg/apis/feature"
-	"knative.dev/eventing/pkg/auth"
 	"knative.dev/pkg/apis"
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 	"knative.dev/pkg/kmeta"
@@ -271,20 +270,12 @@ func (w *trigger) identity(ctx context.Context) error {
 		w.Status.MarkOIDCIdentityCreatedSucceededWithReason(feature.OIDCAuthentication+" feature disabled", "")
 		return nil
 	}
-	want, is := auth.GetOIDCServiceAccountForResource(w.GetGroupVersionKind(), w.ObjectMeta), new(corev1.ServiceAccount)
-	err := w.Direct.Get(ctx, client.ObjectKeyFromObject(want), is)
-	if apierrors.IsNotFound(err) {
-		is = want
-		err = w.Client.Create(ctx, is)
-	}
-	if err == nil && !metav1.IsControlledBy(is, w.Trigger) {
-		err = errors.New("there is one that belongs to somebody else")
-	}
+	account, err := w.account(ctx, w.Trigger)
 	if err != nil {
-		w.Status.MarkOIDCIdentityCreatedFailed("NoServiceAccount", "ServiceAccount %s: %v", want.Name, err)
-		return fmt.Errorf("make ServiceAccount %s/%s: %w", want.Namespace, want.Name, err)
+		w.Status.MarkOIDCIdentityCreatedFailed("NoServiceAccount", "%v", err)
+		return err
 	}
-	w.Status.Auth = &duckv1.AuthStatus{ServiceAccountName: &want.Name}
+	w.Status.Auth = account
 	w.Status.MarkOIDCIdentityCreatedSucceeded()
 	return nil
 }

@@ -130,13 +130,14 @@ func install(t *testing.T, c client.Client) {
 		filepath.Join(knative, "config/core/resources/broker.yaml"),
 		filepath.Join(knative, "config/core/resources/trigger.yaml"),
 		filepath.Join(root, "100-sidestepchannel.yaml"),
+		filepath.Join(root, "100-sidestepworkflow.yaml"),
 		filepath.Join(root, "300-admission.yaml"),
 	} {
 		apply(t, ctx, c, f)
 	}
 	await.For(t, "the CRDs to be served", func() error {
 		return firstError(c.List(ctx, &v1alpha1.SidestepChannelList{}), c.List(ctx, &eventingv1alpha1.EventPolicyList{}),
-			c.List(ctx, &eventingv1.BrokerList{}), c.List(ctx, &eventingv1.TriggerList{}))
+			c.List(ctx, &eventingv1.BrokerList{}), c.List(ctx, &eventingv1.TriggerList{}), c.List(ctx, &v1alpha1.SidestepWorkflowList{}))
 	})
 }
 
@@ -297,8 +298,9 @@ func (w *world) controller() {
 		Cache: cache.Options{
 			DefaultNamespaces: map[string]cache.Config{w.namespace: {}, system: {}},
 			ByObject: map[client.Object]cache.ByObject{
-				&v1alpha1.SidestepChannel{}: {Namespaces: map[string]cache.Config{w.namespace: {}}},
-				&corev1.Service{}:           {Label: labels.SelectorFromSet(reconcile.ServiceLabels())},
+				&v1alpha1.SidestepChannel{}:  {Namespaces: map[string]cache.Config{w.namespace: {}}},
+				&v1alpha1.SidestepWorkflow{}: {Namespaces: map[string]cache.Config{w.namespace: {}}},
+				&corev1.Service{}:            {Label: labels.SelectorFromSet(reconcile.ServiceLabels())},
 			},
 		},
 	})

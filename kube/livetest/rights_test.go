@@ -62,7 +62,7 @@ func TestADispatcherReadsPodsWithTheirRoleAlone(t *testing.T) {
 	await.For(t, "Pods to be read", may(true, watch))
 }
 
-// A dispatcher makes tokens of Subscriptions and Triggers alone, and none for the API server.
+// A dispatcher makes tokens of Subscriptions, Triggers and workflows alone, and none for the API server.
 func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	w := begin(t)
 	w.roles()
@@ -96,11 +96,12 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	}
 	const channel = "messaging.sidestep.dev/sidestepchannel/n/c"
 	for _, account := range []string{"default", "payments", strings.Repeat("x", 63), accountOf("sources.knative.dev", "PingSource", 5)} {
-		made(account, "only of the OIDC accounts of Subscriptions and Triggers", channel)
+		made(account, "only of the OIDC accounts of Subscriptions, Triggers and workflows", channel)
 	}
 	for length := 1; length <= 33; length++ { // longer names all have one form
 		made(accountOf("messaging.knative.dev", "Subscription", length), "", channel)
 		made(accountOf("eventing.knative.dev", "Trigger", length), "", channel)
+		made(accountOf(v1alpha1.Group, v1alpha1.WorkflowKind, length), "", channel)
 	}
 	account := accountOf("eventing.knative.dev", "Trigger", 5)
 	made(account, "not the API server")

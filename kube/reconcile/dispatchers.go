@@ -46,8 +46,8 @@ type want struct {
 	uses  string
 	// shared: none may delete a payload early any more.
 	shared bool
-	// partitions: all have to know logs in several.
-	partitions bool
+	// partitions: all have to know logs in several; workflows: all have to run those.
+	partitions, workflows bool
 }
 
 // finding sums up the dispatchers' answers about a want. Texts are for users.
@@ -63,7 +63,7 @@ type finding struct {
 	// elsewhere is which of them is not where want.place says, or does not use want.uses;
 	// alone which may still delete payloads early; "" for none.
 	elsewhere, alone string
-	// former is which of them knows no partitions, "" for none.
+	// former is which of them knows no partitions or workflows, "" for none.
 	former string
 	// missing says, by UID, why a subscription is not delivered to. Working subscriptions have no entry.
 	missing map[types.UID]string
@@ -121,6 +121,9 @@ func (w *want) look(key string, replies []reply) finding {
 		}
 		if w.partitions && !r.answer.Partitions {
 			note(&f.former, r, "is of an older release, which knows no partitions")
+		}
+		if w.workflows && !r.answer.Workflows {
+			note(&f.former, r, "is of an older release, which knows no workflows")
 		}
 		if w.shared && !r.answer.Shares(key, string(w.uid)) {
 			note(&f.alone, r, "has yet to learn that there will be another subscription")

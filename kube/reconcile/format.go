@@ -20,7 +20,7 @@ var subscriptionKind = schema.GroupVersionKind{Group: "messaging.knative.dev", V
 // news. Knative's controller hands on all of a delivery but this, so that the Subscription
 // itself is asked, once for each of its generations.
 func (w *work) formats(ctx context.Context) (changed bool) {
-	if w.c.Spec.Broker != nil || w.c.Spec.Trigger != nil {
+	if w.c.Spec.Broker != nil || w.c.Spec.Trigger != nil || w.c.Spec.Workflow != nil {
 		return false // there is no Subscription, and nothing is left out
 	}
 	for i := range w.c.Status.Positions {

@@ -159,6 +159,9 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	}
 	c.Spec = *w.c.Spec.DeepCopy()
 	c.Spec.Broker, c.Spec.Trigger, c.Spec.Partitions, c.Spec.MaxBacklog = nil, nil, 0, 0
+	if c.Spec.Workflow != nil {
+		return c // that is its subscriber
+	}
 	s := watch.Current(w.c, p).DeepCopy()
 	if watch.CheckSubscriber(c, s) != nil { // it would get no position, and its events could not wait for a mended one
 		s = &eventingduckv1.SubscriberSpec{UID: s.UID, Name: s.Name, Generation: s.Generation, SubscriberURI: apis.HTTP(unusableHost)}

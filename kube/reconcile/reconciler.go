@@ -301,7 +301,7 @@ func (w *work) store(ctx context.Context) (err error) {
 		return err
 	}
 	if w.c.Status.Backend == "" || w.c.Status.Place == nil {
-		if err := w.mayPartition(); err != nil {
+		if err := errors.Join(w.mayPartition(), w.mayRunWorkflow()); err != nil {
 			return err
 		}
 		if _, err := w.admin.EnsureLog(ctx, w.description()); err != nil {

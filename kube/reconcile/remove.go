@@ -169,7 +169,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// fed returns a channel whose subscriptions hand their answers, or their dead letters, to this one,
+// fed returns a channel whose subscriptions hand their answers, their dead letters or a workflow's events to this one,
 // "" if there is none: a flow is drained from its beginning.
 func (w *work) fed(ctx context.Context) (string, error) {
 	var all v1alpha1.SidestepChannelList
@@ -183,23 +183,26 @@ func (w *work) fed(ctx context.Context) (string, error) {
 		list[i], byKey[watch.Key(c.Namespace, c.Name)] = c, c
 	}
 	table, _, _ := watch.Table(list, watch.Options{ClusterDomain: w.ClusterDomain, Dispatcher: w.Dispatcher})
+	replied := false
 	first, groups := "", make(map[*v1alpha1.SidestepChannel][]channel.Group)
 	for _, c := range table.Channels {
 		if c.Namespace == w.c.Namespace && c.Name == w.c.Name {
 			continue
 		}
 		for _, s := range c.Subscriptions {
-			if s.Reply != nil && s.Reply.Channel == w.log() || s.DeadLetter != nil && s.DeadLetter.Channel == w.log() {
+			replies := s.Reply != nil && s.Reply.Channel == w.log() || s.DeadLetter != nil && s.DeadLetter.Channel == w.log()
+			if replies || sendsTo(s.Workflow, w.log()) {
+				replied = replied || replies
 				key := watch.Key(c.Namespace, c.Name)
 				first = cmp.Or(first, key)
 				groups[byKey[key]] = append(groups[byKey[key]], partitionsOf(byKey[key], s.UID)...)
 			}
 		}
 	}
-	if w.c.Spec.Broker == nil || first == "" {
+	if w.c.Spec.Broker == nil && replied || first == "" {
 		return first, nil
 	}
-	// Triggers stay when their Broker goes: only their unsettled events count.
+	// Triggers stay when their Broker goes, and workflows when a target does: only their unsettled events count.
 	left, err := w.unsettledOf(ctx, groups)
 	if err != nil || left.Records > 0 {
 		return first, err

@@ -86,21 +86,28 @@ func (rb *Rollback) Run(ctx context.Context) (waited, letters int, err error) {
 	return waited + n, letters, err
 }
 
-// refuseNew refuses a rollback while there are Brokers or partitioned channels. An older release
-// accepts events for Brokers and loses them, and delivers only one partition of a channel.
+// refuseNew refuses a rollback while there are workflows, Brokers or partitioned channels. An older release
+// accepts events for workflows and Brokers and loses them, and delivers only one partition of a channel.
 func (rb *Rollback) refuseNew(ctx context.Context) error {
 	var all v1alpha1.SidestepChannelList
 	if err := rb.System.Client.List(ctx, &all); err != nil {
 		return fmt.Errorf("list channels: %w", err)
 	}
-	var names, partitioned []string
+	var names, partitioned, workflows []string
 	for i := range all.Items {
 		c := &all.Items[i]
-		if b := c.Spec.Broker; b != nil {
+		if w := c.Spec.Workflow; w != nil {
+			workflows = append(workflows, c.Namespace+"/"+nameOf(&w.Subscriber))
+		} else if b := c.Spec.Broker; b != nil {
 			names = append(names, c.Namespace+"/"+b.Name)
 		} else if p := c.Status.Place; p != nil && max(p.Partitions, p.Growing) > 1 {
 			partitioned = append(partitioned, c.Namespace+"/"+c.Name)
 		}
+	}
+	if len(workflows) > 0 {
+		slices.Sort(workflows)
+		return fmt.Errorf("an older release has no workflows, and would lose their runs: delete these first, "+
+			"and deliver or drop the runs that \"kubectl sidestep removed\" lists then: %s", strings.Join(slices.Compact(workflows), ", "))
 	}
 	if len(names) == 0 && len(partitioned) > 0 {
 		slices.Sort(partitioned)

@@ -37,6 +37,8 @@ func (w *work) event(kind, reason, format string, args ...any) {
 // reasonOf returns a condition's reason for an error of the backend.
 func reasonOf(err error) string {
 	switch {
+	case errors.Is(err, errOlderRelease):
+		return "OlderDispatcher"
 	case errors.Is(err, backend.ErrFull):
 		return "BackendFull"
 	case errors.Is(err, backend.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
@@ -137,13 +139,18 @@ func (w *work) policies(ctx context.Context) error {
 		}
 	}
 	kind, meta := w.c.Recipient()
+	var owner client.Object // a policy may select it by its labels
 	if w.c.Spec.Broker != nil {
-		b := new(eventingv1.Broker) // a policy may select it by its labels
-		if err := w.Client.Get(ctx, client.ObjectKey{Namespace: meta.Namespace, Name: meta.Name}, b); client.IgnoreNotFound(err) != nil {
-			w.c.Status.MarkEventPoliciesFailed("BrokerGetFailed", "read the Broker: %v", err)
-			return fmt.Errorf("read the Broker: %w", err)
+		owner = new(eventingv1.Broker)
+	} else if w.c.Spec.Workflow != nil {
+		owner = new(v1alpha1.SidestepWorkflow)
+	}
+	if owner != nil {
+		if err := w.Client.Get(ctx, client.ObjectKey{Namespace: meta.Namespace, Name: meta.Name}, owner); client.IgnoreNotFound(err) != nil {
+			w.c.Status.MarkEventPoliciesFailed(kind.Kind+"GetFailed", "read the %s: %v", kind.Kind, err)
+			return fmt.Errorf("read the %s: %w", kind.Kind, err)
 		}
-		meta.Labels = b.Labels
+		meta.Labels = owner.GetLabels()
 	}
 	return auth.UpdateStatusWithEventPolicies(w.settings.Features, &w.c.Status.AppliedEventPoliciesStatus, &w.c.Status,
 		policylisters.NewEventPolicyLister(index), kind, meta)

@@ -9,7 +9,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/tools/events"
-	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
@@ -57,7 +56,7 @@ func (t *failureRecorder) circle(broker string, triggers []string) {
 	}
 }
 
-// about returns the object that people know a channel by: its Broker, or else the channel itself;
+// about returns the object that people know a channel by: its Broker or workflow, or else the channel itself;
 // nil if it is gone.
 func (t *failureRecorder) about(key string) *corev1.ObjectReference {
 	c := t.channel(key)
@@ -66,15 +65,9 @@ func (t *failureRecorder) about(key string) *corev1.ObjectReference {
 			c = b
 		}
 	}
-	switch {
-	case c == nil:
+	if c == nil {
 		return nil
-	case c.Spec.Broker != nil:
-		return &corev1.ObjectReference{
-			APIVersion: eventingv1.SchemeGroupVersion.String(), Kind: "Broker", Namespace: c.Namespace, Name: c.Spec.Broker.Name, UID: c.Spec.Broker.UID,
-		}
 	}
-	return &corev1.ObjectReference{
-		APIVersion: v1alpha1.GroupVersion.String(), Kind: v1alpha1.Kind, Namespace: c.Namespace, Name: c.Name, UID: c.UID,
-	}
+	kind, to := c.Recipient()
+	return &corev1.ObjectReference{APIVersion: kind.GroupVersion().String(), Kind: kind.Kind, Namespace: to.Namespace, Name: to.Name, UID: to.UID}
 }

@@ -39,6 +39,9 @@ type channel struct {
 		Trigger     *struct {
 			Subscriber named `json:"subscriber"`
 		} `json:"trigger"`
+		Workflow *struct {
+			Subscriber named `json:"subscriber"`
+		} `json:"workflow"`
 	} `json:"spec"`
 	Status struct {
 		Lag int64 `json:"lag"`
@@ -59,8 +62,8 @@ func channelsPath(namespace string) string {
 	return group + "/namespaces/" + url.PathEscape(namespace) + kind
 }
 
-// subscriptions returns the names of all the channel's subscriptions.
-func (c *channel) subscriptions() (names []string) {
+// subscribers returns all the channel's subscriptions.
+func (c *channel) subscribers() []named {
 	all := c.Spec.Subscribers
 	if c.Spec.Broker != nil {
 		all = append(all, *c.Spec.Broker)
@@ -68,7 +71,15 @@ func (c *channel) subscriptions() (names []string) {
 	if c.Spec.Trigger != nil {
 		all = append(all, c.Spec.Trigger.Subscriber)
 	}
-	for _, s := range all {
+	if c.Spec.Workflow != nil {
+		all = append(all, c.Spec.Workflow.Subscriber)
+	}
+	return all
+}
+
+// subscriptions returns their names.
+func (c *channel) subscriptions() (names []string) {
+	for _, s := range c.subscribers() {
 		names = append(names, s.Name)
 	}
 	return names

@@ -28,15 +28,17 @@ func (r *removed) held(ctx context.Context, namespace string) ([]channel, error)
 		return nil, fmt.Errorf("list SidestepChannels: %w", err)
 	}
 	return slices.DeleteFunc(all.Items, func(c channel) bool {
-		return c.Annotations[adminapi.RemovedAnnotation] == "" || c.DeletionTimestamp != nil || len(c.Spec.Subscribers) == 0
+		return c.Annotations[adminapi.RemovedAnnotation] == "" || c.DeletionTimestamp != nil || len(c.subscribers()) == 0
 	}), nil
 }
 
 // flow returns the kind and name of the flow that a channel's events are from.
 func (c *channel) flow() (kind, name string) {
 	kind, name = adminapi.FlowOfRemoved(c.Annotations[adminapi.RemovedAnnotation])
-	if name == "" {
-		kind, name = "subscription", c.Spec.Subscribers[0].Name
+	if w := c.Spec.Workflow; w != nil {
+		kind, name = "workflow", w.Subscriber.Name
+	} else if name == "" {
+		kind, name = "subscription", c.subscribers()[0].Name
 	}
 	return kind, c.Namespace + "/" + name
 }
@@ -98,7 +100,7 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 
 // answers fails if the channel is gone that gets the answers of a step.
 func (r *removed) answers(ctx context.Context, c *channel) error {
-	to, err := url.Parse(c.Spec.Subscribers[0].ReplyURI)
+	to, err := url.Parse(c.subscribers()[0].ReplyURI)
 	if err != nil {
 		return err
 	}
@@ -111,7 +113,7 @@ func (r *removed) answers(ctx context.Context, c *channel) error {
 	err = r.call(ctx, http.MethodGet, channelsPath(namespace)+"/"+url.PathEscape(name), nil, new(channel))
 	if isStatus(err, http.StatusNotFound) {
 		return fmt.Errorf("step %s answers to channel %s/%s, which was removed, too: make the flow again, and its events are delivered",
-			cmp.Or(c.Spec.Subscribers[0].Name, c.Name), namespace, name)
+			cmp.Or(c.subscribers()[0].Name, c.Name), namespace, name)
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -162,7 +163,9 @@ func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.Re
 const ReturnedLabel = "sidestep.dev/returned"
 
 // isClosed reports whether c has the step of another channel, but not its filter or EventPolicy.
-func isClosed(c *v1alpha1.SidestepChannel) bool { return isHeld(c) || c.Labels[ReturnedLabel] != "" }
+func isClosed(c *v1alpha1.SidestepChannel) bool {
+	return isHeld(c) || c.Labels[ReturnedLabel] != "" || outlivesWorkflow(c)
+}
 
 // claim reports whether c delivers to a subscription. It does so once, also if its status names it twice.
 func (b *builder) claim(c *v1alpha1.SidestepChannel, uid types.UID) bool {
@@ -228,7 +231,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 			}
 			continue
 		}
-		sub.Policy.Format = format(c, p, spec)
+		sub.Policy.Format = format(c, p, whole(c, spec))
 		sub.Paused = Paused(c, spec)
 		out.Subscriptions = append(out.Subscriptions, sub)
 		entry.Subscriptions[sub.UID] = spec.Generation
@@ -278,6 +281,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if _, err := b.filter(c); err != nil {
 		return nil, err
 	}
+	s = whole(c, s)
 	delivery, err := decodeDelivery(s.Delivery)
 	if err != nil {
 		return nil, fmt.Errorf("delivery.%w", err)
@@ -298,6 +302,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if err != nil {
 		return nil, fmt.Errorf("subscriberUri: %w", err)
 	}
+	in.Subscriber = cmp.Or(b.ownWorkflow(c), in.Subscriber)
 	if in.Reply, err = b.destination(s.ReplyURI, s.ReplyCACerts, s.ReplyAudience, from); err != nil {
 		return nil, fmt.Errorf("replyUri: %w", err)
 	}
@@ -306,6 +311,12 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 		if in.DeadLetter, err = b.destination(sink.URI, sink.CACerts, sink.Audience, from); err != nil {
 			return nil, fmt.Errorf("delivery.deadLetterSink.uri: %w", err)
 		}
+	}
+	if w := c.Spec.Workflow; w != nil {
+		out := b.build(c).Subscription(decodeChannel(c), in)
+		out.Step = in.Name
+		out.Workflow, err = b.workflow(w, from)
+		return out, err
 	}
 	if in.Subscriber == nil && in.Reply == nil {
 		return nil, errors.New("want subscriberUri or replyUri")
@@ -370,7 +381,10 @@ func (b *builder) identity(c *v1alpha1.SidestepChannel, s *eventingduckv1.Subscr
 		return ""
 	}
 	account := *s.Auth.ServiceAccountName
-	for _, kind := range []schema.GroupVersionKind{messagingv1.SchemeGroupVersion.WithKind("Subscription"), eventingv1.SchemeGroupVersion.WithKind("Trigger")} {
+	for _, kind := range []schema.GroupVersionKind{
+		messagingv1.SchemeGroupVersion.WithKind("Subscription"), eventingv1.SchemeGroupVersion.WithKind("Trigger"),
+		v1alpha1.GroupVersion.WithKind(v1alpha1.WorkflowKind),
+	} {
 		if s.Name != nil && account == auth.GetOIDCServiceAccountNameForResource(kind, metav1.ObjectMeta{Name: *s.Name}) {
 			return c.Namespace + "/" + account
 		}

@@ -92,6 +92,8 @@ func backoffMax(c *v1alpha1.SidestepChannel, uid types.UID) (time.Duration, erro
 	text := c.BackoffMax[uid]
 	if t := c.Spec.Trigger; t != nil {
 		text = t.BackoffMax
+	} else if w := c.Spec.Workflow; w != nil {
+		text = w.BackoffMax
 	}
 	if text == "" {
 		return 0, nil

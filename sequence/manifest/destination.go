@@ -66,6 +66,9 @@ func (d *document) reference(v value, local bool) reference {
 // they are mixed. It is resolved when all objects are known.
 func (d *document) destination(v value, mixed fields) *sequence.Destination {
 	dest := &sequence.Destination{}
+	if d.load.places != nil {
+		d.load.places[dest] = v.place()
+	}
 	var ref reference
 	uri := v.at("uri")
 	all := fields{

@@ -10,7 +10,7 @@
 //	                          +---------------+----------------+--> Problems: file:line: field: message
 //
 // The kinds it knows are flows.knative.dev/v1 Sequence and Parallel, messaging.knative.dev/v1
-// Channel and Subscription, messaging.sidestep.dev/v1alpha1 SidestepChannel, v1 and
+// Channel and Subscription, messaging.sidestep.dev/v1alpha1 SidestepChannel and SidestepWorkflow, v1 and
 // serving.knative.dev/v1 Service, the v1 ConfigMap config-sidestep, and a v1 List of these. Fields
 // follow the real schemas, and their rules Knative's webhook (knative.dev/eventing v0.50.0); status
 // is passed over. Expansion and names are package sequence's. Other objects in an application's

@@ -54,6 +54,7 @@ func kinds() map[string]kindOf {
 		sequence.ChannelKind:      {[]string{sequence.MessagingVersion}, (*document).decodeChannel},
 		sequence.SubscriptionKind: {[]string{sequence.MessagingVersion}, (*document).decodeSubscription},
 		sequence.SidestepKind:     {[]string{sequence.SidestepVersion}, (*document).decodeSidestepChannel},
+		workflowObjectKind:        {[]string{sequence.SidestepVersion}, (*document).decodeWorkflowObject},
 		localPodKind:              {[]string{localPodVersion}, (*document).decodeLocalPod},
 		serviceKind:               {[]string{"v1", servingVersion}, (*document).decodeService},
 		configMapKind:             {[]string{"v1"}, (*document).decodeConfigMap},
@@ -135,7 +136,7 @@ func (d *document) take(root, apiVersionAt, kindAt value) {
 		for name := range kinds() {
 			names[name] = nil
 		}
-		kindAt.problem("unknown kind %q; known are Sequence, Parallel, Broker, Trigger, Subscription, Channel, SidestepChannel, LocalPod, Service and ConfigMap%s",
+		kindAt.problem("unknown kind %q; known are Sequence, Parallel, Broker, Trigger, Subscription, Channel, SidestepChannel, SidestepWorkflow, LocalPod, Service and ConfigMap%s",
 			kindAt.text(), suggestion(d.kind, names))
 	}
 }
@@ -201,7 +202,7 @@ func madeBy(root value) (maker string) {
 					Kind, Name string
 					Controller bool
 				}
-				if n.Decode(&o) == nil && o.Controller && strings.Contains(o.APIVersion, "knative.dev/") {
+				if n.Decode(&o) == nil && o.Controller && (strings.Contains(o.APIVersion, "knative.dev/") || o.Kind == workflowObjectKind) {
 					maker = fmt.Sprintf("%s %q", o.Kind, o.Name)
 				}
 			}

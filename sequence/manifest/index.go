@@ -85,6 +85,9 @@ func (s *Set) index(o TableOptions) *index {
 	for _, p := range s.parallels {
 		ix.referents[objectKey{sequence.ParallelKind, p.Namespace, p.Name}] = referent{channel: p.Namespace + "/" + p.ChannelName()}
 	}
+	for _, w := range s.workflows {
+		ix.referents[objectKey{workflowObjectKind, w.Namespace, w.Name}] = referent{channel: w.Namespace + "/" + w.Name}
+	}
 	for _, b := range s.brokers {
 		ix.referents[objectKey{sequence.BrokerKind, b.Namespace, b.Name}] = referent{channel: b.Namespace + "/" + b.ChannelName()}
 	}
@@ -123,7 +126,7 @@ func (ix *index) find(r sequence.Ref, namespace string) referent {
 	versions, known := ix.versions[r.Kind]
 	switch {
 	case !known, r.Kind == sequence.SubscriptionKind, r.Kind == sequence.TriggerKind, r.Kind == configMapKind, r.Kind == localPodKind:
-		return referent{why: nowhere(kindPart, "a %q has no address here; refer to a Service, Broker, SidestepChannel, Channel, Sequence or Parallel, or use uri", r.Kind)}
+		return referent{why: nowhere(kindPart, "a %q has no address here; refer to a Service, Broker, SidestepChannel, Channel, Sequence, Parallel or SidestepWorkflow, or use uri", r.Kind)}
 	case !slices.Contains(versions, r.APIVersion):
 		return referent{why: nowhere(apiVersionPart, "want %s for a %s, got %q", orList(versions), r.Kind, r.APIVersion)}
 	}

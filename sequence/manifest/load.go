@@ -16,6 +16,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // maxFileBytes bounds a file. A thousand Sequences are far below.
@@ -70,6 +72,8 @@ type loading struct {
 	files    []string
 	known    map[string]bool // files, by absolute path
 	problems Problems
+
+	places map[*sequence.Destination]Problem // gets where each destination stands; nil: nobody asks
 
 	inMemory bool // the note on InMemoryChannels was given
 

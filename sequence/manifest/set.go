@@ -33,7 +33,7 @@ type Set struct {
 	stepsAt map[string]Problem
 	// misplaced are our annotations on objects that do not take them.
 	misplaced Problems
-	// captured: a step without an address here gets its cluster address. See LoadCapture.
+	// captured: a step without an address here gets its cluster address. See LoadCapture and ParseWorkflow.
 	captured bool
 }
 

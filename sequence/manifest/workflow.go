@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/filter"
@@ -36,6 +35,10 @@ type workflowFile struct {
 	targets map[string]*sequence.Destination
 	hosts   []string
 	reply   *sequence.Destination
+
+	triggers []WorkflowTrigger
+	notices  Problems
+	brokerAt value
 }
 
 func (w *workflowFile) expand() (sequence.Channel, sequence.Subscription) {
@@ -57,10 +60,15 @@ func (d *document) decodeWorkflow(root value) {
 		return
 	}
 	w := &workflowFile{Program: p, targets: map[string]*sequence.Destination{}}
-	d.kind, d.meta.namespace, d.meta.name = WorkflowKind, p.Namespace, p.Name
+	noticed := len(d.load.set.Notices)
 	root.within("document", func(header value) {
-		header.within("namespace", func(v value) { checkLabel(v, p.Namespace) })
-		header.within("name", d.declareWorkflow)
+		if d.kind == WorkflowKind { // it is within a SidestepWorkflow
+			p.Namespace, p.Name = d.meta.namespace, d.meta.name
+		} else {
+			d.kind, d.meta.namespace, d.meta.name = WorkflowKind, p.Namespace, p.Name
+			header.within("namespace", func(v value) { checkLabel(v, p.Namespace) })
+			header.within("name", d.declareWorkflow)
+		}
 		header.within("metadata", func(v value) { d.workflowMetadata(v, w) })
 	})
 	for _, call := range p.Targets {
@@ -78,6 +86,7 @@ func (d *document) decodeWorkflow(root value) {
 	if on := p.Schedule.On; on != nil {
 		d.triggerOf(w, d.placeIn(root, *on))
 	}
+	w.notices = slices.Clone(d.load.set.Notices[noticed:])
 	d.load.set.workflows = append(d.load.set.workflows, w)
 }
 
@@ -108,9 +117,12 @@ var hostPattern = regexp.MustCompile(`^((\*\.)?[a-z0-9_]([a-z0-9_.-]*[a-z0-9])?|
 func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 	known := fields{
 		brokerKey: func(v value) {
-			w.broker = &objectKey{sequence.BrokerKind, w.Namespace, v.word("the name of a Broker")}
+			w.broker, w.brokerAt = &objectKey{sequence.BrokerKind, w.Namespace, v.word("the name of a Broker")}, v
+			if isString(v.node) {
+				checkLabel(v, w.broker.name)
+			}
 			d.load.checks = append(d.load.checks, func(ix *index) {
-				if _, there := ix.referents[*w.broker]; !there {
+				if _, there := ix.referents[*w.broker]; !there && !ix.captured {
 					v.problem("no %s is declared in these files; declare it%s", *w.broker, ix.near(*w.broker))
 				}
 			})
@@ -156,9 +168,8 @@ func (d *document) workflowTarget(v value, w *workflowFile) *sequence.Destinatio
 			v.problem("is the workflow itself; loop with for or then")
 		case target.Ref != nil && target.Ref.Kind == sequence.BrokerKind:
 			v.problem("is a Broker, which gives no answer; name it with %s, and use emit", brokerKey)
-		case step.Limited() || step.Shadow != "" || step.AnswersWithin > 0 || step.Unrepeatable || step.Reference:
-			v.problem("has a limit, a shadow, late answers, data by reference or repeatable: \"false\", which only a step of a flow can have; " +
-				"make it the step of a Sequence, and name that here")
+		case step.CheckTarget() != nil:
+			v.problem("%v", step.CheckTarget())
 		}
 	})
 	return target
@@ -180,6 +191,7 @@ func (d *document) triggerOf(w *workflowFile, on value) {
 	}
 	ref := w.ref()
 	t := &trigger{Trigger: sequence.Trigger{Namespace: w.Namespace, Name: w.Name + "-schedule", Subscriber: sequence.Destination{Ref: &ref}}, broker: *w.broker}
+	w.triggers = append(w.triggers, WorkflowTrigger{t.Name, w.Schedule.Filters})
 	var err error
 	if t.filter, err = filter.New(spec); err != nil {
 		on.problem("%v", err)
@@ -212,21 +224,4 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 		c.Subscriptions[0].Workflow, c.Subscriptions[0].Step = step, w.Name
 	}
 	return nil
-}
-
-// Schedule says when a workflow starts runs by itself.
-type Schedule struct {
-	Namespace, Name string
-	// Next returns the first such time after another one, or the zero time.
-	Next func(after time.Time) time.Time
-}
-
-// Schedules returns the schedules of the workflows that have schedule.cron or schedule.every.
-func (s *Set) Schedules() (all []Schedule) {
-	for _, w := range s.workflows {
-		if schedule := w.Schedule; !schedule.Next(time.Now()).IsZero() {
-			all = append(all, Schedule{w.Namespace, w.Name, schedule.Next})
-		}
-	}
-	return all
 }

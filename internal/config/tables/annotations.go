@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -34,6 +35,15 @@ type Annotations struct {
 
 // Limited reports whether the step takes only so many events at a time, or a second.
 func (a *Annotations) Limited() bool { return a.MaxInFlight > 0 || a.Rate > 0 }
+
+// CheckTarget returns an error if the step cannot be the target of a workflow.
+func (a *Annotations) CheckTarget() error {
+	if a.Limited() || a.Shadow != "" || a.AnswersWithin > 0 || a.Unrepeatable || a.Reference {
+		return errors.New(`has a limit, a shadow, late answers, data by reference or repeatable: "false", which only a step of a flow can have; ` +
+			"make it the step of a Sequence, and name that here")
+	}
+	return nil
+}
 
 // Apply sets the fields of a target that come from annotations.
 func (a *Annotations) Apply(t *egress.Target) {

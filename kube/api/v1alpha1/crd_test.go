@@ -13,10 +13,10 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// crd is the CRD that is installed.
-func crd(t *testing.T) *apiextensionsv1.CustomResourceDefinition {
+// crd is the CRD that is installed for a kind.
+func crd(t *testing.T, kind string) *apiextensionsv1.CustomResourceDefinition {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "..", "config", "100-sidestepchannel.yaml"))
+	b, err := os.ReadFile(filepath.Join("..", "..", "..", "config", "100-"+strings.ToLower(kind)+".yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func crd(t *testing.T) *apiextensionsv1.CustomResourceDefinition {
 }
 
 func TestTheCRDIsAChannelForKnative(t *testing.T) {
-	c := crd(t)
+	c := crd(t, Kind)
 	for _, label := range []string{"messaging.knative.dev/subscribable", "duck.knative.dev/addressable"} {
 		if c.Labels[label] != "true" {
 			t.Errorf("label %s is %q", label, c.Labels[label])
@@ -62,7 +62,7 @@ func TestTheCRDIsAChannelForKnative(t *testing.T) {
 
 // What the schema does not name is pruned, unless it says otherwise.
 func TestTheCRDKeepsEveryFieldOfTheTypes(t *testing.T) {
-	schema := crd(t).Spec.Versions[0].Schema.OpenAPIV3Schema
+	schema := crd(t, Kind).Spec.Versions[0].Schema.OpenAPIV3Schema
 	walk(t, "spec", reflect.TypeFor[SidestepChannelSpec](), schema.Properties["spec"])
 	walk(t, "status", reflect.TypeFor[SidestepChannelStatus](), schema.Properties["status"])
 	for _, p := range []apiextensionsv1.JSONSchemaProps{
@@ -73,6 +73,17 @@ func TestTheCRDKeepsEveryFieldOfTheTypes(t *testing.T) {
 			t.Error("a delivery loses fields that a newer eventing may add")
 		}
 	}
+}
+
+func TestTheCRDOfWorkflowsIsAddressableAndKeepsEveryField(t *testing.T) {
+	c := crd(t, WorkflowKind)
+	guess, _ := meta.UnsafeGuessKindToResource(GroupVersion.WithKind(WorkflowKind))
+	if c.Labels["duck.knative.dev/addressable"] != "true" || c.Spec.Names.Plural != guess.Resource {
+		t.Errorf("Knative cannot resolve it: labels %v, names %+v", c.Labels, c.Spec.Names)
+	}
+	schema := c.Spec.Versions[0].Schema.OpenAPIV3Schema
+	walk(t, "spec", reflect.TypeFor[SidestepWorkflowSpec](), schema.Properties["spec"])
+	walk(t, "status", reflect.TypeFor[SidestepWorkflowStatus](), schema.Properties["status"])
 }
 
 // walk looks for every field of a type in a schema.

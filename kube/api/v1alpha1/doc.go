@@ -1,5 +1,5 @@
-// Package v1alpha1 is the API group messaging.sidestep.dev/v1alpha1: the kind
-// SidestepChannel, as users write it and as Knative's controllers read it.
+// Package v1alpha1 is the API group messaging.sidestep.dev/v1alpha1: the kinds SidestepChannel and
+// SidestepWorkflow, as users write them and as Knative's controllers read them.
 //
 //	user, Sequence, Channel ----> spec.delivery, ordering, shortCircuit
 //	subscription controller ----> spec.subscribers --+
@@ -9,7 +9,7 @@
 //	status: address, subscribers, conditions <-------+
 //	        backend, positions ------------> dispatchers: the table
 //
-// The CRD is config/100-sidestepchannel.yaml; a test holds the two together.
+// The CRDs are config/100-*.yaml; a test holds them and the types together.
 //
 // +kubebuilder:object:generate=true
 // +groupName=messaging.sidestep.dev

@@ -82,11 +82,14 @@ func (*SidestepChannel) GetGroupVersionKind() schema.GroupVersionKind {
 
 var _ duckv1.KRShaped = (*SidestepChannel)(nil)
 
-// Recipient returns the object that senders address: the channel, or the Broker that it belongs to,
+// Recipient returns the object that senders address: the channel, or the Broker or workflow that it belongs to,
 // without its labels. Tokens are for its audience, and EventPolicies name it.
 func (c *SidestepChannel) Recipient() (schema.GroupVersionKind, metav1.ObjectMeta) {
 	if b := c.Spec.Broker; b != nil {
 		return eventingv1.SchemeGroupVersion.WithKind("Broker"), metav1.ObjectMeta{Namespace: c.Namespace, Name: b.Name, UID: b.UID}
+	}
+	if w := c.Spec.Workflow; w != nil {
+		return GroupVersion.WithKind(WorkflowKind), metav1.ObjectMeta{Namespace: c.Namespace, Name: c.Name, UID: w.Subscriber.UID}
 	}
 	return c.GetGroupVersionKind(), c.ObjectMeta
 }

@@ -14,6 +14,9 @@ const (
 	Resource = "sidestepchannels"
 )
 
+// WorkflowKind is the kind of a SidestepWorkflow.
+const WorkflowKind = "SidestepWorkflow"
+
 // RoleLabel is on the objects that Sidestep makes for channels and sidecars, and names their role.
 const RoleLabel = "messaging.sidestep.dev/role"
 
@@ -22,7 +25,7 @@ var GroupVersion = schema.GroupVersion{Group: Group, Version: Version}
 
 // AddToScheme adds the kinds of this package to a scheme.
 func AddToScheme(s *runtime.Scheme) error {
-	s.AddKnownTypes(GroupVersion, &SidestepChannel{}, &SidestepChannelList{})
+	s.AddKnownTypes(GroupVersion, &SidestepChannel{}, &SidestepChannelList{}, &SidestepWorkflow{}, &SidestepWorkflowList{})
 	metav1.AddToGroupVersion(s, GroupVersion)
 	return nil
 }

@@ -84,6 +84,9 @@ type SidestepChannelSpec struct {
 	Broker *BrokerOfChannel `json:"broker,omitempty"`
 	// +optional
 	Trigger *TriggerOfChannel `json:"trigger,omitempty"`
+	// Workflow is set on the channel of a SidestepWorkflow. Our controller alone writes the whole spec of such a channel.
+	// +optional
+	Workflow *WorkflowOfChannel `json:"workflow,omitempty"`
 }
 
 // KafkaTopics overrides settings for the topics of one channel. Fields that are left out come from
@@ -139,19 +142,24 @@ type TriggerOfChannel struct {
 	// BackoffMax is delivery.backoffMax of the Trigger, or of the Broker whose delivery it has.
 	// +optional
 	BackoffMax string `json:"backoffMax,omitempty"`
+	// Workflow is the UID of the SidestepWorkflow that has asked for these events, and stands for the Trigger.
+	// +optional
+	Workflow types.UID `json:"workflow,omitempty"`
 	// Subscriber has the UID of the Trigger, and a generation that grows whenever anything
 	// here changes.
 	Subscriber eventingduckv1.SubscriberSpec `json:"subscriber"`
 }
 
 // Consumers returns the subscribers that have a group in the channel's log: its Subscriptions, or
-// the Broker or Trigger that owns the channel.
+// the Broker, Trigger or workflow that owns the channel.
 func (s *SidestepChannelSpec) Consumers() []eventingduckv1.SubscriberSpec {
 	switch {
 	case s.Broker != nil:
 		return []eventingduckv1.SubscriberSpec{{UID: s.Broker.UID, Name: &s.Broker.Name, Generation: 1}}
 	case s.Trigger != nil:
 		return []eventingduckv1.SubscriberSpec{s.Trigger.Subscriber}
+	case s.Workflow != nil:
+		return s.Workflow.consumers()
 	}
 	return s.Subscribers
 }

@@ -46,6 +46,8 @@ type Answer struct {
 	// EarlySteps: the replica can handle the record of an event that another replica has begun with.
 	// Older releases leave it out.
 	EarlySteps bool `json:"earlySteps,omitempty"`
+	// Workflows: the replica runs the channels of workflows. Older releases leave it out.
+	Workflows bool `json:"workflows,omitempty"`
 	// NotBesideFormer is why programs of an older release cannot run beside the replica, "" if
 	// they can. Releases that know nothing of it leave it out.
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`

@@ -107,7 +107,8 @@ func (r *Handler) Answer(c *Call) *Answer {
 	// The epochs are read after the channels, so that they are never older than the table
 	// that the channels are from.
 	a := &Answer{
-		Partitions: true, EarlySteps: true, Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),
+		Partitions: true, EarlySteps: true, Workflows: true,
+		Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),
 		Channels: make(map[string]Channel, len(found)),
 	}
 	for name, n := range found {

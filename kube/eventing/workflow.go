@@ -1,0 +1,144 @@
+package eventing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"knative.dev/eventing/pkg/apis/feature"
+	"knative.dev/pkg/apis"
+	ctrl "sigs.k8s.io/controller-runtime"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
+)
+
+// workflows reconciles SidestepWorkflows.
+type workflows struct{ Shared }
+
+// Reconcile implements reconcile.Reconciler.
+func (r *workflows) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
+	stored := new(v1alpha1.SidestepWorkflow)
+	if err := r.Client.Get(ctx, req.NamespacedName, stored); err != nil {
+		r.Refs.Track(ctx, req.NamespacedName)
+		return ctrl.Result{}, client.IgnoreNotFound(err)
+	}
+	if !stored.DeletionTimestamp.IsZero() {
+		return ctrl.Result{}, nil // its channels go with it
+	}
+	flags, err := r.Features(ctx)
+	if err != nil {
+		return ctrl.Result{}, err
+	}
+	w := &workflow{workflows: r, SidestepWorkflow: stored.DeepCopy(), flags: flags}
+	w.Conditions().InitializeConditions()
+	w.Status.ObservedGeneration = w.Generation
+	if err = w.reconcile(ctx); apierrors.IsConflict(err) || errors.Is(err, errBehind) {
+		return outcome(ctx, err) // the status would tell of a failure that is none
+	}
+	return r.outcome(ctx, stored, errors.Join(err, r.save(ctx, stored, w.SidestepWorkflow)))
+}
+
+// workflow is one reconciliation.
+type workflow struct {
+	*workflows
+	*v1alpha1.SidestepWorkflow
+	flags feature.Flags
+	file  *manifest.Workflow // nil: it has mistakes
+}
+
+// reconcile has the dispatchers run the definition. Unless all of it can be used, the channels stay as they are.
+func (w *workflow) reconcile(ctx context.Context) error {
+	c, err := w.ownChannel(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { w.followChannel(c) }()
+	manage, goesOn := w.Conditions(), ""
+	if c != nil && c.Spec.Workflow.Definition != "" {
+		goesOn = "\nThe former definition stays in effect."
+	}
+	if w.file, err = manifest.ParseWorkflow(w.Namespace, w.Name, w.Spec.Definition); err != nil {
+		w.Refs.Track(ctx, client.ObjectKeyFromObject(w))
+		manage.MarkUnknown(v1alpha1.ConditionReferencesResolved, "DefinitionInvalid", "they are looked up when the definition is valid")
+		manage.MarkFalse(v1alpha1.ConditionDefinitionValid, "DefinitionInvalid", "%v%s", err, goesOn)
+		return nil // until it is edited
+	}
+	manage.MarkTrue(v1alpha1.ConditionDefinitionValid)
+	w.notices()
+	want, broker, missing := w.resolve(ctx)
+	if missing != nil {
+		manage.MarkFalse(v1alpha1.ConditionReferencesResolved, "ReferenceUnresolved", "%v%s", missing, goesOn)
+		if missing = unresolved(missing); c != nil {
+			return missing
+		}
+		want.Spec.Workflow = &v1alpha1.WorkflowOfChannel{Subscriber: w.subscriber()} // for the address alone
+	} else {
+		manage.MarkTrue(v1alpha1.ConditionReferencesResolved)
+	}
+	ready, err := w.apply(ctx, want, broker, &c)
+	if err != nil {
+		manage.MarkFalse(v1alpha1.ConditionChannelReady, reasonOf(err), "%v", err)
+		return err
+	}
+	follow(manage, v1alpha1.ConditionChannelReady, ready)
+	return missing
+}
+
+// ownChannel returns the workflow's channel as it is, or nil.
+func (w *workflow) ownChannel(ctx context.Context) (*v1alpha1.SidestepChannel, error) {
+	c := new(v1alpha1.SidestepChannel)
+	if err := w.Client.Get(ctx, client.ObjectKeyFromObject(w), c); client.IgnoreNotFound(err) != nil {
+		return nil, fmt.Errorf("read its channel: %w", err)
+	}
+	if of := c.Spec.Workflow; of == nil || of.Subscriber.UID != w.UID || !c.DeletionTimestamp.IsZero() {
+		return nil, nil
+	}
+	return c, nil
+}
+
+// apply makes the workflow's account and channels as wanted, sets c to its own channel, and says whether all are ready.
+func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, from *brokerOfWorkflow, c **v1alpha1.SidestepChannel) (*apis.Condition, error) {
+	var err error
+	if !w.flags.IsOIDCAuthentication() {
+		w.Status.Auth = nil // an account that there was goes with the workflow
+	} else if w.Status.Auth, err = w.account(ctx, w.SidestepWorkflow); err != nil {
+		return nil, err
+	}
+	want.Spec.Workflow.Subscriber.Auth = w.Status.Auth
+	is, err := w.ensure(ctx, w.SidestepWorkflow, want)
+	if err != nil {
+		return nil, err
+	}
+	if *c = is; is.Spec.Workflow.Definition == "" {
+		return &apis.Condition{Status: corev1.ConditionUnknown, Reason: "ReferenceUnresolved", Message: "it takes events once its references are resolved"}, nil
+	}
+	if ready := subscribed(is); !ready.IsTrue() || is.Status.Address == nil {
+		return ready, nil // events of the Broker come when every dispatcher knows what to do with them
+	}
+	return w.triggers(ctx, from, is.Status.Address)
+}
+
+// notices names the parts of the definition that most likely do not do what was meant. They are not part of Ready.
+func (w *workflow) notices() {
+	if len(w.file.Notices) == 0 {
+		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for a part of Ready
+		return
+	}
+	w.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, "Notice", "%v", w.file.Notices)
+}
+
+// followChannel copies address and policies from the workflow's channel, which may be nil.
+func (w *workflow) followChannel(c *v1alpha1.SidestepChannel) {
+	if c == nil {
+		c = new(v1alpha1.SidestepChannel)
+	}
+	for _, t := range []apis.ConditionType{v1alpha1.ConditionAddressable, v1alpha1.ConditionEventPoliciesReady} {
+		follow(w.Conditions(), t, c.Conditions().GetCondition(t))
+	}
+	w.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
+	w.Status.AppliedEventPoliciesStatus = *c.Status.AppliedEventPoliciesStatus.DeepCopy()
+}

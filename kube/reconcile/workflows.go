@@ -1,0 +1,38 @@
+package reconcile
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+)
+
+var errOlderRelease = errors.New("a workflow waits for the upgrade to end")
+
+// mayRunWorkflow fails for the new channel of a workflow while a dispatcher runs that knows none. That would take its events
+// as those of a channel without subscriptions, and delete their payloads.
+func (w *work) mayRunWorkflow() error {
+	if w.c.Spec.Workflow == nil {
+		return nil
+	}
+	switch f := w.Dispatchers.Await(w.key(), want{uid: w.c.UID, workflows: true}); {
+	case f == nil:
+		return errBehind // they are being asked
+	case f.former != "":
+		return fmt.Errorf("%w: %s", errOlderRelease, f.former)
+	}
+	return nil
+}
+
+// sendsTo reports whether runs of a workflow may store events in a log. w may be nil.
+func sendsTo(w *flow.Workflow, log string) bool {
+	if w == nil {
+		return false
+	}
+	for _, to := range w.Targets {
+		if to.Channel == log {
+			return true
+		}
+	}
+	return w.Broker == log
+}

@@ -1,0 +1,67 @@
+package watch
+
+import (
+	"errors"
+	"fmt"
+
+	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+)
+
+// whole returns the subscriber of a workflow's channel with all its fields, which Consumers leaves out. Any other is whole.
+func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *eventingduckv1.SubscriberSpec {
+	if w := c.Spec.Workflow; w != nil && w.Subscriber.UID == s.UID {
+		return &w.Subscriber
+	}
+	return s
+}
+
+// outlivesWorkflow reports whether c has the runs that a removed workflow has left. Its annotations say so too, but those can be
+// edited by people who may not write workflows.
+func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
+	w := c.Spec.Workflow
+	return w != nil && (w.Subscriber.Name == nil || *w.Subscriber.Name != c.Name)
+}
+
+// workflow returns the step of a workflow's channel. Only its targets get tokens of the identity.
+func (b *builder) workflow(w *v1alpha1.WorkflowOfChannel, identity string) (*flow.Workflow, error) {
+	step := &flow.Workflow{Definition: w.Definition, Hosts: w.Hosts, Broker: w.Broker, Targets: make(map[string]flow.Destination, len(w.Targets))}
+	for name, address := range w.Targets {
+		to, err := b.destination(address.URL, address.CACerts, address.Audience, identity)
+		if to == nil && err == nil {
+			err = errors.New("has no URL")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("target %s: %w", name, err)
+		}
+		if to.Channel == "" {
+			annotated := b.stepAt(to.Target.URL)
+			annotated.Apply(&to.Target)
+		}
+		step.Targets[name] = *to
+	}
+	return step, nil
+}
+
+// ownWorkflow returns the channel of the workflow that a Trigger's channel was made for, or nil. No EventPolicy needs to name
+// that sender: the workflow has asked for the events.
+func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination {
+	t := c.Spec.Trigger
+	if t == nil || t.Workflow == "" || t.Subscriber.SubscriberURI == nil {
+		return nil
+	}
+	to := b.ours(t.Subscriber.SubscriberURI.URL())
+	if to == nil || to.Spec.Workflow == nil || to.Spec.Workflow.Subscriber.UID != t.Workflow {
+		return nil
+	}
+	return &channel.Destination{Channel: Key(to.Namespace, to.Name)}
+}
+
+// CheckTarget returns an error if an object with these annotations cannot be the target of a workflow.
+func CheckTarget(annotations map[string]string) error {
+	a, _ := readAnnotations(annotations) // an invalid value counts as a careful one
+	return a.CheckTarget()
+}

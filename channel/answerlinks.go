@@ -119,6 +119,9 @@ func (d *Dispatcher) linkOf(ctx context.Context, token string) (l *Link, err err
 		l.Text, l.choices = l.wait.Text, strings.Join(l.wait.Choices, ",")
 	}
 	l.Channel, l.Step, l.within = l.host.Channel, step.StepName(), step.AnswersWithin
+	if l.wait != nil && l.wait.Mailbox != "" {
+		l.Step, l.within = l.wait.Task, l.wait.Within
+	}
 	return l, nil
 }
 
@@ -191,7 +194,9 @@ func (d *Dispatcher) postToLink(ctx context.Context, l *Link, e *event.Event, ed
 	}
 	// The step may have lost its annotation since it gave the link away.
 	part := join.AnswerPart(l.key, d.nonces.next(), time.Now(), max(l.within, time.Hour))
-	edit(&part)
+	if edit(&part); l.wait != nil {
+		part.Keys = join.Keys(l.wait.Mailbox)
+	}
 	rec, err := d.codec.Encode(ctx, l.Channel, e, part.Header())
 	if err != nil {
 		d.Discard(e)

@@ -27,7 +27,8 @@ import (
 //	wanted by several   stored once, in the Broker's log, with the names of the Triggers:
 //	                    see fanOut
 //
-// A Trigger whose channel is PerKey gets all its events through its own log, in the order in which they came.
+// A Trigger whose channel is PerKey gets all its events through its own log, in the order in which they came. So does a
+// workflow that listens.
 
 const (
 	// triggersHeader names the channels of the Triggers that a record is for.
@@ -50,13 +51,21 @@ type delivery struct {
 	names   string // of the Triggers, as Hop.For has them
 }
 
+// event returns e as the log gets it.
+func (to *delivery) event(e *event.Event) *event.Event {
+	if to.channel.IsWorkflow() {
+		return asHeard(e)
+	}
+	return e
+}
+
 // deliveries returns the logs that get e for the Triggers of b that want it. If there are several, their
 // records share its payload.
 func deliveries(b *flow.Broker, e *event.Event) []delivery {
 	var all []delivery
 	var together []*flow.Step
 	for _, s := range b.Wanted(e) {
-		if s.Channel.Ordered {
+		if s.Channel.Ordered || s.Workflow != nil {
 			all = append(all, delivery{channel: s.Channel, names: s.FullName()})
 			continue
 		}
@@ -138,7 +147,7 @@ func (d *Dispatcher) acceptFor(
 	if err != nil {
 		return err // the payload is left to the sweeper
 	}
-	return d.acceptIn(ctx, left, to.channel, moved, first || moved != e, append(to.headers, repliesLeftHeader(replies)...)...)
+	return d.acceptIn(ctx, left, to.channel, to.event(moved), first || moved != e, append(to.headers, repliesLeftHeader(replies)...)...)
 }
 
 // repliesLeft returns how often an event that comes from outside may go back to a Broker.
@@ -201,7 +210,7 @@ func (out *writer) publishToTriggers(s *flow.Step, leg Leg, b *flow.Broker, e *e
 	}
 	for i := range to {
 		headers := append(to[i].headers, repliesLeftHeader(out.chain.repliesLeft-1)...)
-		if err := out.publishFor(to[i].names, noRoom, s, leg, to[i].channel, e, headers...); err != nil {
+		if err := out.publishFor(to[i].names, noRoom, s, leg, to[i].channel, to[i].event(e), headers...); err != nil {
 			return true, err
 		}
 	}
@@ -276,7 +285,7 @@ func (in *input) triggers() (wanted []*flow.Step) {
 	names := flow.HeaderValue(&in.rec.Record, triggersHeader)
 	if names == "" {
 		if r := v.Broker(in.r.log); r != nil {
-			return r.Wanted(in.head)
+			return slices.DeleteFunc(r.Wanted(in.head), func(s *flow.Step) bool { return s.Workflow != nil })
 		}
 		return nil
 	}

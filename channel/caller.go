@@ -37,6 +37,7 @@ type answerer struct {
 
 	owed  *callers.Owed // to be stored before the record is settled; nil for nearly all
 	tried *callers.Owed // by storeEarly
+	wakes *callers.Owed // for wakeCaller, after owed is stored
 }
 
 // answerCaller tells the caller of the answer of s, nil for none, which ends the flow. It returns the answer as
@@ -84,7 +85,14 @@ func (an *answerer) failCaller(s *flow.Step, res egress.Result) {
 func (an *answerer) tellCaller(s *flow.Step, a callers.Answer) {
 	waiting, caller := an.r.d.callers, flow.ContextOf(an.at.event).Caller
 	// A request that cannot read the answer's payload sends its caller to the stored answer.
-	if an.owed = nil; waiting != nil && (!waiting.Hand(caller, a) || caller.Named || a.Event != nil && a.Event.Payload != nil) {
+	if an.owed, an.wakes = nil, nil; waiting == nil {
+		return
+	}
+	handed := waiting.Hand(caller, a)
+	if !handed && caller.Workflow {
+		an.wakes = &callers.Owed{Caller: caller, Answer: a}
+	}
+	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
 		if a.Event != nil && a.Event.Payload == nil && !an.hasRoom() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}
 		}

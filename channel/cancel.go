@@ -163,6 +163,7 @@ func (d *Dispatcher) tellCancelled(ctx context.Context, places []StoredRun) (err
 	for i := range places {
 		r := &places[i]
 		err = errors.Join(err, d.cancelLink(ctx, r.Step, r.context.Late.Key))
+		d.closeLinks(ctx, r.Step, r.links, LinkCancelled)
 		if caller := r.context.Caller; caller.ID != "" && !told[caller] {
 			told[caller] = true
 			_, failed := d.answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: cancelledAt(cmp.Or(r.For, r.Step))})
@@ -276,6 +277,7 @@ func (t *task) withoutCancelled(host *flow.Step, w *join.Whole) outcome {
 func (t *task) endCancelled(s *flow.Step) action {
 	run := flow.ContextOf(t.at.event)
 	_ = t.r.d.cancelLink(t.r.work, s, run.Late.Key) // its verdict is tried again in the background
+	t.r.d.closeLinks(t.r.work, s, linksOf(t.at.event), LinkCancelled)
 	if run.Caller.ID != "" {
 		t.caller.tellCaller(s, cancelledAt(s))
 	}

@@ -58,7 +58,11 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 	err = n.eachRecord(ctx, g, func(rec *backend.Record) {
 		run := n.contextOf(rec)
 		key, hasLink := join.ParseKey(run.Late.Key)
-		if !hasLink && run.Caller.ID == "" {
+		var links join.Keys
+		if e, err := event.FromRecord(join.WithoutData(rec)); err == nil {
+			links = linksOf(e)
+		}
+		if !hasLink && links == "" && run.Caller.ID == "" {
 			return
 		}
 		telling.Go(func() (err error) {
@@ -66,8 +70,14 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 			if hasLink {
 				err = linkNotes{n.Claims.Room()}.putOver(ctx, key, run.Late.Key, new(waitNote))
 			}
+			for key := range links.All() {
+				err = errors.Join(err, linkNotes{n.Claims.Room()}.deleteWait(ctx, key))
+			}
 			if err == nil && run.Caller.ID != "" {
 				_, err = answers.Put(ctx, &callers.Owed{Caller: run.Caller, Answer: failure})
+			}
+			if err == nil && run.Caller.Workflow {
+				err = n.wakeDropped(ctx, run.Caller, failure)
 			}
 			return err
 		})

@@ -38,6 +38,9 @@ func (out *writer) storeAnswer(host *flow.Step, p *pendingPart) (ended *heldWait
 			j.firstAnswers.CompareAndDelete(p.Key, p.Subject)
 		}
 	}()
+	if p.Keys != "" {
+		return out.storeAnswerForRun(host, p)
+	}
 	if !j.Waits(p.Key) { // an edit may have moved the wait
 		n, err := d.linkNotes().wait(out.r.work, p.Key)
 		if err != nil {

@@ -39,6 +39,8 @@ type heldWait struct {
 	last     event.Payload
 	payloads []event.Payload
 	late     bool // it is the wait for a late answer
+	// woken is the run of a workflow with the letters of its mailbox, if all of them are stored.
+	woken *event.Event
 }
 
 // errDropped is what the caller of a dropped wait hears.
@@ -62,6 +64,9 @@ func (t *task) makeJoined(s *flow.Step) outcome {
 		if o := t.withoutCancelled(s, whole); o.verdict != undecided {
 			return o
 		}
+	}
+	if err == nil && whole.First.Role != "" {
+		return t.endWorkflowWait(s, whole)
 	}
 	if err == nil && c.late {
 		var ended bool
@@ -149,7 +154,7 @@ func (rep *reporter) tellJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 			rep.hop = Hop{
 				Leg: ToReply, Channel: s.Channel, Subscription: s.Subscription, Event: part, Stores: true, Start: now, Dest: dest,
 				Attempt: 1, Result: &egress.Result{Status: http.StatusOK, Attempts: 1, Reply: e}, For: w.First.Key.String(),
-				Late: w.IsLateAnswer(),
+				Late: w.IsLateAnswer() || w.First.Role == join.RunRole,
 			}
 			rep.r.d.Observer.Hop(&rep.hop)
 		}

@@ -268,13 +268,17 @@ func (t *task) handIn(s *flow.Step) outcome {
 		return endAs(Replied)
 	case t.r.work.Err() != nil, errors.Is(err, errNotOurs):
 		return endAs(GivenBack)
-	case p.Outcome != join.Arrived, !errors.Is(err, backend.ErrTooLarge) && !errors.Is(err, event.ErrPayloadGone):
+	case p.Outcome != join.Arrived, !refusedForGood(err):
 		return outcome{verdict: backendAway}
 	case p.inInbox:
 		p.event, p.Outcome, p.Reason = payload.With(p.event, nil), join.Lost, err.Error()
 		return outcome{}
 	}
 	return refusedAt(s.Channel.URL, 0, err)
+}
+
+func refusedForGood(err error) bool {
+	return errors.Is(err, backend.ErrTooLarge) || errors.Is(err, event.ErrPayloadGone)
 }
 
 // storePart makes a part durable, unless it is the last one: then it returns the wait that the part ends.
@@ -287,8 +291,12 @@ func (out *writer) storePart(host *flow.Step, p *pendingPart) (*heldWait, error)
 	if err != nil {
 		return nil, err
 	}
-	if j := d.joins.led(host.UID); j != nil && !p.goesOn && !p.stored && out.in.wait == nil && !out.r.isForeign(host) {
+	if j := d.joins.led(host.UID); j != nil && out.mayAdd(host, p) {
 		c, err := j.Add(out.r.work, &p.Part, &rec)
+		if c != nil && out.in.wait != nil { // its claim has ended with a former term
+			j.Release(c)
+			return nil, d.sides.Publish(out.r.work, host, sidelog.JoinInbox, &rec)
+		}
 		if c != nil {
 			return &heldWait{Claim: c, term: j, from: *out.at, last: p.event.Payload}, nil
 		}
@@ -304,6 +312,15 @@ func (out *writer) storePart(host *flow.Step, p *pendingPart) (*heldWait, error)
 		return nil, errNotOurs
 	}
 	return nil, d.sides.Publish(out.r.work, host, sidelog.JoinInbox, &rec)
+}
+
+// mayAdd reports whether the leader's task may add its part to the journal, and go on with the wait if that ends. A run that
+// returns to the mailbox that it holds must be there before the mark is: else a crash could leave two copies with other letters.
+func (out *writer) mayAdd(host *flow.Step, p *pendingPart) bool {
+	if c := out.in.wait; c != nil {
+		return p.Role == join.RunRole && c.Key == p.Key
+	}
+	return !p.goesOn && !p.stored && !out.r.isForeign(host)
 }
 
 // partRecord returns the record of a part for a side log of host. Afterwards the part's event has the record's payload.

@@ -37,8 +37,8 @@ func (in *input) readWhole(s *flow.Step, replies int64) (w *join.Whole, err erro
 	need := partCopies * size
 	room := budget.Replies{Budget: in.r.d.Budget}
 	switch claims := in.r.d.Claims; {
-	// One at a time saves nothing with two parts, and a late answer needs the data of both.
-	case claims == nil, parts <= 2, size <= int64(claims.Threshold()):
+	// One at a time saves nothing with two parts, and a late answer needs the data of both, as a workflow does of all.
+	case claims == nil, parts <= 2, s.Workflow != nil, size <= int64(claims.Threshold()):
 		if err := in.chargeParts(need); err != nil {
 			return nil, err
 		}

@@ -2,6 +2,7 @@ package channel
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -64,7 +65,7 @@ func (t *task) offerLink(s *flow.Step) *offeredLink {
 		l.key = t.in.linkKey(s, t.at.event)
 	}
 	l.wait.placeAt(s)
-	err := t.noteOffer(s, l)
+	err := t.r.d.noteOffer(t.r.work, t.view, s, l, s.AnswersWithin)
 	if !known {
 		if run.Late.Key = l.key.String(); err == nil {
 			run.Late.Key = strings.ToUpper(run.Late.Key)
@@ -74,14 +75,14 @@ func (t *task) offerLink(s *flow.Step) *offeredLink {
 	return l
 }
 
-func (t *task) noteOffer(s *flow.Step, l *offeredLink) error {
-	ctx, notes := t.r.work, t.r.d.linkNotes()
+func (d *Dispatcher) noteOffer(ctx context.Context, view *View, s *flow.Step, l *offeredLink, within time.Duration) error {
+	notes := d.linkNotes()
 	earlier, err := notes.wait(ctx, l.key)
 	if err != nil {
 		return err
 	}
 	// After an edit, an earlier answer or copy of the event is still in the journal of the step's former subscription.
-	if host := earlier.host(t.view); host != nil && !host.Removed() {
+	if host := earlier.host(view); host != nil && !host.Removed() {
 		l.wait = *earlier
 	}
 	v, err := notes.verdict(ctx, s, l.key)
@@ -92,20 +93,20 @@ func (t *task) noteOffer(s *flow.Step, l *offeredLink) error {
 	if l.settled = v.state != LinkOpen || !l.wait.Until.IsZero(); err != nil || l.settled {
 		return err
 	}
-	return notes.putWait(ctx, l.key, &l.wait, s.AnswersWithin)
+	return notes.putWait(ctx, l.key, &l.wait, within)
 }
 
 // withLink returns e as the step s gets it.
 func (d *Dispatcher) withLink(s *flow.Step, e *event.Event) *event.Event {
-	base := *d.answerBase.Load()
-	if base == "" {
-		base = d.Claims.LinkBase()
-	}
-	e = e.With(event.Attribute{Name: LinkAttribute, Value: base + LateAnswerPath + d.linkToken(s, e)})
+	e = e.With(event.Attribute{Name: LinkAttribute, Value: d.linkOfToken(d.linkToken(s, e))})
 	if s.Subscriber.IDPerLink {
 		e.ID = fmt.Sprintf("%s.%.8s", e.ID, strings.ToLower(flow.ContextOf(e).Late.Key)) // With has made a copy
 	}
 	return e
+}
+
+func (d *Dispatcher) linkOfToken(token string) string {
+	return cmp.Or(*d.answerBase.Load(), d.Claims.LinkBase()) + LateAnswerPath + token
 }
 
 func (d *Dispatcher) linkToken(s *flow.Step, e *event.Event) string {
@@ -157,14 +158,14 @@ func withoutLink(e *event.Event) *event.Event {
 
 // termsOf reads the terms that the step s has set in its 202, and returns how long the wait lasts. Choices that cannot be read
 // are an error, as the link would take any answer.
-func (t *task) termsOf(s *flow.Step, res *egress.Result, n *waitNote) (within time.Duration, err error) {
+func (d *Dispatcher) termsOf(s *flow.Step, most time.Duration, res *egress.Result, n *waitNote) (within time.Duration, err error) {
 	var fields [3]string
 	copy(fields[:], res.Fields)
-	if within = s.AnswersWithin; fields[0] != "" {
+	if within = most; fields[0] != "" {
 		if promised, err := duration.Parse(fields[0]); err == nil && promised > 0 {
 			within = min(within, promised)
-		} else if t.r.d.joins.mayWarn(s.UID) {
-			t.r.d.Logger.Warn("a step's Sidestep-Answer-Within cannot be read, so its events wait for as long as its annotation says: want a time such as 90s, 2h or 3d",
+		} else if d.joins.mayWarn(s.UID) {
+			d.Logger.Warn("a step's Sidestep-Answer-Within cannot be read, so its events wait for as long as its annotation says: want a time such as 90s, 2h or 3d",
 				"subscription", s.FullName(), "step", s.StepName(), "value", fmt.Sprintf("%.64s", fields[0]))
 		}
 	}
@@ -180,7 +181,7 @@ func (t *task) termsOf(s *flow.Step, res *egress.Result, n *waitNote) (within ti
 
 // promised returns the event at hand as the part that waits for the answer that s has promised by a 202.
 func (t *task) promised(s *flow.Step, l *offeredLink, res *egress.Result) outcome {
-	within, err := t.termsOf(s, res, &l.wait)
+	within, err := t.r.d.termsOf(s, s.AnswersWithin, res, &l.wait)
 	if err != nil {
 		return refusedAt("", res.Status, err)
 	}

@@ -39,6 +39,10 @@ type waitNote struct {
 	Until   time.Time `json:"until,omitzero"`
 	Choices []string  `json:"choices,omitempty"`
 	Text    string    `json:"text,omitempty"`
+	// The wait of a workflow's run has the key of its Mailbox, and the name and the AnswersWithin of its Task.
+	Mailbox string        `json:"mailbox,omitempty"`
+	Task    string        `json:"task,omitempty"`
+	Within  time.Duration `json:"within,omitempty"`
 }
 
 // placeAt makes s the host of the wait.

@@ -326,7 +326,7 @@ const (
 	ForRetry     Wait = "retry"  // an attempt has failed
 	ForDelay     Wait = "delay"  // it is to be delivered later
 	ForResume    Wait = "pause"  // its step is paused
-	ForAnswer    Wait = "answer" // its step has given a link away
+	ForAnswer    Wait = "answer" // its step has given a link away, or it is a workflow's and waits in its mailbox
 	ForParts     Wait = "join"
 	AsDeadLetter Wait = "dead-letter"
 )
@@ -353,4 +353,5 @@ type StoredRun struct {
 	Cursor string
 
 	context flow.Context
+	links   join.Keys // of a workflow's run
 }

@@ -20,7 +20,7 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	}
 	r := StoredRun{
 		Run: flow.RecordedRun(rec), Event: e, Step: l.step, Waits: ForTurn, Since: sidelog.SinceOf(rec),
-		Cursor: runCursor{l.key(), rec.Position()}.String(), context: flow.ContextOf(e),
+		Cursor: runCursor{l.key(), rec.Position()}.String(), context: flow.ContextOf(e), links: linksOf(e),
 	}
 	if l.step.Workflow != nil {
 		r.Tasks = flow.TasksOf(e)
@@ -37,7 +37,7 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		r.Progress = p
 	}
 	switch {
-	case isPart && part.IsAnswer():
+	case isPart && (part.IsAnswer() || part.Role == join.AnswerRole || part.Role == join.LetterRole):
 		return r, false
 	case isPart:
 		r.Waits, r.Since, r.Until, r.Key, r.Subject = ForParts, part.Since, part.Deadline, part.Key.String(), part.Subject
@@ -126,6 +126,9 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 func missingNames(host *flow.Step, p *join.Part, slots []int) (names []string) {
 	if p.AwaitsAnswer() {
 		return nil
+	}
+	if p.Role == join.EventRole {
+		return []string{"a run that listens"}
 	}
 	for _, slot := range slots {
 		name := strconv.Itoa(slot) // the join was edited

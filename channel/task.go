@@ -126,6 +126,9 @@ func (t *task) run() {
 	if t.caller.owed != nil && ending != GivenBack {
 		ending = t.caller.storeAnswer(t.in.head, ending)
 	}
+	if t.caller.wakes != nil && ending != GivenBack {
+		ending = t.caller.wakeCaller(ending)
+	}
 	if t.in.wait != nil {
 		ending = t.finishWait(ending)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -23,7 +24,8 @@ import (
 //	           +-- output ------------------------> the step's answer
 //	           +-- fault -------------------------> a dead letter, unless the workflow has raised it
 //	           '-- no call is under way, and the run sleeps, waits for a server, or has done enough work to be stored:
-//	                 it becomes the event at hand (flow.StoredRunType), which waits or is stored like any other
+//	                 it becomes the event at hand (flow.StoredRunType), which waits or is stored like any other,
+//	                 or waits for answers and events in its mailbox (workflowwaits.go)
 
 // Types of the events that a workflow answers with.
 const (
@@ -64,6 +66,8 @@ type stint struct {
 	results chan *workflowCall
 	putOff  map[*workflow.Effect]outcome // effects that are to be tried again, and how the task waits for that
 
+	links join.Keys // of the late answers that the run may still get
+
 	tried     flow.Tried // since an effect has last ended
 	pauses    int
 	unsaved   bool // a crash would repeat effects
@@ -76,7 +80,17 @@ func (t *task) runWorkflow(s *flow.Step) outcome {
 	if o := t.at.beforeAttempt(s); o.verdict != undecided {
 		return o
 	}
-	w := &stint{task: t, step: s, tried: t.at.tried, pauses: t.at.pauses, unsaved: !flow.SameState(t.at.event, t.in.head)}
+	if flow.ContextOf(t.at.event).Heard {
+		return t.hear(s)
+	}
+	saved := t.in.head
+	if c := t.in.wait; c != nil && c.woken != nil {
+		saved = c.woken
+	}
+	w := &stint{task: t, step: s, tried: t.at.tried, pauses: t.at.pauses, links: linksOf(t.at.event), unsaved: !flow.SameState(t.at.event, saved)}
+	if w.tried.None() && t.at.event.Type == flow.StoredRunType {
+		w.tried = triedBefore(t.at.event)
+	}
 	if !w.unsaved {
 		t.chain.started = time.Now()
 	}
@@ -87,38 +101,46 @@ func (t *task) runWorkflow(s *flow.Step) outcome {
 	for o.verdict == undecided {
 		o = w.turn()
 	}
+	if o.verdict == cancelled {
+		t.r.d.closeLinks(t.r.work, s, w.links, LinkCancelled)
+	}
 	o.unrepeatable = w.ranOnce || w.unsaved // a stop stores the run also during a short wait in memory
 	return o
 }
 
 // open starts the run of the event at hand, or restores it.
 func (w *stint) open() outcome {
-	d, e := w.r.d, w.at.event
-	isStored, most := e.Type == flow.StoredRunType, workflow.MaxData
-	if isStored {
-		most = workflow.MaxSaved
-	}
 	reserved := reservation{of: &w.memory}
 	defer reserved.release()
-	data, err := readData(w.r.work, e, most, &reserved)
-	switch {
+	switch err := w.load(w.at.event, &reserved); {
 	case w.r.work.Err() != nil:
 		return endAs(GivenBack)
 	case errors.Is(err, event.ErrPayloadUnavailable):
 		return outcome{verdict: storeAway}
-	case errors.Is(err, egress.ErrAnswerTooLarge):
-		err = workflow.TooLarge("the input")
 	case err != nil:
-	case isStored && !d.sign.IsStoredRun(w.step.Channel, e):
-		err = foreignRunError{}
-	default:
-		d.workflows.compute(func() { w.run, err = w.runOf(e, data) })
-	}
-	if err != nil {
 		return w.fail(err)
 	}
 	w.run.Began = w.hops.taskBegins
 	return outcome{}
+}
+
+// load makes the run of e the stint's.
+func (w *stint) load(e *event.Event, memory *reservation) error {
+	isStored, most := e.Type == flow.StoredRunType, workflow.MaxData
+	if isStored {
+		most = workflow.MaxSaved
+	}
+	data, err := readData(w.r.work, e, most, memory)
+	switch {
+	case errors.Is(err, egress.ErrAnswerTooLarge):
+		return workflow.TooLarge("the input")
+	case err != nil:
+		return err
+	case isStored && !w.r.d.sign.IsStoredRun(w.step.Channel, e):
+		return foreignRunError{}
+	}
+	w.r.d.workflows.compute(func() { w.run, err = w.runOf(e, data) })
+	return err
 }
 
 // fail ends the run for good. The failure is a hop of its own, as it need not be a call's.
@@ -156,6 +178,9 @@ func (w *stint) turn() outcome {
 		return outcome{verdict: cancelled}
 	}
 	step := w.advance()
+	if w.links != "" {
+		w.closeEndedLinks(step)
+	}
 	switch {
 	case step.Fault != nil:
 		return w.faulted(step.Fault)
@@ -210,6 +235,8 @@ func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) 
 func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) outcome {
 	sleeps := len(step.Effects) == 0
 	switch {
+	case len(step.Waits) > 0:
+		return w.waitInMailbox(step, ready)
 	case len(ready) == 0 && !sleeps && !w.stopping():
 		return w.tryLater(step)
 	case sleeps && time.Until(step.Wake) > shortWait && !w.stopping():
@@ -269,10 +296,15 @@ func (w *stint) suspend(o outcome, attributes ...event.Attribute) outcome {
 // deliverAtAttribute is when a stored run that sleeps is to wake.
 const deliverAtAttribute = "deliverat"
 
-func (w *stint) stored() (e *event.Event) {
-	w.r.d.workflows.compute(func() {
-		e = w.r.d.sign.StoreRun(w.step.Channel, flow.AtTasks(w.at.event.Drop(deliverAtAttribute), w.tasks...), w.run.Save())
-	})
+func (w *stint) stored() *event.Event {
+	e := w.at.event.Without(deliverAtAttribute, linksAttribute, triedAttribute)
+	if e.Type != flow.StoredRunType {
+		e = e.Without(wakesAttribute) // it is the sender's
+	}
+	if w.links != "" {
+		e = e.With(event.Attribute{Name: linksAttribute, Value: string(w.links)})
+	}
+	w.r.d.workflows.compute(func() { e = w.r.d.sign.StoreRun(w.step.Channel, flow.AtTasks(e, w.tasks...), w.run.Save()) })
 	return e
 }
 

@@ -2,17 +2,15 @@ package channel
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
@@ -28,6 +26,12 @@ type workflowCall struct {
 	event   *event.Event // for a target
 	replies int          // see chainState.repliesLeft
 	memory  reservation
+
+	// These are for a call whose answer may come late: see workflowanswers.go.
+	mailbox, linkKey join.Key
+	link             string
+	noted            bool // there may be a note under linkKey
+	promise          *promise
 
 	hops      reporter
 	span      Span
@@ -122,6 +126,9 @@ func (w *stint) newCall(e *workflow.Effect) (c *workflowCall, err error) {
 			return nil, err
 		}
 	}
+	if e.AnswersWithin > 0 || c.flow() != "" {
+		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.d.Claims != nil
+	}
 	c.hops = reporter{r: w.r, at: &w.at, in: &w.in, began: w.hops.takeBegan()}
 	h := c.hops.call(w.step, ToStep, dest, w.at.event)
 	h.Task, h.Attempt = e.Task, w.tried.Attempts+1
@@ -135,6 +142,9 @@ func (w *stint) settle(c *workflowCall) {
 	e, h, res := c.effect, &c.hops.hop, &c.result
 	delete(w.calls, e)
 	w.ranOnce = w.ranOnce || e.Once && !notSent(*res)
+	if c.noted {
+		w.links = w.links.With(c.linkKey)
+	}
 	var later outcome
 	if c.mayTryAgain() {
 		later = w.afterAttempt(*res)
@@ -144,6 +154,9 @@ func (w *stint) settle(c *workflowCall) {
 	case c.abandoned, w.r.work.Err() != nil:
 	case later.retry != nil && !later.retry.final:
 		w.tryAgain(e, later)
+	case c.promise != nil:
+		w.run.Promise(e, c.linkKey.String(), c.promise.until, c.promise.choices)
+		w.effectEnded(true)
 	default:
 		w.deliver(e, c.outcome)
 	}
@@ -184,8 +197,11 @@ func (w *stint) tryAgain(e *workflow.Effect, o outcome) {
 
 func (w *stint) deliver(e *workflow.Effect, o workflow.Outcome) {
 	w.r.d.workflows.compute(func() { w.run.Deliver(e, o) })
-	w.tried, w.pauses, w.unsaved = flow.Tried{}, 0, true
-	w.succeeded = w.succeeded || o.Err == nil && o.Status < http.StatusBadRequest
+	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
+}
+
+func (w *stint) effectEnded(succeeded bool) {
+	w.tried, w.pauses, w.unsaved, w.succeeded = flow.Tried{}, 0, true, w.succeeded || succeeded
 }
 
 // emit stores the event of an effect for the Triggers that want it.
@@ -211,13 +227,24 @@ func (w *stint) emit(effect *workflow.Effect) {
 
 // make makes the attempt, and sets result and outcome.
 func (c *workflowCall) make(ctx context.Context) {
+	if c.effect.AnswersWithin > 0 && c.flow() == "" {
+		c.makeWithLink(ctx)
+	} else {
+		c.attempt(ctx)
+	}
+}
+
+// flow returns the channel of the call's target if that is a flow, else "".
+func (c *workflowCall) flow() string { return c.step.Workflow.Targets[c.effect.Target].Channel }
+
+func (c *workflowCall) attempt(ctx context.Context) {
 	switch e := c.effect; {
 	case e.Operation != nil:
 		c.callOperation(ctx)
 	case e.Request != nil:
 		c.callHTTP(ctx, e.Request, c.key)
-	case c.step.Workflow.Targets[e.Target].Channel != "":
-		c.callFlow(ctx, c.step.Workflow.Targets[e.Target].Channel)
+	case c.flow() != "":
+		c.callFlow(ctx, c.flow())
 	default:
 		c.callStep(ctx, c.step.Workflow.Targets[e.Target].Target)
 	}
@@ -243,6 +270,9 @@ func (c *workflowCall) callStep(ctx context.Context, target egress.Target) {
 		Target: &target, Event: c.event, Namespace: c.step.Namespace, PreferReply: true, Once: c.effect.Once,
 		ReplyOwner: c.step.Channel.LogName(), Called: &c.hops.underWay.called, Queue: queue,
 	}
+	if c.link != "" {
+		req.Event, req.Fields = c.event.With(event.Attribute{Name: LinkAttribute, Value: c.link}), termFields
+	}
 	if !target.NoKey {
 		req.IdempotencyKey = c.key
 	}
@@ -259,41 +289,46 @@ func (c *workflowCall) callStep(ctx context.Context, target egress.Target) {
 
 func (c *workflowCall) takeAnswer(ctx context.Context, e *event.Event) {
 	data, err := readData(ctx, e, workflow.MaxData, &c.memory)
-	c.outcome.Message, c.result.Err = messageOf(e, data), err
+	c.outcome.Message, c.result.Err = messageOf(e.Drop(LinkAttribute), data), err
 }
 
-// callFlow is a caller of a flow, as a request with a token is. The token is the same when the call is made again, after a
-// stop, a crash or a redrive: so the flow runs once, and the later call gets its answer.
+// callFlow is a caller of a flow, as a request with a token is. A later call with the same key gets the same answer.
 func (c *workflowCall) callFlow(ctx context.Context, log string) {
 	view := c.d.Hold()
 	defer view.Release()
-	inner := view.ByLog(log)
-	if inner == nil || !inner.Answers() || inner.NoAnswers || c.d.callers == nil {
+	inner, run := view.ByLog(log), flow.ContextOf(c.event)
+	caller := callerOf(log, run.Run, c.key)
+	c.hops.underWay.called.Store(time.Now().UnixNano())
+	switch {
+	case inner == nil:
+		c.refuse(workflow.ConfigurationError("there is no flow %s", log))
+		return
+	case c.effect.Detached:
+		c.result.Status = http.StatusAccepted
+		if err := c.enter(ctx, inner, c.event, caller); err != nil {
+			c.putOff(err)
+		}
+		return
+	case !inner.Answers() || inner.NoAnswers || c.d.callers == nil:
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
-	run := flow.ContextOf(c.event)
-	run.Caller = callers.Of(inner.Namespace, run.Run.Entry+" "+c.key) // no request can show a token with a space
-	run.Caller.Named = true
-	waiting := c.d.callers.Expect(run.Caller)
+	waiting := c.d.callers.Expect(caller)
 	defer waiting.Close()
-	c.hops.underWay.called.Store(time.Now().UnixNano())
-	if err := c.enter(ctx, inner, run.On(c.event), waiting); err != nil {
-		c.result = egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrNoPlace, err), Busy: true}
+	run.Caller = caller
+	if err := c.enter(ctx, inner, run.On(c.event), caller); err != nil {
+		c.putOff(err)
 		return
 	}
-	switch answer, found := waiting.Await(ctx, time.Now().Add(c.d.timeout(c.step))); {
-	case !found && !waiting.Waits(): // the process stops: the next one asks again
-		c.result = egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrNoPlace, ErrStopped), Busy: true}
+	answer, found := waiting.Await(ctx, time.Now().Add(shortWait))
+	if !found {
+		answer, found = c.awaitLater(ctx, waiting)
+	}
+	switch {
 	case !found:
-		c.result.Err = fmt.Errorf("the flow %s has not answered: %w", log, context.DeadlineExceeded)
 	case answer.Failure != nil:
 		c.result = egress.Result{Status: http.StatusBadGateway, Body: []byte("step " + answer.Failure.Step + ": " + answer.Failure.Reason), Err: egress.ErrStatus}
-		c.outcome = workflow.Outcome{Status: c.result.Status, Message: workflow.Message{Data: c.result.Body}}
-		if fault := new(workflow.Error); json.Unmarshal([]byte(answer.Failure.Error), fault) == nil {
-			fault.Instance = "" // it points into another file
-			c.outcome.Err = fault
-		}
+		c.outcome.Err = errorOfFlow(answer.Failure)
 	case answer.Event != nil:
 		c.result.Status = http.StatusOK
 		c.takeAnswer(ctx, answer.Event)
@@ -302,11 +337,8 @@ func (c *workflowCall) callFlow(ctx context.Context, log string) {
 	}
 }
 
-// enter stores the event in the first channel of a flow.
-func (c *workflowCall) enter(ctx context.Context, inner *Channel, e *event.Event, waiting *callers.Call) error {
-	if !waiting.Waits() {
-		return errors.New("too many callers wait")
-	}
+// enter stores the event in the first channel of a flow, where it is one run for each caller.
+func (c *workflowCall) enter(ctx context.Context, inner *Channel, e *event.Event, caller flow.Caller) error {
 	if err := c.d.roomFor(c.step, inner); err != nil {
 		return err
 	}
@@ -315,7 +347,7 @@ func (c *workflowCall) enter(ctx context.Context, inner *Channel, e *event.Event
 		return err
 	}
 	claim := once.Claim{
-		Namespace: inner.Namespace, Name: flow.ContextOf(e).Caller.ID, Entry: c.d.nonces.next(),
+		Namespace: inner.Namespace, Name: caller.ID, Entry: c.d.nonces.next(),
 		At: time.Now().Truncate(time.Millisecond), Window: claimcheck.NoteTTL, Optional: true,
 	}
 	left := publishHorizon

@@ -66,11 +66,15 @@ func (c *workflowCall) sendWith(ctx context.Context, access *workflow.Access, op
 
 // send makes a request as it is, and sets result and outcome.
 func (c *workflowCall) send(ctx context.Context, r *workflow.Request, key string) {
+	var link []event.Attribute
+	if c.link != "" && key != "" { // without a key it fetches a document
+		link = []event.Attribute{{Name: LinkHeader, Value: c.link}}
+	}
 	var response *egress.Response
 	response, c.result = c.exchange(ctx, r, &egress.Call{
 		MaxAnswer: workflow.MaxData, Lane: c.step.UID + c.effect.Task,
 		Reserve: func(n int) error { return c.memory.take(ctx, n) },
-		Request: egress.Request{IdempotencyKey: key, Once: c.effect.Once, Called: &c.hops.underWay.called},
+		Request: egress.Request{IdempotencyKey: key, Once: c.effect.Once, Called: &c.hops.underWay.called, Extra: link},
 	})
 	if c.outcome = (workflow.Outcome{Status: c.result.Status, Request: r}); response != nil {
 		c.outcome.Header, c.outcome.ContentType, c.outcome.Data = response.Header, response.Header["content-type"], response.Body
@@ -84,7 +88,7 @@ func (c *workflowCall) exchange(ctx context.Context, r *workflow.Request, call *
 		return nil, egress.Result{Err: workflow.ConfigurationError("this program's Sender makes no plain HTTP calls")}
 	}
 	call.Method, call.URL, call.Header, call.Body = r.Method, r.URL, r.Header, r.Body
-	call.Extra = traceFields(c.hops.hop.Event.Transport)
+	call.Extra = append(call.Extra, traceFields(c.hops.hop.Event.Transport)...)
 	response, res := caller.Call(ctx, call, c.d.timeout(c.step))
 	if errors.Is(res.Err, egress.ErrForbidden) {
 		res.Err = workflow.ConfigurationError("workflows may not call %s: %v", r.URL.Host, res.Err)

@@ -18,6 +18,7 @@ import (
 type workflows struct {
 	computing chan struct{} // an element for each run that the interpreter works on
 	programs  cache[string, workflow.Program]
+	filters   cache[string, workflow.Filter]
 	documents cache[documentName, workflow.Document]
 	tokens    tokens
 	// moving is held while a dead run gets the newest definition. The budget does not count its memory, so it is one at a time.
@@ -51,6 +52,15 @@ func (ws *workflows) program(definition string) (p *workflow.Program, err error)
 		}
 	}
 	return p, err
+}
+
+func (ws *workflows) filter(text string) (f *workflow.Filter, err error) {
+	if f = ws.filters.get(text); f == nil {
+		if f, err = workflow.CompileFilter(text); err == nil {
+			ws.filters.put(text, f, len(text))
+		}
+	}
+	return f, err
 }
 
 // cache forgets everything when it is full. Entries that are still in use come back.

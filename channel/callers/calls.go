@@ -205,6 +205,9 @@ func (c *Call) lookIfElsewhere(ctx context.Context) (Answer, bool) {
 // ErrPending says that the event was accepted, and that its flow has not answered yet.
 var ErrPending = errors.New("no answer yet")
 
+// IsNoAnswer reports whether an error of Look says that there is no answer, and not that the Store has failed.
+func IsNoAnswer(err error) bool { return errors.Is(err, ErrPending) || errors.Is(err, ErrUnknown) }
+
 // Look returns the answer if there is one now. Else the error is ErrPending, ErrUnknown, or the
 // Store's error.
 func (c *Call) Look(ctx context.Context) (Answer, error) {

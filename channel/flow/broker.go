@@ -8,7 +8,7 @@ import (
 // Broker finds the Triggers of a Broker that want an event.
 type Broker struct {
 	Channel  *Channel
-	triggers []*Step // the step of each
+	triggers []*Step // the step of each, and the workflows that listen
 	index    *filter.Index
 	// followers may get an answer within a pod; byUID are their steps.
 	followers []Follower
@@ -27,12 +27,18 @@ func (v *View) addBrokers() {
 	}
 	filters := make(map[*Broker][]*filter.Filter)
 	for _, c := range v.table.Channels {
-		if c.Trigger == nil || c.Draining || len(c.Subscriptions) == 0 {
+		if c.Draining || len(c.Subscriptions) == 0 {
 			continue
 		}
-		if b := v.Broker(c.Trigger.Broker); b != nil {
-			b.triggers = append(b.triggers, v.steps[c.Subscriptions[0].UID])
-			filters[b] = append(filters[b], c.Trigger.Filter)
+		s, t := v.steps[c.Subscriptions[0].UID], c.Trigger
+		if w := s.Workflow; w != nil && len(w.Listens) > 0 && !c.Closed {
+			t = &Trigger{Broker: w.Broker, Filter: w.brokerFilter()}
+		}
+		if t == nil {
+			continue
+		}
+		if b := v.Broker(t.Broker); b != nil {
+			b.triggers, filters[b] = append(b.triggers, s), append(filters[b], t.Filter)
 		}
 	}
 	for _, b := range v.brokers {
@@ -58,7 +64,7 @@ func (b *Broker) addFollowers() {
 	}
 }
 
-// Wanted returns the steps of the Triggers that want e.
+// Wanted returns the steps of the Triggers and listening workflows that want e.
 func (b *Broker) Wanted(e *event.Event) (steps []*Step) {
 	b.index.Match(e, func(i int) { steps = append(steps, b.triggers[i]) })
 	return steps

@@ -30,6 +30,8 @@ type Context struct {
 	ChosenAt string
 	// Returns say where the event goes on after the flows that are steps of others.
 	Returns Returns
+	// Heard: the event is for the listens of a workflow, and starts no run.
+	Heard bool
 	// Unverified stands in for all other fields but Run if they cannot be trusted; nil for nearly all.
 	Unverified *Unverified
 }
@@ -51,6 +53,8 @@ type Caller struct {
 	ID string
 	// Named reports whether the caller has chosen the token, and so can ask for the answer after any failure.
 	Named bool
+	// Workflow: the caller is a workflow's run, which may have to be woken.
+	Workflow bool
 }
 
 // Origin is a signed claim to a payload, and the channel that the claim was made for. The zero value is none.
@@ -152,6 +156,12 @@ func (c *Context) encode(scope string) string {
 	if c.Caller.Named {
 		values.Set("named", "1")
 	}
+	if c.Caller.Workflow {
+		values.Set("workflow", "1")
+	}
+	if c.Heard {
+		values.Set("heard", "1")
+	}
 	return values.Encode()
 }
 
@@ -201,7 +211,7 @@ func (s *Signer) ParseContext(value string, e *event.Event, scope string) (Conte
 	for name, text := range c.fields() {
 		*text = values.Get(name)
 	}
-	c.Caller.Named = values.Has("named")
+	c.Caller.Named, c.Caller.Workflow, c.Heard = values.Has("named"), values.Has("workflow"), values.Has("heard")
 	c.Run, _ = parseRun(values.Get("run")) // without one, the event begins a run
 	return c, nil
 }

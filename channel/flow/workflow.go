@@ -13,6 +13,8 @@ type Workflow struct {
 	Definition string
 	// Broker is the channel, "namespace/name", that gets emitted events; "": they go nowhere.
 	Broker string `json:",omitempty"`
+	// Listens choose the events of Broker that runs may wait for: see KeepListens.
+	Listens []Listen `json:",omitempty"`
 	// Targets are the steps and flows that "call: event" may name.
 	Targets map[string]Destination `json:",omitempty"`
 	// Hosts may be called: each is a host name or *.domain, with a port or else for the ports 80 and 443.

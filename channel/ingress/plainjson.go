@@ -17,7 +17,7 @@ import (
 )
 
 // PlainJSONType is the type of the event that a workflow makes of a request without one.
-const PlainJSONType = "dev.sidestep.workflow.input"
+const PlainJSONType = workflow.InputType
 
 // workflowEvent decodes a request to a workflow, which also takes plain JSON. data is nil if it has yet to be read.
 func (x *exchange) workflowEvent(data []byte) (*event.Event, error) {

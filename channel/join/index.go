@@ -73,6 +73,8 @@ type index struct {
 	claims map[Key]*Claim
 	byHand map[Key]Reason
 
+	listeners listeners
+
 	// ended tells for each part that has gone on whether its mark has been seen in the journal.
 	ended map[ref]bool
 	order []endedAt // of ended, the oldest first
@@ -136,7 +138,7 @@ func (x *index) hasRoom(p *Part, budget int64) bool {
 		parts++
 		slotTaken = slotTaken || parts > 0 && n.id.Slot() == p.ID.Slot()
 	}
-	if parts > 0 && !slotTaken || p.ID.once() && x.first(p.Key) != 0 || p.ID == answerID {
+	if parts > 0 && !slotTaken || p.ID.once() && x.first(p.Key) != 0 || p.ID == answerID || x.mustTake(p, parts) {
 		return true
 	}
 	return parts < MaxPartsPerKey && x.used < MaxParts && x.share.hasRoom(budget)
@@ -149,9 +151,17 @@ func sizeOf(r *backend.Record) uint32 { return uint32(min(int64(r.Size()), math.
 
 // insert returns the node of a part, which is new unless the part waits already.
 func (x *index) insert(p *Part, size uint32, now time.Time) handle {
-	if h := x.find(p.Key, p.ID); h != 0 {
-		return h
+	h := x.find(p.Key, p.ID)
+	if h == 0 {
+		h = x.insertNew(p, size, now)
 	}
+	if p.Role == RunRole { // of two copies the later one is read
+		x.listen(h, p)
+	}
+	return h
+}
+
+func (x *index) insertNew(p *Part, size uint32, now time.Time) handle {
 	due := p.Deadline
 	if due.Before(now) {
 		due = now.Add(min(grace, p.Deadline.Sub(p.Since)))
@@ -198,7 +208,7 @@ func (x *index) reason(k Key) Reason {
 	for _, n := range x.partsOf(k) {
 		slots |= 1 << n.id.Slot()
 	}
-	if bits.OnesCount64(slots) >= id.Slots() {
+	if bits.OnesCount64(slots) >= id.Slots() || x.listeners.first[k] != nil {
 		return Complete
 	}
 	return TimedOut
@@ -288,6 +298,7 @@ func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 		h, n := next, x.at(next)
 		if next, n.next = n.next, 0; slices.Contains(ids, n.id) {
 			delete(x.cached, h)
+			x.stopListening(h)
 			x.remove(h)
 		} else {
 			x.link(h)

@@ -185,6 +185,11 @@ func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
 	if h := j.x.insert(p, sizeOf(r), time.Now()); j.x.at(h).place == 0 {
 		j.x.cached[h] = r
 	}
+	if p.Role == RunRole {
+		for early := range p.Keys.All() {
+			j.wakeIfDue(early)
+		}
+	}
 	if j.x.isDueAtOnce(p.Key) {
 		return j.x.claim(p.Key), false
 	}

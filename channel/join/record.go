@@ -14,7 +14,7 @@ import (
 
 // A part is the record of its event with one more header, and a mark is a record of one header:
 //
-//	sidestep-join-part: 1;<key>;<id>;<since, unix ms>;<deadline, unix ms>;<late>;<outcome>;<subject>;<name>;<reason>
+//	sidestep-join-part: 1;<key>;<id>;<since, unix ms>;<deadline, unix ms>;<late>;<outcome>;<subject>;<name>;<reason>[;<role>;<keys>]
 //	sidestep-join-mark: 1;<key>;<id>;<id>...
 //
 // Keys and ids are hexadecimal, the three texts base64url. Neither header is signed: a client that
@@ -113,21 +113,29 @@ type Part struct {
 	Subject string
 	// Name is the name of the branch's step, or the type. Reason is why the branch failed.
 	Name, Reason string
+	// Role and Keys are for workflows. Keys are those that a run listens to, or name the wait that a letter or event is for, or
+	// the mailbox that an AnswerPart is for.
+	Role Role
+	Keys Keys
 }
 
 // Header returns the header that makes the record of an event this part.
 func (p *Part) Header() backend.Header {
-	return backend.Header{Name: partHeader, Value: strings.Join([]string{
+	text := strings.Join([]string{
 		"1", p.Key.String(), strconv.FormatUint(uint64(p.ID), 16),
 		strconv.FormatInt(p.Since.UnixMilli(), 10), strconv.FormatInt(p.Deadline.UnixMilli(), 10),
 		strconv.FormatBool(p.Late), string(p.Outcome), encodeText(p.Subject), encodeText(p.Name), encodeText(p.Reason),
-	}, ";")}
+	}, ";")
+	if p.Role != "" || p.Keys != "" {
+		text += ";" + string(p.Role) + ";" + string(p.Keys)
+	}
+	return backend.Header{Name: partHeader, Value: text}
 }
 
 // PartOf undoes Part.Header. It reports false if r is no part.
 func PartOf(r *backend.Record) (p Part, ok bool) {
 	f := fields(r, partHeader)
-	if len(f) != partFields {
+	if len(f) != partFields && len(f) != partFields+2 {
 		return p, false
 	}
 	id, badID := strconv.ParseUint(f[2], 16, 64)
@@ -136,6 +144,9 @@ func PartOf(r *backend.Record) (p Part, ok bool) {
 	p = Part{
 		ID: ID(id), Since: time.UnixMilli(since), Deadline: time.UnixMilli(deadline), Late: f[5] == "true",
 		Outcome: Outcome(f[6]), Subject: decodeText(f[7]), Name: decodeText(f[8]), Reason: decodeText(f[9]),
+	}
+	if len(f) > partFields {
+		p.Role, p.Keys = Role(f[10]), Keys(f[11])
 	}
 	p.Key, ok = ParseKey(f[1])
 	return p, ok && badID == nil && badSince == nil && badDeadline == nil && p.ID.valid()

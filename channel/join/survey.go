@@ -34,7 +34,7 @@ func (s *Survey) SeePart(p *Part) bool {
 		s.parts = make(map[Key][]ID)
 	}
 	before := s.parts[p.Key]
-	if p.IsAnswer() || slices.Contains(before, p.ID) {
+	if p.IsAnswer() || p.Role == AnswerRole || p.Role == LetterRole || slices.Contains(before, p.ID) {
 		return false
 	}
 	s.parts[p.Key] = append(before, p.ID)
@@ -57,8 +57,8 @@ func (s *Survey) Missing(p *Part) (slots []int) {
 	return slots
 }
 
-// AwaitsAnswer reports whether p is an event that waits for the late answer of its step.
-func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID }
+// AwaitsAnswer reports whether p is an event that waits for the late answer of its step, or a run in its mailbox.
+func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunRole }
 
 // IsOfOneRun reports whether all parts of p's key belong to one run, as those of a Parallel or a link do.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }

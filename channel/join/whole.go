@@ -51,6 +51,8 @@ func Assemble(parts []Piece, names []string) *Whole {
 	slots := w.First.ID.Slots()
 	if w.IsLateAnswer() {
 		names = lateNames
+	} else if w.First.Role != "" {
+		names = RoleNames()
 	}
 	for slot := range slots {
 		before := len(w.Pieces)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 )
 
@@ -98,6 +99,11 @@ func (s *state) joined(c, old *channel.Channel, now time.Time, drain time.Durati
 	}
 	if old == nil {
 		return c
+	}
+	if c.IsWorkflow() && old.IsWorkflow() {
+		sub, workflow := *c.Subscriptions[0], *c.Subscriptions[0].Workflow
+		workflow.Listens = flow.KeepListens(workflow.Listens, old.Subscriptions[0].Workflow.Listens, now)
+		sub.Workflow, c.Subscriptions[0] = &workflow, &sub
 	}
 	for _, sub := range old.Subscriptions {
 		if !has(c, sub.UID) {

@@ -80,6 +80,12 @@ func (d *document) decodeWorkflow(root value) {
 	if w.broker == nil && len(p.Emits) > 0 {
 		d.pass(d.placeIn(root, p.Emits[0]), "only gives its event as output: name a Broker with %s in document.metadata", brokerKey)
 	}
+	if w.broker == nil && len(p.Listens) > 0 {
+		d.pass(d.placeIn(root, p.Listens[0]), "will fail: name a Broker with %s in document.metadata", brokerKey)
+	}
+	for _, inner := range p.Flows {
+		d.innerWorkflow(d.placeIn(root, inner), w, inner.Name)
+	}
 	for _, text := range p.Literals {
 		d.pass(d.placeIn(root, text), "is taken as it is: %s", workflow.WholeValue)
 	}
@@ -175,6 +181,21 @@ func (d *document) workflowTarget(v value, w *workflowFile) *sequence.Destinatio
 	return target
 }
 
+// innerWorkflow checks a workflow that "run" names.
+func (d *document) innerWorkflow(v value, w *workflowFile, name string) {
+	if name == w.Name {
+		v.problem("is the workflow itself; loop with for or then")
+	}
+	if w.targets[name] != nil {
+		v.problem("is also the name of a target in %s; rename that", targetsKey)
+	}
+	d.load.checks = append(d.load.checks, func(*index) {
+		if _, there := d.load.declared[objectKey{WorkflowKind, w.Namespace, name}]; !there {
+			d.pass(v, "will fail: these files have no workflow %q in namespace %q", name, w.Namespace)
+		}
+	})
+}
+
 // triggerOf adds the Trigger that a workflow's schedule.on stands for.
 func (d *document) triggerOf(w *workflowFile, on value) {
 	if w.broker == nil {
@@ -207,7 +228,13 @@ func (d *document) triggerOf(w *workflowFile, on value) {
 func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error {
 	for _, w := range b.set.workflows {
 		c := channels[w.Namespace+"/"+w.Name]
-		step := &flow.Workflow{Definition: w.Text, Hosts: slices.Concat(w.Hosts, w.hosts)}
+		step := &flow.Workflow{Definition: w.Text, Hosts: slices.Concat(w.Hosts, w.hosts), Targets: map[string]flow.Destination{}}
+		for _, f := range w.Filters {
+			step.Listens = append(step.Listens, flow.Listen{Filter: f.Text, Attributes: f.Attributes})
+		}
+		for _, inner := range w.Flows {
+			step.Targets[inner.Name] = flow.Destination{Channel: w.Namespace + "/" + inner.Name}
+		}
 		if w.broker != nil {
 			step.Broker = b.index.referents[*w.broker].channel
 		}
@@ -215,9 +242,6 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 			to, err := b.destination(target, w.Namespace)
 			if err != nil {
 				return fmt.Errorf("make table: workflow %s: target %s: %w", c.LogName(), name, err)
-			}
-			if step.Targets == nil {
-				step.Targets = map[string]flow.Destination{}
 			}
 			step.Targets[name] = *to
 		}

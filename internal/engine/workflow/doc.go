@@ -24,6 +24,7 @@
 //	outline.go              the paths of tasks, and the shape of a definition for people
 //	secrets.go              what a request gets only when it is sent: login.go, oauth.go; mask.go hides it in the answer
 //	newest.go               moves a faulted run to a corrected definition
+//	waits.go, listen.go     answers that come later, and events
 //	expression.go           jq, and values with jq in them
 //	limits.go, jqguard.go   what a run may use, and how jq is held to that
 //

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 )
 
@@ -20,6 +21,8 @@ type Effect struct {
 	Guarded bool
 	// Once: the effect must not be repeated if that can be helped.
 	Once bool
+	// AnswersWithin is how long the answer may take if the call promises one: see Run.Promise. 0: it is given no link.
+	AnswersWithin time.Duration
 
 	// Request is an HTTP request. With an Operation it fetches the OpenAPI document that says how to call that.
 	Request   *Request
@@ -27,6 +30,8 @@ type Effect struct {
 	// Event is a CloudEvent in the JSON format: for the Target with this name, or without one for the Broker.
 	Event  []byte
 	Target string
+	// Detached: the Target is a flow that is only started.
+	Detached bool
 
 	frame *frame
 	task  effectTask
@@ -34,10 +39,10 @@ type Effect struct {
 
 // Message is data that comes from the world.
 type Message struct {
-	ContentType string
-	Data        []byte
+	ContentType string `json:"contentType,omitempty"`
+	Data        []byte `json:"data,omitempty"`
 	// Attributes are the CloudEvent's that has the data, if there is one.
-	Attributes map[string]string
+	Attributes map[string]string `json:"attributes,omitempty"`
 }
 
 // Outcome is how an effect has ended. The zero value is a success without an answer.
@@ -72,6 +77,8 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		return nil, f.Failure
 	case f.Result != nil:
 		return f.Result, nil
+	case f.Promise != nil:
+		return at.awaitAnswer(b.task)
 	case f.Arguments == nil:
 		arguments, err := b.task.arguments(at)
 		if err != nil {
@@ -83,6 +90,9 @@ func (b effectBody) resume(at *activation) (*value, error) {
 	}
 	if f.effect == nil {
 		e := &Effect{Key: at.scope.key, Task: at.scope.task, Guarded: at.scope.guarded, Once: at.scope.once, frame: f, task: b.task}
+		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {
+			e.Key += "#" + strconv.Itoa(f.Asked)
+		}
 		if err := b.task.describe(e, object(f.Arguments.data)); err != nil {
 			return nil, err
 		}
@@ -196,6 +206,17 @@ func (m *Message) envelope(what string) (any, error) {
 		envelope["data"] = data
 	}
 	return envelope, err
+}
+
+// read returns an event as the field "read" says: its envelope, its raw data, or else its content.
+func (m *Message) read(as, what string) (any, error) {
+	switch as {
+	case "envelope":
+		return m.envelope(what)
+	case "raw":
+		return m.raw(), nil
+	}
+	return m.content(what)
 }
 
 func anyValues(texts map[string]string) map[string]any {

@@ -5,14 +5,16 @@ import (
 	"encoding/hex"
 	"maps"
 	"regexp"
+	"strings"
 	"time"
 )
 
-// eventTask is emit, and our own "call: event", which sends the event to a target and gives its answer.
+// eventTask is emit; or our own "call: event" or "run: workflow", which send the event to a target and give its answer.
 type eventTask struct {
 	attributes template
 	target     string // "": the Broker
 	envelope   bool   // the output is the answer's whole event, and not only its data
+	detached   bool
 }
 
 func (c *compiler) emitTask(n node) body {
@@ -27,6 +29,34 @@ func (c *compiler) eventCall(n node) body {
 	if target.isString() {
 		c.program.Targets = append(c.program.Targets, target.place(t.target))
 	}
+	return effectBody{t}
+}
+
+// InputType is the type of an event that only carries the input of a run.
+const InputType = "dev.sidestep.workflow.input"
+
+func (c *compiler) runTask(n node) body {
+	n.only("workflow", "container", "script", "shell", "await", "return")
+	for _, kind := range []string{"container", "script", "shell"} {
+		if process := n.get(kind); process.given {
+			process.refuse("put the work behind an HTTP server and use call: http, with " + answersKey + " if it takes long")
+			return nil
+		}
+	}
+	n.get("return").refuse("a workflow gives its output")
+	inner := n.need("workflow").only("namespace", "name", "version", "input")
+	if namespace := inner.need("namespace"); namespace.isString() && !strings.EqualFold(namespace.text(), c.program.Namespace) {
+		namespace.refuse("name a workflow of another namespace as a target, and use call: event")
+	}
+	name, attributes := inner.need("name"), objectTemplate{{"type", literal{InputType}}}
+	if input := inner.get("input"); input.given {
+		attributes = append(attributes, member{"data", c.template(input)})
+	}
+	t := eventTask{attributes: attributes, target: strings.ToLower(name.text()), detached: n.get("await").given && !n.get("await").boolean()}
+	if name.isString() && t.target == "" {
+		name.problem("is empty")
+	}
+	c.program.Flows = append(c.program.Flows, name.place(t.target))
 	return effectBody{t}
 }
 
@@ -63,7 +93,7 @@ func (t eventTask) arguments(at *activation) (map[string]any, error) {
 }
 
 func (t eventTask) describe(e *Effect, event map[string]any) error {
-	e.Event, e.Target = encode(event), t.target
+	e.Event, e.Target, e.Detached = encode(event), t.target, t.detached
 	return nil
 }
 
@@ -73,6 +103,8 @@ func (t eventTask) result(event map[string]any, o *Outcome) (any, error) {
 		return nil, err
 	case t.target == "":
 		return event, nil
+	case t.detached:
+		return event["data"], nil
 	case t.envelope && o.Attributes != nil:
 		return o.envelope("the answer")
 	}

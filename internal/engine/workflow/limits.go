@@ -13,14 +13,15 @@ const (
 	MaxData = 4 << 20
 	// MaxCalls is how many effects of a run may be under way at once.
 	MaxCalls = 64
+	// MaxLife is how long a run may last.
+	MaxLife = 366 * 24 * time.Hour
 
 	maxDefinedTasks = 256
 	maxExpression   = 16 << 10 // bytes
 	maxTasks        = 100_000  // that a run begins
 	maxBranches     = 1024     // that wait at once
-	maxLife         = 366 * 24 * time.Hour
-	maxDepth        = 128 // of arrays and objects within each other
-	maxDigits       = 128 // of a number
+	maxDepth        = 128      // of arrays and objects within each other
+	maxDigits       = 128      // of a number
 )
 
 // Limits of computing. A step is one instruction of jq, or as much other work: about 0.1 µs.

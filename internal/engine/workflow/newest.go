@@ -44,11 +44,14 @@ func taskGone(path string) error {
 
 func moveTask(f *frame, from, to *task, path string) error {
 	sameKind := kindOfTask(from) == kindOfTask(to)
+	if !reflect.DeepEqual(object(from.definition)["listen"], object(to.definition)["listen"]) {
+		f.Items, f.Outputs = nil, nil // they belong to the former filters
+	}
 	if f.Children == nil && f.Items == nil && f.Result == nil {
 		if sameKind && bytes.Equal(encode(from.definition), encode(to.definition)) {
 			f.Arguments, f.effect = nil, nil // they may come of an entry of "use", which may have changed
 		} else {
-			*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, Raw: f.Raw}
+			*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, Raw: f.Raw, Asked: f.Asked}
 		}
 		return nil
 	}

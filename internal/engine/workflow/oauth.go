@@ -160,7 +160,7 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 	life := usualTokenLife
 	text, _ := scalarText(answer["expires_in"]) // some servers put quotes around it
 	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 {
-		life = time.Duration(min(seconds, maxLife.Seconds()) * float64(time.Second))
+		life = time.Duration(min(seconds, MaxLife.Seconds()) * float64(time.Second))
 	}
 	return Token{token, life - min(tokenMargin, life/2)}, nil
 }

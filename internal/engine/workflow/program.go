@@ -23,6 +23,10 @@ type Program struct {
 	Secrets []string
 	// Emits and Targets are the places that need a Broker, and a target with a name.
 	Emits, Targets []Place
+	// Listens need a Broker too, and Filters are theirs. Flows are the workflows of the namespace that "run" names:
+	// each is the target of its name.
+	Listens, Flows []Place
+	Filters        []*Filter
 	// Literals are the texts that seem to have an expression within them, and are taken as they are.
 	Literals []Place
 

@@ -24,8 +24,9 @@ type Run struct {
 	now     time.Time
 	meter   meter
 	step    Step
-	waiting int // branches
-	made    int // bytes of new values since the run's size was checked
+	waiting int    // branches
+	opening moment // when the letter was sent that is being opened; 0: none is
+	made    int    // bytes of new values since the run's size was checked
 }
 
 // Step is where a run stands after Advance. At most one of Output and Fault is set, and then nothing else is but Tasks.
@@ -36,6 +37,8 @@ type Step struct {
 	Fault *Error
 	// Effects are all that the run waits for. An effect keeps its address until it is delivered or no longer wanted.
 	Effects []*Effect
+	// Waits are the answers and events that the run waits for, beside its Effects.
+	Waits []Wait
 	// Wake is when Advance is due even if no effect has ended; zero: never.
 	Wake time.Time
 	// Tasks are the paths of the tasks that wait, or of the one with the Fault. They have none for a fault of the whole run.
@@ -66,10 +69,17 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 // Advance runs tasks until the run has ended, or all its branches wait. clock tells the time.
 func (r *Run) Advance(clock func() time.Time) Step {
 	began := clock()
-	r.now, r.step, r.waiting = began.Truncate(time.Millisecond), Step{}, 0
+	r.now = began.Truncate(time.Millisecond)
 	r.meter = meter{Context: context.Background(), clock: clock, read: began}
-	root := activation{Run: r, task: r.program.root, frame: r.state.Root}
-	output, err := root.run()
+	r.dropLetters()
+	var output *value
+	err := errWaiting
+	for opened := true; opened && errors.Is(err, errWaiting); {
+		r.step, r.waiting, opened = Step{}, 0, r.openLetter()
+		root := activation{Run: r, task: r.program.root, frame: r.state.Root}
+		output, err = root.run()
+	}
+	r.dropLetters()
 	if errors.Is(err, errWaiting) {
 		if err = r.checkSize(); err == nil {
 			return r.step
@@ -79,7 +89,11 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	if !errors.As(err, &fault) {
 		return Step{Output: encode(output.data)}
 	}
-	r.state.Root.walk(func(f *frame) { f.Deadline, f.AttemptDeadline = 0, 0 }) // a run that goes on later has its time anew
+	r.state.Root.walk(func(f *frame) { // a run that goes on later has its time anew, and asks again for its answers
+		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
+			f.forgetEffect()
+		}
+	})
 	if fault.task == "" {
 		return Step{Fault: fault}
 	}
@@ -158,7 +172,7 @@ func (at *activation) run() (*value, error) {
 	at.step = before // the effects of its branches are no longer wanted
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		fault.Instance, fault.task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.task, at.scope.task)
-		if !at.scope.once || at.frame.Result == nil { // else the call has succeeded, and must not be made again
+		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil { // else the call has succeeded, and must not be made again
 			at.frame.forgetEffect()
 		}
 	}
@@ -245,7 +259,7 @@ func (at *activation) within(limit *span, deadline *moment) error {
 		}
 		*deadline = momentOf(at.now.Add(d))
 	}
-	if !at.now.Before(deadline.time()) {
+	if at.hasCome(*deadline) {
 		return timeoutError("it was not done by %s", deadline.time().Format(time.RFC3339Nano))
 	}
 	at.wakeAt(*deadline)
@@ -260,11 +274,11 @@ func (r *Run) wakeAt(m moment) {
 
 // sleepUntil returns nil once the moment has come.
 func (at *activation) sleepUntil(m moment) error {
-	if !at.now.Before(m.time()) {
+	if at.hasCome(m) {
 		return nil
 	}
-	if m.time().Sub(at.state.Root.Started.time()) > maxLife {
-		return LimitError("the run would last for more than %d days", maxLife/(24*time.Hour))
+	if m.time().Sub(at.state.Root.Started.time()) > MaxLife {
+		return LimitError("the run would last for more than %d days", MaxLife/(24*time.Hour))
 	}
 	at.wakeAt(m)
 	return at.wait()

@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -122,16 +123,10 @@ func (s *Schedule) Next(t time.Time) (next time.Time) {
 }
 
 // input returns the input of the run that a message starts.
-func (s *Schedule) input(m Message) (data any, err error) {
-	switch {
-	case s.On == nil:
+func (s *Schedule) input(m Message) (any, error) {
+	if s.On == nil {
 		return m.content("the input")
-	case s.read == "raw":
-		data = m.raw()
-	case s.read == "data":
-		data, err = m.content("the input")
-	default:
-		data, err = m.envelope("the input")
 	}
+	data, err := m.read(cmp.Or(s.read, "envelope"), "the input")
 	return []any{data}, err
 }

@@ -63,8 +63,8 @@ func durationOf(data any) (time.Duration, error) {
 	default:
 		return 0, fmt.Errorf("%w, got %s", errDuration, kindOf(data))
 	}
-	if sum > float64(maxLife) {
-		return 0, fmt.Errorf("want %d days at most", maxLife/units["days"])
+	if sum > float64(MaxLife) {
+		return 0, fmt.Errorf("want %d days at most", MaxLife/units["days"])
 	}
 	return time.Duration(sum), nil
 }

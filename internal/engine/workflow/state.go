@@ -14,6 +14,9 @@ type state struct {
 	Tasks   int    `json:"tasks"` // that have begun
 	Context *value `json:"context"`
 	Root    *frame `json:"root"`
+	// Letters are those that no task has taken, and Heard are hashes of the last events that were taken.
+	Letters []*keptLetter `json:"letters,omitempty"`
+	Heard   []string      `json:"heard,omitempty"`
 }
 
 // frame is a position in a list of tasks, and the progress of the task there.
@@ -36,7 +39,7 @@ type frame struct {
 	// Until ends a wait, or the pause before a retry.
 	Until moment `json:"until,omitempty"`
 
-	// A loop has Items. A parallel one has begun the rounds before Next, and collects their Outputs.
+	// A loop has Items. A parallel one has begun the rounds before Next, and collects their Outputs. A listen has both, too.
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
@@ -50,6 +53,9 @@ type frame struct {
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
+	// Its call may end with a Promise. Asked counts the broken ones: their links are spent, so the next call is another one.
+	Promise *promise `json:"promise,omitempty"`
+	Asked   int      `json:"asked,omitempty"`
 }
 
 // moment is a time in Unix milliseconds; 0 is none.
@@ -66,7 +72,12 @@ func (f *frame) only(input *value) *frame {
 	return f.Children[0]
 }
 
-func (f *frame) forgetEffect() { f.Arguments, f.Result, f.Failure, f.effect = nil, nil, nil, nil }
+func (f *frame) forgetEffect() {
+	if f.Promise != nil && f.Promise.Until != 0 {
+		f.Asked++
+	}
+	f.Arguments, f.Result, f.Failure, f.effect, f.Promise = nil, nil, nil, nil, nil
+}
 
 func (f *frame) walk(visit func(*frame)) {
 	visit(f)

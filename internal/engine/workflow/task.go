@@ -4,6 +4,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/duration"
 )
 
 // task has the fields that all tasks share. The workflow as a whole is a task too.
@@ -17,6 +20,7 @@ type task struct {
 	timeout               *span
 	then                  directive
 	unrepeatable          bool
+	answersWithin         time.Duration
 	body                  body
 }
 
@@ -49,6 +53,7 @@ const (
 	ownPrefix     = "sidestep.dev/"
 	parallelKey   = ownPrefix + "parallel"
 	repeatableKey = ownPrefix + "repeatable"
+	answersKey    = ownPrefix + "answers-within"
 )
 
 // siblings are the directives that the tasks of a list may have, beside continue and end.
@@ -95,7 +100,7 @@ func (c *compiler) task(name string, n node, others siblings) *task {
 	if kind < 0 {
 		known := len(c.problems)
 		if n.only(slices.Concat(sharedFields, slices.Concat(kindFields...))...); len(c.problems) == known {
-			n.problem("want one of call, do, emit, for, fork, raise, set, switch, try and wait")
+			n.problem("want one of call, do, emit, for, fork, listen, raise, run, set, switch, try and wait")
 		}
 		return t
 	}
@@ -137,9 +142,9 @@ func (c *compiler) body(kind string, n node, others siblings) body {
 	case "emit":
 		return c.emitTask(field)
 	case "listen":
-		field.refuse("let the event start a run of another workflow, with schedule.on")
+		return c.listenTask(n)
 	case "run":
-		field.refuse("put the work behind an HTTP server and use call: http; for a workflow use call: event")
+		return c.runTask(field)
 	}
 	return nil
 }
@@ -181,10 +186,16 @@ func (c *compiler) metadata(t *task, n node) {
 			}
 		case key == parallelKey && !n.get("for").given:
 			entry.problem("is only for a for task")
-		case key == ownPrefix+"answers-within":
-			entry.refuse("call a Sequence whose step answers late, with call: event")
+		case key == answersKey && !slices.Contains([]any{"http", "openapi", "event"}, any(n.get("call").text())):
+			entry.problem("is only for call: http, openapi and event")
+		case key == answersKey:
+			text, _ := scalarText(entry.data)
+			var err error
+			if t.answersWithin, err = duration.Parse(text); err != nil || t.answersWithin < time.Second || t.answersWithin > MaxLife {
+				entry.problem("want a time from 1s to 366d, such as 2h or 3d")
+			}
 		case key != parallelKey && strings.HasPrefix(key, ownPrefix):
-			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey}))
+			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey}))
 		}
 	}
 }

@@ -194,7 +194,7 @@ func (p *retryPolicy) pauseBefore(at *activation, n int) (pause time.Duration, a
 	case "exponential":
 		factor = math.Exp2(float64(min(n-1, 64)))
 	}
-	pause = time.Duration(min(float64(delay)*factor, float64(maxLife))) + from
+	pause = time.Duration(min(float64(delay)*factor, float64(MaxLife))) + from
 	if to > from { // by a hash and not by chance, so that a run that is repeated takes the same way
 		h := fnv.New64a()
 		h.Write([]byte(strconv.Itoa(n) + at.state.ID + at.scope.key))

@@ -1,0 +1,240 @@
+package workflow
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+)
+
+// An event and a listen meet by a name, which each side computes alone: a hash of the filter, and of the values that
+// correlate.from takes from the event and correlate.expect from the run. So a filter cannot depend on the run otherwise.
+
+// Filter is the event's side of a filter of a listen. It does not change, and any goroutine may use it.
+type Filter struct {
+	// Text is the filter as JSON, for CompileFilter.
+	Text string
+	// Attributes are those with fixed values.
+	Attributes map[string]string
+
+	conditions map[string]*expression // by attribute, or for the data
+	from       []*expression
+}
+
+// CompileFilter makes the Filter again that has this Text.
+func CompileFilter(text string) (*Filter, error) {
+	data, err := decode([]byte(text))
+	if err != nil {
+		return nil, fmt.Errorf("read filter: %w", err)
+	}
+	c := &compiler{program: new(Program), misspelt: map[string]bool{}}
+	f := c.filter(node{c: c, data: data, given: true})
+	if len(c.problems) > 0 {
+		return nil, c.problems
+	}
+	return f, nil
+}
+
+func (c *compiler) filter(n node) *Filter {
+	f := &Filter{Attributes: map[string]string{}, conditions: map[string]*expression{}}
+	for name, attribute := range n.get("with").members() {
+		switch text, isScalar := scalarText(attribute.data); {
+		case !attributeName.MatchString(name):
+			attribute.problem("the name of an attribute has only lower-case letters and digits")
+		case isScalar && isExpression(text):
+			f.conditions[name] = c.eventExpression(attribute)
+		case name == "data":
+			attribute.problem("want a condition, such as ${ .total > 100 }")
+		case !isScalar:
+			attribute.problem("want a text, or a condition within ${ }")
+		default:
+			f.Attributes[name] = text
+		}
+	}
+	correlate := map[string]any{}
+	for name, correlation := range n.get("correlate").members() {
+		from := correlation.only("from", "expect").need("from")
+		f.from, correlate[name] = append(f.from, c.eventExpression(from)), map[string]any{"from": from.data}
+	}
+	f.Text = string(encode(map[string]any{"with": maps.Collect(maps.All(object(n.get("with").data))), "correlate": correlate}))
+	return f
+}
+
+// eventExpression compiles an expression that sees only an event.
+func (c *compiler) eventExpression(n node) *expression {
+	e := c.expression(n)
+	if e == nil {
+		return nil
+	}
+	for _, name := range e.variables {
+		if name != meterVariable && name != nowVariable {
+			n.problem("cannot use %s, as it sees only the event; compare with the run's data in correlate.expect", name)
+		}
+	}
+	return e
+}
+
+// Correlates reports whether the filter's events are for some runs, and not for all that listen.
+func (f *Filter) Correlates() bool { return len(f.from) > 0 }
+
+// Name returns the name of the Waits that an event is for, or "" if the filter does not want it. An expression that fails
+// on an event does not want it.
+func (f *Filter) Name(event Message, clock func() time.Time) string {
+	for name, text := range f.Attributes {
+		if event.Attributes[name] != text {
+			return ""
+		}
+	}
+	if len(f.conditions)+len(f.from) == 0 {
+		return waitName(f, nil)
+	}
+	envelope, _ := event.envelope("the event") // without its data, if that cannot be read
+	now := clock()
+	at := activation{Run: &Run{now: now, meter: meter{Context: context.Background(), clock: clock, read: now}}}
+	for name, condition := range f.conditions {
+		if holds, err := at.holds(condition, &value{data: object(envelope)[name]}, true); err != nil || !holds {
+			return ""
+		}
+	}
+	values := make([]any, len(f.from))
+	for i, from := range f.from {
+		var err error
+		if values[i], err = at.fill(from, &value{data: envelope}); err != nil || !correlatable(values[i]) {
+			return ""
+		}
+	}
+	return waitName(f, values)
+}
+
+func correlatable(data any) bool {
+	_, isScalar := scalarText(data)
+	return isScalar
+}
+
+// waitName takes a number for its text, as attributes are texts.
+func waitName(f *Filter, values []any) string {
+	all := []any{f.Text}
+	for _, data := range values {
+		text, _ := scalarText(data)
+		all = append(all, text)
+	}
+	return shortHash(string(encode(all)))
+}
+
+// shortHash returns 12 bytes in hexadecimal.
+func shortHash(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:12])
+}
+
+type listenTask struct {
+	filters []*Filter
+	expect  listTemplate // a list for each filter
+	all     bool
+	read    string
+}
+
+func (c *compiler) listenTask(task node) body {
+	n := task.get("listen").only("to", "read")
+	to := n.need("to").only("one", "any", "all", "until")
+	const loop = "put the listen into a for, or lead back to it with then"
+	task.get("foreach").refuse(loop)
+	to.get("until").refuse(loop)
+	t := listenTask{all: to.get("all").given, read: n.get("read").oneOf("data", "envelope", "raw")}
+	filters := slices.Concat(to.get("any").items(), to.get("all").items())
+	if to.get("one").given {
+		filters = append(filters, to.get("one"))
+	}
+	switch kinds := slices.DeleteFunc([]string{"one", "any", "all"}, func(kind string) bool { return !to.get(kind).given }); {
+	case to.isObject() && len(kinds) != 1:
+		to.problem("want one of one, any and all")
+	case t.all && len(filters) == 0:
+		to.get("all").problem("is empty")
+	case len(filters) > MaxCalls:
+		to.problem("has more than %d filters", MaxCalls)
+	case len(filters) == 0: // any event
+		filters = []node{{c: c}}
+	}
+	for _, filter := range filters {
+		filter.only("with", "correlate").need("with")
+		var expect listTemplate
+		for _, correlation := range filter.get("correlate").members() {
+			if correlation.isObject() && !correlation.get("expect").given {
+				correlation.problem("needs expect, such as ${ .id }: the value that this run waits for")
+			}
+			expect = append(expect, c.template(correlation.get("expect")))
+		}
+		f := c.filter(filter)
+		t.filters, t.expect = append(t.filters, f), append(t.expect, expect)
+		if !slices.ContainsFunc(c.program.Filters, func(other *Filter) bool { return other.Text == f.Text }) {
+			c.program.Filters = append(c.program.Filters, f)
+		}
+	}
+	c.program.Listens = append(c.program.Listens, n.place(""))
+	return t
+}
+
+// resume keeps the names that it waits for in Items, with null for each whose event is in Outputs.
+func (t listenTask) resume(at *activation) (*value, error) {
+	f := at.frame
+	if f.Items == nil {
+		if err := t.begin(at); err != nil {
+			return nil, err
+		}
+	}
+	names, _ := f.Items.data.([]any)
+	events, _ := f.Outputs.data.([]any)
+	for {
+		var waits []Wait
+		var wanted []string
+		for _, name := range names {
+			if name, waiting := name.(string); waiting {
+				waits, wanted = append(waits, Wait{Name: name, Event: true}), append(wanted, name)
+			}
+		}
+		if len(wanted) == 0 {
+			return at.keep(events, "the events")
+		}
+		l := at.takeLetter(wanted...)
+		if l == nil {
+			return nil, at.await(waits...)
+		}
+		event, err := l.read(t.read, "the event")
+		if err != nil {
+			return nil, err
+		}
+		slot := 0
+		if t.all {
+			slot = slices.Index(names, any(l.For))
+			names[slot] = nil
+		} else {
+			clear(names)
+		}
+		events[slot] = event
+		f.Outputs.size += len(l.Data)
+	}
+}
+
+func (t listenTask) begin(at *activation) error {
+	expected, err := at.fill(t.expect, at.frame.Input)
+	if err != nil {
+		return err
+	}
+	names, _ := expected.([]any)
+	for i, f := range t.filters {
+		values, _ := names[i].([]any)
+		if i := slices.IndexFunc(values, func(data any) bool { return !correlatable(data) }); i >= 0 {
+			return expressionError("correlate.expect is %s, want a text or a number", kindOf(values[i]))
+		}
+		names[i] = waitName(f, values)
+	}
+	events := make([]any, 1)
+	if t.all {
+		events = make([]any, len(names))
+	}
+	at.frame.Items, at.frame.Outputs = &value{data: names, size: 2 * nodeSize * len(names)}, &value{data: events, size: nodeSize}
+	return nil
+}

@@ -1,0 +1,191 @@
+package workflow
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A run may wait for things that no call under way will bring: an answer that a call has promised, or an event. Each such
+// Wait has a name, and ends by a Letter for that name. A letter may come before its wait begins, so the run keeps it for a while.
+
+// Wait is a promised answer or an event that a run waits for.
+type Wait struct {
+	// Name is the one given to Promise, or for an event what Filter.Name returns.
+	Name string
+	// Event: a listen waits.
+	Event bool
+	// Until is when a promise is broken; zero: never.
+	Until time.Time
+}
+
+// Letter ends the Wait with the name For.
+type Letter struct {
+	For string `json:"for"`
+	// At is when it was sent. It beats a timeout that ends later, however late the run gets it.
+	At time.Time `json:"at"`
+	// Event is the source and id of an event for a listen, "" for an answer. A run takes an event once.
+	Event string `json:"event,omitempty"`
+	Message
+	// Choice is set if the answer is only a choice, as by a button.
+	Choice  *string `json:"choice,omitempty"`
+	Failure *Error  `json:"failure,omitempty"`
+}
+
+// keptLetter is a letter that no task has taken yet.
+type keptLetter struct {
+	Letter
+	// Opened is when tasks first saw it; 0: not yet.
+	Opened moment `json:"opened,omitempty"`
+}
+
+// Limits of waits and letters.
+const (
+	// EarlyEvent is how long an event waits for a listen that has not begun yet.
+	EarlyEvent = 10 * time.Minute
+	// earlyAnswer is the same for the answer to a call, which may have to be tried again before it has promised one.
+	earlyAnswer = 24 * time.Hour
+	maxWaits    = 2 * MaxCalls
+	maxLetters  = 256 // that a run keeps, and events that it remembers to have taken
+)
+
+// promise is an answer that comes by a letter.
+type promise struct {
+	Name    string   `json:"name"`
+	Until   moment   `json:"until,omitempty"`
+	Choices []string `json:"choices,omitempty"`
+}
+
+// Promise ends the call of an effect, whose answer is to come by a Letter for the name. With choices, no other answer is valid.
+func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string) {
+	if f := e.frame; f.effect == e {
+		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices}); !until.IsZero() {
+			f.Promise.Until = momentOf(until)
+		}
+	}
+}
+
+// Extend asks, for each promise that is broken by now, until when it is to last instead.
+func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
+	r.state.Root.walk(func(f *frame) {
+		if p := f.Promise; p != nil && f.Result == nil && p.Until != 0 && !now.Before(p.Until.time()) {
+			p.Until = max(p.Until, momentOf(later(Wait{Name: p.Name, Until: p.Until.time()})))
+		}
+	})
+}
+
+// Post gives the run a letter. Advance opens letters one at a time, in the order in which they were sent.
+func (r *Run) Post(l Letter) {
+	if l.Event != "" {
+		if l.Event = shortHash(l.Event); slices.Contains(r.state.Heard, l.Event) {
+			return
+		}
+	}
+	if !slices.ContainsFunc(r.state.Letters, func(kept *keptLetter) bool { return kept.For == l.For && kept.Event == l.Event }) {
+		r.state.Letters = append(r.state.Letters, &keptLetter{Letter: l})
+		slices.SortStableFunc(r.state.Letters, func(a, b *keptLetter) int { return a.At.Compare(b.At) })
+	}
+}
+
+// openLetter lets tasks see one more letter. It reports false if all are open.
+func (r *Run) openLetter() bool {
+	for _, l := range r.state.Letters {
+		if l.Opened == 0 {
+			l.Opened, r.opening = momentOf(r.now), momentOf(l.At)
+			return true
+		}
+	}
+	r.opening = 0
+	return false
+}
+
+// hasCome reports whether a moment has come, and was not beaten by the letter that is being opened.
+func (r *Run) hasCome(m moment) bool {
+	return !r.now.Before(m.time()) && (r.opening == 0 || m <= r.opening)
+}
+
+// takeLetter returns the first open letter for one of some names, or nil.
+func (r *Run) takeLetter(names ...string) *Letter {
+	i := slices.IndexFunc(r.state.Letters, func(l *keptLetter) bool { return l.Opened != 0 && slices.Contains(names, l.For) })
+	if i < 0 {
+		return nil
+	}
+	l := r.state.Letters[i]
+	r.state.Letters = slices.DeleteFunc(r.state.Letters, func(other *keptLetter) bool { return other == l || l.Event != "" && other.Event == l.Event })
+	if l.Event != "" {
+		r.state.Heard = append(r.state.Heard[max(0, len(r.state.Heard)+1-maxLetters):], l.Event)
+	}
+	return &l.Letter
+}
+
+// dropLetters drops the open letters that have waited for too long, or that there is no room for.
+func (r *Run) dropLetters() {
+	count, size := 0, 0
+	r.state.Letters = slices.DeleteFunc(r.state.Letters, func(l *keptLetter) bool {
+		keep := earlyAnswer
+		if l.Event != "" {
+			keep = EarlyEvent
+		}
+		if l.Opened == 0 {
+			return false
+		}
+		if r.now.Sub(l.Opened.time()) > keep || count == maxLetters || size+len(l.Data) > MaxData {
+			return true
+		}
+		count, size = count+1, size+len(l.Data)
+		return false
+	})
+}
+
+// await has the task wait for letters.
+func (at *activation) await(waits ...Wait) error {
+	end := momentOf(at.state.Root.Started.time().Add(MaxLife))
+	if at.hasCome(end) {
+		return LimitError("the run has lasted for %d days", MaxLife/(24*time.Hour))
+	}
+	if at.step.Waits = append(at.step.Waits, waits...); len(at.step.Waits) > maxWaits {
+		return LimitError("the run waits for more than %d answers and events at once", maxWaits)
+	}
+	at.wakeAt(end)
+	return at.wait()
+}
+
+// awaitAnswer is the body of a task whose call has promised an answer.
+func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
+	f, p := at.frame, at.frame.Promise
+	l := at.takeLetter(p.Name)
+	switch {
+	case l != nil:
+	case p.Until == 0:
+		return nil, at.await(Wait{Name: p.Name})
+	case at.hasCome(p.Until):
+		return nil, timeoutError("no answer came by %s", p.Until.time().Format(time.RFC3339))
+	default:
+		at.wakeAt(p.Until)
+		return nil, at.await(Wait{Name: p.Name, Until: p.Until.time()})
+	}
+	var data any
+	switch call, isEvent := task.(eventTask); {
+	case l.Failure != nil:
+		return nil, l.Failure
+	case p.Choices != nil && (l.Choice == nil || !slices.Contains(p.Choices, *l.Choice)):
+		return nil, validationError("the answer is none of the choices %s", strings.Join(p.Choices, ", "))
+	case l.Choice != nil:
+		data = map[string]any{"answer": *l.Choice}
+	case isEvent:
+		data, err = call.result(nil, &Outcome{Message: l.Message})
+	default:
+		data, err = l.content("the answer")
+	}
+	if err == nil {
+		f.Result, err = at.keep(data, "the answer")
+		f.Arguments = nil
+	}
+	return f.Result, err
+}
+
+// AnswerError is the failure of a call whose promised answer has turned out to be none.
+func AnswerError(status int, title, reason string) *Error {
+	return newError(standardTypes+"communication", status, title, "%s", cmp.Or(reason, "no reason is given"))
+}

@@ -1,0 +1,136 @@
+package workflow
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// mail is a run that is saved and restored at each turn. Calls with a link promise an answer under the name of their path.
+type mail struct {
+	t    *testing.T
+	p    *Program
+	run  *Run
+	now  time.Time
+	step Step
+	keys []string
+}
+
+func startMail(t *testing.T, tasks, input string) *mail {
+	m := &mail{t: t, p: mustParse(t, header+"do: ["+tasks+"]"), now: epoch}
+	var err error
+	if m.run, err = m.p.Start("run", Message{Data: []byte(input)}); err != nil {
+		t.Fatal(err)
+	}
+	return m.after(0)
+}
+
+// after advances the run when some time has passed.
+func (m *mail) after(d time.Duration) *mail {
+	for m.now = m.now.Add(d); ; {
+		var err error
+		if m.run, err = Restore(m.run.Save(), Compile); err != nil {
+			m.t.Fatal(err)
+		}
+		if m.step = m.run.Advance(func() time.Time { return m.now }); len(m.step.Effects) == 0 {
+			return m
+		}
+		e := m.step.Effects[0]
+		var choices []string
+		if e.Request.URL.Path == "/choose" {
+			choices = []string{"yes", "no"}
+		}
+		m.keys = append(m.keys, e.Key)
+		m.run.Promise(e, e.Request.URL.Path, m.now.Add(e.AnswersWithin), choices)
+	}
+}
+
+// event posts what a Broker's event, sent so long after the start, gives for each filter.
+func (m *mail) event(sent time.Duration, id, eventType, data string) *mail {
+	message := Message{Data: []byte(data), Attributes: map[string]string{"id": id, "type": eventType, "subject": "7"}}
+	for _, f := range m.p.Filters {
+		again, err := CompileFilter(f.Text)
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		if name := again.Name(message, time.Now); name != "" {
+			m.run.Post(Letter{For: name, At: epoch.Add(sent), Event: id, Message: message})
+		}
+	}
+	return m
+}
+
+func (m *mail) choice(sent time.Duration, path, choice string) *mail {
+	m.run.Post(Letter{For: path, At: epoch.Add(sent), Choice: &choice})
+	return m
+}
+
+func (m *mail) is(want string) *mail {
+	m.t.Helper()
+	got := describe(m.step)
+	if got == "" {
+		got = fmt.Sprint(len(m.step.Waits), " waits")
+	}
+	if !strings.HasPrefix(got, want) {
+		m.t.Errorf("got %s, want %s", got, want)
+	}
+	return m
+}
+
+func asks(path string) string {
+	return "metadata: {sidestep.dev/answers-within: 1h}, " + post(path, ".")
+}
+
+const forOrder = `{with: {type: cancel}, correlate: {order: {from: .data.order, expect: '${ .order }'}}}`
+
+func TestListens(t *testing.T) {
+	t.Parallel()
+	const one = "a: {listen: {to: {one: " + forOrder + "}}}"
+	startMail(t, one, `{"order":7}`).is("1 waits").
+		event(0, "a", "cancel", `{"order":8}`).event(0, "b", "other", `{"order":7}`).event(0, "c", "cancel", `[`).after(0).is("1 waits").
+		event(0, "d", "cancel", `{"order":"7"}`).after(0).is(`[{"order":"7"}]`)
+	startMail(t, one, `{}`).is("400 task /do/0/a: Expression failed: correlate.expect is null")
+	startMail(t, "a: {listen: {read: envelope, to: {any: []}}, output: {as: '.[0].id'}}", "").event(0, "a", "t", "1").after(0).is(`"a"`)
+	startMail(t, "a: {listen: {read: raw, to: {one: {with: {subject: '${ . == \"7\" }', data: '${ . > 1 }'}}}}}", "").
+		event(0, "a", "t", "1").after(0).is("1 waits").event(0, "b", "t", "2").after(0).is(`["Mg=="]`)
+	startMail(t, "a: {listen: {to: {all: [with: {type: x}, with: {type: y}]}}}", "").is("2 waits").
+		event(0, "a", "y", "1").after(0).is("1 waits").event(0, "b", "y", "2").event(0, "c", "x", "3").after(0).is("[3,1]")
+	startMail(t, "a: {listen: {to: {any: [with: {type: x}, with: {type: y}]}}}", "").
+		event(2, "a", "x", "1").event(1, "b", "y", "2").after(time.Second).is("[2]")
+}
+
+func TestARunTakesAnEventOnceAndKeepsEarlyOnesForAWhile(t *testing.T) {
+	t.Parallel()
+	const twice = "a: {for: {in: [1, 2]}, do: [b: {listen: {to: {any: [with: {type: x}, with: {subject: 7}]}}}, c: {wait: PT5M}]}"
+	startMail(t, twice, "").event(0, "a", "x", "1").after(0).event(0, "a", "x", "1").after(5 * time.Minute).is("2 waits")
+	startMail(t, twice, "").event(0, "a", "x", "1").event(1, "b", "x", "2").after(0).after(5 * time.Minute).after(5 * time.Minute).is("[2]")
+	startMail(t, twice, "").event(0, "a", "x", "1").event(1, "b", "x", "2").after(0).after(EarlyEvent + time.Second).is("2 waits")
+}
+
+func TestWhatWasSentFirstWinsHoweverLateTheRunHearsOfIt(t *testing.T) {
+	t.Parallel()
+	race := "a: {timeout: {after: PT30M}, fork: {compete: true, branches: [b: {" + asks("/ask") + "}, c: {listen: {to: {one: " + forOrder + "}}}]}}"
+	start := func() *mail { return startMail(t, race, `{"order":7}`).is("2 waits") }
+	start().choice(time.Minute, "/ask", "yes").event(time.Second, "a", "cancel", `{"order":7}`).after(24 * time.Hour).is(`[{"order":7}]`)
+	start().event(time.Minute, "a", "cancel", `{"order":7}`).choice(time.Second, "/ask", "yes").after(24 * time.Hour).is(`{"answer":"yes"}`)
+	start().choice(31*time.Minute, "/ask", "yes").after(time.Hour).is("408")
+}
+
+func TestABrokenPromiseIsAskedForAnewAndAKeptOneIsNot(t *testing.T) {
+	t.Parallel()
+	m := startMail(t, "a: {"+asks("/choose")+", output: {as: 'if now < 1767240000 then error else . end'}}", "1")
+	m.run.Extend(epoch.Add(time.Hour), func(w Wait) time.Time { return w.Until.Add(time.Minute) })
+	m.after(time.Hour).is("1 waits").after(time.Minute).is("408 task /do/0/a: Timed out: no answer came by")
+	m.after(0).is("1 waits").choice(time.Hour, "/choose", "maybe").after(0).is("400 task /do/0/a: Invalid data: the answer is none of the choices yes, no")
+	m.after(0).choice(time.Hour, "/choose", "no").after(0).is("400 task /do/0/a: Expression failed").after(24 * time.Hour).is(`{"answer":"no"}`)
+	if len(m.keys) != 3 || m.keys[0] == m.keys[1] || m.keys[1] == m.keys[2] {
+		t.Errorf("the calls have the keys %q, want three different ones", m.keys)
+	}
+}
+
+func TestAWaitEndsWithTheLifeOfItsRun(t *testing.T) {
+	t.Parallel()
+	m := startMail(t, "a: {try: [b: {listen: {to: {any: []}}}], catch: {}}", "")
+	m.after(m.step.Wake.Sub(epoch)).is("500 task /do/0/a/try/0/b: Limit exceeded: the run has lasted for 366 days")
+}

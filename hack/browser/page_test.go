@@ -349,12 +349,19 @@ func TestThePageIsAccessible(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, tab := visit(t)
+	s, tab := visitFlows(t, flows+"---\n"+orderWorkflow)
 	s.broken.Store(true)
 	post(t, s, "order-1", "a lamp")
-	do(t, tab, says("#dead-count", "1"), page.SetBypassCSP(true))
+	if err := s.post(t.Context(), "shop/order", "run-1", "order", "no JSON"); err != nil {
+		t.Fatal(err)
+	}
+	do(t, tab, says("#dead-count", "2"), page.SetBypassCSP(true))
 	for _, at := range []struct{ address, ready string }{
-		{"#flows?step=shop/orders-kn-sequence-1", ".details"}, {"#events", ".event"}, {"#event?id=order-1", ".timeline"}, {"#dead", ".letters"},
+		{"#flows?step=shop/orders-kn-sequence-1", "#view:has(.task) .details"},
+		{"#events", ".event"},
+		{"#event?id=order-1", ".timeline"},
+		{"#event?id=run-1", ".task"},
+		{"#dead", ".letters"},
 	} {
 		for _, scheme := range []string{"light", "dark"} {
 			for _, width := range []int64{1180, 390} {

@@ -3,6 +3,7 @@
 import { about, act, get } from "./api.js"
 import { bars, sums } from "./bars.js"
 import { byId, h, show } from "./dom.js"
+import { hopsOf } from "./fate.js"
 import * as events from "./events.js"
 import { find, join, waiting } from "./flows.js"
 import { card } from "./card.js"
@@ -11,6 +12,7 @@ import { copy, postTo } from "./post.js"
 import * as runs from "./runs.js"
 import { fates, thinOut, timeline } from "./timeline.js"
 import { clock, count, lastName, learn, percent, rateOf, short, ways } from "./words.js"
+import * as workflow from "./workflow.js"
 
 const every = 2000 // ms between two looks, at least
 const more = 40 // flows that are drawn at first, and with each step further down
@@ -44,6 +46,8 @@ const picked = new Set()
 const opened = new Set()
 /** @type {Set<string>} flows that show how to post an event */
 const posting = new Set()
+/** @type {Map<string, boolean>} workflows whose tasks somebody has shown or hidden */
+const tasksShown = new Map()
 
 // ---- where we are
 
@@ -186,6 +190,16 @@ async function loadFlows() {
     loadSteps(),
   ])
   now.more = { subscription, hour: hours[0], shadows, joins }
+  await Promise.all(drawnWorkflows().map(one => workflow.load(one, true)))
+}
+
+const foundFlows = () => find(now.flows, namespace(), here().query.get("find") ?? "")
+
+/** The subscriptions of the workflows whose tasks are drawn. A picture is long, so at first that is one. */
+function drawnWorkflows() {
+  const flows = foundFlows()
+  return flows.flatMap(flow => flow.steps.flatMap(s => (s.workflow && s.subscription ? [s.subscription] : [])))
+    .filter((one, i) => tasksShown.get(one) ?? (i === 0 && flows.length <= few))
 }
 
 async function loadEvents() {
@@ -201,14 +215,19 @@ async function loadEvent() {
   const { query } = here()
   const choice = { id: query.get("id") ?? "", source: query.get("source") ?? "" }
   const [seen, kept] = await Promise.all([get("events", choice), get("dead-letters", choice), loadSteps()])
-  now.seen = seen[0] ?? nothing
+  /** @type {Seen} */
+  const found = seen[0] ?? nothing
+  const ways = found.events ?? []
+  const workflows = workflow.visited(ways.flatMap(hopsOf), [...found.stored ?? [], ...ways.flatMap(way => way.now ?? [])])
+  await Promise.all(workflows.map(one => workflow.load(one, false)))
+  now.seen = found
   now.letters = kept
   now.asked = ""
 }
 
 async function loadRuns() {
   const { query } = here()
-  const choice = Object.fromEntries(["flow", "channel", "subscription", "reason", "after"].map(name => [name, query.get(name) ?? ""]))
+  const choice = Object.fromEntries(["flow", "channel", "subscription", "task", "reason", "after"].map(name => [name, query.get(name) ?? ""]))
   const [found] = await Promise.all([get("runs", { ...choice, namespace: namespace(), id: query.get("find") ?? "" }), loadSteps()])
   now.runs = found
 }
@@ -266,7 +285,8 @@ function head(title, summary) {
 
 function drawFlows() {
   if (!now.known && !now.flows.length) return
-  const flows = find(now.flows, namespace(), here().query.get("find") ?? "")
+  const flows = foundFlows()
+  const drawn = drawnWorkflows()
   const bad = now.flows.filter(flow => flow.level > 0).length
   const all = count(now.flows.length, "flow")
   const ill = now.flows.length === 1 ? "The flow needs a look" : bad === now.flows.length ? `All ${all} need a look` : `${bad} of ${all} ${bad === 1 ? "needs" : "need"} a look`
@@ -280,7 +300,7 @@ function drawFlows() {
     flows.length > 0 && now.counted && totals(flows.flatMap(flow => flow.steps)),
     flows.slice(0, now.shown).map((flow, i) => card(flow, {
       width, chosen: step, more: now.more, opened: opened.has(flow.kind + flow.name), full: flows.length <= few || flow.level > 0 || i === its,
-      posting: posting.has(flow.kind + flow.name), cluster: now.session.place,
+      posting: posting.has(flow.kind + flow.name), cluster: now.session.place, tasks: flow.steps.some(s => drawn.includes(s.subscription ?? "")),
     })),
     flows.length > now.shown && h("button", { type: "button", class: "more", "data-key": "more", "data-do": "more" }, `${flows.length - now.shown} more`),
     !flows.length && now.flows.length > 0 && h("p", { class: "empty" }, "No flow has such a name, step or pod."),
@@ -347,9 +367,10 @@ function drawEvent() {
   head(id, found.length > 1 ? `It went ${found.length} ways: it was sent to several flows, or again.` : "The way of one event.")
   const stored = now.seen.stored ?? []
   const open = [...stored, ...found.flatMap(way => way.now ?? [])].some(one => one.state === "waiting" || one.state === "under way")
+  const width = view.clientWidth - 38
   show(view,
-    stored.length > 0 && h("article", { class: "way", "data-key": "stored" }, fates(stored)),
-    found.map(timeline),
+    stored.length > 0 && h("article", { class: "way", "data-key": "stored" }, fates(stored), workflow.waysOf([], stored, width)),
+    found.map(way => timeline(way, width)),
     open && h("p", { class: "acts" }, runs.cancelButton({ id, source: here().query.get("source") ?? "" })),
     !found.length && !stored.length && h("p", { class: "empty" }, `${id} was not seen since ${clock(now.seen.since)}. `,
       now.letters.length > 0 && h("a", { href: `#dead?${new URLSearchParams({ id })}` }, "It is a dead letter.")))
@@ -495,6 +516,11 @@ const deeds = {
     const { flow = "" } = from.dataset
     if (!posting.delete(flow)) posting.add(flow)
     draw()
+  },
+  tasks: from => {
+    tasksShown.set(from.dataset.workflow ?? "", from.getAttribute("aria-expanded") !== "true")
+    draw()
+    refresh()
   },
   copy,
   choose: from => {

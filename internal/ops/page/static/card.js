@@ -8,6 +8,7 @@ import { postTo } from "./post.js"
 import { shadow } from "./shadow.js"
 import { waits } from "./waits.js"
 import { age, brief, count, lastName, percent, place, rateOf, since } from "./words.js"
+import { allRuns } from "./workflow.js"
 
 /**
  * What is known of the chosen step alone.
@@ -16,8 +17,8 @@ import { age, brief, count, lastName, percent, place, rateOf, since } from "./wo
 
 /**
  * @param {Flow} flow
- * @param {{width: number, chosen: string, more: More, opened: boolean, full: boolean, posting: boolean, cluster: string}} how
- *   full: it is drawn in full, opened or not; posting: it says how to post an event
+ * @param {{width: number, chosen: string, more: More, opened: boolean, full: boolean, posting: boolean, cluster: string, tasks: boolean}} how
+ *   full: it is drawn in full, opened or not; posting: it says how to post an event; tasks: those of its workflow are drawn
  */
 export function card(flow, how) {
   const busiest = flow.steps.reduce((a, b) => (b.rate > a.rate ? b : a))
@@ -26,10 +27,11 @@ export function card(flow, how) {
   const chosen = flow.steps.find(s => s.subscription && s.subscription === how.chosen)
   const name = lastName(flow.name)
   const whole = how.full || how.opened
+  const workflow = flow.steps.find(s => s.workflow)?.subscription
   return h("section", { class: `flow level${flow.level}${whole ? "" : " line"}`, "data-key": key, "aria-label": `${flow.kind} ${flow.name}` },
     h("header", null,
       h("h2", null, how.full ? name : h("button", { type: "button", "data-do": "open", "data-flow": key, "aria-expanded": String(how.opened) }, name)),
-      h("span", { class: "about" }, `${flow.kind} in ${flow.namespace}`),
+      h("span", { class: "about" }, `${workflow ? "Workflow" : flow.kind} in ${flow.namespace}`),
       whole && h("button", { type: "button", class: "plain", "data-do": "post", "data-flow": key, "aria-expanded": String(how.posting) }, "Send an event"),
       !whole && h("span", { class: "dots", "aria-hidden": "true" }, flow.steps.slice(0, 12).map(s => h("i", { class: `level${state(s).level}` }))),
       h("span", { class: "numbers" },
@@ -38,7 +40,10 @@ export function card(flow, how) {
         (busiest.rate > 0 || !lag) && h("span", null, busiest.rate ? rateOf(busiest) : "quiet"))),
     whole && how.posting && postTo(flow, how.cluster),
     whole && draw(flow, how.width, how.chosen),
-    whole && chosen && details(flow, chosen, how.more))
+    whole && chosen && details(flow, chosen, how.more),
+    whole && workflow && h("div", { class: "tasks", "data-key": "tasks" },
+      h("button", { type: "button", class: "plain", "data-do": "tasks", "data-workflow": workflow, "aria-expanded": String(how.tasks) }, how.tasks ? "Hide the tasks" : "Show the tasks"),
+      how.tasks && allRuns(workflow, how.width)))
 }
 
 /**

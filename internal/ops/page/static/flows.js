@@ -8,6 +8,7 @@ const late = 60e3
 /** @param {Step} s */
 function stepName(s) {
   if (s.destination) return s.name || place(s.destination)
+  if (s.workflow) return s.name || lastName(s.channel)
   if (s.callsFlow) return s.name || lastName(s.callsFlow)
   if (isHub(s)) return "to each Trigger"
   if (s.reply) return "straight to " + place(s.reply)

@@ -180,7 +180,7 @@ function node(flow, spot, chosen) {
   const s = spot.step
   if (!s.subscription) return h("p", { class: "box none" }, h("b", null, "no step"), h("span", null, "events that come are dropped"))
   const { level, note } = state(s)
-  const busy = s.calls ? `${rateOf(s)} · ${brief(s.took)}` : s.callsFlow ? "a flow" : openWaits(s) ? "" : s.destination ? "quiet" : flow.kind === "Broker" ? "whose filter it fits" : ""
+  const busy = s.calls ? `${rateOf(s)} · ${brief(s.took)}` : s.callsFlow ? "a flow" : openWaits(s) ? "" : s.destination || s.workflow ? "quiet" : flow.kind === "Broker" ? "whose filter it fits" : ""
   const wants = s.filter ?? ""
   const next = spot.next && !(flow.kind === "Broker") ? `then ${place(spot.next)}` : ""
   return h("button", {

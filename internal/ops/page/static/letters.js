@@ -21,7 +21,7 @@ export function list(letters, picked, payloads) {
         h("summary", null,
           h("b", { title: l.runId ?? l.id }, l.runId ?? l.id),
           h("span", { class: "why" }, reason(l)),
-          h("span", { class: "about" }, `${l.step || place(l.destination)} · ${l.type}`),
+          h("span", { class: "about" }, l.task ? `${l.step} · ${l.task}` : `${l.step || place(l.destination)} · ${l.type}`),
           h("time", { datetime: l.time }, `${ageOf(l)} ago`)),
         details(l, payloads)))
   }))
@@ -36,13 +36,14 @@ function details(l, payloads) {
   const rows = [
     ["failed", `${clock(l.time)}, after ${count(l.attempts, "attempt")}`],
     ["at", (l.step || place(l.destination)) + (l.answered ? `, whose answer ${place(l.destination)} did not take` : "")],
+    ["task", l.task ?? ""],
     ["because", reason(l)],
     ["answer", (l.answer ?? "").trim()],
     ["channel", lastName(l.channel)],
     ["id", l.runId ? l.id : ""],
     ["source", l.source],
     // What Knative adds to dead letters says the same as the lines above.
-    ...Object.entries(l.attributes ?? {}).filter(([name]) => !/^(id|source|type|knativeerror.*)$/.test(name)),
+    ...Object.entries(l.attributes ?? {}).filter(([name]) => !/^(id|source|type|sidesteptask|knativeerror.*)$/.test(name)),
     ["data", l.bytes === undefined ? "" : `${size(l.bytes)} ${l.contentType ?? ""}`],
   ]
   return h("div", { class: "letter" },

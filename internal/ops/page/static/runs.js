@@ -10,7 +10,8 @@ const reasons = {
 }
 
 /** @param {Run} run */
-const waitsFor = run => (run.missing?.join(", ") || reasons[run.reason] || run.reason) + (run.because ? `: ${run.because}` : "")
+const waitsFor = run => (run.missing?.join(", ") || reasons[run.reason] || run.reason) +
+  (run.tasks ? ` at ${run.tasks.length > 1 ? "tasks" : "task"} ${run.tasks.join(", ")}` : "") + (run.because ? `: ${run.because}` : "")
 
 /**
  * The fields that choose among runs; what is chosen is in the address.
@@ -25,7 +26,7 @@ export function filters(query, flows) {
       [...new Set(flows.map(flow => flow.name))].sort().map(name => h("option", { value: name, selected: name === own }, name))),
     h("select", { "data-look": "reason", "aria-label": "What it waits for" }, h("option", { value: "" }, "Waiting for anything"),
       Object.entries(reasons).map(([value, text]) => h("option", { value, selected: value === query.get("reason") }, text))),
-    step && h("a", { href: "#runs" }, "Not only those of one step"))
+    step && h("a", { href: "#runs" }, query.has("task") ? `Not only those at ${query.get("task")}` : "Not only those of one step"))
 }
 
 /**

@@ -3,6 +3,7 @@
 import { h } from "./dom.js"
 import { ended, failed, further, hopsOf, isKept, stores } from "./fate.js"
 import { brief, clock, count, exact, size, target, times, ways } from "./words.js"
+import { waysOf } from "./workflow.js"
 
 /** @typedef {"failed" | "dead" | "log" | "direct" | "pod" | "stored"} Kind */
 
@@ -118,8 +119,9 @@ export const fates = all => h("ul", { class: "fates", "aria-label": "Where it is
 
 /**
  * @param {Way} way
+ * @param {number} room
  */
-export function timeline(way) {
+export function timeline(way, room) {
   const hops = hopsOf(way)
   const first = hops[0]
   const begin = Date.parse(first.start)
@@ -140,6 +142,7 @@ export function timeline(way) {
       ["came", clock(first.start)], ["took", brief(total)], ["type", first.type], ["source", first.source], ["size", size(first.bytes)],
       ["trace", trace],
     ].filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", { title: value }, value)))),
+    waysOf(hops, way.now ?? [], room),
     h("div", { class: "lanes" },
       h("p", { class: "axis", "aria-hidden": "true" }, h("span", null,
         marks.map(t => h("i", { style: { left: `${t.x}%` } }, t.text)),
@@ -148,15 +151,26 @@ export function timeline(way) {
         const from = at(Date.parse(hop.start))
         const how = kind(hop)
         return h("li", { class: how, "data-key": i },
-          h("span", { class: "where" }, h("b", { title: hop.dest }, target(hop)), h("small", null, kinds[how])),
+          where(hop, how),
           h("span", { class: "track", "aria-hidden": "true" }, ground.map(g => g.cloneNode()),
             h("i", { class: "bar", style: { left: `${from}%`, width: `${Math.max(0.6, at(ended(hop)) - from)}%` } })),
           h("span", { class: "took" }, brief(hop.tookNs / 1e6)),
-          h("span", { class: "said" }, said(hop), hop.answer && h("q", null, hop.answer.trim())))
+          h("span", { class: "said" }, said(hop), hop.answer && !(hop.task && hop.final) && h("q", null, hop.answer.trim())))
       }))),
     way.cut && h("p", { class: "about" }, "... and more hops than are shown"),
     h("p", { class: "about" }, `${count(calls.length, "call")}, ${direct} of them directly from the step before; stored ${times(hops.filter(stores).length)}` +
       (cut.length ? `. Striped: ${cut.length === 1 ? "a pause, drawn" : "pauses, drawn"} short.` : ".")))
+}
+
+/**
+ * Where a hop took its event. A task has its name first, as the end of its path would be cut.
+ * @param {Hop} hop
+ * @param {Kind} how
+ */
+function where(hop, how) {
+  const names = hop.leg === "step" ? hop.task?.split("/") : undefined
+  const [name, about] = names ? [names.pop(), names.length ? `in ${names.join("/")}` : "task"] : [target(hop), kinds[how]]
+  return h("span", { class: "where" }, h("b", { title: hop.dest }, name), h("small", { title: hop.task }, about))
 }
 
 /**

@@ -7,6 +7,7 @@ interface Step {
   subscription?: string
   name?: string
   callsFlow?: string
+  workflow?: boolean
   destination?: string
   reply?: string
   deadLetterSink?: string
@@ -107,6 +108,36 @@ interface Shadow {
   differences?: { at: string, events: number, id: string, source: string, step?: string, shadow?: string }[]
 }
 
+interface Workflow {
+  channel: string
+  subscription: string
+  tasks: Task[]
+  seconds: number
+  activity?: Record<string, { begun?: number, calls?: number, failed?: number, tookNs?: number, faults?: number, underWay?: number }>
+  stored?: Record<string, { waiting?: number, deadLetters?: number }>
+  partly?: boolean
+}
+
+interface Task {
+  path: string
+  name: string
+  parent?: string
+  list: string
+  kind: string
+  calls?: string
+  conditional?: boolean
+  competes?: boolean
+  retries?: boolean
+  parallel?: number
+  then?: string
+  cases?: { name: string, then: string, default?: boolean }[]
+}
+
+interface Begun {
+  task: string
+  times: number
+}
+
 interface Hop {
   start: string
   tookNs: number
@@ -137,6 +168,9 @@ interface Hop {
   underWay?: boolean
   step?: string
   task?: string
+  began?: Begun[]
+  final?: boolean
+  abandoned?: boolean
   runId?: string
   runSource?: string
   late?: boolean
@@ -151,6 +185,8 @@ interface Now {
   until?: string
   because?: string
   step?: string
+  subscription?: string
+  tasks?: string[]
   letter?: string
   letterSource?: string
 }
@@ -179,6 +215,7 @@ interface Run {
   flow?: string
   channel: string
   step: string
+  tasks?: string[]
   reason: string
   because?: string
   since: string
@@ -201,6 +238,7 @@ interface DeadLetter {
   reason: string
   why?: string
   step?: string
+  task?: string
   answer?: string
   destination: string
   answered?: boolean

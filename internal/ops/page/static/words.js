@@ -100,7 +100,6 @@ export function learn(steps) {
  */
 export function target(hop) {
   const step = hop.step || names.get(`${hop.namespace}/${hop.subscription}`)
-  if (hop.task) return hop.task
   if (step && (hop.leg === "step" || hop.leg === "spill")) return step
   return hop.late ? `answer of ${step}` : place(hop.dest)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/internal/deadline"
 	"github.com/sidestep-dev/sidestep/internal/base/shortage"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // conn is a connection to one host. It is in a pool's idle list, or in use by
@@ -88,6 +89,9 @@ func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (
 	nc, err := shortage.Dial(ctx, p.dial, "tcp", p.addr)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDial, err)
+	}
+	if tcp, ok := nc.(*net.TCPConn); ok {
+		nc = socket.Of(tcp)
 	}
 	return &conn{Conn: nc}, nil
 }
@@ -316,14 +320,14 @@ func (o *outbox) add(parts ...string) {
 
 // field adds a header. Line breaks in it become spaces, or they would begin another header.
 func (o *outbox) field(name, value string) {
-	start := len(o.head)
-	o.add(name, ": ", value)
-	for i, c := range o.head[start:] {
-		if c == '\r' || c == '\n' {
-			o.head[start+i] = ' '
+	head := append(append(append(o.head, name...), ": "...), value...)
+	line := head[len(o.head):]
+	for i, c := range line {
+		if c <= '\r' && (c == '\r' || c == '\n') { // one comparison for nearly all
+			line[i] = ' '
 		}
 	}
-	o.head = append(o.head, "\r\n"...)
+	o.head = append(head, "\r\n"...)
 }
 
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // pause is the time between two attempts.
@@ -108,7 +109,7 @@ func (l *clients) Accept() (net.Conn, error) {
 		return c, err
 	}
 	taken.Add(1)
-	return &client{TCPConn: tcp}, nil
+	return &client{TCP: socket.Of(tcp)}, nil
 }
 
 // Close implements net.Listener.
@@ -119,7 +120,7 @@ func (l *clients) Close() error {
 
 // client is a connection that counts until it is closed.
 type client struct {
-	*net.TCPConn
+	*socket.TCP
 	closed atomic.Bool
 }
 
@@ -128,7 +129,7 @@ func (c *client) Close() error {
 	if !c.closed.Swap(true) {
 		defer taken.Add(-1)
 	}
-	return c.TCPConn.Close()
+	return c.TCP.Close()
 }
 
 // toldFor is how long nothing is said of a shortage that goes on, or comes back.

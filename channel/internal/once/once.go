@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/scope"
@@ -58,10 +59,8 @@ func (c *Claim) AppendTo(headers []backend.Header) []backend.Header {
 
 // Of returns the Claim of a record, or nil.
 func Of(r *backend.Record) *Claim {
-	for i := range r.Header {
-		if r.Header[i].Name == header {
-			return parse(r.Header[i].Value)
-		}
+	if text := flow.HeaderValue(r, header); text != "" {
+		return parse(text)
 	}
 	return nil
 }

@@ -109,7 +109,7 @@ func (s *History) Accepted(c *channel.Channel, e *event.Event, start time.Time) 
 func storedHop(c *channel.Channel, e *event.Event, start time.Time) adminapi.Hop {
 	return adminapi.Hop{
 		Start: start, Took: time.Since(start), ID: e.ID, Source: e.Source, Type: e.Type, Trace: traceID(e), Bytes: e.Size(),
-		Leg: adminapi.FromOutside, Namespace: c.Namespace, Channel: c.Name, Dest: c.Log().Name,
+		Leg: adminapi.FromOutside, Namespace: c.Namespace, Channel: c.Name, Dest: c.LogName(),
 		Attempt: 1, Status: http.StatusAccepted, Due: dueOf(e),
 	}
 }
@@ -132,10 +132,13 @@ func (s *History) routed(r *channel.Route) {
 
 // ended remembers the ending of a dead letter, of an event that was dropped instead, or a replay.
 func (s *History) ended(e *channel.End) {
+	if e.Event == nil || e.Subscription == nil {
+		return
+	}
 	ending := map[channel.Ending]string{
 		channel.Dropped: adminapi.Dropped, channel.Discarded: adminapi.Dropped, channel.Redriven: adminapi.Redriven, channel.Replayed: adminapi.Redriven,
 	}[e.Ending]
-	if ending == "" || e.Event == nil || e.Subscription == nil || s.set.Load().MaxBytes == 0 {
+	if ending == "" || s.set.Load().MaxBytes == 0 {
 		return
 	}
 	start := time.Now()

@@ -98,6 +98,10 @@ func encodeHop(b []byte, h *adminapi.Hop) []byte {
 		b = binary.AppendUvarint(b, n)
 	}
 	for _, t := range texts(h) {
+		if *t == "" { // as half of them are
+			b = append(b, 0)
+			continue
+		}
 		text := cut(*t)
 		b = binary.AppendUvarint(b, uint64(len(text)))
 		b = append(b, text...)

@@ -75,7 +75,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 
 // nameRun adds the sender's name for the event of a hop, if the event has another one.
 func nameRun(h *adminapi.Hop, e *event.Event) {
-	if run := flow.RunOf(e); run.ID != e.ID || run.Source != e.Source {
+	if run := &flow.ContextIn(e).Run; run.ID != e.ID || run.Source != e.Source {
 		h.RunID, h.RunSource = run.ID, run.Source
 	}
 }

@@ -27,7 +27,7 @@ func (d *Dispatcher) AnswersLost() uint64 {
 }
 
 // hasCaller reports whether somebody wants the answer to e.
-func hasCaller(e *event.Event) bool { return flow.ContextOf(e).Caller.ID != "" }
+func hasCaller(e *event.Event) bool { return flow.ContextIn(e).Caller.ID != "" }
 
 // answerer is the component of a task that answers the event's caller.
 type answerer struct {

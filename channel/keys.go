@@ -15,7 +15,7 @@ import (
 
 // idempotencyKey returns the key of a request with e on a leg of s, or "" if the target wants none.
 func idempotencyKey(s *flow.Step, leg Leg, target *egress.Target, e *event.Event) string {
-	switch run := flow.RunOf(e); {
+	switch run := &flow.ContextIn(e).Run; {
 	case target.NoKey:
 		return ""
 	case leg == ToStep:

@@ -119,7 +119,11 @@ func (d *Dispatcher) answersLate(s *flow.Step) bool { return s.AnswersWithin > 0
 // closeLink returns the event at hand without its link. If it has one, s has answered at once or has failed, and may
 // have given the link away.
 func (t *task) closeLink(s *flow.Step) *event.Event {
-	written := flow.ContextOf(t.at.event).Late.Key
+	late := &flow.ContextIn(t.at.event).Late
+	if *late == (flow.LateAnswer{}) {
+		return t.at.event
+	}
+	written := late.Key
 	if key, ok := join.ParseKey(written); ok && t.r.d.Claims != nil {
 		notes := t.r.d.linkNotes()
 		// If a copy of the event waits, the link is that copy's.

@@ -40,7 +40,7 @@ func (t *task) callFlow(s *flow.Step) outcome {
 }
 
 // isNested reports whether e is in a flow that is a step of another one.
-func isNested(e *event.Event) bool { return flow.ContextOf(e).Returns != "" }
+func isNested(e *event.Event) bool { return flow.ContextIn(e).Returns != "" }
 
 // returnWindow is how long a call is remembered whose flow, in another namespace, has returned. That flow's author can
 // copy its events, and must not make the outer flow go on more than once.

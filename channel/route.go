@@ -273,7 +273,7 @@ func (t *task) afterFailure(s *flow.Step, f *failure) action {
 	return action{}
 }
 
-func isUnverified(e *event.Event) bool { return flow.ContextOf(e).Unverified != nil }
+func isUnverified(e *event.Event) bool { return flow.ContextIn(e).Unverified != nil }
 
 // mark replaces the event at hand by the same event with another Context.
 func (t *task) mark(e *event.Event) { t.at.event = e }

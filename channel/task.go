@@ -195,7 +195,7 @@ func (t *task) work() Ending {
 	if t.r.broker {
 		return t.fanOut()
 	}
-	if caller := flow.ContextOf(t.in.head).Caller; caller.ID != "" && t.r.d.callers != nil {
+	if caller := flow.ContextIn(t.in.head).Caller; caller.ID != "" && t.r.d.callers != nil {
 		defer t.r.d.callers.Working(caller)()
 	}
 	t.begin()

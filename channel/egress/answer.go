@@ -120,6 +120,7 @@ func result(a answer, sent *event.Event) Result {
 	switch {
 	case err == nil:
 		reply.Continue(sent)
+		reply.TakeContextOf(sent)
 		r.Reply = reply
 	case errors.Is(err, event.ErrNotCloudEvent):
 		// The step has succeeded and answered with something else, or nothing.

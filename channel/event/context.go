@@ -21,6 +21,17 @@ func (e *Event) WithContext(context any) *Event {
 	return c
 }
 
+// SetContext is WithContext for an event that is still being decoded.
+func (e *Event) SetContext(context any) { e.uncommon().context = context }
+
+// TakeContextOf gives e, an answer that is not shared yet, the value of another event where that is free. WithContextOf
+// then needs no copy.
+func (e *Event) TakeContextOf(other *Event) {
+	if e.rare == nil && other.ContentEncoding() == "" && other.literals() == "" {
+		e.rare = other.rare
+	}
+}
+
 // WithContextOf returns e with the value that is attached to another event; e itself if it has that value already.
 func (e *Event) WithContextOf(other *Event) *Event {
 	switch {

@@ -41,6 +41,9 @@ func (e *Event) DeliverAt() time.Time {
 // delayed event and asks for a new delay copies the old time as well.
 func (e *Event) schedule() error {
 	at, after := e.index(deliverAt), e.index(deliverAfter)
+	if at < 0 && after < 0 {
+		return nil
+	}
 	latest := time.Now().Add(MaxDelay)
 	if at >= 0 && e.Attributes[at].Value != "" {
 		a := &e.Attributes[at]

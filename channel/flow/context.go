@@ -70,38 +70,46 @@ type Origin struct{ Owner, Claim string }
 const ContextHeader = "sidestep-context"
 
 // ContextOf returns the Context of an event.
-func ContextOf(e *event.Event) Context {
+func ContextOf(e *event.Event) Context { return *ContextIn(e) }
+
+// ContextIn is ContextOf without the copy, for the questions of each hop. The Context must not be changed.
+func ContextIn(e *event.Event) *Context {
 	if c, ok := e.Context().(*Context); ok {
-		return *c
+		return c
 	}
-	return Context{}
+	return &noContext
 }
+
+var noContext Context
 
 // On returns e with the Context c; e itself if it has c already.
 func (c Context) On(e *event.Event) *event.Event {
-	if e == nil || ContextOf(e) == c {
+	if e == nil || *ContextIn(e) == c {
 		return e
 	}
 	attached := c // so that c escapes to the heap only here
 	return e.WithContext(&attached)
 }
 
+// Attach is On for an event that is not shared yet, and so needs no copy.
+func (c Context) Attach(e *event.Event) { e.SetContext(&c) }
+
 // OnlyRun returns c without all that belongs to the event's place in its flows.
 func (c Context) OnlyRun() Context { return Context{Run: c.Run} }
 
 // PassContext returns the answer of s to the event got, with the Context that it goes on with.
 func PassContext(s *Step, got, answer *event.Event) *event.Event {
-	before := ContextOf(got)
-	c := before
+	before := ContextIn(got)
+	if s.exit == "" && before.ChosenAt == "" && before.Joined == "" && before.Run.Round == 0 {
+		return answer.WithContextOf(got) // as on each hop within a flow
+	}
+	c := *before
 	if !c.WasChosenAt(s) {
 		c.ChosenAt = "" // the answer is another event
 	}
 	c.Joined = ""
 	if c.Run.Round = 0; s.exit != "" && !s.takesPart(c.Joins) {
 		c.Run = c.Run.After(s)
-	}
-	if c == before {
-		return answer.WithContextOf(got) // as on each hop within a flow
 	}
 	return c.On(answer)
 }

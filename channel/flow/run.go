@@ -46,12 +46,7 @@ func Digest(e *event.Event) [sha256.Size]byte {
 }
 
 // RunOf returns the run of an event. Only an event that is not accepted yet has the zero value.
-func RunOf(e *event.Event) Run {
-	if c, ok := e.Context().(*Context); ok {
-		return c.Run
-	}
-	return Run{}
-}
+func RunOf(e *event.Event) Run { return ContextIn(e).Run }
 
 // On returns e as an event of the run, with the rest of its Context as it is.
 func (r Run) On(e *event.Event) *event.Event {

@@ -40,7 +40,7 @@ func EnterFlow(c *flow.Channel, e *event.Event) (*event.Event, error) {
 
 // origin returns the claim to the origin of e. It returns false if there is none, or if its key was withdrawn.
 func (c *Claims) origin(e *event.Event) (claimcheck.Claim, bool) {
-	o := flow.ContextOf(e).Origin
+	o := flow.ContextIn(e).Origin
 	if o.Claim == "" || c == nil {
 		return claimcheck.Claim{}, false
 	}
@@ -71,6 +71,9 @@ func WithoutOriginLink(c *flow.Channel, e *event.Event) *event.Event {
 
 // appendContext adds the Context of e to the headers of a record or request of c, and renews the origin.
 func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *flow.Channel, e *event.Event, scope string) ([]backend.Header, error) {
+	if flow.ContextIn(e).Origin == (flow.Origin{}) {
+		return x.Signer.AppendContext(headers, e, scope), nil
+	}
 	run := flow.ContextOf(e)
 	claim, ok := x.Claims.origin(e)
 	if run.Origin = (flow.Origin{}); ok && (c.CarriesData() || run.Returns != "") && claim.Namespace() == c.Namespace {
@@ -97,7 +100,7 @@ func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	if run.Run, named = flow.StoredRun(rec); !named {
 		run.Run = flow.NewRun(e, "")
 	}
-	*e = *run.On(e)
+	run.Attach(e)
 }
 
 // AppendContextField adds the Context of e to the headers of a request that takes e to the next step's channel.

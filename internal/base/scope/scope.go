@@ -30,12 +30,13 @@ func Within(outer string, texts ...string) string {
 func Key(scope string, texts ...string) string {
 	s := sum('k', scope, texts)
 	s[6], s[8] = s[6]&0x0f|0x80, s[8]&0x3f|0x80
-	var buf [36]byte
-	key := hex.AppendEncode(buf[:0], s[:4])
-	for _, group := range [...][]byte{s[4:6], s[6:8], s[8:10], s[10:]} {
-		key = hex.AppendEncode(append(key, '-'), group)
-	}
-	return string(key)
+	key := [36]byte{8: '-', 13: '-', 18: '-', 23: '-'}
+	hex.Encode(key[:], s[:4])
+	hex.Encode(key[9:], s[4:6])
+	hex.Encode(key[14:], s[6:8])
+	hex.Encode(key[19:], s[8:10])
+	hex.Encode(key[24:], s[10:])
+	return string(key[:])
 }
 
 func sum(purpose byte, scope string, texts []string) [sumBytes]byte {

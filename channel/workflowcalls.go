@@ -118,6 +118,8 @@ func (w *stint) newCall(e *workflow.Effect) (c *workflowCall, err error) {
 		}
 	case !known:
 		return nil, workflow.ConfigurationError("the workflow no longer has the target %s", e.Target)
+	case w.step.Workflow.Refusals[to.Channel] != "":
+		return nil, workflow.ConfigurationError("%s", w.step.Workflow.Refusals[to.Channel])
 	default:
 		if dest = to.Channel; dest == "" {
 			dest = to.Target.Display()
@@ -207,6 +209,9 @@ func (w *stint) effectEnded(succeeded bool) {
 // emit stores the event of an effect for the Triggers that want it.
 func (w *stint) emit(effect *workflow.Effect) {
 	e, err := w.eventOf(effect)
+	if why := w.step.Workflow.Refusals[w.step.Workflow.Broker]; why != "" {
+		err = workflow.ConfigurationError("%s", why)
+	}
 	if broker := w.view.Broker(w.step.Workflow.Broker); err == nil && broker != nil {
 		w.in.effect, w.hops.emitting = w.key(effect.Key), effect.Task
 		wanted, refused := w.out.publishToTriggers(w.step, ToReply, broker, e)

@@ -278,6 +278,16 @@ spec:
                   definition: {type: string}
                   hosts: {type: array, items: {type: string}}
                   broker: {type: string, description: namespace/name of the Broker's channel}
+                  listens:
+                    type: array
+                    description: The events of the Broker that runs may wait for, also runs of former definitions.
+                    items:
+                      type: object
+                      required: [filter]
+                      properties:
+                        filter: {type: string}
+                        attributes: {type: object, additionalProperties: {type: string}}
+                        until: {type: string, format: date-time}
                   targets:
                     type: object
                     additionalProperties: &address

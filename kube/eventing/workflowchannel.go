@@ -20,6 +20,7 @@ import (
 	"knative.dev/pkg/kmeta"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -36,7 +37,7 @@ type lookup struct {
 func (w *workflow) resolve(ctx context.Context) (*v1alpha1.SidestepChannel, *brokerOfWorkflow, error) {
 	w.track(ctx)
 	l, file := &lookup{workflow: w}, w.file
-	of := &v1alpha1.WorkflowOfChannel{Definition: file.Definition, Hosts: file.Hosts, Subscriber: w.subscriber()}
+	of := &v1alpha1.WorkflowOfChannel{Definition: file.Definition, Hosts: file.Hosts, Listens: listensOf(file.Listens), Subscriber: w.subscriber()}
 	broker := l.broker(ctx)
 	if broker != nil {
 		of.Broker = broker.channel
@@ -197,6 +198,17 @@ func specOf(s *sequence.ChannelSpec) v1alpha1.SidestepChannelSpec {
 	return out
 }
 
+func listensOf(all []flow.Listen) (out []v1alpha1.Listen) {
+	for _, l := range all {
+		one := v1alpha1.Listen{Filter: l.Filter, Attributes: l.Attributes}
+		if !l.Until.IsZero() {
+			one.Until = &metav1.Time{Time: l.Until}
+		}
+		out = append(out, one)
+	}
+	return out
+}
+
 // editedWorkflow returns the spec that the channel of a workflow is to have next.
 func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepChannelSpec {
 	if want.Workflow.Definition == "" {
@@ -204,6 +216,7 @@ func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepCha
 	}
 	next := *want.DeepCopy()
 	if is.Workflow != nil {
+		next.Workflow.Listens = listensOf(flow.KeepListens(watch.Listens(want.Workflow), watch.Listens(is.Workflow), time.Now()))
 		next.Workflow.Subscriber.Generation = is.Workflow.Subscriber.Generation
 	}
 	if !equality.Semantic.DeepEqual(*is, next) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -134,7 +135,7 @@ func TestAWorkflowShowsItsTokenToTargetsAloneAndHasEventPolicies(t *testing.T) {
 	w.configMap(watch.FeaturesName, map[string]string{"authentication-oidc": "enabled"})
 	w.dispatcher("d-1", "127.0.0.1")
 	s := newShop(t)
-	w.broker("news")
+	news := w.broker("news")
 	w.policy("hears", "system:serviceaccount:other:sender")
 	w.workflow("hears", definition("sidestep.dev/broker: news", "schedule: {on: {any: []}}\ndo: [a: {"+s.post("/heard", "1")+"}]"))
 	hears := w.workflowSays("hears", "")
@@ -161,4 +162,29 @@ func TestAWorkflowShowsItsTokenToTargetsAloneAndHasEventPolicies(t *testing.T) {
 	if got, want := fmt.Sprint(claims), "{system:serviceaccount:"+w.namespace+":"+account+" [shop]}"; got != want || plain != "" {
 		t.Errorf("the target got a token with %s, want %s; a plain call got %d bytes of one", got, want, len(plain))
 	}
+
+	// Calls of flows and emitted events pass no ingress, and are refused all the same.
+	w.policy("news", "system:serviceaccount:other:sender")
+	label := client.RawPatch(types.MergePatchType, []byte(`{"metadata": {"labels": {"app": "news"}}}`))
+	if err := w.client.Patch(t.Context(), news, label); err != nil {
+		t.Fatal(err)
+	}
+	tries := func(name, task string) string {
+		return "- " + name + ": {try: [it: {" + task + "}], catch: {do: [tell: {" + s.post("/"+name, "$error.detail") + "}]}}\n"
+	}
+	w.workflow("ticks", definition("sidestep.dev/broker: news", "schedule: {every: PT1S}\ndo:\n"+
+		tries("run", "run: {workflow: {namespace: elsewhere, name: hears, version: '1'}, await: false}")+
+		tries("emit", "emit: {event: {with: {type: t}}}")+"- end: {"+s.post("/end", "1")+"}"))
+	s.await(t, `/run "the workflow may not send to SidestepWorkflow hears`, 1)
+	s.await(t, `/emit "the workflow may not send to Broker news`, 1)
+	w.policy("hears", claims.Sub)
+	w.policy("news", claims.Sub)
+	await.For(t, "a run that is admitted by both", func() error {
+		all := s.requests("")
+		all = slices.DeleteFunc(all, func(r string) bool { return strings.HasPrefix(r, "/heard") })
+		if last := all[len(all)-2:]; !slices.Equal(last, []string{"/end 1", "/end 1"}) {
+			return fmt.Errorf("the last calls are %q", last)
+		}
+		return nil
+	})
 }

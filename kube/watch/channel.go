@@ -232,7 +232,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 			continue
 		}
 		sub.Policy.Format = format(c, p, whole(c, spec))
-		sub.Paused = Paused(c, spec)
+		sub.Paused = sub.Paused || Paused(c, spec)
 		out.Subscriptions = append(out.Subscriptions, sub)
 		entry.Subscriptions[sub.UID] = spec.Generation
 	}
@@ -315,6 +315,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if w := c.Spec.Workflow; w != nil {
 		out := b.build(c).Subscription(decodeChannel(c), in)
 		out.Step = in.Name
+		out.Paused = b.Admits != nil && !b.Anonymous && from == "" // OIDC was turned on just now: calls without its account would fail
 		out.Workflow, err = b.workflow(w, from)
 		return out, err
 	}

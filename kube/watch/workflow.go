@@ -28,7 +28,13 @@ func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
 
 // workflow returns the step of a workflow's channel. Only its targets get tokens of the identity.
 func (b *builder) workflow(w *v1alpha1.WorkflowOfChannel, identity string) (*flow.Workflow, error) {
-	step := &flow.Workflow{Definition: w.Definition, Hosts: w.Hosts, Broker: w.Broker, Targets: make(map[string]flow.Destination, len(w.Targets))}
+	step := &flow.Workflow{Definition: w.Definition, Hosts: w.Hosts, Broker: w.Broker, Listens: Listens(w)}
+	step.Targets, step.Refusals = make(map[string]flow.Destination, len(w.Targets)), make(map[string]string)
+	if broker := b.byKey[w.Broker]; broker != nil && b.Admits != nil && !b.Admits(broker, identity) {
+		step.Refusals[w.Broker] = notAdmitted(broker)
+	} else if broker == nil && w.Broker != "" {
+		step.Refusals[w.Broker] = "the workflow's Broker is gone"
+	}
 	for name, address := range w.Targets {
 		to, err := b.destination(address.URL, address.CACerts, address.Audience, identity)
 		if to == nil && err == nil {
@@ -37,13 +43,33 @@ func (b *builder) workflow(w *v1alpha1.WorkflowOfChannel, identity string) (*flo
 		if err != nil {
 			return nil, fmt.Errorf("target %s: %w", name, err)
 		}
-		if to.Channel == "" {
+		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" { // its ingress would give no answer
+			to = &channel.Destination{Channel: Key(inner.Namespace, inner.Name)}
+			step.Refusals[to.Channel] = notAdmitted(inner)
+		} else if inner == nil {
 			annotated := b.stepAt(to.Target.URL)
 			annotated.Apply(&to.Target)
 		}
 		step.Targets[name] = *to
 	}
 	return step, nil
+}
+
+func notAdmitted(c *v1alpha1.SidestepChannel) string {
+	kind, to := c.Recipient()
+	return fmt.Sprintf("the workflow may not send to %s %s: name it in an EventPolicy without filters (from.ref)", kind.Kind, to.Name)
+}
+
+// Listens returns those of a workflow as a table has them.
+func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
+	for _, l := range w.Listens {
+		one := flow.Listen{Filter: l.Filter, Attributes: l.Attributes}
+		if l.Until != nil {
+			one.Until = l.Until.Time
+		}
+		all = append(all, one)
+	}
+	return all
 }
 
 // ownWorkflow returns the channel of the workflow that a Trigger's channel was made for, or nil. No EventPolicy needs to name

@@ -47,6 +47,13 @@ func (w *workflowFile) expand() (sequence.Channel, sequence.Subscription) {
 		sequence.Subscription{Namespace: w.Namespace, Name: w.Name, Channel: ref, Reply: w.reply}
 }
 
+func (w *workflowFile) listens() (all []flow.Listen) {
+	for _, f := range w.Filters {
+		all = append(all, flow.Listen{Filter: f.Text, Attributes: f.Attributes})
+	}
+	return all
+}
+
 func (w *workflowFile) ref() sequence.Ref {
 	return sequence.Ref{APIVersion: sequence.SidestepVersion, Kind: sequence.SidestepKind, Name: w.Name}
 }
@@ -229,9 +236,7 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 	for _, w := range b.set.workflows {
 		c := channels[w.Namespace+"/"+w.Name]
 		step := &flow.Workflow{Definition: w.Text, Hosts: slices.Concat(w.Hosts, w.hosts), Targets: map[string]flow.Destination{}}
-		for _, f := range w.Filters {
-			step.Listens = append(step.Listens, flow.Listen{Filter: f.Text, Attributes: f.Attributes})
-		}
+		step.Listens = w.listens()
 		for _, inner := range w.Flows {
 			step.Targets[inner.Name] = flow.Destination{Channel: w.Namespace + "/" + inner.Name}
 		}

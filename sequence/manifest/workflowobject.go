@@ -5,6 +5,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -39,13 +40,15 @@ func (d *document) decodeDefinition(text value) {
 
 // Workflow is what the definition of a SidestepWorkflow asks of a cluster. Its references are not resolved.
 type Workflow struct {
-	// Definition and Hosts are flow.Workflow's.
+	// Definition, Hosts and Listens are flow.Workflow's.
 	Definition string
 	Hosts      []string
+	Listens    []flow.Listen
 	// Channel is the spec of its channel.
 	Channel sequence.ChannelSpec
 	// Broker is the name of a Broker in its namespace, or "".
-	Broker  string
+	Broker string
+	// Targets include the workflows that "run" names.
 	Targets map[string]*sequence.Destination
 	Reply   *sequence.Destination
 	// Triggers bring it events of the Broker.
@@ -77,10 +80,14 @@ func ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	w := set.workflows[0]
 	out := &Workflow{
 		Definition: w.Text, Hosts: slices.Concat(w.Hosts, w.hosts), Channel: w.spec, Targets: w.targets, Reply: w.reply,
-		Triggers: w.triggers, Notices: w.notices, brokerAt: w.brokerAt.place(), places: l.places,
+		Listens: w.listens(), Triggers: w.triggers, Notices: w.notices, brokerAt: w.brokerAt.place(), places: l.places,
 	}
 	if w.broker != nil {
 		out.Broker = w.broker.name
+	}
+	for _, inner := range slices.Backward(w.Flows) { // a problem is told where a name stands first
+		to := &sequence.Destination{Ref: &sequence.Ref{APIVersion: sequence.SidestepVersion, Kind: workflowObjectKind, Namespace: namespace, Name: inner.Name}}
+		out.Targets[inner.Name], out.places[to] = to, Problem{File: d.file, Line: inner.Line, Field: inner.Field}
 	}
 	return out, nil
 }

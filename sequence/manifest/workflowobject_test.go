@@ -71,12 +71,16 @@ func TestAClusterResolvesTheReferencesOfAWorkflow(t *testing.T) {
     sidestep.dev/targets:
       job: {ref: {apiVersion: sinks.knative.dev/v1alpha1, kind: JobSink, name: print}}
 schedule: {on: {one: {with: {type: t}}}}
-do: [a: {set: {x: 'a ${ .b }'}}]`)
+do:
+- a: {set: {x: 'a ${ .b }'}}
+- b: {listen: {to: {one: {with: {type: u}}}}}
+- c: {run: {workflow: {namespace: shop, name: refund, version: '1'}}}`)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if want := []WorkflowTrigger{{Name: "buy-schedule", Filters: []map[string]string{{"type": "t"}}}}; w.Broker != "news" ||
-		!reflect.DeepEqual(w.Triggers, want) || w.Targets["job"].Ref.Namespace != "test" || len(w.Notices) != 1 {
+		!reflect.DeepEqual(w.Triggers, want) || w.Targets["job"].Ref.Namespace != "test" || len(w.Notices) != 1 ||
+		len(w.Listens) != 1 || w.Targets["refund"].Ref.Namespace != "test" {
 		t.Errorf("got %+v", w)
 	}
 	why := errors.New("is missing")

@@ -58,6 +58,9 @@ type WorkflowOfChannel struct {
 	// Broker is "namespace/name" of the channel of the workflow's Broker.
 	// +optional
 	Broker string `json:"broker,omitempty"`
+	// Listens choose the events of the Broker that runs may wait for, also runs of former definitions.
+	// +optional
+	Listens []Listen `json:"listens,omitempty"`
 	// Targets are the steps and flows that tasks name.
 	// +optional
 	Targets map[string]duckv1.Addressable `json:"targets,omitempty"`
@@ -67,6 +70,16 @@ type WorkflowOfChannel struct {
 	// Subscriber has the UID and name of the SidestepWorkflow, its reply, delivery and identity, and a generation that grows
 	// whenever anything here changes.
 	Subscriber eventingduckv1.SubscriberSpec `json:"subscriber"`
+}
+
+// Listen is a flow.Listen.
+type Listen struct {
+	Filter string `json:"filter"`
+	// +optional
+	Attributes map[string]string `json:"attributes,omitempty"`
+	// Until is set if an edit has removed the filter: by then no run has it any more.
+	// +optional
+	Until *metav1.Time `json:"until,omitempty"`
 }
 
 // consumers leaves out the reply. A dispatcher that knows no workflows then finds nothing to deliver to, and reads no event;

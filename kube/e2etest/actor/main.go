@@ -4,6 +4,7 @@
 //	actor refuse                                             a step that answers 400 to all
 //	actor collect                                            the end of a flow: it keeps which events came
 //	actor post --to URL [--every D] [--data N] [--events N]  a client: it posts events until told to stop
+//	actor shop --workflow URL --broker URL --orders N        customers, approver and bank of an order workflow
 //	actor try                                                a stranger: it makes the requests that POST / tells it to
 //
 // GET /report tells, in JSON, what each but the last has seen, and GET /work how much a step has
@@ -21,6 +22,9 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
 
 func main() {
@@ -34,7 +38,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
-		return errors.New("want answer, refuse, collect, post or try")
+		return errors.New("want answer, refuse, collect, post, shop or try")
 	}
 	fs := flag.NewFlagSet(args[0], flag.ContinueOnError)
 	listen := fs.String("listen", ":8080", "`address` to serve on")
@@ -64,10 +68,16 @@ func run(ctx context.Context, args []string) error {
 		fs.IntVar(&c.data, "data", 1024, "bytes of data of an event")
 		fs.IntVar(&c.events, "events", 0, "how many to post; 0: no end")
 		h, play = c, c.run
+	case "shop":
+		s := &ordershop.Shop{Client: httpClient, Every: 30 * time.Millisecond, Think: func(ctx context.Context) { sleep.For(ctx, 10*time.Second) }}
+		fs.StringVar(&s.Workflow, "workflow", "", "`URL` that takes orders")
+		fs.StringVar(&s.Broker, "broker", "", "`URL` that takes cancellations")
+		fs.IntVar(&s.Orders, "orders", 0, "how many to post")
+		h, play = s, s.Run
 	case "try":
 		h = http.HandlerFunc(stranger)
 	default:
-		return fmt.Errorf("unknown part %q: want answer, refuse, collect, post or try", args[0])
+		return fmt.Errorf("unknown part %q: want answer, refuse, collect, post, shop or try", args[0])
 	}
 	if err := fs.Parse(args[1:]); err != nil {
 		return err

@@ -1,0 +1,95 @@
+package e2etest
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"testing"
+	"time"
+
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
+)
+
+const ourVersion = "messaging.sidestep.dev/v1alpha1"
+
+// workflow applies a file, and waits until every dispatcher runs it.
+func (s *scene) workflow(name, file string) {
+	s.t.Helper()
+	s.apply(fmt.Sprintf("apiVersion: %s\nkind: SidestepWorkflow\nmetadata: {name: %s}\nspec: {definition: %q}\n", ourVersion, name, file))
+	s.ready(ourVersion, "SidestepWorkflow", name)
+}
+
+// status returns a string in the status of an object.
+func (s *scene) status(apiVersion, kind, name string, path ...string) string {
+	s.t.Helper()
+	u := object(apiVersion, kind, s.ns, name)
+	if err := s.api.Get(s.ctx, client.ObjectKeyFromObject(u), u); err != nil {
+		s.t.Fatal(err)
+	}
+	return text(u, append([]string{"status"}, path...)...)
+}
+
+// The move is to Kafka if KAFKA_BROKER has a host:port that the cluster reaches, and else to NATS.
+func TestOrdersEndAsTheReferenceThroughKillsAnEditAndAMove(t *testing.T) {
+	const orders = 10_000
+	s := newScene(t)
+	backend, settings := "kafka", "brokers: ['"+os.Getenv("KAFKA_BROKER")+"']\n"
+	if os.Getenv("KAFKA_BROKER") == "" {
+		backend, settings = "nats", "url: "+s.broker()+"\n"
+	}
+	s.apply(`
+apiVersion: eventing.knative.dev/v1
+kind: Broker
+metadata:
+  name: news
+  annotations: {eventing.knative.dev/broker.class: Sidestep}
+`)
+	shop := "http://shop." + s.ns + ".svc"
+	s.workflow("refund", ordershop.Refund(shop))
+	s.workflow("order", ordershop.Order(shop, 1))
+	s.part("shop", "shop", "--orders", strconv.Itoa(orders),
+		"--workflow", s.status(ourVersion, "SidestepWorkflow", "order", "address", "url"),
+		"--broker", s.status("eventing.knative.dev/v1", "Broker", "news", "address", "url"))
+	var report ordershop.Report
+	ended := func(n int) {
+		t.Helper()
+		await.Within(t, 15*time.Minute, fmt.Sprint(n, " orders to end"), func() error {
+			if err := s.ask("GET", "shop", "report", &report); err != nil || report.Ended >= n {
+				return err
+			}
+			return fmt.Errorf("%d have asked for approval, and %d have ended", report.Asked, report.Ended)
+		})
+	}
+	killBoth := func() {
+		all := s.pods(system, dispatchers)
+		if len(all) < 2 {
+			t.Fatalf("%d dispatchers run, want two or more", len(all))
+		}
+		for i := range all[:2] {
+			s.kill(&all[i])
+		}
+	}
+	ended(orders / 10)
+	killBoth()
+	ended(orders * 2 / 10)
+	s.workflow("order", ordershop.Order(shop, 2))
+	ended(orders * 3 / 10)
+	s.configure(map[string]any{"backend": backend, backend: settings})
+	on := func(backend string) {
+		t.Helper()
+		await.Within(t, 15*time.Minute, "the move to "+backend, func() bool {
+			return s.status(ourVersion, "SidestepChannel", "order", "backend") == backend
+		})
+	}
+	on(backend)
+	s.rolledOutIn(system, "sidestep-dispatcher")
+	killBoth()
+	if ended(orders); len(report.Wrong) > 0 {
+		t.Errorf("%d orders have ended otherwise than the reference, such as %s", len(report.Wrong), report.Wrong[0])
+	}
+	s.edit(map[string]any{"backend": "embedded"}) // before its NATS server goes
+	on("embedded")
+}

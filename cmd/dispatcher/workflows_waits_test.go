@@ -85,13 +85,18 @@ func (i *installation) awaitMailbox(t *testing.T, name string) {
 func (i *installation) wantOutput(t *testing.T, name, want string) {
 	t.Helper()
 	if got := i.outputOf(name); !strings.HasPrefix(got, want) {
-		t.Errorf("the run %s gives %.200s, want %.200s", name, got, want)
+		runs, _ := (&adminapi.Client{URL: "http://" + i.admin}).Runs(t.Context(), adminapi.Choice{ID: name}, false)
+		t.Fatalf("the run %s gives %.200s, want %.200s; it is stored as %+v", name, got, want, runs)
 	}
 }
 
 func wantLinkStatus(t *testing.T, link, body string, want int) {
 	t.Helper()
-	if status, text := ask(http.MethodPost, link, []byte(body), "Content-Type", "application/json"); status != want {
+	var header []string
+	if body != "" {
+		header = []string{"Content-Type", "application/json"}
+	}
+	if status, text := ask(http.MethodPost, link, []byte(body), header...); status != want {
 		t.Errorf("the link says %d %s, want %d", status, text, want)
 	}
 }

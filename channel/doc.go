@@ -97,7 +97,7 @@
 //     a step that answers late: lateanswers.go; callers and links of a removed flow's dropped events: dropnotice.go
 //   - a workflow: workflow.go for its run, workflowtasks.go for where it stands, workflowcalls.go for its effects, workflowhttp.go for plain HTTP;
 //     workflowlogins.go for secrets and tokens, workflownewest.go for a dead run's corrected definition;
-//     the language is internal/engine/workflow
+//     workflowwaits.go for its mailbox, with workflowevents.go and workflowanswers.go; the language is internal/engine/workflow
 //   - finding runs: runs.go, storedrun.go; a cancelled run: cancel.go, marks.go
 //   - a paused step: pause.go; an edited flow: edited.go; a removed step: do in task.go, and internal/process/lifecycle
 //   - settings and quotas that change while events flow: tune.go; reports for operators: status.go

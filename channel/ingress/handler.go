@@ -323,7 +323,7 @@ func (x *exchange) event(b *body) (*event.Event, error) {
 	if b.more {
 		data = nil
 	}
-	if x.channel.IsWorkflow() {
+	if x.channel.IsWorkflow() && !x.atLink {
 		return x.workflowEvent(data)
 	}
 	return event.FromHTTP(x.request.Fields, data)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -32,7 +33,7 @@ func startPlainServer(t *testing.T, special func(w http.ResponseWriter, r *http.
 		s.keys[r.URL.Path] = append(s.keys[r.URL.Path], r.Header.Get("Idempotency-Key"))
 		nth := len(s.keys[r.URL.Path])
 		s.mu.Unlock()
-		if special != nil && special(w, r, nth) {
+		if r.Body = io.NopCloser(bytes.NewReader(body)); special != nil && special(w, r, nth) {
 			return
 		}
 		for _, name := range []string{"Ce-Specversion", "Ce-Id", "Ce-Source", "Ce-Type", "Content-Type"} {

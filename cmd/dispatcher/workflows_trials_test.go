@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -11,9 +12,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
@@ -25,6 +28,10 @@ func randomTasks(random *rand.Rand, s *plainServer, depth int) string {
 		kinds := []string{
 			"set: '. + 1'", s.post("a", ". * 3 % 1000"), s.post("b", ". + 7"), "wait: PT0.05S",
 			"if: '. % 9 == 0', wait: PT1.1S", "if: '. % 23 == 0', raise: {error: {type: odd, status: 400, title: '${ \"odd\" }'}}",
+			"metadata: {sidestep.dev/answers-within: 1h}, " + s.post("late", ". + 11"),
+			"if: '. % 3 == 0', run: {workflow: {namespace: default, name: slow, version: 1.0.0}}",
+			`do: [ping: {emit: {event: {with: {type: ping, subject: '${ "\($workflow.id) \(.)" }', data: '${ . + 5 }'}}}}, ` +
+				`pong: {listen: {to: {one: {with: {type: ping}, correlate: {id: {from: .subject, expect: '${ .subject }'}}}}}, output: {as: '.[0]'}}]`,
 		}
 		if inner := func() string { return randomTasks(random, s, depth-1) }; depth > 0 {
 			kinds = []string{
@@ -50,11 +57,15 @@ type workflowTrial struct {
 	store  string
 	broker outside // the zero value: the embedded backend
 	batch  string  // the name of the runs at hand
+
+	answering sync.WaitGroup
 }
 
 func startWorkflowTrial(t *testing.T, broker outside) *workflowTrial {
 	seed := seed(t)
-	r := &workflowTrial{t: t, random: rand.New(rand.NewPCG(seed, 0)), server: startPlainServer(t, nil), inputs: scaled(2, 20), store: t.TempDir(), broker: broker}
+	r := &workflowTrial{t: t, random: rand.New(rand.NewPCG(seed, 0)), inputs: scaled(2, 20), store: t.TempDir(), broker: broker}
+	t.Cleanup(r.answering.Wait)
+	r.server = startPlainServer(t, r.answerLate)
 	for range scaled(4, 20) {
 		r.tasks = append(r.tasks, randomTasks(r.random, r.server, 1))
 	}
@@ -69,13 +80,32 @@ func startWorkflowTrial(t *testing.T, broker outside) *workflowTrial {
 	return r
 }
 
+// answerLate promises the answers of the path /late, and posts each to its link until that has decided.
+func (r *workflowTrial) answerLate(w http.ResponseWriter, req *http.Request, _ int) bool {
+	_, token, late := strings.Cut(req.Header.Get("Sidestep-Answer-Link"), "/_answer/")
+	if !late {
+		return false
+	}
+	body, _ := io.ReadAll(req.Body)
+	w.WriteHeader(http.StatusAccepted)
+	r.answering.Go(func() {
+		for sleep.For(r.t.Context(), rand.N(100*time.Millisecond)) {
+			if status, _ := ask(http.MethodPost, "http://"+r.listen+"/_answer/"+token, body, "Content-Type", "application/json"); status != 0 && status < 500 {
+				return
+			}
+		}
+	})
+	return true
+}
+
 // files returns the flows and the settings. inFront are tasks that come first in each workflow.
 func (r *workflowTrial) files(inFront string) (yaml string) {
 	const sequence = "---\n{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: %s}, spec: {steps: [ref: {apiVersion: %s, name: %s}],\n" +
 		"  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {awaitFlows: true}}}}\n"
+	yaml = newsBroker + workflowYAML("slow", "", "do: [a: {wait: PT1.1S}, b: {set: '. + 13'}]")
 	for n, tasks := range r.tasks {
 		name, mode := fmt.Sprint("w", n), []string{"Always", "Never"}[n%2]
-		yaml += workflowYAML(name, "sidestep.dev/channel: {deduplicate: 1h, shortCircuit: "+mode+"}", "do: ["+inFront+tasks[1:])
+		yaml += workflowYAML(name, inNews+", sidestep.dev/channel: {deduplicate: 1h, shortCircuit: "+mode+"}", "do: ["+inFront+tasks[1:])
 		yaml += fmt.Sprintf(sequence, "inner-"+name, "messaging.sidestep.dev/v1alpha1, kind: SidestepChannel", name)
 		yaml += fmt.Sprintf(sequence, "outer-"+name, "flows.knative.dev/v1, kind: Sequence", "inner-"+name)
 	}
@@ -208,10 +238,7 @@ func TestRandomWorkflowsEndAsTheyDoUndisturbed(t *testing.T) {
 					t.Fatalf("%s: got %q\nwant %q", d.name, got, want)
 				}
 			}
-			await.For(t, "no run to be left, but for dead letters", func() bool {
-				runs, err := r.api().Runs(t.Context(), adminapi.Choice{}, false)
-				return err == nil && !slices.ContainsFunc(runs, func(run adminapi.Run) bool { return run.Reason != adminapi.AsDeadLetter })
-			})
+			r.awaitNoRunOfItsOwn(t)
 		})
 	}
 }

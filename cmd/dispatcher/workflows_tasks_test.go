@@ -21,11 +21,13 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 		return false
 	})
 	broken := "x: {" + s.post("broken", `"SECRET"`) + "}"
-	i := install(t, workflowYAML("order", "sidestep.dev/channel: {delivery: {retry: 9, backoffPolicy: linear, backoffDelay: PT10M}}", `do: [
-  choose: {switch: [a: {when: . == 1, then: early}, b: {when: . == 2, then: retried}, c: {when: . == 3, then: both}]},
+	i := install(t, newsBroker+workflowYAML("order", inNews+", sidestep.dev/channel: {delivery: {retry: 9, backoffPolicy: linear, backoffDelay: PT10M}}", `do: [
+  choose: {switch: [a: {when: . == 1, then: early}, b: {when: . == 2, then: retried}, c: {when: . == 3, then: both},
+    d: {when: . == 4, then: heard}]},
   late: {try: [x: {`+s.post("ok", "1")+`}, y: {raise: {error: {type: a, status: 400}}}], catch: {do: [`+broken+`]}},
   early: {do: [`+broken+`]},
   retried: {do: [x: {`+s.post("busy", "1")+`}]},
+  heard: {fork: {branches: [x: {listen: {to: {one: {with: {type: a}}}}}, y: {wait: PT1H}]}},
   both: {fork: {branches: [x: {wait: PT1H}, y: {do: [x: {wait: PT2H}]}]}}]`), "")
 	i.start(t)
 	api := adminapi.Client{URL: "http://" + i.admin}
@@ -34,6 +36,7 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 		{"1", "[early/x]", "dead: at task early/x of order; task /do/2/early/do/0/x: Answered 500"},
 		{"2", "[retried/x]", "waiting: for its next attempt at task retried/x of order; answered 503"},
 		{"3", "[both/x both/y/x]", "; it sleeps in its task"},
+		{"4", "[heard/x heard/y]", "waiting: for an answer or an event at tasks heard/x, heard/y of order"},
 	}
 	for _, c := range cases {
 		i.startRun(t, "order", c.id, c.id)
@@ -61,7 +64,7 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 			text, _ := json.Marshal(all)
 			said = string(text)
 			return len(all) == 1 && !all[0].Partly &&
-				fmt.Sprint(all[0].Stored) == "map[both/x:{1 0} both/y/x:{1 0} early/x:{0 1} late/catch/x:{0 1} retried/x:{1 0}]"
+				fmt.Sprint(all[0].Stored) == "map[both/x:{1 0} both/y/x:{1 0} early/x:{0 1} heard/x:{1 0} heard/y:{1 0} late/catch/x:{0 1} retried/x:{1 0}]"
 		})
 		if strings.Contains(said, "SECRET") || strings.Contains(said, "http://") {
 			t.Error("the tasks are shown with their arguments")
@@ -69,7 +72,7 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 	}
 	check()
 	for series, want := range map[string]string{
-		`sidestep_workflow_tasks_total{channel="order",namespace="default",task="choose"}`:                   "4",
+		`sidestep_workflow_tasks_total{channel="order",namespace="default",task="choose"}`:                   "5",
 		`sidestep_workflow_faults_total{channel="order",ending="failed",namespace="default",task="early/x"}`: "1",
 	} {
 		if got := i.metric(t, series); got != want {

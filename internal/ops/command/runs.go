@@ -119,6 +119,9 @@ func waitsFor(r *adminapi.Run) string {
 		adminapi.ForParts: cmp.Or(strings.Join(r.Missing, ", "), "its join"), adminapi.Cancelled: "nothing: cancelled",
 	}[r.Reason], r.Reason)
 	if len(r.Tasks) > 0 {
+		if r.Reason == adminapi.ForAnswer {
+			text = "an answer or an event"
+		}
 		text += " at " + timeline.TaskNames(r.Tasks...)
 	}
 	if r.Because != "" {

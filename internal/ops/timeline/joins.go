@@ -65,7 +65,7 @@ func (w *whereabouts) inJoins() (all []adminapi.Now) {
 	for _, key := range slices.Sorted(maps.Keys(w.parts)) {
 		n := w.inJoin(w.parts[key])
 		if n.Tasks = tasksOf(w.parts[key]); n.Tasks != nil && n.State == adminapi.Waiting {
-			n.Text += ", at " + TaskNames(n.Tasks...)
+			n = inMailbox(n, stepOf(w.parts[key]))
 		}
 		all = append(all, n)
 	}

@@ -226,7 +226,10 @@ func (w *whereabouts) afterFailure(at string, s *stay) adminapi.Now {
 // Clock formats a time of the day, with the date if that is far from now.
 func Clock(t, now time.Time) string {
 	t = t.Local()
-	if d := now.Sub(t); d > 12*time.Hour || d < -12*time.Hour {
+	switch d := now.Sub(t).Abs(); {
+	case d > 180*24*time.Hour:
+		return t.Format("2 Jan 2006")
+	case d > 12*time.Hour:
 		return t.Format("2 Jan 15:04")
 	}
 	return t.Format(time.TimeOnly)

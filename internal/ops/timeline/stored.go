@@ -48,6 +48,9 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	case adminapi.Cancelled:
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
 	}
+	if r.Reason == adminapi.ForAnswer && len(r.Tasks) > 0 {
+		return inMailbox(n, terminal.Text(r.Step))
+	}
 	return n
 }
 

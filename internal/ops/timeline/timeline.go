@@ -170,9 +170,9 @@ func (d *Drawer) bar(at, took, total time.Duration, width int, paint func(string
 // target returns the display name of a hop's destination. A channel within a flow is called after its step.
 func (d *Drawer) target(h *adminapi.Hop, later []adminapi.Hop) string {
 	switch {
-	case h.Task != "" && h.Leg == adminapi.ToStep:
+	case h.Task != "" && (h.Leg == adminapi.ToStep || h.Late):
 		return d.pathEnd(h.Task, d.layout().to-len("-> "))
-	case h.Step != "" && (h.Leg == adminapi.ToStep || h.Leg == adminapi.ToSpill):
+	case h.Step != "" && (h.Leg == adminapi.ToStep || h.Leg == adminapi.ToSpill || h.Late && h.Type == adminapi.StoredRunType):
 		return stepOf(h)
 	case h.Late:
 		return "answer of " + stepOf(h)

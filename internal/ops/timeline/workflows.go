@@ -86,11 +86,23 @@ func withStoredTasks(places, stored []adminapi.Now) {
 	for i := range places {
 		for _, s := range stored {
 			if n := &places[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && len(n.Tasks) == 1 && slices.Contains(s.Tasks, n.Tasks[0]) {
-				n.Tasks = s.Tasks
+				if n.Tasks = s.Tasks; strings.HasPrefix(n.Text, forMail) {
+					*n = inMailbox(*n, n.Step)
+				}
 			}
 		}
 	}
 }
+
+// inMailbox rewords the place of a workflow's run in its join. There it may as well wait for an event as for a link, and
+// releasing it would end neither wait.
+func inMailbox(n adminapi.Now, step string) adminapi.Now {
+	n.Step, n.Text = step, forMail+withTasks(step, n.Tasks...)
+	n.Because, n.Wait, n.Late = "", "", false
+	return n
+}
+
+const forMail = "for an answer or an event at "
 
 // pathEnd shortens the path of a task to the innermost names that fit into so many columns.
 func (d *Drawer) pathEnd(task string, columns int) string {

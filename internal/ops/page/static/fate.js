@@ -32,7 +32,7 @@ export const isKept = hop => hop.leg === "dead-letter" && stores(hop) && hop.des
  */
 export const further = now => [
   now.because && `: ${now.because}`,
-  now.next && (since(now.next) < 0 ? `. The next attempt is in ${age(-since(now.next))}` : ". The next attempt is due"),
+  now.next && !now.text.startsWith("due at") && (since(now.next) < 0 ? `. The next attempt is in ${age(-since(now.next))}` : ". The next attempt is due"),
   now.until && since(now.until) < 0 && `. Its timeout ends in ${age(-since(now.until))}, at ${clock(now.until)}`,
 ].filter(Boolean).join("")
 

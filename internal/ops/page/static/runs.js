@@ -10,7 +10,7 @@ const reasons = {
 }
 
 /** @param {Run} run */
-const waitsFor = run => (run.missing?.join(", ") || reasons[run.reason] || run.reason) +
+const waitsFor = run => (run.tasks && run.reason === "answer" ? "an answer or an event" : run.missing?.join(", ") || reasons[run.reason] || run.reason) +
   (run.tasks ? ` at ${run.tasks.length > 1 ? "tasks" : "task"} ${run.tasks.join(", ")}` : "") + (run.because ? `: ${run.because}` : "")
 
 /**

@@ -168,7 +168,7 @@ export function timeline(way, room) {
  * @param {Kind} how
  */
 function where(hop, how) {
-  const names = hop.leg === "step" ? hop.task?.split("/") : undefined
+  const names = hop.leg === "step" || hop.late ? hop.task?.split("/") : undefined
   const [name, about] = names ? [names.pop(), names.length ? `in ${names.join("/")}` : "task"] : [target(hop), kinds[how]]
   return h("span", { class: "where" }, h("b", { title: hop.dest }, name), h("small", { title: hop.task }, about))
 }

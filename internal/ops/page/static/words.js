@@ -31,6 +31,7 @@ export const since = time => Date.now() - Date.parse(time)
 /** @param {string} time */
 export function clock(time) {
   const at = new Date(time)
+  if (Math.abs(since(time)) > 180 * 86400e3) return at.toLocaleDateString(undefined, { day: "numeric", month: "short", year: "numeric" })
   const date = Math.abs(since(time)) > 12 * 3600e3 ? at.toLocaleDateString(undefined, { day: "numeric", month: "short" }) + " " : ""
   return date + at.toLocaleTimeString(undefined, { hour12: false })
 }
@@ -100,7 +101,7 @@ export function learn(steps) {
  */
 export function target(hop) {
   const step = hop.step || names.get(`${hop.namespace}/${hop.subscription}`)
-  if (step && (hop.leg === "step" || hop.leg === "spill")) return step
+  if (step && (hop.leg === "step" || hop.leg === "spill" || (hop.late && hop.type === "dev.sidestep.run"))) return step
   return hop.late ? `answer of ${step}` : place(hop.dest)
 }
 

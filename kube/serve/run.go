@@ -425,6 +425,7 @@ func (p *process) engine() (replica.Engine, error) {
 		Backend: p.resources.pool.Swap, Key: p.keys[0].Bytes,
 		Claims: payloads, Links: p.access.links(p.resources.stores.Room().Handler()),
 		SlipKey:   slips,
+		Secrets:   (&secrets.Granted{Reader: p.mirror.Reader}).Read,
 		Egress:    p.egress(),
 		Settings:  settings.Of(&p.resources.now().Config),
 		Circle:    p.failures.circle,

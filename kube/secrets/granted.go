@@ -1,0 +1,104 @@
+package secrets
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/channel"
+)
+
+// WorkflowLabel must be "true" on a Secret that workflows use. The right to get it is not enough: dispatchers have that for
+// their own Secrets, and may have been given it for a whole namespace.
+const WorkflowLabel = "sidestep.dev/for-workflows"
+
+const (
+	// A Secret that was read is used for poll. While the API server is away, it is used until it is oldest.
+	oldest      = 5 * time.Minute
+	readTimeout = 5 * time.Second
+)
+
+// Granted has the Secrets that namespaces grant to their workflows. Its methods may be called from any goroutine.
+type Granted struct {
+	// Reader reads from the API server.
+	Reader client.Reader
+
+	reading singleflight.Group
+	mu      sync.Mutex
+	known   map[types.NamespacedName]grant
+}
+
+// grant is the keys of a Secret, or why there are none.
+type grant struct {
+	keys map[string]string
+	err  error
+	// asked is the last attempt to read it, and answered the last one that the API server has answered.
+	asked, answered time.Time
+}
+
+// Read implements channel.Secrets.
+func (g *Granted) Read(ctx context.Context, namespace, name string) (map[string]string, error) {
+	key := types.NamespacedName{Namespace: namespace, Name: name}
+	last := g.last(key)
+	if time.Since(last.asked) >= poll {
+		// Other calls share the request, so it does not end with this one.
+		_, _, _ = g.reading.Do(key.String(), func() (any, error) { g.refresh(context.WithoutCancel(ctx), key); return nil, nil })
+		last = g.last(key)
+	}
+	return last.keys, last.err
+}
+
+func (g *Granted) last(key types.NamespacedName) grant {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.known[key]
+}
+
+func (g *Granted) refresh(ctx context.Context, key types.NamespacedName) {
+	keys, err := g.get(ctx, key)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	next := grant{keys: keys, err: err, answered: now}
+	if errors.Is(err, channel.ErrSecretsAway) {
+		if next = g.known[key]; now.Sub(next.answered) >= oldest {
+			next = grant{err: err}
+		}
+	}
+	next.asked = now
+	if g.known == nil {
+		g.known = map[types.NamespacedName]grant{}
+	}
+	maps.DeleteFunc(g.known, func(_ types.NamespacedName, unused grant) bool { return now.Sub(unused.asked) >= oldest })
+	g.known[key] = next
+}
+
+func (g *Granted) get(ctx context.Context, key types.NamespacedName) (map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	s := new(corev1.Secret)
+	switch err := g.Reader.Get(ctx, key, s); {
+	case apierrors.IsForbidden(err):
+		return nil, fmt.Errorf("bind the ServiceAccount sidestep-dispatcher to a Role in %s that may get the Secret %s", key.Namespace, key.Name)
+	case apierrors.IsNotFound(err):
+		return nil, fmt.Errorf("make the Secret %s, with the label %s=true", key, WorkflowLabel)
+	case err != nil:
+		return nil, fmt.Errorf("%w: get the Secret %s: %w", channel.ErrSecretsAway, key, err)
+	case s.Labels[WorkflowLabel] != "true":
+		return nil, fmt.Errorf("give the Secret %s the label %s=true", key, WorkflowLabel)
+	}
+	keys := make(map[string]string, len(s.Data))
+	for name, value := range s.Data {
+		keys[name] = string(value)
+	}
+	return keys, nil
+}

@@ -39,6 +39,13 @@ func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	return slices.Concat(defined, removed[:min(len(removed), mostRemovedListens)]) // the newest come first
 }
 
+// Replacing returns w with the listens that KeepListens keeps of a former Workflow.
+func (w *Workflow) Replacing(former *Workflow, now time.Time) *Workflow {
+	kept := *w
+	kept.Listens = KeepListens(w.Listens, former.Listens, now)
+	return &kept
+}
+
 // brokerFilter returns a filter that wants at least the events that the workflow listens to.
 func (w *Workflow) brokerFilter() *filter.Filter {
 	var spec filter.Spec

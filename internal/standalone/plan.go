@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 )
 
@@ -101,9 +100,8 @@ func (s *state) joined(c, old *channel.Channel, now time.Time, drain time.Durati
 		return c
 	}
 	if c.IsWorkflow() && old.IsWorkflow() {
-		sub, workflow := *c.Subscriptions[0], *c.Subscriptions[0].Workflow
-		workflow.Listens = flow.KeepListens(workflow.Listens, old.Subscriptions[0].Workflow.Listens, now)
-		sub.Workflow, c.Subscriptions[0] = &workflow, &sub
+		sub := *c.Subscriptions[0]
+		sub.Workflow, c.Subscriptions[0] = sub.Workflow.Replacing(old.Subscriptions[0].Workflow, now), &sub
 	}
 	for _, sub := range old.Subscriptions {
 		if !has(c, sub.UID) {

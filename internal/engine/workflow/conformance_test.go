@@ -45,8 +45,8 @@ func TestExamplesOfTheSpecification(t *testing.T) {
 			t.Errorf("%s is refused without saying what to use instead: %v", name, err)
 		}
 	}
-	if t.Logf("%d of %d examples load", loaded, len(examples)); loaded < 36 {
-		t.Error("want at least 36")
+	if t.Logf("%d of %d examples load", loaded, len(examples)); loaded < 43 {
+		t.Error("want at least 43")
 	}
 }
 

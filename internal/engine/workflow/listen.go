@@ -109,10 +109,8 @@ func (f *Filter) Name(event Message, clock func() time.Time) string {
 	return waitName(f, values)
 }
 
-func correlatable(data any) bool {
-	_, isScalar := scalarText(data)
-	return isScalar
-}
+// correlatable reports whether data is a text, a number or a boolean.
+func correlatable(data any) bool { return data != nil && !isContainer(data) }
 
 // waitName takes a number for its text, as attributes are texts.
 func waitName(f *Filter, values []any) string {
@@ -163,7 +161,7 @@ func (c *compiler) listenTask(task node) body {
 		var expect listTemplate
 		for _, correlation := range filter.get("correlate").members() {
 			if correlation.isObject() && !correlation.get("expect").given {
-				correlation.problem("needs expect, such as ${ .id }: the value that this run waits for")
+				correlation.problem("without expect is not supported: give the value that this run waits for, such as ${ .id }")
 			}
 			expect = append(expect, c.template(correlation.get("expect")))
 		}

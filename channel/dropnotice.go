@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"log/slog"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -102,36 +102,23 @@ func (n DropNotice) contextOf(rec *backend.Record) (run flow.Context) {
 
 // eachRecord shows the records of a group that wait. Dead letters are left out, as their callers and links know of them.
 func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*backend.Record)) error {
-	sides, err := sidelog.New(ctx, n.Backend, func(string) {}).ListOf(ctx, []Group{{Log: g.Log, UID: g.Name}})
-	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	sides := sidelog.New(ctx, n.Backend, func(string) {})
+	sources, err := sides.Sources(ctx, []records.Group{g})
+	if err != nil {
 		return err
 	}
-	var logs []iter.Seq2[*backend.Delivery, error]
+	sources = slices.DeleteFunc(sources, func(s sidelog.Source) bool { return s.Purpose == sidelog.DeadLetters })
 	var journal join.Survey
-	for _, name := range sides {
-		log, uid, purpose, _ := backend.ParseSideLog(name)
-		if _, waits := sidelog.Waits(purpose); log != g.Log || uid != g.Name || !waits && !sidelog.IsJoin(purpose) {
-			continue
-		}
-		all := records.All(ctx, n.Backend, name, backend.Position{})
-		if logs = append(logs, all); purpose != sidelog.JoinJournal {
-			continue
-		}
-		for rec, err := range all { // only its end tells which parts have gone on
+	if i := slices.IndexFunc(sources, func(s sidelog.Source) bool { return s.Purpose == sidelog.JoinJournal }); i >= 0 {
+		for rec, err := range sides.Unsettled(ctx, sources[i], backend.Position{}) { // only its end tells which parts have gone on
 			if err != nil {
 				return err
 			}
 			journal.SeeMark(&rec.Record)
 		}
 	}
-	for i := range max(g.Partitions, 1) {
-		logs = append(logs, records.OfGroup(ctx, n.Backend, backend.Partition(g.Log, i), g.Name, backend.Position{}))
-	}
-	for _, all := range logs {
-		for rec, err := range all {
-			if errors.Is(err, errors.ErrUnsupported) {
-				break
-			}
+	for _, source := range sources {
+		for rec, err := range sides.Unsettled(ctx, source, backend.Position{}) {
 			if err != nil {
 				return err
 			}

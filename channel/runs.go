@@ -50,14 +50,14 @@ var ErrRunCursor = errors.New("this is not the cursor of a run")
 
 // runLog is a log in which records wait for a step.
 type runLog struct {
-	name    string
-	step    *flow.Step
-	purpose string           // of a side log; "": it is a partition of the channel's log
-	read    backend.Position // the search goes on behind it
+	sidelog.Source
+	step *flow.Step
+	held bool             // the step is of Table.Held, and so in no View
+	read backend.Position // the search goes on behind it
 }
 
 // key orders the logs of a list.
-func (l *runLog) key() string { return l.step.Channel.LogName() + " " + l.step.UID + " " + l.name }
+func (l *runLog) key() string { return l.step.Channel.LogName() + " " + l.step.UID + " " + l.Name }
 
 // runCursor is the place of a record in a list of runs.
 type runCursor struct {
@@ -168,41 +168,38 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 	if q.logs == nil {
 		q.logs = make(map[string]*runLog)
 	}
-	add := func(l *runLog) {
+	var groups []records.Group
+	steps := make(map[Group]runLog)
+	add := func(s *flow.Step, held bool) {
+		if (q.Namespace == "" || s.Channel.Namespace == q.Namespace) && (q.chooses(s) || q.inner[s.UID]) {
+			groups = append(groups, records.Group{Log: s.Channel.LogName(), Name: s.UID, Partitions: s.Channel.Partitions})
+			steps[Group{Log: s.Channel.LogName(), UID: s.UID}] = runLog{step: s, held: held}
+		}
+	}
+	q.view = q.d.tables.Current()
+	q.inner = q.view.InnerSteps(q.chooses)
+	for s := range q.view.Steps() {
+		add(s, false)
+	}
+	for _, c := range q.view.Table().Held {
+		for _, sub := range c.Subscriptions {
+			add(&flow.Step{Subscription: sub, Channel: c}, true)
+		}
+	}
+	sources, err := q.d.sides.Sources(ctx, groups)
+	if err != nil {
+		return nil, err
+	}
+	for _, source := range sources {
+		l := steps[source.Group]
+		l.Source = source
 		key := l.key()
 		if key == after.Log {
 			l.read = after.At
 		}
 		if key >= after.Log {
-			q.logs[key] = cmp.Or(q.logs[key], l)
+			q.logs[key] = cmp.Or(q.logs[key], &l)
 			logs = append(logs, q.logs[key])
-		}
-	}
-	var groups []Group
-	steps := make(map[Group]*flow.Step)
-	q.findInner()
-	for s := range q.view.Steps() {
-		if q.Namespace != "" && s.Channel.Namespace != q.Namespace || !q.chooses(s) && !q.inner[s.UID] {
-			continue
-		}
-		g := Group{Log: s.Channel.LogName(), UID: s.UID}
-		groups, steps[g] = append(groups, g), s
-		for i := range max(s.Channel.Partitions, 1) {
-			add(&runLog{name: backend.Partition(g.Log, i), step: s})
-		}
-	}
-	if len(groups) == 0 {
-		return nil, nil
-	}
-	names, err := q.d.sides.ListOf(ctx, groups)
-	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return nil, fmt.Errorf("list the side logs: %w", err)
-	}
-	for _, name := range names {
-		log, uid, purpose, _ := backend.ParseSideLog(name)
-		_, waits := sidelog.Waits(purpose)
-		if s := steps[Group{Log: log, UID: uid}]; s != nil && (waits || sidelog.IsJoin(purpose) || purpose == sidelog.DeadLetters) {
-			add(&runLog{name: name, step: s, purpose: purpose})
 		}
 	}
 	slices.SortFunc(logs, func(a, b *runLog) int { return strings.Compare(a.key(), b.key()) })
@@ -211,53 +208,11 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 
 func (q *runSearch) chooses(s *flow.Step) bool { return q.Of == nil || q.Of(s.Channel, s.Subscription) }
 
-// findInner sets view and inner.
-func (q *runSearch) findInner() {
-	q.view, q.inner = q.d.tables.Current(), make(map[string]bool)
-	var follow func(*Channel)
-	follow = func(c *Channel) {
-		if c == nil || c.Broker {
-			return
-		}
-		for _, sub := range c.Subscriptions {
-			if s := q.view.Step(sub.UID); !q.inner[s.UID] && !q.chooses(s) {
-				q.inner[s.UID] = true
-				follow(q.view.ByLog(s.Calls))
-				follow(s.ReplyChannel)
-			}
-		}
-	}
-	for s := range q.view.Steps() {
-		if s.Kind == flow.CallsFlow && q.chooses(s) {
-			follow(q.view.ByLog(s.Calls))
-		}
-	}
-}
-
-// returnsToChosen reports whether a run is in an inner flow of a chosen step.
-func (q *runSearch) returnsToChosen(returns flow.Returns) bool {
-	for returns != "" {
-		var to flow.Return
-		to, returns = returns.Pop()
-		if outer, _ := q.view.StepOf(to); outer != nil && q.chooses(outer) {
-			return true
-		}
-	}
-	return false
-}
-
 func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ error) {
-	unsettled := records.All(ctx, q.d.Backend, l.name, l.read)
-	switch l.purpose {
-	case sidelog.JoinJournal:
+	if l.Purpose == sidelog.JoinJournal {
 		return q.readJournal(ctx, l)
-	case "":
-		unsettled = records.OfGroup(ctx, q.d.Backend, l.name, l.step.UID, l.read)
 	}
-	for rec, err := range unsettled {
-		if errors.Is(err, errors.ErrUnsupported) {
-			break
-		}
+	for rec, err := range q.d.sides.Unsettled(ctx, l.Source, l.read) {
 		if err != nil {
 			return nil, err
 		}
@@ -310,7 +265,7 @@ func (q *RunChoice) names(rec *backend.Delivery) bool {
 
 // takes reports whether r is chosen, and lets go of its event unless that is wanted.
 func (q *runSearch) takes(r *StoredRun) bool {
-	fits := (!q.inner[r.Step.UID] || q.returnsToChosen(r.context.Returns)) && (q.Fits == nil || q.Fits(r))
+	fits := (!q.inner[r.Step.UID] || q.view.ReturnsTo(r.context.Returns, q.chooses)) && (q.Fits == nil || q.Fits(r))
 	if !q.Events {
 		r.Event = &event.Event{ID: r.Event.ID, Source: r.Event.Source, Type: r.Event.Type}
 	}
@@ -328,6 +283,7 @@ const (
 	ForResume    Wait = "pause"  // its step is paused
 	ForAnswer    Wait = "answer" // its step has given a link away, or it is a workflow's and waits in its mailbox
 	ForParts     Wait = "join"
+	ForFlow      Wait = "removed" // its flow or step is removed: see Table.Held
 	AsDeadLetter Wait = "dead-letter"
 )
 

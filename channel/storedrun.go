@@ -30,7 +30,9 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	if isPart {
 		steps = flow.Steps(r.context.Late.Steps)
 	}
-	if r.For, err = l.step.For(steps); r.For == nil && err == nil && l.purpose != sidelog.DeadLetters {
+	if l.held {
+		r.For = l.step // its flow may come back in any shape
+	} else if r.For, err = l.step.For(steps); r.For == nil && err == nil && l.Purpose != sidelog.DeadLetters {
 		return r, false // the branch is newer than the event
 	}
 	if p, _ := d.sign.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // the task ignores a forged one, too
@@ -39,12 +41,16 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	switch {
 	case isPart && (part.IsAnswer() || part.Role == join.AnswerRole || part.Role == join.LetterRole):
 		return r, false
+	case l.held && isPart:
+		r.Waits, r.Since, r.Key = ForFlow, part.Since, part.Key.String()
+	case l.held:
+		r.Waits = ForFlow
 	case isPart:
 		r.Waits, r.Since, r.Until, r.Key, r.Subject = ForParts, part.Since, part.Deadline, part.Key.String(), part.Subject
 		if part.AwaitsAnswer() {
 			r.Waits = ForAnswer
 		}
-	case l.purpose == sidelog.DeadLetters:
+	case l.Purpose == sidelog.DeadLetters:
 		r.Letter = d.letters.LetterOf(l.step, rec)
 		r.Waits, r.Since = AsDeadLetter, r.Letter.Time
 	case untilDue(e) > 0:
@@ -75,7 +81,7 @@ func (q *runSearch) readJournal(ctx context.Context, l *runLog) (all []StoredRun
 
 // namedBehind reports whether a journal may have got a record of the chosen run since it was read.
 func (q *runSearch) namedBehind(ctx context.Context, l *runLog) bool {
-	for rec, err := range records.All(ctx, q.d.Backend, l.name, l.read) {
+	for rec, err := range records.All(ctx, q.d.Backend, l.Name, l.read) {
 		if err != nil || q.names(rec) {
 			return true
 		}
@@ -88,7 +94,7 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 	var survey join.Survey
 	var parts []join.Part
 	after := l.read
-	for rec, err := range records.All(ctx, q.d.Backend, l.name, backend.Position{}) {
+	for rec, err := range records.All(ctx, q.d.Backend, l.Name, backend.Position{}) {
 		if err != nil {
 			return nil, false, err
 		}

@@ -81,3 +81,39 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 	}
 	return nil, ""
 }
+
+// InnerSteps returns the UIDs of the other steps to which the chosen steps hand their events, in the flows that they call.
+func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
+	inner := make(map[string]bool)
+	var follow func(*Channel)
+	follow = func(c *Channel) {
+		if c == nil || c.Broker {
+			return
+		}
+		for _, sub := range c.Subscriptions {
+			if s := v.Step(sub.UID); !inner[s.UID] && !chooses(s) {
+				inner[s.UID] = true
+				follow(v.ByLog(s.Calls))
+				follow(s.ReplyChannel)
+			}
+		}
+	}
+	for s := range v.Steps() {
+		if s.Kind == CallsFlow && chooses(s) {
+			follow(v.ByLog(s.Calls))
+		}
+	}
+	return inner
+}
+
+// ReturnsTo reports whether an event with some Returns is in an inner flow of a chosen step.
+func (v *View) ReturnsTo(returns Returns, chooses func(*Step) bool) bool {
+	for returns != "" {
+		var to Return
+		to, returns = returns.Pop()
+		if outer, _ := v.StepOf(to); outer != nil && chooses(outer) {
+			return true
+		}
+	}
+	return false
+}

@@ -36,6 +36,9 @@ func (s ShortCircuit) Or(other ShortCircuit) ShortCircuit {
 // After Dispatcher.Apply the caller must not change it, nor anything that it points to.
 type Table struct {
 	Channels []*Channel
+	// Held are removed channels and subscriptions whose events wait for a decision. The Dispatcher delivers none of these,
+	// but finds and cancels their runs. No other Table may have the same objects in its Channels.
+	Held []*Channel `json:"-"`
 }
 
 // Channel is a durable log with an address.

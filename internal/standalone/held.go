@@ -31,7 +31,7 @@ const heldPoll = time.Minute
 // isHeld reports whether a channel ("namespace/name") or subscription (by UID) is held.
 func (s *state) isHeld(key string) bool { return s.Deadlines[key].Equal(forever) }
 
-// served returns t without the channels and subscriptions that are held. The engine does not know of them: an
+// served returns t with the channels and subscriptions that are held in Table.Held. The engine does not run them: an
 // idle subscription costs it memory.
 func (s *state) served(t *channel.Table) *channel.Table {
 	leftovers := make(map[string][]*channel.Channel) // by the channel that they are from
@@ -44,16 +44,32 @@ func (s *state) served(t *channel.Table) *channel.Table {
 	for _, c := range t.Channels {
 		log := c.Log().Name
 		_, isLeftovers := leftoversFrom(c)
+		served := c
 		switch {
 		case s.isHeld(log), isLeftovers && s.getsLeftovers(t, c):
-		case isLeftovers:
-			out.Channels = append(out.Channels, c)
-		default:
-			out.Channels = append(out.Channels, s.servedOf(c, leftovers[log]))
+			out.Held = append(out.Held, heldOf(c, new(channel.Channel)))
+			continue
+		case !isLeftovers:
+			served = s.servedOf(c, leftovers[log])
+		}
+		if out.Channels = append(out.Channels, served); len(served.Subscriptions) < len(c.Subscriptions) {
+			out.Held = append(out.Held, heldOf(c, served))
 		}
 	}
 	s.markPaused(out)
 	return out
+}
+
+// heldOf returns a copy of c with copies of the subscriptions that served lacks.
+func heldOf(c, served *channel.Channel) *channel.Channel {
+	held := *c
+	held.Subscriptions = nil
+	for _, sub := range c.Subscriptions {
+		if own := *sub; !has(served, sub.UID) {
+			held.Subscriptions = append(held.Subscriptions, &own)
+		}
+	}
+	return &held
 }
 
 // servedOf returns c without the subscriptions that are held, and without an ordered channel's

@@ -54,7 +54,7 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 // more group in next; nil if there is none. See channel.Channel.Shared.
 func sharing(last, next *channel.Table) *channel.Table {
 	wanted := byLog(next)
-	out, any := new(channel.Table), false
+	out, any := &channel.Table{Held: last.Held}, false
 	for _, old := range last.Channels {
 		c := wanted[old.Log().Name]
 		if c != nil && slices.ContainsFunc(c.Subscriptions, func(s *channel.Subscription) bool { return !has(old, s.UID) }) {

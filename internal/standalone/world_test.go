@@ -40,7 +40,10 @@ type world struct {
 
 const drainTime = 30 * time.Second
 
-func newWorld(t *testing.T) *world {
+func newWorld(t *testing.T) *world { return newWorldWith(t, nil) }
+
+// newWorldWith is newWorld with a payload store, unless that is nil.
+func newWorldWith(t *testing.T, claims *channel.Claims) *world {
 	t.Helper()
 	late := newLateGroups(t)
 	w := &world{
@@ -53,7 +56,7 @@ func newWorld(t *testing.T) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.d, err = channel.New(channel.Config{Backend: w.backend, Sender: w, Key: st.Key})
+	w.d, err = channel.New(channel.Config{Backend: w.backend, Sender: w, Key: st.Key, Claims: claims})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,12 +72,13 @@ const (
 	ForResume    = "pause"
 	ForAnswer    = "answer"
 	ForParts     = "join"
+	ForFlow      = "removed" // its flow or step is removed, and its events are held
 	AsDeadLetter = "dead-letter"
 )
 
 // RunReasons returns the values of Run.Reason. Cancelled runs are listed only by that reason, or by their id.
 func RunReasons() []string {
-	return []string{ForTurn, ForStep, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, AsDeadLetter, Cancelled}
+	return []string{ForTurn, ForStep, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, ForFlow, AsDeadLetter, Cancelled}
 }
 
 // WithAttempts moves the runs whose calls are under way to the steps that have them. Their records stay where their

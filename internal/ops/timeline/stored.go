@@ -32,6 +32,8 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		}
 	case adminapi.ForResume:
 		n.Paused, n.Text = true, terminal.Text(r.Step)+" is paused"
+	case adminapi.ForFlow:
+		n.Text = "for " + step + ", which is removed: it goes on when that returns"
 	case adminapi.ForAnswer:
 		n.Late, n.Text, n.Because, n.Until = true, "for the late answer of "+step, noAnswerYet, r.Until
 	case adminapi.ForParts:

@@ -150,7 +150,7 @@ func (o *operator) Cancel(ctx context.Context, c adminapi.Choice, wait bool) (ad
 	var several *channel.SeveralRunsError
 	switch {
 	case errors.Is(err, channel.ErrNoRun):
-		return adminapi.Run{}, &adminapi.Error{Status: http.StatusNotFound, Text: fmt.Sprintf("no unfinished run has the id %.80q: it is over, was never accepted, or waits in a removed flow", cmp.Or(c.ID, c.Entry))}
+		return adminapi.Run{}, &adminapi.Error{Status: http.StatusNotFound, Text: fmt.Sprintf("no unfinished run has the id %.80q: it is over, or was never accepted", cmp.Or(c.ID, c.Entry))}
 	case errors.As(err, &several):
 		refusal := &adminapi.Error{Status: http.StatusConflict, Text: err.Error() + ", and none was cancelled: say which by its entry"}
 		for i := range several.Runs[:min(len(several.Runs), adminapi.MostRunsOfError)] {

@@ -6,6 +6,7 @@ import { age, clock, lastName, since } from "./words.js"
 /** @type {Record<string, string>} */
 const reasons = {
   turn: "its turn", step: "the call to end", retry: "its next attempt", delay: "its time", pause: "the step to resume",
+  removed: "its removed flow to return",
   answer: "a late answer", join: "its join", "dead-letter": "a redrive", cancelled: "nothing: cancelled",
 }
 

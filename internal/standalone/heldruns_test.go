@@ -1,0 +1,77 @@
+package standalone
+
+import (
+	"bytes"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+)
+
+func claimsInMemory(t *testing.T) *channel.Claims {
+	t.Helper()
+	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
+	if err != nil {
+		t.Fatal(err)
+	}
+	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys})
+	if err != nil {
+		t.Fatal(err)
+	}
+	claims, err := channel.NewClaims(channel.ClaimsConfig{Room: room})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return claims
+}
+
+func TestAHeldRunIsFoundAndStaysCancelledWhenItsStepReturns(t *testing.T) {
+	t.Parallel()
+	for name, rest := range map[string]func() []*channel.Channel{
+		"the channel is removed": func() []*channel.Channel { return nil },
+		"the channel stays": func() []*channel.Channel {
+			c := line(1, channel.Never)
+			c[0].Subscriptions = nil
+			return c
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorldWith(t, claimsInMemory(t))
+				w.step("http://s0", unavailable)
+				flow := func() []*channel.Channel {
+					c := line(1, channel.Never)
+					c[0].Subscriptions[0].Policy = patient
+					return c
+				}
+				w.mustApply(flow()...)
+				w.publish("c0", "cancelled")
+				w.publish("c0", "other")
+				w.mustApply(rest()...)
+				after(drainTime + 10*time.Second)
+				w.restart()
+				w.mustApply(rest()...)
+
+				if _, err := w.d.Cancel(t.Context(), channel.RunChoice{Namespace: "ns", ID: "cancelled"}); err != nil {
+					t.Fatal(err)
+				}
+				runs, err := w.d.Runs(t.Context(), channel.RunChoice{})
+				if err != nil || len(runs) != 1 || runs[0].Run.ID != "other" || runs[0].Waits != channel.ForFlow {
+					t.Errorf("the runs are %+v, %v", runs, err)
+				}
+
+				before := w.called("http://s0")
+				w.step("http://s0", nil)
+				w.mustApply(flow()...)
+				after(10 * time.Minute)
+				if n := w.called("http://s0") - before; n != 1 {
+					t.Errorf("the step got %d events once it was back, want only the other one", n)
+				}
+			})
+		})
+	}
+}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
+	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
@@ -30,6 +32,46 @@ func TestACallerElsewhereDoesNotWaitForTheFlowsReplyOrSink(t *testing.T) {
 			w.sleep(time.Hour)
 		})
 	}
+}
+
+func TestALocationHasNoAnswerYetWhileARedrivenEventIsUnderWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var faults *faultbackend.Backend
+		w := newPayloadWorld(t, func(c *channel.Config) { faults = faultbackend.New(c.Backend, nil); c.Backend = faults })
+		defer w.stop()
+		w.step("http://s0", status(400, "no"))
+		flow := func(paused bool) []*channel.Channel {
+			return asSequence("flow", sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Reply, s.Paused = nil, paused }))
+		}
+		w.apply(flow(false)...)
+		answer := w.ask(ev("1"))
+		want := func(text string) {
+			t.Helper()
+			if got := answer(); got != text {
+				t.Fatalf("the caller has %q, want %q", got, text)
+			}
+		}
+		want("s0 answered 400")
+
+		faults.SetPlan(faultbackend.Script(faultbackend.Rule{Op: faultbackend.Publish, First: 1, Last: -1, Fault: faultbackend.Fault{Do: faultbackend.Fail}}))
+		if w.d.Redrive(t.Context(), channel.LetterChoice{}, 0, func(channel.LetterProgress) {}) == nil {
+			t.Fatal("a redrive needs no backend")
+		}
+		faults.SetPlan(nil)
+		want("s0 answered 400")
+
+		for _, again := range []struct {
+			step   func(*egress.Request) egress.Result
+			answer string
+		}{{status(403, "no"), "s0 answered 403: no"}, {anew("end"), "end"}} {
+			w.step("http://s0", again.step)
+			w.apply(flow(true)...)
+			w.redrive(channel.LetterChoice{}, 0)
+			want(callers.ErrPending.Error())
+			w.apply(flow(false)...)
+			want(again.answer)
+		}
+	})
 }
 
 // After a crash an event may run again, and fail although it was done.

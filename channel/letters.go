@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -156,6 +157,19 @@ func (e lettersEngine) PauseFull(uid string, why *letters.DeadLettersError) erro
 }
 
 func (e lettersEngine) IsCancelled(s *flow.Step, of *event.Event) bool { return e.d.isCancelled(s, of) }
+
+// Reopen leaves a workflow alone, which has dealt with the failure of the flow that it called.
+func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
+	caller := flow.ContextIn(of).Caller
+	if caller.ID != "" && !caller.Workflow && e.d.answers != nil {
+		if failure := e.d.answers.Reopen(ctx, caller); failure != nil {
+			return func() {
+				e.d.answers.TryPut(ctx, &callers.Owed{Caller: caller, Answer: callers.Answer{Failure: failure}})
+			}
+		}
+	}
+	return func() {}
+}
 
 // Post uses the shadows' connections if there are any, so that a replay does not slow the steps.
 func (e lettersEngine) Post(ctx context.Context, s *flow.Step, req *egress.Request) egress.Result {

@@ -181,3 +181,20 @@ func (s *Notes) note(ctx context.Context, c flow.Caller, suffix string) ([]byte,
 	}
 	return text, payload.Error(err)
 }
+
+// Reopen makes the location of a caller whose event has failed say "no answer yet", as the event is about to run again. It
+// returns the failure that it has taken away, or nil.
+func (s *Notes) Reopen(ctx context.Context, c flow.Caller) *Failure {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	note, owner, err := s.answerNote(ctx, c)
+	if err != nil || owner != c || note.Failure == nil || note.Failure.Cancelled {
+		return nil
+	}
+	room := s.Codec.Claims.Room()
+	if room.PutLastingNote(ctx, c.Namespace, c.ID+acceptedSuffix, nil, acceptedTTL) != nil {
+		return nil // the failure says more than a 404 would
+	}
+	_ = room.DeleteNote(ctx, c.Namespace, c.ID) // else the failure stays until the new answer
+	return note.Failure
+}

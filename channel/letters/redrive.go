@@ -163,6 +163,12 @@ type renewer interface {
 	WithNewest(ctx context.Context, s *flow.Step, run *event.Event) (*event.Event, error)
 }
 
+// reopener is an Engine that answers callers, likewise.
+type reopener interface {
+	// Reopen has the location of the event's caller say "no answer yet" instead of the failure.
+	Reopen(ctx context.Context, e *event.Event) (undo func())
+}
+
 // errStays: a letter cannot be sent again.
 var errStays = errors.New("it stays among the dead letters")
 
@@ -190,7 +196,14 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, n
 	}
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup
-	return st.enterAgain(l.step, &r)
+	undo := func() {}
+	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin { // a branch's caller has the join's answer
+		undo = engine.Reopen(st.Working, letter.Event) // first, as the new answer may come at once
+	}
+	if err = st.enterAgain(l.step, &r); err != nil {
+		undo()
+	}
+	return err
 }
 
 // For how long, and how often, a record is published again while the broker restarts. After 10 s a backend would

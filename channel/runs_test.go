@@ -26,3 +26,28 @@ func TestTheRunsOfAFlowIncludeItsRunsInAnInnerFlow(t *testing.T) {
 		w.wantRuns(of("outer"), "from-outer s4 pause")
 	})
 }
+
+func TestTheDeadLettersOfAFlowIncludeThoseOfItsRunsInAnInnerFlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		w.apply(nested(w, channel.Always)...)
+		w.step("http://s4", status(400, "no"))
+		w.publish("c3", ev("direct"))
+		answer := w.ask(ev("from-outer"))
+		answer()
+		outer := channel.LetterChoice{Of: func(_ string, s *channel.Subscription) bool { return s.Part.Flow == "outer" }}
+		for admitted, want := range map[bool]int{false: 0, true: 1} {
+			outer.Inner = func(string) bool { return admitted }
+			if all, err := w.d.Letters(t.Context(), outer); err != nil || len(all) != want {
+				t.Fatalf("inner flows admitted: %t, and the letters are %+v, %v", admitted, all, err)
+			}
+		}
+		w.step("http://s4", anew("s4"))
+		outer.Inner = func(string) bool { return true }
+		if p := w.redrive(outer, 0); p.Done != 1 || answer() != "s2" {
+			t.Errorf("the redrive says %+v, and the caller has %q", p, answer())
+		}
+		w.wantRuns(channel.RunChoice{}, "direct s4 dead-letter")
+	})
+}

@@ -71,6 +71,9 @@ type LetterChoice struct {
 	// Of selects subscriptions; channel is "namespace/name". A subscription that is no longer in the
 	// table has only its UID. nil selects all.
 	Of func(channel string, s *flow.Subscription) bool
+	// Inner selects the channels of inner flows in which the letters of the selected subscriptions' runs count as well.
+	// nil selects none.
+	Inner func(channel string) bool
 	// Fits selects single letters. nil selects all.
 	Fits func(*Letter) bool
 	// Limit is the most letters to select. 0: any number.
@@ -88,7 +91,7 @@ func (st *Store) Letters(ctx context.Context, c LetterChoice) ([]Letter, error) 
 	if err != nil {
 		return nil, err
 	}
-	logs, err := st.letterLogs(ctx, c.Of)
+	logs, err := st.letterLogs(ctx, &c)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +106,7 @@ func (st *Store) Letters(ctx context.Context, c LetterChoice) ([]Letter, error) 
 				return all, fmt.Errorf("list dead letters of %s: %w", l, err)
 			}
 			letter := st.letterOf(rec, l)
-			if c.Fits != nil && !c.Fits(&letter) {
+			if !l.has(&c, &letter) {
 				continue
 			}
 			if all = append(all, letter); len(all) == c.Limit {
@@ -119,6 +122,13 @@ type letterLog struct {
 	name, channel string
 	sub           *flow.Subscription // with its UID alone if it is no longer in the table
 	step          *flow.Step         // nil then
+	// called is set for a step of an inner flow, and reports whether an event has come there from a selected subscription.
+	called func(*event.Event) bool
+}
+
+// has reports whether a letter of l is chosen.
+func (l *letterLog) has(c *LetterChoice, letter *Letter) bool {
+	return (l.called == nil || letter.Event != nil && l.called(letter.Event)) && (c.Fits == nil || c.Fits(letter))
 }
 
 func (l *letterLog) String() string {
@@ -126,10 +136,17 @@ func (l *letterLog) String() string {
 }
 
 // letterLogs returns the dead letter logs of the selected subscriptions, in order.
-func (st *Store) letterLogs(ctx context.Context, of func(string, *flow.Subscription) bool) (logs []letterLog, _ error) {
+func (st *Store) letterLogs(ctx context.Context, c *LetterChoice) (logs []letterLog, _ error) {
 	names, err := st.Sides.List(ctx)
 	v := st.Tables.Hold()
 	defer v.Release()
+	own := func(log string, s *flow.Subscription) bool { return c.Of == nil || c.Of(log, s) }
+	chooses := func(s *flow.Step) bool { return own(s.Channel.LogName(), s.Subscription) }
+	var inner map[string]bool
+	if c.Inner != nil {
+		inner = v.InnerSteps(chooses)
+	}
+	of := func(log string, s *flow.Subscription) bool { return own(log, s) || inner[s.UID] && c.Inner(log) }
 	if err != nil && names != nil { // one of several brokers is away: that matters only if it has a selected log
 		_, err = st.Sides.ListOf(ctx, groupsIn(v, of))
 	}
@@ -145,7 +162,10 @@ func (st *Store) letterLogs(ctx context.Context, of func(string, *flow.Subscript
 		if l.step != nil {
 			l.sub = l.step.Subscription
 		}
-		if of == nil || of(log, l.sub) {
+		if inner[uid] {
+			l.called = func(e *event.Event) bool { return v.ReturnsTo(flow.ContextIn(e).Returns, chooses) }
+		}
+		if of(log, l.sub) {
 			logs = append(logs, l)
 		}
 	}

@@ -62,7 +62,7 @@ type clearing struct {
 func (st *Store) clear(ctx context.Context, c *clearing) error {
 	ctx, stop := st.untilStopped(ctx)
 	defer stop()
-	logs, err := st.letterLogs(ctx, c.choice.Of)
+	logs, err := st.letterLogs(ctx, &c.choice)
 	if err != nil {
 		return err
 	}
@@ -99,14 +99,14 @@ func (st *Store) clear(ctx context.Context, c *clearing) error {
 // to most letters. 0: all.
 func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, most int) (chosen int, _ error) {
 	o := records.Options{AtOnce: lettersAtOnce, Most: count}
-	if c.choice.Fits != nil || most > 0 {
+	if c.choice.Fits != nil || l.called != nil || most > 0 {
 		o.Only = make(map[backend.Position]bool)
 		looked := int64(0)
 		for rec, err := range records.All(ctx, st.Backend, l.name, backend.Position{}) {
 			if err != nil {
 				return 0, err
 			}
-			if letter := st.letterOf(rec, l); c.choice.Fits == nil || c.choice.Fits(&letter) {
+			if letter := st.letterOf(rec, l); l.has(&c.choice, &letter) {
 				o.Only[rec.Position()] = true
 			} else {
 				c.progress.note(func(p *LetterProgress) { p.Looked++ })

@@ -28,6 +28,9 @@ func letterChoice(c *adminapi.Choice) channel.LetterChoice {
 		}
 		return c.Has(flow, log, subscription)
 	}}
+	if c.Flow != "" { // the caller has been admitted to one namespace only
+		out.Inner = func(log string) bool { return c.Namespace == "" || strings.HasPrefix(log, c.Namespace+"/") }
+	}
 	if c.Reason+c.ID+c.Source+c.Type+c.Events.Names != "" || c.OlderThan > 0 {
 		before := time.Now().Add(-c.OlderThan)
 		names := c.Events.EventNames()

@@ -104,40 +104,38 @@ func namesOf(triggers []*flow.Step) []backend.Header {
 }
 
 // acceptForTriggers stores an event from outside that was sent to a Broker.
-func (d *Dispatcher) acceptForTriggers(ctx context.Context, left *time.Duration, broker *Channel, e *event.Event, claim *once.Claim) error {
+func (d *Dispatcher) acceptForTriggers(ctx context.Context, left *time.Duration, broker *Channel, e *event.Event, claim *once.Claim) (*Route, error) {
 	v := d.Hold()
 	defer v.Release()
 	b := v.Broker(broker.LogName())
 	if b == nil {
 		d.Discard(e)
-		return fmt.Errorf("broker %s: %w", broker.LogName(), backend.ErrNotFound)
+		return nil, fmt.Errorf("broker %s: %w", broker.LogName(), backend.ErrNotFound)
 	}
 	replies, err := repliesLeft(e)
 	if err != nil {
 		d.Discard(e)
-		return err
+		return nil, err
 	}
 	e = e.Drop(repliesAttribute)
 	route := Route{Broker: b.Channel, Event: e, Start: time.Now()}
 	to := deliveries(b, e)
 	if len(to) == 0 {
 		d.Discard(e)
-		d.routed(&route)
-		return nil
+		return &route, nil
 	}
 	for i := range to {
 		to[i].headers = claim.AppendTo(to[i].headers)
 		// Once one log has the event its payload is needed, even if the other logs refuse it.
 		if err := d.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	route.For, route.Took = to[0].names, time.Since(route.Start)
 	for _, more := range to[1:] {
 		route.For += "," + more.names
 	}
-	d.routed(&route)
-	return nil
+	return &route, nil
 }
 
 func (d *Dispatcher) acceptFor(

@@ -42,29 +42,27 @@ const (
 // caller holds. nil: it is durable. Errors are the backend's. The payload of an
 // event that was not stored, for certain, is deleted.
 func (d *Dispatcher) Publish(ctx context.Context, c *Channel, e *event.Event) error {
-	_, err := d.enter(ctx, c, e, "")
+	e, claim := d.beginRun(c, e, "")
+	route, err := d.enter(ctx, c, e, claim)
+	if route != nil {
+		d.routed(route)
+	}
 	return err
 }
 
-// enter is Publish, and returns the claim of the event's records, or nil.
-func (d *Dispatcher) enter(ctx context.Context, c *Channel, e *event.Event, sender string) (*once.Claim, error) {
-	e, claim := d.beginRun(c, e, sender)
-	return claim, d.acceptTraced(ctx, c, e, claim)
-}
-
-// acceptTraced is accept with a span.
-func (d *Dispatcher) acceptTraced(ctx context.Context, c *Channel, e *event.Event, claim *once.Claim) error {
+// enter stores an event that has its run. The Route is nil unless a Broker has accepted the event.
+func (d *Dispatcher) enter(ctx context.Context, c *Channel, e *event.Event, claim *once.Claim) (*Route, error) {
 	if d.Tracer == nil {
 		return d.accept(ctx, c, e, claim)
 	}
 	h := Hop{Leg: FromOutside, Channel: c, Event: e, Stores: true, Start: time.Now(), Dest: c.LogName(), Attempt: 1}
 	span := d.begin(&h)
-	err := d.accept(ctx, c, h.Event, claim)
+	route, err := d.accept(ctx, c, h.Event, claim)
 	if span != nil {
 		endPublish(&h, err)
 		span.End(&h)
 	}
-	return err
+	return route, err
 }
 
 // endPublish notes in a Hop that Stores how it has ended.
@@ -75,17 +73,17 @@ func endPublish(h *Hop, err error) {
 	}
 }
 
-func (d *Dispatcher) accept(ctx context.Context, c *Channel, e *event.Event, claim *once.Claim) (err error) {
+func (d *Dispatcher) accept(ctx context.Context, c *Channel, e *event.Event, claim *once.Claim) (route *Route, err error) {
 	left := publishHorizon
 	if c.Broker {
-		err = d.acceptForTriggers(ctx, &left, c, e, claim)
+		route, err = d.acceptForTriggers(ctx, &left, c, e, claim)
 	} else {
 		err = d.acceptIn(ctx, &left, c, e, true, claim.AppendTo(nil)...)
 	}
 	if err == nil && d.Entered != nil {
 		d.Entered(c, e)
 	}
-	return err
+	return route, err
 }
 
 // acceptIn stores e in the log of c, within left, the rest of publishHorizon. If the store has certainly

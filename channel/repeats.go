@@ -35,16 +35,26 @@ var ErrUndecided = errors.New("the payload store cannot say whether the event is
 // Accept is Publish for a request. sender is the identity that it has shown, or "". The Repeat is nil for an event that
 // begins a run.
 func (d *Dispatcher) Accept(ctx context.Context, c *Channel, e *event.Event, sender string) (*Repeat, error) {
-	claim, err := d.enter(ctx, c, e, sender)
-	if claim == nil || err != nil {
+	e, claim := d.beginRun(c, e, sender)
+	route, err := d.enter(ctx, c, e, claim)
+	if err != nil {
 		return nil, err
 	}
-	first, err := d.names.First(ctx, claim)
+	var first *once.Claim
+	if claim != nil {
+		first, err = d.names.First(ctx, claim)
+	}
+	if route != nil && first == nil {
+		d.routed(route)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
 	}
 	if first == nil {
 		return nil, nil
+	}
+	if o, ok := d.Observer.(flow.RepeatObserver); ok {
+		o.Repeated(c, e, claim.At)
 	}
 	r := &Repeat{Same: first.Proof == claim.Proof || first.Caller != "" && first.Caller == claim.Caller, At: first.At}
 	if first.Caller != "" {

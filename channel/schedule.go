@@ -37,5 +37,6 @@ func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next t
 			At: due.Truncate(time.Millisecond), Window: min(max(next.Sub(due), time.Second), claimcheck.NoteTTL),
 		}
 	}
-	return d.acceptTraced(ctx, c, e, claim)
+	_, err := d.enter(ctx, c, e, claim)
+	return err
 }

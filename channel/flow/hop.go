@@ -11,8 +11,8 @@ import (
 // hot path from many goroutines at once: it must be quick, must not block, and must not keep the
 // values behind the pointers.
 //
-// A program has one Observer. It is told more if it also implements RouteObserver, EntryObserver, CircleObserver or
-// ingress.Observer.
+// A program has one Observer. It is told more if it also implements RouteObserver, EntryObserver, CircleObserver,
+// RepeatObserver or ingress.Observer.
 type Observer interface {
 	// Hop is called after each attempt to hand an event to a step, a reply
 	// address or a dead letter sink outside, and after each publish in
@@ -37,10 +37,17 @@ type CircleObserver interface {
 	Circled(broker string, triggers []string)
 }
 
+// RepeatObserver is an Observer that is also told of posts that begin no run. It is optional.
+type RepeatObserver interface {
+	Observer
+	// Repeated is called for each event that Dispatcher.Accept has found to be a repeat, with the time at which that began.
+	Repeated(c *Channel, e *event.Event, start time.Time)
+}
+
 // RouteObserver is an Observer that is also told for which Triggers a Broker takes an event. It is optional.
 type RouteObserver interface {
 	Observer
-	// Routed is called for each event from outside that a Broker has accepted, and for each answer of a step
+	// Routed is called for each event from outside that a Broker has accepted and that is no repeat, and for each answer of a step
 	// that goes to a Broker and that no Trigger wants.
 	Routed(r *Route)
 }

@@ -109,6 +109,7 @@ const (
 // Values of a hop's Ending.
 const (
 	Unwanted = "unwanted" // by any Trigger of the Broker
+	Repeat   = "repeat"   // the event was accepted before, and this post has begun no run
 	Dropped  = "dropped"  // deleted without having been delivered
 	Redriven = "redriven" // the dead letter, or a delivered event, was sent to its step once more
 

@@ -22,6 +22,10 @@ func Ways(hops []Hop) []Event {
 	var ways []Event
 	for i := range hops {
 		h := &hops[i]
+		if h.Ending == Repeat { // later hops are the first post's
+			ways = append(ways, Event{Hops: []Hop{*h}})
+			continue
+		}
 		own := visit{h.Source, h.ID, visited(h.Namespace + "/" + h.Channel)}
 		way, known := at[own]
 		if !known {
@@ -52,6 +56,9 @@ func Ways(hops []Hop) []Event {
 	}
 	return ways
 }
+
+// IsRepeat reports whether the way is only a post that has begun no run.
+func (e *Event) IsRepeat() bool { return len(e.Hops) > 0 && e.Hops[0].Ending == Repeat }
 
 func (e *Event) add(h *Hop) {
 	switch {

@@ -75,8 +75,8 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		return err
 	}
 	var way *adminapi.Event
-	if len(seen.Events) > 0 {
-		way = &seen.Events[0]
+	if i := slices.IndexFunc(seen.Events, func(e adminapi.Event) bool { return !e.IsRepeat() }); i >= 0 {
+		way = &seen.Events[i]
 	}
 	letter, err := a.letterOf(ctx, f, choice, way, o.step)
 	if err != nil {

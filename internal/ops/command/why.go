@@ -55,10 +55,16 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string) error {
 	if err := a.printNow(named(seen.Stored), nil); err != nil {
 		return err
 	}
+	var repeats []*adminapi.Event // the latest first
 	for i := range seen.Events {
-		if err := a.printNow(named(seen.Events[i].Now), &seen.Events[i]); err != nil {
+		if e := &seen.Events[i]; e.IsRepeat() {
+			repeats = append(repeats, e)
+		} else if err := a.printNow(named(e.Now), e); err != nil {
 			return err
 		}
+	}
+	if err := a.printRepeats(id, repeats, len(repeats) == len(seen.Events)+len(seen.Stored)); err != nil {
+		return err
 	}
 	if len(seen.Events)+len(seen.Stored) > 0 {
 		return nil
@@ -78,6 +84,30 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string) error {
 		return err
 	}
 	return a.unknown(ctx, f, id, &seen)
+}
+
+// printRepeats sums up the posts of an event that have begun no run. alone: nothing else is known of it.
+func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) error {
+	if a.asJSON() {
+		for _, e := range repeats {
+			if err := printJSON(a, e.Now...); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if len(repeats) == 0 {
+		return nil
+	}
+	text := fmt.Sprintf("%s was posted again %s, last at %s: a repeat begins no run.",
+		terminal.Text(id), plural(int64(len(repeats)), "time", "times"), clock(repeats[0].Last()))
+	if alone {
+		text += " Its first run is over, and no longer remembered."
+	} else {
+		a.screen.Printf("\n")
+	}
+	a.screen.Printf("%s\n", a.uncut(text, 0))
+	return nil
 }
 
 // located returns the history of events, and where each is now. The store is searched for a chosen id.

@@ -113,7 +113,7 @@ func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 			return n.State != adminapi.Cancelled && began(&e).Before(n.Since.Add(clocksDiffer)) && e.Last().After(n.Since.Add(-clocksDiffer))
 		},
 	} {
-		if at := slices.IndexFunc(events, owns); at >= 0 {
+		if at := slices.IndexFunc(events, func(e adminapi.Event) bool { return !e.IsRepeat() && owns(e) }); at >= 0 {
 			return at
 		}
 	}
@@ -128,7 +128,7 @@ func WithCancelled(seen *adminapi.Seen, cancelled []adminapi.Run, now time.Time)
 		at := slices.IndexFunc(cancelled, func(r adminapi.Run) bool {
 			return r.ID == e.ID() && r.Source == cmp.Or(first.RunSource, first.Source) && first.Start.Before(r.Since)
 		})
-		if at >= 0 && (slices.ContainsFunc(e.Now, isOpen) || !e.Last().Before(cancelled[at].Since)) {
+		if at >= 0 && !e.IsRepeat() && (slices.ContainsFunc(e.Now, isOpen) || !e.Last().Before(cancelled[at].Since)) {
 			e.Now = []adminapi.Now{OfRun(&cancelled[at], now)}
 		}
 	}

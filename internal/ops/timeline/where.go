@@ -136,6 +136,9 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		delete(w.at, at)
 		w.ends = append(w.ends, adminapi.Now{State: adminapi.Done, Since: h.End(), Text: w.unwanted(h)})
 		return
+	case h.Ending == adminapi.Repeat:
+		w.ends = append(w.ends, adminapi.Now{State: adminapi.Done, Since: h.End(), Text: "this post was a repeat, and began no run"})
+		return
 	case h.Ending == adminapi.Redriven:
 		w.at[at] = &stay{since: h.End(), stored: h}
 		return

@@ -23,6 +23,7 @@ var _ interface {
 	flow.RouteObserver
 	flow.EntryObserver
 	flow.CircleObserver
+	flow.RepeatObserver
 	ingress.Observer
 } = (*observer)(nil)
 
@@ -36,6 +37,10 @@ func (o *observer) Requested(c *channel.Channel, status, bytes int, took time.Du
 
 func (o *observer) Accepted(c *channel.Channel, e *event.Event, start time.Time) {
 	o.history.Accepted(c, e, start)
+}
+
+func (o *observer) Repeated(c *channel.Channel, e *event.Event, start time.Time) {
+	o.history.Repeated(c, e, start)
 }
 
 func (o *observer) Entered(c *channel.Channel, e *event.Event) {

@@ -105,6 +105,15 @@ func (s *History) Accepted(c *channel.Channel, e *event.Event, start time.Time) 
 	s.add(&h, false)
 }
 
+// Repeated remembers that a post has begun no run.
+func (s *History) Repeated(c *channel.Channel, e *event.Event, start time.Time) {
+	if s.set.Load().MaxBytes > 0 {
+		h := storedHop(c, e, start)
+		h.Ending, h.Due = adminapi.Repeat, nil
+		s.add(&h, false)
+	}
+}
+
 // storedHop returns the hop of an event that the channel c has taken since start.
 func storedHop(c *channel.Channel, e *event.Event, start time.Time) adminapi.Hop {
 	return adminapi.Hop{

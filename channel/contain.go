@@ -1,6 +1,7 @@
 package channel
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -123,6 +124,11 @@ func (d *Dispatcher) startAfresh(uid string) {
 			d.applyAgain()
 		}
 	})
+}
+
+// loop runs background work until it returns or fetching ends, and again after each panic.
+func (d *Dispatcher) loop(name string, run func(context.Context)) {
+	d.running.Go(func() { panics.Restart(d.fetching, d.Logger, name, run) })
 }
 
 // contained returns the error of some work of a runner's own, or ErrInternal if that panics.

@@ -222,8 +222,8 @@ func New(c Config) (*Dispatcher, error) {
 	}
 	d.startMarks()
 	if d.sides.Possible() {
-		d.running.Go(d.letters.Run)
-		d.running.Go(func() { d.sides.Run(d.fetching, d.Logger, d.foundSides) })
+		d.loop("dead letters", func(context.Context) { d.letters.Run() })
+		d.loop("side logs", func(ctx context.Context) { d.sides.Run(ctx, d.Logger, d.foundSides) })
 	}
 	if d.Claims != nil {
 		d.names.Room = d.Claims.Room()
@@ -281,7 +281,7 @@ func (d *Dispatcher) apply(t *Table) (uint64, error) {
 		}
 	}
 	if d.backlogs.Needed() {
-		d.running.Go(func() { d.backlogs.Watch(d.fetching) })
+		d.loop("backlogs", d.backlogs.Watch)
 	}
 	return v.Epoch(), nil
 }
@@ -300,7 +300,7 @@ func (d *Dispatcher) add(s *flow.Step) {
 	r.spread(s)
 	d.sides.Find()
 	if s.Removed() {
-		d.running.Go(func() { d.letters.Move(s) })
+		d.loop("letters of a removed step", func(context.Context) { d.letters.Move(s) })
 	}
 }
 

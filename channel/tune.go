@@ -2,6 +2,7 @@ package channel
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -91,7 +92,7 @@ func (d *Dispatcher) setQuotas(logs, payloads int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.closed { // Close would not await a goroutine that starts now
-		d.running.Go(func() { d.Claims.Room().Watch(d.fetching, d.oneNamespace) }) // returns at once if a Watch is running already
+		d.loop("quotas", func(ctx context.Context) { d.Claims.Room().Watch(ctx, d.oneNamespace) }) // returns at once if a Watch is running already
 	}
 }
 

@@ -69,11 +69,12 @@ func (l *BacklogLimits) Needed() bool { return withLimit(l.Tables.Current().Tabl
 func (l *BacklogLimits) Watch(ctx context.Context) {
 	for l.Needed() && ctx.Err() == nil && l.running.TryLock() {
 		l.watchAll(ctx)
-		l.running.Unlock()
 	}
 }
 
+// watchAll is called with l.running held, and releases it.
 func (l *BacklogLimits) watchAll(ctx context.Context) {
+	defer l.running.Unlock()
 	for failed := false; ; {
 		limited, err := l.look(ctx)
 		if err != nil && !failed && ctx.Err() == nil {

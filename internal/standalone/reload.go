@@ -37,6 +37,8 @@ func (p *process) follow(ctx context.Context) {
 	edited := make(chan struct{}, 1)
 	var watching sync.WaitGroup
 	defer watching.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop() // after a panic, too
 	watching.Go(func() {
 		p.files.run(ctx, p.Logger, func() {
 			select {

@@ -29,6 +29,8 @@ const (
 // run takes removals from state to state, until ctx ends.
 func (l *reconciler) run(ctx context.Context) {
 	defer l.running.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop() // after a panic, too
 	tick := time.NewTicker(drainPoll)
 	defer tick.Stop()
 	for {

@@ -42,3 +42,24 @@ func TestAPanicAtTheAdminAddressOrAtALinkIsA500(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestALoopThatPanicsIsRunAgain(t *testing.T) {
+	c, e := config(t)
+	r, err := open(c, e)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	runs, before := 0, panics.Count()
+	err = r.Serve(ctx, Life{Run: []func(context.Context){func(context.Context) {
+		if runs++; runs == 1 {
+			panic(panics.Injected{})
+		}
+		stop()
+	}}})
+	if err != nil || runs != 2 || panics.Count() == before {
+		t.Errorf("it ran %d times, %d panics were counted, and the replica ended with %v", runs, panics.Count()-before, err)
+	}
+}

@@ -103,13 +103,18 @@ func (s *serving) begin(ctx, work context.Context) error {
 			return err
 		}
 	}
-	s.running.Go(func() { s.standings.Run(work) })
-	s.running.Go(func() { s.Dispatcher.WatchCancellations(work) })
-	s.running.Go(func() { s.metrics.TellHangs(work, s.Dispatcher) })
-	for _, run := range s.life.Run {
-		s.running.Go(func() { run(work) })
+	s.loop(work, "standings", s.standings.Run)
+	s.loop(work, "cancellations", s.Dispatcher.WatchCancellations)
+	s.loop(work, "hangs", func(ctx context.Context) { s.metrics.TellHangs(ctx, s.Dispatcher) })
+	for i, run := range s.life.Run {
+		s.loop(work, fmt.Sprint("life ", i), run)
 	}
 	return nil
+}
+
+// loop runs a background loop, and again after each panic.
+func (s *serving) loop(ctx context.Context, name string, run func(context.Context)) {
+	s.running.Go(func() { panics.Restart(ctx, s.Logger, name, run) })
 }
 
 // start serves on l until the server is shut down.

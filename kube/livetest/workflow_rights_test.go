@@ -112,7 +112,7 @@ func TestToWriteAWorkflowIsARightOfItsOwn(t *testing.T) {
 	}
 }
 
-// policy makes an EventPolicy for the objects with a label, as Knative's controller leaves it.
+// policy makes an EventPolicy for the objects of any kind with a label, as Knative's controller leaves it.
 func (w *world) policy(app, from string) {
 	w.t.Helper()
 	p := &eventingv1alpha1.EventPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: app}}

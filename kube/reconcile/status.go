@@ -133,12 +133,17 @@ func (w *work) policies(ctx context.Context) error {
 	// Knative's own code decides which apply; it asks a lister.
 	index := toolscache.NewIndexer(toolscache.MetaNamespaceKeyFunc,
 		toolscache.Indexers{toolscache.NamespaceIndex: toolscache.MetaNamespaceIndexFunc})
+	kind, meta := w.c.Recipient()
 	for i := range list.Items {
+		for _, to := range list.Items[i].Spec.To {
+			if s := to.Selector; s != nil && s.TypeMeta == nil { // Knative's webhook takes that, and its code panics
+				s.TypeMeta = &metav1.TypeMeta{APIVersion: kind.GroupVersion().String(), Kind: kind.Kind}
+			}
+		}
 		if err := index.Add(&list.Items[i]); err != nil {
 			return fmt.Errorf("index EventPolicies: %w", err)
 		}
 	}
-	kind, meta := w.c.Recipient()
 	var owner client.Object // a policy may select it by its labels
 	if w.c.Spec.Broker != nil {
 		owner = new(eventingv1.Broker)

@@ -48,13 +48,14 @@ func (w *workflow) triggers(ctx context.Context, from *brokerOfWorkflow, to *duc
 	return ready, nil
 }
 
-// triggerChannel returns the channel that a Trigger of this name and filter would have.
+// triggerChannel returns the channel that a Trigger of this name and filter would have. It needs no token, as its
+// events pass no ingress.
 func (w *workflow) triggerChannel(t manifest.WorkflowTrigger, from *brokerOfWorkflow, to *duckv1.Addressable) *v1alpha1.SidestepChannel {
 	of := &v1alpha1.TriggerOfChannel{
 		Broker: from.channel, Workflow: w.UID,
 		Subscriber: eventingduckv1.SubscriberSpec{
-			UID: types.UID(uuid.NewSHA1(uuid.Nil, []byte(string(w.UID)+t.Name)).String()), Name: &t.Name, Auth: w.Status.Auth,
-			SubscriberURI: to.URL, SubscriberCACerts: to.CACerts, SubscriberAudience: to.Audience,
+			UID: types.UID(uuid.NewSHA1(uuid.Nil, []byte(string(w.UID)+t.Name)).String()), Name: &t.Name,
+			SubscriberURI: to.URL, SubscriberCACerts: to.CACerts,
 		},
 	}
 	var alternatives []eventingv1.SubscriptionsAPIFilter

@@ -18,7 +18,6 @@ import (
 	"knative.dev/pkg/apis"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
@@ -244,38 +243,24 @@ func TestSchedulesStartOneRunWithAnyNumberOfDispatchers(t *testing.T) {
 	}
 }
 
-// Its runs sleep meanwhile, and so are stored.
-func TestAWorkflowIsMovedPausedAndHeldWithItsRuns(t *testing.T) {
+func TestRunsOfADeletedWorkflowAreHeld(t *testing.T) {
 	w := begin(t)
 	w.secrets()
-	d, s := w.dispatcher("d-1", "127.0.0.1"), newShop(t)
-	text := definition("", "do: [a: {"+s.post("/begun", ".")+"}, b: {wait: PT3S}, c: {"+s.post("/done", ".")+"}]")
-	w.workflow("order", text)
-	w.workflowSays("order", "")
-	d.expect("order", "1", "202")
-	s.await(t, "/begun 1", 1)
-	w.configure(natsData("nats://a:1", "dispatch", "drainOnDelete: 1s"))
-	await.For(t, "the move", w.at("order", natsID("nats://a:1")))
-	s.await(t, "/done 1", 1)
-
-	user := w.user()
-	for n, decide := range []func(){
-		func() { w.workflow("order", text) },
-		func() {
-			if err := user.Decide(t.Context(), w.namespace+"/order", true); err != nil {
-				t.Fatal(err)
-			}
-		},
-	} {
-		w.workflowSays("order", "")
-		input := fmt.Sprint(n + 2)
-		d.expect("order", input, "202")
-		s.await(t, "/begun "+input, 1)
-		w.annotate(w.get("order"), adminapi.PausedAnnotation, "order")
+	w.configure(map[string]string{"dispatch": "drainOnDelete: 1s"})
+	d, s, last, user := w.dispatcher("d-1", "127.0.0.1"), newShop(t), newLedger(t), w.user()
+	last.setFail(true)
+	w.broker("news")
+	text := definition("sidestep.dev/broker: news, sidestep.dev/targets: {t: {uri: '"+last.url+"'}}, "+
+		"sidestep.dev/channel: {delivery: {retry: 1000, backoffPolicy: linear, backoffDelay: PT2S, backoffMax: PT2S}}",
+		"do:\n- a: {"+s.post("/begun", ".")+"}\n"+
+			"- b: {listen: {to: {one: {with: {type: t}, correlate: {id: {from: .id, expect: go}}}}}}\n"+
+			"- c: {"+s.post("/woken", "1")+"}\n- d: {call: event, with: {target: t, event: {type: t, id: done}}}")
+	remove := func() {
+		t.Helper()
 		w.removeWorkflow("order")
 		await.For(t, "the run to be held", func() error {
 			all, err := user.Removed(t.Context())
-			if err == nil && (len(all) != 1 || all[0].Kind != "workflow" || all[0].Events != 1) {
+			if err == nil && (len(all) != 1 || all[0].Kind != "workflow" || all[0].Events == 0) {
 				err = fmt.Errorf("%+v wait", all)
 			}
 			return err
@@ -283,10 +268,25 @@ func TestAWorkflowIsMovedPausedAndHeldWithItsRuns(t *testing.T) {
 		if _, _, err := w.leave(nil); err == nil || !strings.HasSuffix(err.Error(), "lists then: "+w.namespace+"/order") {
 			t.Errorf("a rollback with a stored run: %v", err)
 		}
-		decide()
-		s.await(t, "/done "+input, 1)
 	}
-	if got := s.requests(""); len(got) != 6 {
+	w.workflow("order", text)
+	w.workflowSays("order", "")
+	d.expect("order", "1", "202")
+	s.await(t, "/begun 1", 1)
+	remove() // while the run listens
+	w.workflow("order", text)
+	w.workflowSays("order", "")
+	if status := d.post("news-kn-broker", "go"); status != http.StatusAccepted {
+		t.Fatalf("answered %d", status)
+	}
+	s.await(t, "/woken", 1)
+	remove() // while it waits for its last server
+	last.setFail(false)
+	if err := user.Decide(t.Context(), w.namespace+"/order", true); err != nil {
+		t.Fatal(err)
+	}
+	await.For(t, "the run to end", func() error { return last.has("done") })
+	if got := s.requests(""); len(got) != 2 {
 		t.Errorf("calls were repeated: %q", got)
 	}
 }

@@ -197,6 +197,9 @@ func (d *Dispatcher) postToLink(ctx context.Context, l *Link, e *event.Event, ed
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)
 	}
+	if part.Keys != "" && !l.Early() {
+		part.Deadline = part.Since.Add(letterWait)
+	}
 	rec, err := d.codec.Encode(ctx, l.Channel, e, part.Header())
 	if err != nil {
 		d.Discard(e)

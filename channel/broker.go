@@ -27,8 +27,8 @@ import (
 //	wanted by several   stored once, in the Broker's log, with the names of the Triggers:
 //	                    see fanOut
 //
-// A Trigger whose channel is PerKey gets all its events through its own log, in the order in which they came. So does a
-// workflow that listens.
+// A Trigger whose channel is PerKey gets all its events through its own log, in the order in which they came. A workflow
+// that listens gets them in its inbox: see workflowevents.go.
 
 const (
 	// triggersHeader names the channels of the Triggers that a record is for.
@@ -51,25 +51,20 @@ type delivery struct {
 	names   string // of the Triggers, as Hop.For has them
 }
 
-// event returns e as the log gets it.
-func (to *delivery) event(e *event.Event) *event.Event {
-	if to.channel.IsWorkflow() {
-		return asHeard(e)
-	}
-	return e
-}
-
 // deliveries returns the logs that get e for the Triggers of b that want it. If there are several, their
 // records share its payload.
 func deliveries(b *flow.Broker, e *event.Event) []delivery {
 	var all []delivery
 	var together []*flow.Step
 	for _, s := range b.Wanted(e) {
-		if s.Channel.Ordered || s.Workflow != nil {
+		switch {
+		case s.Workflow != nil:
+			all = append(all, delivery{channel: s.Channel, headers: heardHeaders(e), names: s.FullName()})
+		case s.Channel.Ordered:
 			all = append(all, delivery{channel: s.Channel, names: s.FullName()})
-			continue
+		default:
+			together = append(together, s)
 		}
-		together = append(together, s)
 	}
 	switch len(together) {
 	case 0:
@@ -145,7 +140,7 @@ func (d *Dispatcher) acceptFor(
 	if err != nil {
 		return err // the payload is left to the sweeper
 	}
-	return d.acceptIn(ctx, left, to.channel, to.event(moved), first || moved != e, append(to.headers, repliesLeftHeader(replies)...)...)
+	return d.acceptIn(ctx, left, to.channel, moved, first || moved != e, append(to.headers, repliesLeftHeader(replies)...)...)
 }
 
 // repliesLeft returns how often an event that comes from outside may go back to a Broker.
@@ -208,7 +203,7 @@ func (out *writer) publishToTriggers(s *flow.Step, leg Leg, b *flow.Broker, e *e
 	}
 	for i := range to {
 		headers := append(to[i].headers, repliesLeftHeader(out.chain.repliesLeft-1)...)
-		if err := out.publishFor(to[i].names, noRoom, s, leg, to[i].channel, to[i].event(e), headers...); err != nil {
+		if err := out.publishFor(to[i].names, noRoom, s, leg, to[i].channel, e, headers...); err != nil {
 			return true, err
 		}
 	}

@@ -56,6 +56,9 @@ type JoinObserver interface {
 // makeJoined makes the joined event of the task's wait. s is the host.
 func (t *task) makeJoined(s *flow.Step) outcome {
 	c := t.in.wait
+	if s.Workflow != nil {
+		t.awaitEarlierLetters()
+	}
 	whole, err := t.in.readWhole(s, t.sender.replies.Held())
 	if err == nil {
 		c.note(whole)

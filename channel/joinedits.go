@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
@@ -112,7 +113,12 @@ func (j *joinTerm) moveKey(host *flow.Step, k join.Key, move func(*flow.Step, []
 
 // handInAnew stores a part in the inbox of a host.
 func (j *joinTerm) handInAnew(host *flow.Step, p *join.Piece) error {
-	return j.r.d.postPart(j.ctx, host, &p.Part, p.Event)
+	rec, err := j.r.d.codec.Encode(j.ctx, host.Channel, p.Event, p.Header())
+	if err != nil {
+		return err
+	}
+	rec.Key = ""
+	return j.r.d.sides.Publish(j.ctx, host, sidelog.JoinInbox, &rec)
 }
 
 // hasFormerKey reports whether a part of a Trigger would get another key now.

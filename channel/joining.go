@@ -241,6 +241,8 @@ func (t *task) handIn(s *flow.Step) outcome {
 		return endAs(Poisoned)
 	case host == nil:
 		return outcome{verdict: stepGone}
+	case p.Role == join.HeardRole:
+		return t.hear(host, p)
 	}
 	h := t.hops.write(s, ToReply, sidelog.Name(host, sidelog.JoinInbox), p.event)
 	h.For, h.Late = p.Key.String(), p.AwaitsAnswer()

@@ -47,6 +47,7 @@ type joinTerm struct {
 
 	reached      atomic.Pointer[inboxPosition]
 	firstAnswers sync.Map    // see queueAnswer
+	unsorted     sync.Map    // see awaitEarlierLetters
 	misplaced    atomic.Bool // a part has come that followEdits has to move
 }
 
@@ -218,7 +219,12 @@ func (j *joinTerm) receive(rec *backend.Delivery) (err error) {
 		stored := rec.Stored
 		j.queueAnswer(rec)
 		j.reached.Store(&inboxPosition{stored: stored})
-		if err := j.begin(input{sub: j.r.sub, rec: rec}); err != nil {
+		in := input{sub: j.r.sub, rec: rec}
+		if host, _ := j.host(); host != nil && host.Workflow != nil {
+			in.inbox = j
+			j.unsorted.Store(rec, time.Now())
+		}
+		if err := j.begin(in); err != nil {
 			return err
 		}
 		j.reached.Store(&inboxPosition{stored: stored, begun: time.Now()})

@@ -175,9 +175,10 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 }
 
 // End has the chosen waits end at once, for the reason join.Released or join.Dropped, and returns how many they
-// are. It does not wait for that. There are none unless this process leads.
+// are. It does not wait for that. There are none unless this process leads. A workflow's run cannot be released: its
+// task would have no output.
 func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n int, err error) {
-	if s.term == nil {
+	if s.term == nil || why == join.Released && s.Host.Workflow != nil {
 		return 0, nil
 	}
 	err = c.each(ctx, s.term, func(k join.Key) bool {

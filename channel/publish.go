@@ -110,13 +110,13 @@ func (d *Dispatcher) acceptIn(
 	r.Dedup = d.nonces.next()
 	markEntry(c, &r)
 	var ahead *headStart
-	if d.HeadStart != nil && once.Of(&r) == nil { // only a stored record may take a name
+	if d.HeadStart != nil && once.Of(&r) == nil && !isHeard(c, &r) { // only a stored record may take a name
 		ahead = d.headStart(c, e, &r)
 	}
 	start := time.Now()
 	ctx, cancel := d.horizon.limit(ctx, start, *left)
 	defer cancel()
-	err = d.append(ctx, c.LogName(), &r)
+	err = d.appendFor(ctx, c, &r)
 	switch {
 	case err == nil:
 		if len(c.Subscriptions) == 0 {
@@ -181,7 +181,7 @@ func (d *Dispatcher) publishAgain(ctx context.Context, c *Channel, r *backend.Re
 		if !backoff.Wait(ctx) {
 			return err
 		}
-		if err = d.append(ctx, c.LogName(), r); err == nil || !backend.Transient(err) {
+		if err = d.appendFor(ctx, c, r); err == nil || !backend.Transient(err) {
 			return err
 		}
 	}
@@ -374,7 +374,7 @@ func (out *writer) store(s *flow.Step, leg Leg, c *Channel, e *event.Event, extr
 	rec.Dedup = out.in.dedup(s, leg, e.Payload)
 	markEntry(c, &rec)
 	out.stored.Publishing(e.Payload)
-	return d.append(out.r.work, c.LogName(), &rec)
+	return d.appendFor(out.r.work, c, &rec)
 }
 
 // Continue returns an event from a request to c with the Context that another dispatcher has sent in the header

@@ -138,6 +138,9 @@ func (d *Dispatcher) openWaits(uid string) (unanswered, unjoined int64) {
 	if j == nil || s == nil {
 		return 0, 0
 	}
+	if s.Workflow != nil {
+		return int64(j.Runs()), 0
+	}
 	keys, _ := j.Waiting()
 	if s.Join != nil && s.Join.Host == s {
 		return 0, int64(keys)

@@ -39,7 +39,7 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		r.Progress = p
 	}
 	switch {
-	case isPart && (part.IsAnswer() || part.Role == join.AnswerRole || part.Role == join.LetterRole):
+	case isPart && (part.IsAnswer() || part.Role != "" && part.Role != join.RunRole && part.Role != join.EventRole):
 		return r, false
 	case l.held && isPart:
 		r.Waits, r.Since, r.Key = ForFlow, part.Since, part.Key.String()

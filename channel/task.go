@@ -97,6 +97,7 @@ type input struct {
 	effect  string // the key of the emit for which a workflow stores an event just now
 
 	wait  *heldWait  // the task goes on with a joined event; nil for nearly all
+	inbox *joinTerm  // set until the record, in the inbox of a workflow, is in the journal
 	ahead *headStart // set while the task has a head start, and rec is provisional; nil for nearly all
 }
 
@@ -119,6 +120,7 @@ func (t *task) run() {
 	growStack(0)
 	defer t.r.finish(t)
 	defer t.containRest()
+	defer t.in.leaveInbox()
 	ending := t.work()
 	if t.in.ahead != nil {
 		ending = t.in.endAhead(ending)

@@ -80,9 +80,6 @@ func (t *task) runWorkflow(s *flow.Step) outcome {
 	if o := t.at.beforeAttempt(s); o.verdict != undecided {
 		return o
 	}
-	if flow.ContextOf(t.at.event).Heard {
-		return t.hear(s)
-	}
 	saved := t.in.head
 	if c := t.in.wait; c != nil && c.woken != nil {
 		saved = c.woken

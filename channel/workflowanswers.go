@@ -3,6 +3,7 @@ package channel
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -155,7 +156,7 @@ func (an *answerer) tryToWake() error {
 	}
 	host := n.host(d.tables.Current())
 	if host == nil {
-		return nil // the workflow was removed, with its runs
+		return sendToRemoved(an.r.work, d.Backend, n, key, an.wakes.Answer)
 	}
 	p := answerLetter(n, key, an.wakes.Answer)
 	_, err = an.out.storePart(host, p)
@@ -197,20 +198,29 @@ func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure
 	if err != nil || note == nil || note.isOver() {
 		return err
 	}
-	p := answerLetter(note, key, failure)
-	rec := event.ToRecord(p.event)
-	rec.Header = append(rec.Header, p.Header())
-	return backend.IgnoreNotFound(n.Backend.Publish(ctx, backend.SideLog(note.Log, note.UID, sidelog.JoinInbox), &rec))
+	return sendToRemoved(ctx, n.Backend, note, key, failure)
 }
 
-// postPart stores a part in the inbox of the host s.
-func (d *Dispatcher) postPart(ctx context.Context, s *flow.Step, p *join.Part, e *event.Event) error {
-	rec, err := d.codec.Encode(ctx, s.Channel, e, p.Header())
-	if err != nil {
-		return err
+// sendToRemoved stores an answer in the inbox of a workflow without its step. A removed one finds it there if it comes back.
+func sendToRemoved(ctx context.Context, b backend.Backend, n *waitNote, key join.Key, a callers.Answer) error {
+	p := answerLetter(n, key, a)
+	publish := func() error {
+		rec := event.ToRecord(p.event)
+		rec.Header = append(rec.Header, p.Header())
+		return b.Publish(ctx, backend.SideLog(n.Log, n.UID, sidelog.JoinInbox), &rec)
 	}
-	rec.Key = ""
-	return d.sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
+	err := backend.ErrTooLarge // a payload needs the workflow's channel
+	if p.event.Payload == nil {
+		err = publish()
+	}
+	if errors.Is(err, backend.ErrTooLarge) {
+		p.event, p.Outcome, p.Reason = letterWithout(key), join.Lost, "the answer came while the workflow was removed, and was too large to be kept"
+		err = publish()
+	}
+	if gone(err) {
+		return nil // its runs were dropped
+	}
+	return err
 }
 
 // storeAnswerForRun is storeAnswer for the link of a workflow's call. The verdict alone says which answer is the first.

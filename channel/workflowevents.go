@@ -1,12 +1,14 @@
 package channel
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -14,55 +16,92 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
-// This file brings the events of a Broker to the runs that listen:
+// This file brings the events of a Broker to the runs that listen. They come through the inbox, as the answers of links
+// do, so that the leader knows which was first:
 //
-//	Broker --> the workflow's log --hear--> a part for each filter that wants it --forwardEvents--> mailboxes
-//
-// The event shares the log with those that start runs, so a backlog never puts it far ahead of its run.
+//	Broker --> the inbox --hear, for each filter that wants it--+--> the mailboxes of the runs that listen
+//	                                                            '--> it waits for a listener --forwardEvents--> mailboxes
 
-// asHeard returns an event of a Broker as it is stored for the listens of a workflow.
-func asHeard(e *event.Event) *event.Event {
-	return flow.Context{Run: flow.RunOf(e), Heard: true}.On(e)
+// heardHeaders returns the headers of a Broker's record for the listens of a workflow.
+func heardHeaders(e *event.Event) []backend.Header {
+	now := time.Now()
+	p := join.PartFor(join.KeyOf(e.Source, e.ID), join.HeardRole, join.Key{}, e.Source, e.ID, now, now)
+	return []backend.Header{p.Header()}
 }
 
-// hear hands the event at hand to the join, once for each filter that wants it.
-func (t *task) hear(s *flow.Step) outcome {
-	if t.in.ahead != nil && !t.in.hasRecord() {
+func isHeard(c *Channel, r *backend.Record) bool {
+	if !c.IsWorkflow() {
+		return false
+	}
+	p, _ := join.PartOf(r)
+	return p.Role == join.HeardRole
+}
+
+// appendFor stores a record in the log of c, or in its inbox if it is for the listens of a workflow.
+func (d *Dispatcher) appendFor(ctx context.Context, c *Channel, r *backend.Record) error {
+	if !isHeard(c, r) {
+		return d.append(ctx, c.LogName(), r)
+	}
+	s := d.tables.Current().Step(c.Subscriptions[0].UID)
+	if s == nil {
+		return nil // the workflow has just been removed
+	}
+	return d.sides.Publish(ctx, s, sidelog.JoinInbox, r)
+}
+
+// hear puts an event of the inbox into the journal.
+func (t *task) hear(s *flow.Step, heard *pendingPart) outcome {
+	j := t.r.d.joins.led(s.UID)
+	if j == nil {
 		return endAs(GivenBack)
 	}
-	parts, err := t.partsOfEvent(s)
+	parts, err := t.partsOfEvent(s, heard)
 	switch {
 	case t.r.work.Err() != nil:
 		return endAs(GivenBack)
 	case errors.Is(err, event.ErrPayloadUnavailable):
-		return outcome{verdict: storeAway}
-	case errors.Is(err, egress.ErrAnswerTooLarge):
-		return refusedAt("", 0, workflow.TooLarge("the event for a listen"))
+		return outcome{verdict: backendAway} // it stays in the inbox
 	case err != nil:
-		return refusedAt("", 0, err)
-	case len(parts) == 0:
-		return endAs(Completed)
+		t.warnOfUnheard(s, heard.event, err.Error())
 	}
-	payload.Share(t.at.event) // any number of runs may get it
-	e := flow.ContextOf(t.at.event).OnlyRun().On(t.at.event)
-	for _, p := range parts[1:] {
-		if _, err := t.out.storePart(s, &pendingPart{Part: p, event: e, host: s.UID, stored: true}); err != nil {
+	e := flow.ContextOf(heard.event).OnlyRun().On(heard.event)
+	if len(parts) > 0 {
+		payload.Share(e) // any number of runs may get it
+	}
+	for _, p := range parts {
+		pieces := []join.Piece{{Part: p, Event: e}}
+		if mailboxes := j.Listeners(p.Key); len(mailboxes) > 0 {
+			err = t.sendLetters(s, j, mailboxes, pieces)
+		} else {
+			err = t.postToJournal(s, j, &p, e)
+		}
+		if err != nil {
 			return outcome{verdict: backendAway}
 		}
 	}
-	return outcome{verdict: becamePart, part: &pendingPart{Part: parts[0], event: e, host: s.UID}}
+	if !j.holds() {
+		return endAs(GivenBack) // the next leader may have read the journal before
+	}
+	return endAs(Completed)
 }
 
-func (t *task) partsOfEvent(s *flow.Step) (parts []join.Part, _ error) {
+func (t *task) partsOfEvent(s *flow.Step, heard *pendingPart) (parts []join.Part, _ error) {
+	if s.Workflow == nil {
+		return nil, nil // another object has taken its name
+	}
 	var memory runMemory
 	memory.begin(t.r.d.Budget, t.in.charged)
 	reserved := reservation{of: &memory}
 	defer reserved.release()
-	e := t.at.event
+	e := heard.event
 	data, err := readData(t.r.work, e, workflow.MaxData, &reserved)
+	if errors.Is(err, egress.ErrAnswerTooLarge) {
+		return nil, workflow.TooLarge("the event")
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +118,7 @@ func (t *task) partsOfEvent(s *flow.Step) (parts []join.Part, _ error) {
 			if f.Correlates() {
 				until = until.Add(workflow.EarlyEvent)
 			}
-			parts = append(parts, join.PartFor(key, join.EventRole, key, e.Source, e.ID, t.in.due, until))
+			parts = append(parts, join.PartFor(key, join.EventRole, key, e.Source, e.ID, heard.Since, until))
 		}
 	}
 	return parts, nil
@@ -91,34 +130,78 @@ func (t *task) forwardEvents(s *flow.Step, whole *join.Whole) outcome {
 	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing })
 	mailboxes := c.term.Listeners(c.Key)
 	if len(mailboxes) == 0 {
-		return t.expireEvents(s, whole, events)
+		return t.expireEvents(events)
 	}
-	var all errgroup.Group
-	all.SetLimit(movesAtOnce)
-	for _, mailbox := range mailboxes {
-		all.Go(func() (err error) {
-			defer panics.AsError(&err)
-			for _, p := range events {
-				letter := join.PartFor(mailbox, join.LetterRole, c.Key, p.Event.Source, p.Event.ID, p.Since, time.Now().Add(letterWait))
-				if err := t.r.d.postPart(t.r.work, s, &letter, p.Event); err != nil && !errors.Is(err, event.ErrPayloadGone) {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	if all.Wait() != nil {
+	if t.sendLetters(s, c.term, mailboxes, events) != nil {
 		t.in.releaseParts(c.memory.charged) // the task may wait for long
 		return outcome{verdict: backendAway}
-	}
-	for i := range events {
-		t.hops.tellWoken(s, &events[i], nil)
 	}
 	return endAs(Completed)
 }
 
+// sendLetters puts events into mailboxes.
+func (t *task) sendLetters(s *flow.Step, j *joinTerm, mailboxes []join.Key, events []join.Piece) error {
+	var all errgroup.Group
+	all.SetLimit(movesAtOnce)
+	for _, mailbox := range mailboxes {
+		for _, p := range events {
+			all.Go(func() (err error) {
+				defer panics.AsError(&err)
+				letter := join.PartFor(mailbox, join.LetterRole, p.Key, p.Event.Source, p.Event.ID, p.Since, time.Now().Add(letterWait))
+				return t.postToJournal(s, j, &letter, p.Event)
+			})
+		}
+	}
+	return all.Wait()
+}
+
+// postToJournal stores an event for a run, unless it never can. Several goroutines may call it.
+func (t *task) postToJournal(s *flow.Step, j *joinTerm, p *join.Part, e *event.Event) error {
+	rec, err := t.r.d.codec.Encode(t.r.work, s.Channel, e, p.Header())
+	taken := false
+	if rec.Key = ""; err == nil {
+		taken, err = j.Post(t.r.work, p, &rec)
+	}
+	switch {
+	case refusedForGood(err):
+		t.warnOfUnheard(s, e, err.Error())
+	case err != nil:
+		return err
+	case !taken && p.Deadline.After(time.Now()):
+		t.warnOfUnheard(s, e, `too many events wait for a run: see "sidestep joins list"`)
+	}
+	return nil
+}
+
+// sortingWait limits how long a run that is to wake waits for letters that were sent earlier.
+const sortingWait = 5 * time.Second
+
+// awaitEarlierLetters has the task's wait include all letters that the inbox had before. Their tasks run side by side, so
+// a later answer could overtake an earlier event.
+func (t *task) awaitEarlierLetters() {
+	t.in.leaveInbox()
+	c, began := t.in.wait, time.Now()
+	for backoff := (sleep.Backoff{First: time.Millisecond, Max: joinTick}); time.Since(began) < sortingWait; {
+		sorted := true
+		c.term.unsorted.Range(func(_, received any) bool {
+			sorted = received.(time.Time).After(began)
+			return sorted
+		})
+		if sorted && c.term.Widen(c.Claim) || !backoff.Wait(t.r.session) {
+			return
+		}
+	}
+}
+
+func (in *input) leaveInbox() {
+	if in.inbox != nil {
+		in.inbox.unsorted.Delete(in.rec)
+		in.inbox = nil
+	}
+}
+
 // expireEvents drops the events for which no run has begun to listen in time. Later ones wait on.
-func (t *task) expireEvents(s *flow.Step, whole *join.Whole, events []join.Piece) outcome {
+func (t *task) expireEvents(events []join.Piece) outcome {
 	c := t.in.wait
 	var gone, staying []join.Part
 	for _, p := range events {
@@ -130,7 +213,6 @@ func (t *task) expireEvents(s *flow.Step, whole *join.Whole, events []join.Piece
 	}
 	switch {
 	case c.Reason != join.TimedOut || len(gone) == 0 || len(staying) == 0:
-		t.dropUnheard(s, whole)
 	case c.term.Withdraw(t.r.work, gone, staying) != nil:
 		return outcome{verdict: backendAway}
 	default:
@@ -139,10 +221,8 @@ func (t *task) expireEvents(s *flow.Step, whole *join.Whole, events []join.Piece
 	return endAs(Completed)
 }
 
-// dropUnheard reports events or letters that no run gets.
-func (t *task) dropUnheard(s *flow.Step, whole *join.Whole) {
-	if t.in.wait.Reason == join.Full && t.r.d.joins.mayWarn(s.UID) {
-		t.r.d.Logger.Warn("events for the listens of a workflow are dropped, as too many wait for a run: see \"sidestep joins list\"",
-			"subscription", s.FullName(), "event", whole.First.Event.ID, "source", whole.First.Event.Source, "log", sidelog.Name(s, sidelog.JoinJournal))
+func (t *task) warnOfUnheard(s *flow.Step, e *event.Event, why string) {
+	if t.r.d.joins.mayWarn(s.UID) {
+		t.r.d.Logger.Warn("events for the listens of a workflow are dropped", "subscription", s.FullName(), "event", e.ID, "source", e.Source, "reason", why)
 	}
 }

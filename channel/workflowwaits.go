@@ -123,7 +123,7 @@ func triedBefore(e *event.Event) (tried flow.Tried) {
 // endWorkflowWait returns the outcome of a wait at the workflow s whose parts have a Role.
 func (t *task) endWorkflowWait(s *flow.Step, whole *join.Whole) outcome {
 	c := t.in.wait
-	if c.late = true; whole.First.Role == join.EventRole { // late: the parts go on as they are, with their payloads
+	if whole.First.Role == join.EventRole {
 		return t.forwardEvents(s, whole)
 	}
 	var run *join.Piece
@@ -133,7 +133,6 @@ func (t *task) endWorkflowWait(s *flow.Step, whole *join.Whole) outcome {
 		}
 	}
 	if run == nil {
-		t.dropUnheard(s, whole)
 		return endAs(Completed) // the run has ended without them
 	}
 	e := run.Event.With(event.Attribute{Name: wakesAttribute, Value: strconv.Itoa(wakesOf(run.Event) + 1)})
@@ -158,15 +157,11 @@ func (t *task) endWorkflowWait(s *flow.Step, whole *join.Whole) outcome {
 			if e = woken; c.from.part == nil || c.from.part.Role != join.RunRole || c.from.part.inInbox {
 				c.woken = e // else the run has found a letter before it was stored
 			}
-			t.hops.tellWoken(s, run, e)
+			t.hops.tellJoined(s, &join.Whole{First: *run, Pieces: []join.Piece{*run}}, e)
 		}
 	}
+	c.late = o.verdict == failed // the dead letter has the run's payload
 	return o.at(s, place{event: e, travel: Stored})
-}
-
-// tellWoken tells the observer that a run has left its mailbox, so that a history can follow it.
-func (rep *reporter) tellWoken(s *flow.Step, run *join.Piece, e *event.Event) {
-	rep.tellJoined(s, &join.Whole{First: *run, Pieces: []join.Piece{*run}}, e)
 }
 
 // wake returns the stored run e with the letters of its mailbox.

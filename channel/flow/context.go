@@ -30,8 +30,6 @@ type Context struct {
 	ChosenAt string
 	// Returns say where the event goes on after the flows that are steps of others.
 	Returns Returns
-	// Heard: the event is for the listens of a workflow, and starts no run.
-	Heard bool
 	// Unverified stands in for all other fields but Run if they cannot be trusted; nil for nearly all.
 	Unverified *Unverified
 }
@@ -167,9 +165,6 @@ func (c *Context) encode(scope string) string {
 	if c.Caller.Workflow {
 		values.Set("workflow", "1")
 	}
-	if c.Heard {
-		values.Set("heard", "1")
-	}
 	return values.Encode()
 }
 
@@ -219,7 +214,7 @@ func (s *Signer) ParseContext(value string, e *event.Event, scope string) (Conte
 	for name, text := range c.fields() {
 		*text = values.Get(name)
 	}
-	c.Caller.Named, c.Caller.Workflow, c.Heard = values.Has("named"), values.Has("workflow"), values.Has("heard")
+	c.Caller.Named, c.Caller.Workflow = values.Has("named"), values.Has("workflow")
 	c.Run, _ = parseRun(values.Get("run")) // without one, the event begins a run
 	return c, nil
 }

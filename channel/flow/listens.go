@@ -9,7 +9,7 @@ import (
 )
 
 // Listen is a filter with which the runs of a Workflow wait for events of its Broker. The Broker stores such events in the
-// workflow's own channel, with Context.Heard: no Trigger is needed.
+// inbox of the workflow's join: no Trigger is needed.
 type Listen struct {
 	// Filter and Attributes are the Text and Attributes of a workflow.Filter.
 	Filter     string            `json:"filter"`

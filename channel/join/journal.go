@@ -176,11 +176,24 @@ func (j *Journal) store(ctx context.Context, r *backend.Record) error {
 
 // add is called with j.mu held.
 func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
+	switch ended, full := j.insert(p, r); {
+	case ended:
+		return nil, true
+	case full:
+		return &Claim{Key: p.Key, Reason: Full, parts: []claimedPart{{id: p.ID, size: sizeOf(r), record: r}}}, false
+	case j.x.isDueAtOnce(p.Key):
+		return j.x.claim(p.Key), false
+	}
+	return nil, false
+}
+
+// insert puts a part into the index, unless it has gone on or there is no room. It is called with j.mu held.
+func (j *Journal) insert(p *Part, r *backend.Record) (ended, full bool) {
 	switch {
 	case j.x.hasEnded(p.Key, p.ID):
-		return nil, true
+		return true, false
 	case j.x.find(p.Key, p.ID) == 0 && !j.x.hasRoom(p, j.Budget()):
-		return &Claim{Key: p.Key, Reason: Full, parts: []claimedPart{{id: p.ID, size: sizeOf(r), record: r}}}, false
+		return false, true
 	}
 	if h := j.x.insert(p, sizeOf(r), time.Now()); j.x.at(h).place == 0 {
 		j.x.cached[h] = r
@@ -190,10 +203,7 @@ func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
 			j.wakeIfDue(early)
 		}
 	}
-	if j.x.isDueAtOnce(p.Key) {
-		return j.x.claim(p.Key), false
-	}
-	return nil, false
+	return false, false
 }
 
 func (j *Journal) append(ctx context.Context, r *backend.Record) error {

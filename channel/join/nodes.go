@@ -31,6 +31,8 @@ type nodes struct {
 	made   handle // the highest that was handed out
 	free   handle // a list
 	used   int
+	// inFirstSlot are the used ones of slot 0.
+	inFirstSlot int
 
 	// table has the first nodes, each at the hash of its key or in the next free slot behind that.
 	table []handle
@@ -52,13 +54,17 @@ func (s *nodes) add(n node) handle {
 		}
 	}
 	*s.at(h) = n
-	s.used++
+	if s.used++; n.id.Slot() == 0 {
+		s.inFirstSlot++
+	}
 	return h
 }
 
 // remove frees a node that is in no list. With the last one the memory of a peak goes back.
 func (s *nodes) remove(h handle) {
-	s.at(h).next, s.free = s.free, h
+	if s.at(h).next, s.free = s.free, h; s.at(h).id.Slot() == 0 {
+		s.inFirstSlot--
+	}
 	if s.used--; s.used == 0 && len(s.chunks) > 1 {
 		*s = nodes{}
 	}

@@ -2,10 +2,13 @@ package join
 
 import (
 	"container/heap"
+	"context"
 	"iter"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
 // A workflow's run may wait for several things at once. So it waits under a key of its own, its mailbox, and all that
@@ -26,6 +29,7 @@ const (
 	AnswerRole Role = "answer" // in a mailbox
 	LetterRole Role = "letter" // an event in a mailbox
 	EventRole  Role = "event"  // that waits for a listener
+	HeardRole  Role = "heard"  // an event in the inbox, whose keys are not known yet
 )
 
 // RoleNames are the names of the slots of parts with a Role.
@@ -157,4 +161,45 @@ func (j *Journal) Listeners(k Key) (mailboxes []Key) {
 		mailboxes = append(mailboxes, l.mailbox)
 	}
 	return mailboxes
+}
+
+// Post is Add for a caller that wants no Claim: a wait that the part ends is Due. It reports false if there is no room.
+func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken bool, _ error) {
+	j.mu.Lock()
+	ended, full := j.insert(p, r)
+	j.mu.Unlock()
+	if ended || full {
+		return ended, nil
+	}
+	err := j.store(ctx, r)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.wakeIfDue(p.Key)
+	return true, err
+}
+
+// Widen adds the parts to a claim that have come since it was made. It reports false, and adds none, while events for a run
+// of the claim have yet to be sent to its mailbox.
+func (j *Journal) Widen(c *Claim) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.x.claims[c.Key] != c {
+		return true
+	}
+	for h := range j.x.partsOf(c.Key) {
+		for _, l := range j.x.listeners.ofPart[h] {
+			if j.x.first(l.event) != 0 {
+				return false
+			}
+		}
+	}
+	c.parts = j.x.snapshot(c.Key).parts
+	return true
+}
+
+// Runs returns how many runs are in their mailboxes, if the journal is a workflow's.
+func (j *Journal) Runs() int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.x.inFirstSlot
 }

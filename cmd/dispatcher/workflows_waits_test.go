@@ -189,6 +189,57 @@ func TestWorkflowsWaitForEventsAnswersAndFlows(t *testing.T) {
 	i.awaitNoRunOfItsOwn(t)
 }
 
+func TestTheEventOrAnswerThatWasSentFirstDecides(t *testing.T) {
+	t.Parallel()
+	a := startApprover(t)
+	inner := workflowYAML("inner", "", "do: [a: {"+a.asks("inner", "1h")+"}]") + configYAML("  dispatch: 'drainOnDelete: 1s'\n")
+	files := inner + newsBroker + workflowYAML("outer", "", "do: [a: {run: {workflow: {namespace: default, name: inner, version: 1.0.0}}}]") +
+		workflowYAML("order", inNews, "do: [a: {fork: {compete: true, branches: [b: {"+a.asks("{id}", "1h")+"}, c: {"+listensFor("cancel")+"}]}}]")
+	i := install(t, files, "")
+	i.start(t)
+	api := adminapi.Client{URL: "http://" + i.admin}
+	names := []string{"order0", "order1", "order2", "order3"}
+	for _, name := range names {
+		i.startRun(t, "order", name, `{"id":"`+name+`"}`)
+		i.awaitMailbox(t, name)
+	}
+	if _, err := api.Pause(t.Context(), adminapi.Choice{All: true}); err != nil {
+		t.Fatal(err)
+	}
+	for n, name := range names {
+		if n%2 == 0 {
+			i.announce(t, "cancel", name, "1")
+		}
+		ask(http.MethodPost, a.link(t, name)+"?answer=yes", nil)
+		i.announce(t, "cancel", name, "22")
+	}
+	if _, err := api.Resume(t.Context(), adminapi.Choice{All: true}); err != nil {
+		t.Fatal(err)
+	}
+	for n, name := range names {
+		i.wantOutput(t, name, []string{"[1]", `{"answer":"yes"}`}[n%2])
+	}
+
+	// The answer of an inner workflow waits for a caller that is removed.
+	i.startRun(t, "outer", "outer", "{}")
+	await.For(t, "both runs to wait", func() bool {
+		runs, _ := api.Runs(t.Context(), adminapi.Choice{ID: "outer"}, false)
+		return len(runs) == 2 && runs[0].Reason == adminapi.ForAnswer && runs[1].Reason == adminapi.ForAnswer
+	})
+	i.configure(t, inner)
+	await.For(t, "the outer workflow to be held", func() bool {
+		joins, err := api.Joins(t.Context(), adminapi.WaitChoice{})
+		return err == nil && !slices.ContainsFunc(joins, func(j adminapi.Join) bool { return j.Name == "outer" })
+	})
+	wantLinkStatus(t, a.link(t, "inner"), "5", http.StatusAccepted)
+	await.For(t, "the inner run to end", func() bool {
+		runs, err := api.Runs(t.Context(), adminapi.Choice{Channel: "inner"}, false)
+		return err == nil && len(runs) == 0
+	})
+	i.configure(t, files)
+	i.wantOutput(t, "outer", "5")
+}
+
 // awaitNoRunOfItsOwn waits until nothing is stored but dead letters, and events that may be early for some run.
 func (i *installation) awaitNoRunOfItsOwn(t *testing.T) {
 	t.Helper()

@@ -154,7 +154,7 @@ func (t forkTask) resume(at *activation) (*value, error) {
 // firstSuccess returns the output of the first branch that succeeds, or the error of the last one that fails.
 func (t forkTask) firstSuccess(at *activation) (*value, error) {
 	branches, competing := at.frame.Children, at.scope
-	competing.guarded = true
+	competing.competes = true
 	for i, branch := range branches {
 		if branch.Lost {
 			continue

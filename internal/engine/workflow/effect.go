@@ -90,6 +90,8 @@ func (b effectBody) resume(at *activation) (*value, error) {
 	}
 	if f.effect == nil {
 		e := &Effect{Key: at.scope.key, Task: at.scope.task, Guarded: at.scope.guarded, Once: at.scope.once, frame: f, task: b.task}
+		// A call that answers late may have days, and must not lose to a rival for a moment's outage.
+		e.Guarded = e.Guarded || at.scope.competes && at.task.answersWithin == 0
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {
 			e.Key += "#" + strconv.Itoa(f.Asked)
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -162,6 +163,9 @@ func (c *compiler) listenTask(task node) body {
 		for _, correlation := range filter.get("correlate").members() {
 			if correlation.isObject() && !correlation.get("expect").given {
 				correlation.problem("without expect is not supported: give the value that this run waits for, such as ${ .id }")
+			}
+			if text, _ := correlation.get("expect").data.(string); !isExpression(text) && strings.IndexAny(text, ".$") == 0 {
+				correlation.get("expect").problem("would be taken as a text; write ${ %.60s }", text)
 			}
 			expect = append(expect, c.template(correlation.get("expect")))
 		}

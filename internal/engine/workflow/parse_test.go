@@ -25,6 +25,7 @@ var mistakes = []struct{ text, want string }{
 	{"do:\n- a: {listen: {to: {any: [], until: 'true'}}}", `line 3: do[0].a.listen.to.until: is not supported: put the listen into a for, or lead back to it with then`},
 	{"do:\n- a: {listen: {to: {one: {with: {type: t}, correlate: {id: {from: .id}}}}}}", `line 3: do[0].a.listen.to.one.correlate.id: without expect is not supported: give the value that this run waits for, such as ${ .id }`},
 	{"do:\n- a: {listen: {to: {one: {with: {data: '${ . == $input }'}}}}}", `line 3: do[0].a.listen.to.one.with.data: cannot use $input, as it sees only the event; compare with the run's data in correlate.expect`},
+	{"do:\n- a: {listen: {to: {one: {with: {type: t}, correlate: {id: {from: .id, expect: .id}}}}}}", `line 3: do[0].a.listen.to.one.correlate.id.expect: would be taken as a text; write ${ .id }`},
 	{"do:\n- a: {wait: PT1S, metadata: {sidestep.dev/answers-within: 1h}}", `line 3: do[0].a.metadata.sidestep.dev/answers-within: is only for call: http, openapi and event`},
 	{"do:\n- a: {run: {workflow: {namespace: other, name: b}}}", `line 3: do[0].a.run.workflow.namespace: is not supported: name a workflow of another namespace as a target, and use call: event`},
 	{"do:\n- a: {fork: {branches: [b: {wait: PT1S, metadata: {sidestep.dev/repeatable: 'false'}}]}}", `cannot run beside others`},

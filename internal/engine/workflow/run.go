@@ -118,7 +118,8 @@ type scope struct {
 	key       string
 	task      string // the path
 	variables *variable
-	guarded   bool // a try or a competition deals with its failures
+	guarded   bool // a try deals with its failures
+	competes  bool // another branch may make up for them
 	once      bool // it must not be repeated
 }
 

@@ -35,6 +35,8 @@ type Join struct {
 	Continues bool `json:"continues,omitempty"`
 	// AnswersWithin is set for a step that answers late. Its waits have two parts, the event and the answer.
 	AnswersWithin time.Duration `json:"answersWithinNs,omitempty"`
+	// Workflow: the waits are a workflow's runs, and the answers and events that wait for a run.
+	Workflow bool `json:"workflow,omitempty"`
 	// Leads: the process that was asked knows the waits. Unknown: it does not, and there may be some.
 	Leads   bool `json:"leads,omitempty"`
 	Unknown bool `json:"unknown,omitempty"`

@@ -74,6 +74,9 @@ func (a *app) joinsListCommand() *cobra.Command {
 
 func (a *app) printJoin(j *adminapi.Join) {
 	s, what := a.screen, "was removed"
+	if j.Workflow {
+		what = "is a workflow"
+	}
 	if j.AnswersWithin > 0 {
 		if what = "answers within " + terminal.Age(j.AnswersWithin); j.Flow != "" && j.Within == 0 {
 			what = "in " + path.Base(j.Flow) + " " + what

@@ -94,6 +94,7 @@ func joinOf(s *channel.JoinStatus) adminapi.Join {
 	host := s.Host
 	j := adminapi.Join{
 		Channel: host.Channel.LogName(), Subscription: host.FullName(), Name: host.Name, Leads: s.Leads, Unknown: s.Unknown, Keys: s.Keys,
+		Workflow: host.Workflow != nil,
 	}
 	if j.Flow, _ = flowOf(host.Channel, host.Subscription); host.IsBranch() {
 		j.Name = path.Base(j.Flow)
@@ -111,7 +112,7 @@ func joinOf(s *channel.JoinStatus) adminapi.Join {
 
 func waitOf(w *join.Whole, host *flow.Step, step string) adminapi.Wait {
 	out := adminapi.Wait{Key: w.First.Key.String(), ID: w.First.Subject, Since: w.First.Since.UTC(), Until: w.First.Deadline.UTC()}
-	if id := flow.RunOf(w.First.Event).ID; id != out.ID && w.First.IsOfOneRun() && !w.First.IsAnswer() {
+	if id := flow.RunOf(w.First.Event).ID; id != out.ID && (w.First.IsOfOneRun() && !w.First.IsAnswer() || w.First.Role == join.RunRole) {
 		out.RunID = id
 	}
 	if w.IsLateAnswer() {

@@ -77,6 +77,7 @@ interface Join {
   withinNs?: number
   continues?: boolean
   answersWithinNs?: number
+  workflow?: boolean
   unknown?: boolean
   keys: number
   waits?: Wait[]

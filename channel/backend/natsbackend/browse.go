@@ -1,7 +1,6 @@
 package natsbackend
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,8 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -24,7 +21,7 @@ import (
 //	sequences  41 42 43 44 45 46 47 48      requested from 41, 42, 43 and 44 at once
 //	records    a     b        c     d       answers: a, b, b and c; the next request is from 47 on
 //
-// An embedded server returns many records a request.
+// The store of an embedded server is read without requests.
 const (
 	// browseMost limits how many records are requested at once, browseBatch how many from an embedded server.
 	// The number grows only while the records of a round have less than browseBytes together.
@@ -133,14 +130,14 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, most i
 	return records, nil
 }
 
-// embeddedFrom is recordsFrom for an embedded server. Only long reads go past its protocol.
+// embeddedFrom is recordsFrom for an embedded server. If its store cannot be read, the server is asked, and says why.
 func (b *Backend) embeddedFrom(ctx context.Context, e *entry, from uint64, most int) ([]*backend.Delivery, error) {
-	if most >= browseMost && ctx.Err() == nil {
+	if ctx.Err() == nil && b.nc.IsConnected() {
 		if found, err := b.storedFrom(e, from, most); err == nil {
 			return found, nil
 		}
 	}
-	return b.batchFrom(ctx, e, from, most)
+	return b.recordsFrom(ctx, e, from, min(most, browseMost))
 }
 
 // storedFrom reads records from the store of the embedded server.
@@ -162,77 +159,6 @@ func (b *Backend) storedFrom(e *entry, from uint64, most int) (found []*backend.
 		return len(found) < most && size < browseBytes
 	})
 	return found, err
-}
-
-// batchFrom asks an embedded server for many records at once (NATS ADR-31).
-func (b *Backend) batchFrom(ctx context.Context, e *entry, from uint64, most int) ([]*backend.Delivery, error) {
-	limited, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
-	defer cancel()
-	inbox := b.nc.NewInbox() + batchSuffix
-	// Room for the batch and its end. SubscribeSync would allocate half a megabyte for each request.
-	answers := make(chan *nats.Msg, most+1)
-	sub, err := b.nc.ChanSubscribe(inbox, answers)
-	if err != nil {
-		return nil, sendError(err)
-	}
-	defer func() { _ = sub.Unsubscribe() }() // it fails only if the connection is closed
-	question := fmt.Appendf(nil, `{"seq":%d,"next_by_subj":%q,"batch":%d,"max_bytes":%d}`, from, e.subject, most, browseBytes)
-	if err := b.nc.PublishRequest(b.config.api()+".DIRECT.GET."+b.names.shardStream(e.shard), inbox, question); err != nil {
-		return nil, sendError(err)
-	}
-	var found []*backend.Delivery
-	for {
-		var m *nats.Msg
-		select {
-		case m = <-answers:
-		case <-limited.Done():
-			return nil, adminError("read records", limited.Err())
-		}
-		line, _, _ := bytes.Cut(m.Data, []byte(newline)) // wire has left the headers in the payload
-		status := bytes.TrimSpace(bytes.TrimPrefix(line, []byte("NATS/1.0")))
-		switch string(status[:min(len(status), 3)]) {
-		case "503": // there is no stream, or an older release made it, without AllowDirect
-			return b.recordsFrom(ctx, e, from, min(most, browseMost))
-		case "":
-			d, err := browsed(e, m.Data)
-			if err != nil {
-				return nil, err
-			}
-			found = append(found, d)
-		case "204", "404": // the end of the batch, or no record
-			return found, nil
-		default:
-			return nil, fmt.Errorf("read records: status %s: %w", status, backend.ErrUnavailable)
-		}
-	}
-}
-
-// browsed decodes a record of a batch. The server puts its sequence and time among the headers.
-func browsed(e *entry, message []byte) (*backend.Delivery, error) {
-	headers, data, _ := bytes.Cut(message, []byte("\r\n\r\n"))
-	sequence, err := strconv.ParseUint(lastValue(headers, "\n"+jetstream.SequenceHeader+":"), 10, 64)
-	if err != nil {
-		return nil, fmt.Errorf("read a record without its place: %w", errors.Join(err, backend.ErrUnavailable))
-	}
-	stored, err := time.Parse(time.RFC3339Nano, lastValue(headers, "\n"+jetstream.TimeStampHeaer+":"))
-	if err != nil {
-		return nil, fmt.Errorf("read a record without its time: %w", errors.Join(err, backend.ErrUnavailable))
-	}
-	d := &backend.Delivery{Incarnation: e.Incarnation, Offset: sequence, Stored: stored}
-	if decodeMessage(message, true, &d.Record) != nil {
-		d.Record = backend.Record{Data: data} // as Receive returns it
-	}
-	return d, nil
-}
-
-// lastValue returns the rest of the last line of a header block that has a prefix, or "".
-func lastValue(headers []byte, prefix string) string {
-	at := bytes.LastIndex(headers, []byte(prefix))
-	if at < 0 {
-		return ""
-	}
-	value, _, _ := bytes.Cut(headers[at+len(prefix):], []byte(newline))
-	return string(bytes.TrimSpace(value))
 }
 
 // nextRecord returns the first record of a log from a sequence on, or nil.

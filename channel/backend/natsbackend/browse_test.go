@@ -4,13 +4,15 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/nats-io/nats-server/v2/server"
+
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
 // To see a few records costs the server as much in a log of any length.
 func TestTheFirstRecordsOfALongLogTakeAsFewRequests(t *testing.T) {
 	t.Parallel()
-	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
+	b := connectTo(t, Config{URL: startListening(t, server.Options{})})
 	log := makeLog(t, b, false, "g")
 	var asked [2]uint64
 	for i, length := range []int{30, 300} {
@@ -38,10 +40,10 @@ func TestTheFirstRecordsOfALongLogTakeAsFewRequests(t *testing.T) {
 	}
 }
 
-// An older release has made the stream, and nothing has changed it since.
-func TestAStreamOfAnOlderReleaseCanBeBrowsed(t *testing.T) {
+// Only a store in files can be read without requests.
+func TestAnEmbeddedStreamInMemoryCanBeBrowsed(t *testing.T) {
 	t.Parallel()
-	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
+	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), Memory: true})
 	side := backend.SideLog(makeLog(t, b, false, "g"), "g", "dead-letters")
 	if err := backend.EnsureSideLog(ctxOf(t), b, side); err != nil {
 		t.Fatal(err)
@@ -49,15 +51,6 @@ func TestAStreamOfAnOlderReleaseCanBeBrowsed(t *testing.T) {
 	const records = 100
 	for range records {
 		publish(t, b, side, "x")
-	}
-	stream, err := b.js.Stream(ctxOf(t), b.names.shardStream(b.names.shardOf(side)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	config := stream.CachedInfo().Config
-	config.AllowDirect = false
-	if _, err := b.js.UpdateStream(ctxOf(t), config); err != nil {
-		t.Fatal(err)
 	}
 	shown := 0
 	if err := b.Browse(ctxOf(t), side, backend.Position{}, func(*backend.Delivery) bool { shown++; return true }); err != nil || shown != records {

@@ -37,9 +37,9 @@ func TestTheEmbeddedServersStoreShowsWhatItsProtocolDoes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := b.batchFrom(t.Context(), &e, 1, browseBatch)
+	want, err := b.recordsFrom(t.Context(), &e, 1, browseMost)
 	if err != nil || len(want) != 9 {
-		t.Fatalf("a batch has %d records: %v", len(want), err)
+		t.Fatalf("the protocol shows %d records: %v", len(want), err)
 	}
 	if got, err := b.storedFrom(&e, 1, browseBatch); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("the store has %+v, %v; want %+v", got, err, want)

@@ -344,11 +344,11 @@ func (s *shard) note(ctx context.Context) error {
 }
 
 // outdated reports whether a stream was made by a server of before 2.11, which knew no TTL,
-// with other bounds, or by a release that did not browse.
+// or with other bounds.
 func (s *shard) outdated(stream jetstream.Stream) bool {
 	is := &stream.CachedInfo().Config
 	return !is.AllowMsgTTL && s.b.catalog.forgets.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||
-		max(0, is.MaxMsgsPerSubject) != max(0, s.b.config.MaxRecordsPerLog) || s.b.config.Server != nil && !is.AllowDirect
+		max(0, is.MaxMsgsPerSubject) != max(0, s.b.config.MaxRecordsPerLog)
 }
 
 func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
@@ -365,8 +365,6 @@ func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
 		AllowMsgTTL: true,
 		Replicas:    c.Replicas,
 		MaxBytes:    s.b.maxBytes,
-		// For Browse. At other servers it would need one more permission.
-		AllowDirect: c.Server != nil,
 	}
 	if c.Memory {
 		sc.Storage = jetstream.MemoryStorage

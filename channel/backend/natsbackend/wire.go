@@ -47,8 +47,6 @@ const (
 	// mark sets apart the subjects and replies that wire changes. No subject
 	// of ours, of the broker or of the library holds it.
 	mark = '|'
-	// batchSuffix ends the inboxes that get batches of records. Their statuses are changed like records.
-	batchSuffix = "_records"
 	// maxLine bounds a line that announces a message (the server's default for max_control_line is 4
 	// KiB), and wireRead is the smallest buffer that Read uses.
 	maxLine  = 8 << 10
@@ -166,7 +164,7 @@ func unhead(line []byte) {
 	size := lastField(bytes.TrimRight(line[:total], " "))
 	reply := line[:size]
 	reply = reply[lastField(bytes.TrimRight(reply, " ")):]
-	if !bytes.HasPrefix(line, []byte("HMSG ")) || !bytes.HasPrefix(reply, ackPrefix) && !bytes.Contains(line, []byte(batchSuffix+" ")) {
+	if !bytes.HasPrefix(line, []byte("HMSG ")) || !bytes.HasPrefix(reply, ackPrefix) {
 		return
 	}
 	for i := size; i < total; i++ {

@@ -122,9 +122,6 @@ func (u *Upload) WaitsForClient(since time.Time) bool {
 	return false
 }
 
-// GaveWay reports whether the upload was ended because others needed its memory.
-func (u *Upload) GaveWay() bool { return u.clientSince.Load() == gaveWay }
-
 // End gives back all of u's bytes.
 func (u *Upload) End() {
 	b := u.budget

@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// A direct get copies the headers of a message six times, to add six of its own. That is most of the time that reading
-// a long log takes.
+// A client's quickest way, a direct get, copies the headers of a message six times, to add six of its own. That is
+// most of the time that reading a long log so takes.
 
 // Message is a stored message. Bytes begin with its header block if it is Headed.
 type Message struct {

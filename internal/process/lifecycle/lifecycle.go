@@ -70,6 +70,3 @@ func (s State) Next(f Facts) State {
 	}
 	return Held
 }
-
-// Served reports whether events are delivered.
-func (s State) Served() bool { return s == Active || s == Draining }

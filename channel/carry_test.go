@@ -82,6 +82,9 @@ func TestCarriedAttributesReachEveryStepAndAStepsOwnWins(t *testing.T) {
 
 // The payload outlives its record, and several times its own time to live.
 func TestTheLinkToTheOriginIsValidAfterARedriveAndInAReplay(t *testing.T) {
+	if raceEnabled {
+		t.Skip(daysOfTicks)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)
 		defer w.stop()

@@ -13,6 +13,9 @@ import (
 )
 
 func TestALargePartKeepsItsPayloadWhileItWaitsOrIsNamedAsLost(t *testing.T) {
+	if raceEnabled {
+		t.Skip(daysOfTicks)
+	}
 	data := randomBytes(1, 100*threshold)
 	for want, meanwhile := range map[string]func(*payloadWorld) error{
 		"arrived": func(*payloadWorld) error { return nil },

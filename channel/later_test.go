@@ -18,6 +18,9 @@ func at(id string, later time.Duration) *event.Event {
 }
 
 func TestEventsAreDeliveredWhenTheyAreToBe(t *testing.T) {
+	if raceEnabled {
+		t.Skip(daysOfTicks)
+	}
 	bubble(t, "", func(t *testing.T) {
 		w := newWorld(t, func(c *channel.Config) { c.Window = 16 })
 		defer w.stop()

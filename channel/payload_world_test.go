@@ -367,6 +367,9 @@ func TestPayloadHandedOverByReferenceIsSweptAfterItsLinkAndNotBefore(t *testing.
 
 // A record that waits for days is renewed when it moves on, and kept until then.
 func TestPayloadOutlivesItsTimeWhileARecordRefersToIt(t *testing.T) {
+	if raceEnabled {
+		t.Skip(daysOfTicks)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)
 		defer w.stop()

@@ -28,8 +28,11 @@ import (
 // SIDESTEP_SEEDS=N the first N.
 const (
 	seeds      = 2_000
-	seedsShort = 300 // also with the race detector, which makes one take twenty times as long
+	seedsShort = 300
 )
+
+// daysOfTicks is why a test leaves the race detector out.
+const daysOfTicks = "its simulated days are millions of ticks: hack/test-without-race runs it"
 
 // TestNoEventIsLostInAnySimulatedHistory runs seeded histories in simulated
 // time: sequences of random shape, steps that fail, hang and answer late, pods
@@ -94,6 +97,10 @@ func simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
 		seed := number("SIDESTEP_SEED", 0)
 		synctest.Test(t, func(t *testing.T) { history(t, seed) })
 		return
+	}
+	if raceEnabled {
+		// A history takes twenty times as long, and hack/test-without-race runs the rest.
+		n = max(n/5, min(n, 8))
 	}
 	n = number("SIDESTEP_SEEDS", n)
 	workers := uint64(runtime.GOMAXPROCS(0))

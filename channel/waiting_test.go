@@ -214,6 +214,9 @@ func TestEventsOfAKeyWaitBehindOneThatWaits(t *testing.T) {
 
 // What is stored for an event that waits lives as long as it does.
 func TestAPayloadLivesAsLongAsItsEventWaits(t *testing.T) {
+	if raceEnabled {
+		t.Skip(daysOfTicks)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)
 		defer w.stop()

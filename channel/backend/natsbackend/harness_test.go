@@ -21,6 +21,9 @@ func TestLateGroups(t *testing.T) { backendtest.Run(t, embedded(true)) }
 
 // TestQuietLogs is that with logs whose subjects come with the first record.
 func TestQuietLogs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs the whole suite once more")
+	}
 	backendtest.Run(t, func(t testing.TB) backendtest.Harness {
 		h := embedded(false)(t)
 		connect := h.Connect
@@ -61,6 +64,9 @@ func TestExternal(t *testing.T) {
 
 // TestPartitions is that for partitions of logs.
 func TestPartitions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs the whole suite once more")
+	}
 	backendtest.Run(t, backendtest.Partitions(newExternal))
 }
 

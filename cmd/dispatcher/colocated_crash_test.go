@@ -38,7 +38,7 @@ type localPod struct {
 func sidecarBinary(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "sidecar")
-	if out, err := exec.Command("go", "build", "-o", path, "../sidecar").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-ldflags=-w", "-o", path, "../sidecar").CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
 	return path

@@ -52,7 +52,7 @@ func dispatcherBinary(t testing.TB) string {
 			return
 		}
 		built.path = filepath.Join(built.dir, "dispatcher")
-		out, err := exec.Command("go", "build", "-o", built.path, ".").CombinedOutput()
+		out, err := exec.Command("go", "build", "-ldflags=-w", "-o", built.path, ".").CombinedOutput()
 		if err != nil {
 			built.err = fmt.Errorf("go build: %w\n%s", err, out)
 		}

@@ -119,7 +119,7 @@ func readersPrograms(t *testing.T) string {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	compile := exec.Command("go", "build", "-tags", "lean", "-o", dir+"/", "./cmd/dispatcher", "./config/samples/steps")
+	compile := exec.Command("go", "build", "-ldflags=-w", "-tags", "lean", "-o", dir+"/", "./cmd/dispatcher", "./config/samples/steps")
 	compile.Dir = "../.."
 	if out, err := compile.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

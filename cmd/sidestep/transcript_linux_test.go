@@ -43,7 +43,7 @@ var build = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	compile := exec.Command("go", "build", "-tags", "nocluster", "-o", dir+"/", "./cmd/dispatcher", "./cmd/sidestep", "./cmd/sidecar")
+	compile := exec.Command("go", "build", "-ldflags=-w", "-tags", "nocluster", "-o", dir+"/", "./cmd/dispatcher", "./cmd/sidestep", "./cmd/sidecar")
 	compile.Dir = "../.."
 	if out, err := compile.CombinedOutput(); err != nil {
 		return dir, fmt.Errorf("%w\n%s", err, out)

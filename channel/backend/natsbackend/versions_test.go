@@ -29,7 +29,7 @@ var buildOld = sync.OnceValues(func() (string, error) {
 		cache = os.TempDir()
 	}
 	program := filepath.Join(cache, "sidestep", "nats210")
-	cmd := exec.Command("go", "build", "-o", program, ".")
+	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", program, ".")
 	cmd.Dir = filepath.Join("..", "..", "..", "hack", "nats210")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w\n%s", cmd.Dir, err, out)

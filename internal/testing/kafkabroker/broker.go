@@ -23,6 +23,8 @@ type Options struct {
 	Secure *Secure
 	// Detached brokers outlive the process that started them.
 	Detached bool
+	// ShortLived brokers do without Java's optimizing compiler, which costs more than it saves in a test.
+	ShortLived bool
 	// Properties are added to the broker's configuration.
 	Properties map[string]string
 }
@@ -37,6 +39,7 @@ type Broker struct {
 	classpath  string
 	properties string
 	detached   bool
+	shortLived bool
 	secure     *Secure
 
 	mu   sync.Mutex
@@ -54,7 +57,7 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Broker{dir: o.Dir, classpath: filepath.Join(folder, "*"), detached: o.Detached, secure: o.Secure}
+	b := &Broker{dir: o.Dir, classpath: filepath.Join(folder, "*"), detached: o.Detached, shortLived: o.ShortLived, secure: o.Secure}
 	var addresses [3]string
 	for i := range addresses {
 		if addresses[i], err = freeport.Address(); err != nil {
@@ -113,7 +116,11 @@ func (b *Broker) start(ctx context.Context) error {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.Command("java", b.java("-Xms128m", "-Xmx768m", "-XX:+UseSerialGC", "kafka.Kafka", b.properties)...)
+	args := []string{"-Xms128m", "-Xmx768m", "-XX:+UseSerialGC"}
+	if b.shortLived {
+		args = append(args, "-XX:TieredStopAtLevel=1")
+	}
+	cmd := exec.Command("java", b.java(append(args, "kafka.Kafka", b.properties)...)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = childAttr(b.detached)
 	if err := cmd.Start(); err != nil {

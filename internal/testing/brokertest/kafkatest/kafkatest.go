@@ -73,7 +73,7 @@ func Shared(t testing.TB) *Broker {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		shared.broker, shared.err = kafkabroker.Start(ctx, kafkabroker.Options{Dir: shared.dir})
+		shared.broker, shared.err = kafkabroker.Start(ctx, kafkabroker.Options{Dir: shared.dir, ShortLived: true})
 		shared.note = "Apache Kafka " + kafkabroker.Version + " (KRaft, one node), started for the tests"
 	})
 	if shared.err != nil {
@@ -102,7 +102,7 @@ func Start(t testing.TB, o kafkabroker.Options) *Broker {
 	if err := kafkabroker.Available(); err != nil {
 		t.Skip(err)
 	}
-	o.Dir = t.TempDir()
+	o.Dir, o.ShortLived = t.TempDir(), true
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	b, err := kafkabroker.Start(ctx, o)

@@ -22,7 +22,7 @@ TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-rest simulate test-cluster test-helm test-workflows test-upgrade e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench generate release clean
+.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-upgrade e2e test-long lint lint-generated lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -36,20 +36,34 @@ run: ## the same, but stay up and print the curl line to try
 build: ## build the programs into bin/
 	$(GO) build -trimpath -o bin/ ./cmd/...
 
+# Our packages, but for those that need a cluster.
+PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
+# Their long tests start our programs, which are built without the race detector: it would watch only the tests.
+PROGRAMS := ./cmd/dispatcher ./cmd/sidestep
+
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
-# "make check" and CI have it run all tests, with the race detector: TESTFLAGS=-race.
 TESTFLAGS ?= -short
 test: ## what to run after a change: every package, without what takes long
-	$(GO) test $(TESTFLAGS) -vet=off -shuffle=on -timeout 40m $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
+	$(GO) test $(TESTFLAGS) -vet=off -shuffle=on -timeout 40m $(PACKAGES)
 
 check: ## every test, with the race detector, on real brokers, and those of the modules beside the main one
-	@$(MAKE) --no-print-directory test TESTFLAGS=-race
-	@$(MAKE) --no-print-directory check-rest
+	@$(MAKE) --no-print-directory check-plain
+	@$(MAKE) --no-print-directory check-race
+	@$(MAKE) --no-print-directory check-modules
 
-# What "make test TESTFLAGS=-race" leaves out. Of the modules only the benchmarks have goroutines
-# worth watching: the others start our programs, or compare values.
-check-rest:
+# The tests of programs mostly wait, for a start or for redeliveries, so more run at once than there may be processors.
+check-plain:
+	$(GO) test -vet=off -shuffle=on -timeout 40m -parallel 4 $(PROGRAMS)
 	@hack/test-without-race
+
+# Of three packages one usually waits for a broker. The detector would sleep for a second at the end of each.
+check-race: export GORACE = atexit_sleep_ms=0
+check-race:
+	$(GO) test -race -vet=off -shuffle=on -timeout 40m -p 3 $$(echo "$(PACKAGES)" | grep -vxF "$$($(GO) list $(PROGRAMS))")
+	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(PROGRAMS)
+
+# Of the modules only the benchmarks have goroutines worth watching: the others start our programs, or compare values.
+check-modules:
 	@for m in $(TESTED); do \
 		race=; [ $$m != hack/bench ] || race=-race; \
 		echo "$(GO) -C $$m test $$race ./..."; \
@@ -74,15 +88,23 @@ test-upgrade: ## upgrade a cluster from the first release and take it back, unde
 	hack/upgrade
 
 simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (four minutes)
-	SIDESTEP_SEEDS=10000 $(GO) test -vet=off -count=1 -run NoEventIsLostInAnySimulated ./channel/
-	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 30m -run FlowsDoWhatTheModelSays ./channel/
-	$(GO) test -vet=off -count=1 -run BetterOfStaying ./colocate/balance/
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -run AFleet ./channel/backend/kafkabackend/
+	SIDESTEP_SEEDS=10000 $(GO) test -vet=off -count=1 -timeout 40m -run NoEventIsLostInAnySimulated ./channel/
+	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 40m -run FlowsDoWhatTheModelSays ./channel/
+	$(GO) test -vet=off -count=1 -timeout 40m -run BetterOfStaying ./colocate/balance/
+	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 40m -run AFleet ./channel/backend/kafkabackend/
 
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (about an hour)
 	SIDESTEP_LONG=1 $(GO) test -count=1 -timeout 90m -v -p 1 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/store/
 
 lint: ## format, vet, staticcheck, tidy and generated files
+	@$(MAKE) --no-print-directory lint-code
+	@$(MAKE) --no-print-directory lint-generated
+
+# It writes into the tree, so it cannot run beside tests, as lint-code can.
+lint-generated:
+	@hack/check-generated
+
+lint-code:
 	@bad=$$($(GO) run $(GOFUMPT) -l $$(git ls-files '*.go')); test -z "$$bad" || { echo "not formatted (gofumpt):"; echo "$$bad"; exit 1; }
 	@for m in . $(MODULES); do \
 		echo "lint $$m"; \
@@ -92,7 +114,6 @@ lint: ## format, vet, staticcheck, tidy and generated files
 	$(GO) vet -tags 'gcs azure' ./claimcheck/... ./with/s3
 	$(GO) build -tags nocluster -o /dev/null ./cmd/dispatcher
 	$(GO) build -tags lean -o /dev/null ./cmd/dispatcher
-	@hack/check-generated
 	@hack/check-files
 	@hack/check-api
 

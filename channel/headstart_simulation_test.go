@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// neighbours are processes that read the same logs, and begin with what comes to them before it is stored.
-type neighbours struct {
+// sharingDispatchers are processes that read the same logs, and begin with what comes to them before it is stored.
+type sharingDispatchers struct {
 	*world
 	r     *rand.Rand
 	steps int
@@ -28,8 +28,8 @@ type neighbour struct {
 	inner *membackend.Backend
 }
 
-func newNeighbours(t *testing.T, seed uint64) *neighbours {
-	n := &neighbours{world: newWorld(t), r: rand.New(rand.NewPCG(seed, 7))}
+func newSharingDispatchers(t *testing.T, seed uint64) *sharingDispatchers {
+	n := &sharingDispatchers{world: newWorld(t), r: rand.New(rand.NewPCG(seed, 7))}
 	n.steps = 1 + n.r.IntN(4)
 	for i := range n.steps {
 		answer, pause := passOn(i), time.Duration(n.r.IntN(20))*time.Millisecond
@@ -50,7 +50,7 @@ func newNeighbours(t *testing.T, seed uint64) *neighbours {
 }
 
 // join starts a process.
-func (n *neighbours) join() {
+func (n *sharingDispatchers) join() {
 	n.t.Helper()
 	inner := n.store.Connect()
 	slow := faultbackend.New(inner, faultbackend.Random(n.r.Uint64(),
@@ -71,7 +71,7 @@ func (n *neighbours) join() {
 }
 
 // leave ends the first process: in order, or at once.
-func (n *neighbours) leave(kill bool) {
+func (n *sharingDispatchers) leave(kill bool) {
 	n.t.Helper()
 	first := n.all[0]
 	n.all = n.all[1:]
@@ -86,7 +86,7 @@ func (n *neighbours) leave(kill bool) {
 }
 
 // post publishes events at random processes, and returns the ids of those that were accepted.
-func (n *neighbours) post(name string, events int) (accepted []string) {
+func (n *sharingDispatchers) post(name string, events int) (accepted []string) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	for i := range events {
@@ -107,7 +107,7 @@ func (n *neighbours) post(name string, events int) (accepted []string) {
 }
 
 // deliveries counts how often each step got each event.
-func (n *neighbours) deliveries() []map[string]int {
+func (n *sharingDispatchers) deliveries() []map[string]int {
 	count := make([]map[string]int, n.steps)
 	for i := range count {
 		count[i] = make(map[string]int)
@@ -126,7 +126,7 @@ func TestStepsRunOnceWhicheverProcessReceivesTheirRecord(t *testing.T) {
 		n = 60
 	}
 	simulate(t, n, func(t *testing.T, seed uint64) {
-		p := newNeighbours(t, seed)
+		p := newSharingDispatchers(t, seed)
 		synctest.Wait()
 		time.Sleep(time.Second)
 		accepted := p.post("calm", 40)
@@ -144,7 +144,7 @@ func TestStepsRunOnceWhicheverProcessReceivesTheirRecord(t *testing.T) {
 			for range 3 {
 				p.join()
 			}
-			rest := &neighbours{world: p.world, r: rand.New(rand.NewPCG(seed, 8)), steps: p.steps, all: p.all[1:]}
+			rest := &sharingDispatchers{world: p.world, r: rand.New(rand.NewPCG(seed, 8)), steps: p.steps, all: p.all[1:]}
 			posting.Go(func() { posted = rest.post("while one ends", 40) })
 			time.Sleep(300 * time.Millisecond)
 			p.leave(seed%4 == 0)

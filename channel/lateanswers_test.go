@@ -243,7 +243,7 @@ func TestAWaitEndsAfterItsLogsHaveMovedDuringAPause(t *testing.T) {
 		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 		defer all.Close(t.Context())
 		table := sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.AnswersWithin = time.Hour })
-		m := &movers{T: t, swaps: []*swapbackend.Backend{all}, table: table}
+		m := &movingDispatchers{T: t, swaps: []*swapbackend.Backend{all}, table: table}
 		m.must(errors.Join(all.Add("a", membackend.New(membackend.Options{})), all.Add("b", membackend.New(membackend.Options{}))))
 		w := newPayloadWorld(t, func(c *channel.Config) { c.Backend = all })
 		defer w.stop()

@@ -87,8 +87,8 @@ func TestAnExpiredLinkInPlaceOfDataIsAFailure(t *testing.T) {
 func TestALinkLeadsToWhereItIsServedNow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		base := "http://dispatcher"
-		d := newDepot(t, func(c *channel.ClaimsConfig) { c.LinkAt = func() string { return base } })
-		w := &payloadWorld{depot: d}
+		d := newMemoryPayloads(t, func(c *channel.ClaimsConfig) { c.LinkAt = func() string { return base } })
+		w := &payloadWorld{memoryPayloads: d}
 		w.world = newWorld(t, func(c *channel.Config) { c.Claims = d.claims })
 		defer w.stop()
 		var links []string

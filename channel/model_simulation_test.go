@@ -49,12 +49,12 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 
 // modelSystem is dispatchers with their ingress, on a backend and a payload store in memory.
 type modelSystem struct {
-	t        *testing.T
-	steps    http.Handler
-	store    *membackend.Store
-	admin    *membackend.Backend
-	depot    *depot
-	versions []*manifest.Set // of the flows, the newest last
+	t              *testing.T
+	steps          http.Handler
+	store          *membackend.Store
+	admin          *membackend.Backend
+	memoryPayloads *memoryPayloads
+	versions       []*manifest.Set // of the flows, the newest last
 
 	mu        sync.Mutex
 	processes []*modelProcess // nil while it is away
@@ -73,7 +73,7 @@ type modelProcess struct {
 }
 
 func newModelSystem(t *testing.T, steps http.Handler, processes int) *modelSystem {
-	s := &modelSystem{t: t, steps: steps, store: membackend.NewStore(membackend.Options{}), depot: newDepot(t), processes: make([]*modelProcess, processes)}
+	s := &modelSystem{t: t, steps: steps, store: membackend.NewStore(membackend.Options{}), memoryPayloads: newMemoryPayloads(t), processes: make([]*modelProcess, processes)}
 	s.admin = s.store.Connect()
 	for i := range s.processes {
 		s.start(i)
@@ -108,7 +108,7 @@ func (o modelObserver) End(e *channel.End) { o.tell("%d: %s, %v", o.process, e.L
 
 func (s *modelSystem) start(i int) {
 	s.tell("%d starts", i)
-	p := &modelProcess{memory: s.store.Connect(), vault: faultstore.New(s.depot.vault)}
+	p := &modelProcess{memory: s.store.Connect(), vault: faultstore.New(s.memoryPayloads.vault)}
 	p.life, p.die = context.WithCancel(context.Background())
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	s.must(err)
@@ -232,9 +232,9 @@ func (s *modelSystem) Disturb(r *rand.Rand) {
 		time.Sleep(min(pause, 20*time.Second))
 		s.set(func() { s.away = false })
 	case 1:
-		s.depot.vault.Down(claimcheck.ErrUnavailable)
+		s.memoryPayloads.vault.Down(claimcheck.ErrUnavailable)
 		time.Sleep(min(pause, 20*time.Second))
-		s.depot.vault.Down(nil)
+		s.memoryPayloads.vault.Down(nil)
 	default:
 		if how > 3 { // records come again whose outcomes are stored
 			s.set(func() { s.dropsAcks = true })

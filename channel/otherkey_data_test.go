@@ -17,7 +17,7 @@ func (w *payloadWorld) restartWithKeys(key string, table []*channel.Channel) {
 	t.Helper()
 	claimKey := key
 	if key == formerKey {
-		claimKey = strings.Repeat("k", 32) // of each depot
+		claimKey = strings.Repeat("k", 32) // of each memoryPayloads
 	}
 	keys, err := claimcheck.NewKeys([]byte(claimKey))
 	if err == nil {

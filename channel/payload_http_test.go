@@ -49,7 +49,7 @@ func newWire(t *testing.T, edit ...func(*channel.ClaimsConfig)) *wire {
 
 func newKeepingWire(t *testing.T, keep int, edit ...func(*channel.ClaimsConfig)) *wire {
 	t.Helper()
-	w := &wire{payloadWorld: &payloadWorld{depot: newKeepingDepot(t, keep, edit...)}, arrived: make(chan arrival, 100)}
+	w := &wire{payloadWorld: &payloadWorld{memoryPayloads: newCachedMemoryPayloads(t, keep, edit...)}, arrived: make(chan arrival, 100)}
 	sender := egress.New(egress.Config{Payloads: w.claims})
 	w.world = newWorld(t, func(c *channel.Config) {
 		c.Claims, c.Sender = w.claims, sender

@@ -33,23 +33,23 @@ const (
 	discarded = 35 * time.Second
 )
 
-// depot is a store in memory, and what keeps payloads in it.
-type depot struct {
+// memoryPayloads is a store in memory, and what keeps payloads in it.
+type memoryPayloads struct {
 	t      testing.TB
 	vault  *faultstore.Store
 	room   *claimcheck.Checkroom
 	claims *channel.Claims
 }
 
-func newDepot(t testing.TB, edit ...func(*channel.ClaimsConfig)) *depot {
+func newMemoryPayloads(t testing.TB, edit ...func(*channel.ClaimsConfig)) *memoryPayloads {
 	t.Helper()
-	return newKeepingDepot(t, 0, edit...)
+	return newCachedMemoryPayloads(t, 0, edit...)
 }
 
-// newKeepingDepot keeps so many bytes of payloads in memory as well.
-func newKeepingDepot(t testing.TB, keep int, edit ...func(*channel.ClaimsConfig)) *depot {
+// newCachedMemoryPayloads keeps so many bytes of payloads in memory as well.
+func newCachedMemoryPayloads(t testing.TB, keep int, edit ...func(*channel.ClaimsConfig)) *memoryPayloads {
 	t.Helper()
-	d := &depot{t: t, vault: faultstore.New(blobstore.Memory())}
+	d := &memoryPayloads{t: t, vault: faultstore.New(blobstore.Memory())}
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func newKeepingDepot(t testing.TB, keep int, edit ...func(*channel.ClaimsConfig)
 }
 
 // payload stores data for a channel.
-func (d *depot) payload(owner string, data []byte) event.Payload {
+func (d *memoryPayloads) payload(owner string, data []byte) event.Payload {
 	d.t.Helper()
 	p, err := d.claims.Store(context.Background(), event.Incoming{Owner: owner, ContentType: "image/png", Head: data, Length: int64(len(data))})
 	if err != nil {
@@ -81,7 +81,7 @@ func (d *depot) payload(owner string, data []byte) event.Payload {
 }
 
 // objects are the names of the payloads in the store.
-func (d *depot) objects() []string {
+func (d *memoryPayloads) objects() []string {
 	d.t.Helper()
 	names, err := d.vault.Payloads(context.Background())
 	if err != nil {
@@ -90,7 +90,7 @@ func (d *depot) objects() []string {
 	return names
 }
 
-func (d *depot) wantObjects(n int, when string) {
+func (d *memoryPayloads) wantObjects(n int, when string) {
 	d.t.Helper()
 	if got := d.objects(); len(got) != n {
 		d.t.Errorf("%s: %d payloads in the store, want %d", when, len(got), n)
@@ -100,13 +100,13 @@ func (d *depot) wantObjects(n int, when string) {
 // payloadWorld is a world whose events may have large payloads.
 type payloadWorld struct {
 	*world
-	*depot
+	*memoryPayloads
 	serial sync.Mutex
 }
 
 func newPayloadWorld(t *testing.T, edit ...func(*channel.Config)) *payloadWorld {
-	d := newDepot(t)
-	w := &payloadWorld{depot: d}
+	d := newMemoryPayloads(t)
+	w := &payloadWorld{memoryPayloads: d}
 	w.world = newWorld(t, append([]func(*channel.Config){func(c *channel.Config) { c.Claims = d.claims }}, edit...)...)
 	return w
 }

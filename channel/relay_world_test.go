@@ -48,7 +48,7 @@ type relayWorld struct {
 
 func newRelayWorld(t *testing.T, size answerSize) *relayWorld {
 	w := &relayWorld{
-		payloadWorld: &payloadWorld{depot: newDepot(t)}, answerSize: size, t: t, conns: make(chan net.Conn),
+		payloadWorld: &payloadWorld{memoryPayloads: newMemoryPayloads(t)}, answerSize: size, t: t, conns: make(chan net.Conn),
 		handlers: map[string]http.HandlerFunc{}, whole: map[string]int{}, cut: map[string]int{},
 	}
 	w.client = egress.New(egress.Config{Payloads: w.claims, Dial: w.dial})

@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// movers are two dispatchers of one table, whose logs move between two backends of a real broker.
-type movers struct {
+// movingDispatchers are two dispatchers of one table, whose logs move between two backends of a real broker.
+type movingDispatchers struct {
 	*testing.T
 	worlds []*world
 	swaps  []*swapbackend.Backend
@@ -31,8 +31,8 @@ type movers struct {
 	tried   map[string]bool
 }
 
-func newMovers(t *testing.T, channels int) *movers {
-	m := &movers{T: t, entered: make(map[string]chan struct{}), tried: make(map[string]bool)}
+func newMovingDispatchers(t *testing.T, channels int) *movingDispatchers {
+	m := &movingDispatchers{T: t, entered: make(map[string]chan struct{}), tried: make(map[string]bool)}
 	url := "nats://" + brokertest.Start(t).Address
 	m.table = sequence(channels, channel.Never, func(_ int, s *channel.Subscription) {
 		s.Reply, s.Policy = nil, egress.Policy{Retry: 3, Delay: 1500 * time.Millisecond}
@@ -78,7 +78,7 @@ func (b *slowGroups) EnsureGroup(ctx context.Context, log string, g backend.Grou
 	return b.Backend.EnsureGroup(ctx, log, g)
 }
 
-func (m *movers) must(err error) {
+func (m *movingDispatchers) must(err error) {
 	m.Helper()
 	if err != nil {
 		m.Fatal(err)
@@ -87,7 +87,7 @@ func (m *movers) must(err error) {
 
 // behave plays every step. It answers the two events of a pair when both have arrived, one shortly after the
 // other.
-func (m *movers) behave(q *egress.Request) egress.Result {
+func (m *movingDispatchers) behave(q *egress.Request) egress.Result {
 	pair, _, _ := strings.Cut(q.Event.ID, "/")
 	m.mu.Lock()
 	first, again := m.entered[pair], m.tried[q.Event.ID]
@@ -121,7 +121,7 @@ func (m *movers) behave(q *egress.Request) egress.Result {
 }
 
 // move moves all logs to another backend.
-func (m *movers) move(to string) {
+func (m *movingDispatchers) move(to string) {
 	m.Helper()
 	for _, c := range m.table {
 		uid := c.Subscriptions[0].UID
@@ -151,7 +151,7 @@ func (m *movers) move(to string) {
 
 // fail publishes pairs of events to each channel. Both events of a pair are set aside at the same moment: for
 // good, for their next attempt, or until their time. It returns when nothing is left to deliver.
-func (m *movers) fail(round string) {
+func (m *movingDispatchers) fail(round string) {
 	m.Helper()
 	var posting sync.WaitGroup
 	for _, c := range m.table {
@@ -180,7 +180,7 @@ func (m *movers) fail(round string) {
 }
 
 // want checks that none of the events of all rounds is lost.
-func (m *movers) want(round string, rounds int) {
+func (m *movingDispatchers) want(round string, rounds int) {
 	m.Helper()
 	pairs := 2 * len(m.table)
 	if letters := m.worlds[0].letters(channel.DeadLetterQuery{Limit: 1000}); len(letters) != pairs {
@@ -215,7 +215,7 @@ func (m *movers) want(round string, rounds int) {
 // the side log makes it anew, and the other dispatcher's events must get there as well.
 func TestEventsAreSetAsideByAllDispatchersAfterAMove(t *testing.T) {
 	t.Parallel()
-	m, places := newMovers(t, 6), []string{"a", "b", "a"}
+	m, places := newMovingDispatchers(t, 6), []string{"a", "b", "a"}
 	if testing.Short() {
 		places = places[:2] // without the move back
 	}

@@ -407,7 +407,7 @@ func TestWaitsAreListedAfterAChangeOfTheBackend(t *testing.T) {
 		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 		defer all.Close(t.Context())
 		table := joiningTrigger(join.Spec{Within: time.Hour})
-		m := &movers{T: t, swaps: []*swapbackend.Backend{all}, table: table}
+		m := &movingDispatchers{T: t, swaps: []*swapbackend.Backend{all}, table: table}
 		m.must(errors.Join(all.Add("a", membackend.New(membackend.Options{})), all.Add("b", membackend.New(membackend.Options{}))))
 		w := newWorld(t, func(c *channel.Config) { c.Backend = all })
 		defer w.stop()

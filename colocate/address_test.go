@@ -20,7 +20,7 @@ import (
 // name its steps, whether a chain runs there or a step is called by its address.
 func TestStepsOfOneAddressAreNamedByThePath(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	p := startPod(t, "ns/pics", func(c *sidecar.Config) {
 		c.Names = map[string]uint16{"a": w.steps[0].port, "b": w.steps[1].port}
 	}, w.steps...)
@@ -73,7 +73,7 @@ func (f *firstOnly) Unwrap() http.ResponseWriter { return f.ResponseWriter }
 
 func TestALongChainIsNotCutWhereOneSignOfLifeComesThrough(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	w.pods.quiet = 50 * time.Millisecond
 	w.steps[1].answer = func(int, *http.Request) int {
 		time.Sleep(10 * w.pods.quiet)
@@ -129,7 +129,7 @@ func TestAnAddressThatDoesNotAnswerWellIsAskedAgainWithTheNextChain(t *testing.T
 		step.ServeHTTP(rw, r)
 	}))
 	t.Cleanup(server.Close)
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	host := HostOf(server.URL)
 	w.m = Map{
 		Services: []Service{{Name: "ns/pics/a", Hosts: []string{host + "/a"}}, {Name: "ns/pics/b", Hosts: []string{host + "/b"}}},

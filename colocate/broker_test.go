@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 )
 
-// triggers makes the town's steps the Triggers of a Broker, c0. Each wants the type that the one
+// triggers makes the fixture's steps the Triggers of a Broker, c0. Each wants the type that the one
 // before answers; the first one wants t.
-func (w *town) triggers(mode channel.ShortCircuit) {
+func (w *fixture) triggers(mode channel.ShortCircuit) {
 	w.t.Helper()
 	eventType := "t"
 	for i, c := range w.seq {
@@ -36,14 +36,14 @@ func (w *town) triggers(mode channel.ShortCircuit) {
 func TestACascadeRunsInItsPod(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		edit func(w *town)
+		edit func(w *fixture)
 		want string
 	}{
 		"all of it": {
 			want: "step a p stored 200; step b p colocated 200; step c p colocated 200; step d p colocated 200: completed",
 		},
 		"a step that fails once": {
-			edit: func(w *town) {
+			edit: func(w *fixture) {
 				w.seq[1].Subscriptions[0].Policy.Retry = 1
 				w.steps[2].answer = func(n int, _ *http.Request) int { return []int{503, 0}[min(n-1, 1)] }
 			},
@@ -51,7 +51,7 @@ func TestACascadeRunsInItsPod(t *testing.T) {
 				"spill c plain colocated 202 after status; step c p stored 200; step d p colocated 200: spilled completed",
 		},
 		"a sidecar that knows nothing of Brokers": {
-			edit: func(w *town) {
+			edit: func(w *fixture) {
 				w.pods.mu.Lock()
 				defer w.pods.mu.Unlock()
 				older := *w.pods.pods["p"].usable.Load()
@@ -64,7 +64,7 @@ func TestACascadeRunsInItsPod(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newTown(t, "a", "b", "c", "d")
+			w := newFixture(t, "a", "b", "c", "d")
 			w.triggers(channel.Always)
 			w.pod("p", nil, w.steps...)
 			w.apply("p")
@@ -86,7 +86,7 @@ func TestACascadeRunsInItsPod(t *testing.T) {
 // when it is there.
 func TestAStepWhoseAnswersLeaveItsPodIsCalledByItsAddress(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	w.triggers(channel.Always)
 	f, err := filter.New(filter.Spec{Exact: map[string]string{"type": "other"}})
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-func wantStory(t *testing.T, w *town, want string) {
+func wantStory(t *testing.T, w *fixture, want string) {
 	t.Helper()
 	w.told(len(strings.Fields(want[strings.LastIndex(want, ": ")+1:])))
 	if got := w.story(); got != want {
@@ -35,7 +35,7 @@ func wantStory(t *testing.T, w *town, want string) {
 
 // wantStoryInAnyOrder is wantStory for events that were stored in between: what became
 // of one before that, and after it, is told by two goroutines.
-func wantStoryInAnyOrder(t *testing.T, w *town, want string) {
+func wantStoryInAnyOrder(t *testing.T, w *fixture, want string) {
 	t.Helper()
 	parts := func(story string) string {
 		hops, ends, _ := strings.Cut(story, ": ")
@@ -52,7 +52,7 @@ func wantStoryInAnyOrder(t *testing.T, w *town, want string) {
 
 func TestAChainRunsInItsPodAndIsSettledOnce(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	w.pod("p", nil, w.steps...)
 	w.apply("p")
 	w.publish(ev("1"))
@@ -65,7 +65,7 @@ func TestAChainRunsInItsPodAndIsSettledOnce(t *testing.T) {
 
 func TestAnOlderSidecarRunsNoChainThatCarriesAttributes(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	for _, c := range w.seq {
 		c.Carry, c.ShortCircuit = "subject", channel.Always
 	}
@@ -85,17 +85,17 @@ func TestAnOlderSidecarRunsNoChainThatCarriesAttributes(t *testing.T) {
 // nothing but the time (docs/guarantees.md).
 func TestStepsAreSentTheSameWithAndWithoutASidecar(t *testing.T) {
 	t.Parallel()
-	edits := map[string]func(w *town){
-		"binary":     func(*town) {},
-		"structured": func(w *town) { w.seq[1].Subscriptions[0].Policy.Format = egress.Structured },
-		"with a password": func(w *town) {
+	edits := map[string]func(w *fixture){
+		"binary":     func(*fixture) {},
+		"structured": func(w *fixture) { w.seq[1].Subscriptions[0].Policy.Format = egress.Structured },
+		"with a password": func(w *fixture) {
 			for _, c := range w.seq {
 				target := c.Subscriptions[0].Subscriber
 				target.URL = strings.Replace(target.URL, "://", "://user:secret@", 1)
 			}
 		},
 	}
-	edits["with tokens"] = func(w *town) {
+	edits["with tokens"] = func(w *fixture) {
 		for i, s := range w.steps {
 			target := w.seq[i].Subscriptions[0].Subscriber
 			target.Identity, target.Audience = "ns/flow", s.name
@@ -107,7 +107,7 @@ func TestStepsAreSentTheSameWithAndWithoutASidecar(t *testing.T) {
 			}
 		}
 	}
-	edits["with a token for one, and a password"] = func(w *town) {
+	edits["with a token for one, and a password"] = func(w *fixture) {
 		edits["with a password"](w)
 		w.seq[0].Subscriptions[0].Subscriber.Identity, w.seq[0].Subscriptions[0].Subscriber.Audience = "ns/flow", "a"
 	}
@@ -125,8 +125,8 @@ func TestStepsAreSentTheSameWithAndWithoutASidecar(t *testing.T) {
 }
 
 // sentTo is what each of three steps was sent, in pods or not.
-func sentTo(t *testing.T, edit func(*town), pods bool) (all []string) {
-	w := newTown(t, "a", "b", "c")
+func sentTo(t *testing.T, edit func(*fixture), pods bool) (all []string) {
+	w := newFixture(t, "a", "b", "c")
 	edit(w)
 	var want []string
 	if pods {
@@ -159,7 +159,7 @@ func TestAChainWithLongTokensIsCut(t *testing.T) {
 	for i := range 12 {
 		names = append(names, string(rune('a'+i)))
 	}
-	w := newTown(t, names...)
+	w := newFixture(t, names...)
 	for _, c := range w.seq {
 		c.Subscriptions[0].Subscriber.Identity, c.Subscriptions[0].Subscriber.Audience = "ns/flow", "long"
 	}
@@ -183,7 +183,7 @@ func TestAChainWithLongTokensIsCut(t *testing.T) {
 // Whatever goes wrong, tokens are in no log, and in nothing that is seen of a hop.
 func TestTokensAreInNoLog(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	var log testlog.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	w.pods.logger = logger
@@ -220,7 +220,7 @@ func TestTokensAreInNoLog(t *testing.T) {
 
 func TestWhoHasNoRoomForLargeEventsIsToldTheSetting(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	var log, inPod testlog.Buffer
 	w.pods.logger = slog.New(slog.NewTextHandler(&log, nil))
 	w.pod("p", func(c *sidecar.Config) {
@@ -250,7 +250,7 @@ func TestAttemptsAndDeadLettersAreTheSameInAllModes(t *testing.T) {
 			t.Run(fmt.Sprintf("%d at step %d", status, k), func(t *testing.T) {
 				t.Parallel()
 				transcript := func(mode channel.ShortCircuit, pods bool) string {
-					w := newTown(t, "a", "b", "c")
+					w := newFixture(t, "a", "b", "c")
 					dls := newStep(t, "dls")
 					w.steps[k].answer = func(int, *http.Request) int { return status }
 					for i, c := range w.seq {
@@ -293,7 +293,7 @@ func TestAttemptsAndDeadLettersAreTheSameInAllModes(t *testing.T) {
 
 func TestADeadLetterOfAReplyIsWhatEnteredTheLastStep(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	outside, dls := newStep(t, "outside"), newStep(t, "dls")
 	outside.answer = func(int, *http.Request) int { return 400 }
 	last := w.seq[1].Subscriptions[0]
@@ -311,7 +311,7 @@ func TestADeadLetterOfAReplyIsWhatEnteredTheLastStep(t *testing.T) {
 
 func TestABusyPodsChainGoesOnInAnotherPod(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	// Both pods have a step b of their own; that of p is full.
 	other := newStep(t, "b")
 	enough := make(chan struct{})
@@ -336,7 +336,7 @@ func TestABusyPodsChainGoesOnInAnotherPod(t *testing.T) {
 // The pods that a chain may enter are not all that have its later steps.
 func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	other := newStep(t, "b")
 	held := make(chan struct{})
 	release := sync.OnceFunc(func() { close(held) })
@@ -370,7 +370,7 @@ func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 // wait in the pods.
 func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	a, b := newStep(t, "a"), newStep(t, "b")
 	never, soon := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(soon) })
@@ -386,7 +386,7 @@ func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.apply("p", "q")
-	others := newTown(t, "a", "b")
+	others := newFixture(t, "a", "b")
 	others.m = Map{Services: w.m.Services, Pods: w.m.Pods[1:]}
 	for i, c := range others.seq {
 		c.Subscriptions[0].Subscriber = w.seq[i].Subscriptions[0].Subscriber
@@ -404,7 +404,7 @@ func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 	}
 }
 
-func (w *town) lines() []string {
+func (w *fixture) lines() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.ends)
@@ -412,7 +412,7 @@ func (w *town) lines() []string {
 
 func TestAPodThatIsFullAtTheDoorCostsNoAttempt(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	a, b := newStep(t, "a"), newStep(t, "b")
 	full := func(c *sidecar.Config) { c.MaxInFlight = 1; c.MaxChains = 1 }
 	enough := make(chan struct{})
@@ -437,7 +437,7 @@ func TestAPodThatIsFullAtTheDoorCostsNoAttempt(t *testing.T) {
 
 func TestASidecarThatDiesInMidChainLosesNothing(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	var died atomic.Bool
 	var p *localPod
 	w.steps[1].answer = func(_ int, r *http.Request) int {
@@ -481,7 +481,7 @@ func (i *impostor) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 }
 
 // impostor adds a pod p of which answer is the sidecar.
-func (w *town) impostor(answer http.HandlerFunc) *impostor {
+func (w *fixture) impostor(answer http.HandlerFunc) *impostor {
 	i := &impostor{answer: answer}
 	server := httptest.NewServer(i)
 	w.t.Cleanup(server.Close)
@@ -523,7 +523,7 @@ func TestWhatSidecarsOfBeforeSayIsUnderstood(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newTown(t, "a", "b")
+			w := newFixture(t, "a", "b")
 			w.impostor(func(rw http.ResponseWriter, r *http.Request) {
 				rw.Header().Set(wire.OutcomeHeader, tt.outcome)
 				if strings.Contains(tt.outcome, ";event") {
@@ -566,7 +566,7 @@ func TestAnAnswerThatIsNoSidecarsIsNeverTakenForCompleted(t *testing.T) {
 	for name, answer := range answers {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newTown(t, "a", "b")
+			w := newFixture(t, "a", "b")
 			i := w.impostor(answer)
 			w.apply("p")
 			i.shake.Store(nil)
@@ -584,16 +584,16 @@ func TestAnAnswerThatIsNoSidecarsIsNeverTakenForCompleted(t *testing.T) {
 
 func TestAPodThatCannotBeUsedIsPassedBy(t *testing.T) {
 	t.Parallel()
-	edits := map[string]func(w *town){
-		"another pod's sidecar": func(w *town) { w.m.Pods[0].UID = "other" },
-		"another namespace":     func(w *town) { w.m.Pods[0].Namespace = "other" },
-		"a port not allowed":    func(w *town) { w.m.Pods[0].Ports["ns/a"]++ },
-		"nobody there":          func(w *town) { w.m.Pods[0].Sidecar = "http://127.0.0.1:1" },
+	edits := map[string]func(w *fixture){
+		"another pod's sidecar": func(w *fixture) { w.m.Pods[0].UID = "other" },
+		"another namespace":     func(w *fixture) { w.m.Pods[0].Namespace = "other" },
+		"a port not allowed":    func(w *fixture) { w.m.Pods[0].Ports["ns/a"]++ },
+		"nobody there":          func(w *fixture) { w.m.Pods[0].Sidecar = "http://127.0.0.1:1" },
 	}
 	for name, edit := range edits {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newTown(t, "a", "b")
+			w := newFixture(t, "a", "b")
 			w.pod("p", nil, w.steps...)
 			edit(w)
 			w.apply()
@@ -606,7 +606,7 @@ func TestAPodThatCannotBeUsedIsPassedBy(t *testing.T) {
 
 func TestAnUntrustedDispatchersChainIsDeliveredPlainly(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	p := w.pod("p", nil, w.steps...)
 	other, _, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -625,7 +625,7 @@ func TestAnUntrustedDispatchersChainIsDeliveredPlainly(t *testing.T) {
 // sent.
 func TestTheKeyIsChangedWhileItRuns(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	p := w.pod("p", nil, w.steps...)
 	w.apply("p")
 	w.publish(ev("1"))
@@ -650,7 +650,7 @@ func TestTheKeyIsChangedWhileItRuns(t *testing.T) {
 
 func TestStepsOfTwoPodsMakeTwoRuns(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b", "c", "d", "e")
+	w := newFixture(t, "a", "b", "c", "d", "e")
 	w.pod("p", nil, w.steps[0], w.steps[1])
 	w.pod("q", nil, w.steps[3], w.steps[4])
 	for _, c := range w.seq {
@@ -665,7 +665,7 @@ func TestStepsOfTwoPodsMakeTwoRuns(t *testing.T) {
 
 func TestThePodThatHoldsMostStepsIsPreferred(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	a, b := newStep(t, "a"), newStep(t, "b")
 	w.pod("short", nil, a, b)
 	w.pod("whole", nil, w.steps...)
@@ -684,7 +684,7 @@ func TestThePodThatHoldsMostStepsIsPreferred(t *testing.T) {
 
 func TestPoliciesAreSwitchedWhileRunning(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	a, b := newStep(t, "a"), newStep(t, "b")
 	w.pod("p", nil, w.steps...)
 	w.pod("q", nil, a, b)
@@ -719,7 +719,7 @@ func TestPoliciesAreSwitchedWhileRunning(t *testing.T) {
 
 func TestAMapIsReplacedUnderLoad(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	w.pod("p", nil, w.steps...)
 	w.apply("p")
 	with, without := w.m, Map{Services: w.m.Services}

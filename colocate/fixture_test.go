@@ -147,8 +147,8 @@ func (p *localPod) stop(ctx context.Context) {
 	})
 }
 
-// town is a dispatcher, a sequence of steps, and pods.
-type town struct {
+// fixture is a dispatcher, a sequence of steps, and pods.
+type fixture struct {
 	t       *testing.T
 	backend backend.Backend
 	client  *egress.Client
@@ -172,8 +172,8 @@ func tokenOf(_ context.Context, identity, audience string) (string, error) {
 	return identity + "-for-" + audience, nil
 }
 
-func newTown(t *testing.T, names ...string) *town {
-	w := &town{t: t, backend: membackend.NewStore(membackend.Options{}).Connect(), client: egress.New(egress.Config{Token: tokenOf})}
+func newFixture(t *testing.T, names ...string) *fixture {
+	w := &fixture{t: t, backend: membackend.NewStore(membackend.Options{}).Connect(), client: egress.New(egress.Config{Token: tokenOf})}
 	var err error
 	if w.pods, err = New(Config{Key: slipKey, Sender: w.client}); err != nil {
 		t.Fatal(err)
@@ -209,8 +209,8 @@ func newTown(t *testing.T, names ...string) *town {
 	return w
 }
 
-// force has chains run by others than the town's Pods. It comes before apply.
-func (w *town) force(pods channel.Pods) {
+// force has chains run by others than the fixture's Pods. It comes before apply.
+func (w *fixture) force(pods channel.Pods) {
 	w.t.Helper()
 	if w.d != nil {
 		if err := w.d.Close(w.t.Context()); err != nil {
@@ -227,8 +227,8 @@ func (w *town) force(pods channel.Pods) {
 	}
 }
 
-// pod adds a pod with steps of other servers, by the names of the town's.
-func (w *town) pod(id string, configure func(*sidecar.Config), steps ...*step) *localPod {
+// pod adds a pod with steps of other servers, by the names of the fixture's.
+func (w *fixture) pod(id string, configure func(*sidecar.Config), steps ...*step) *localPod {
 	w.t.Helper()
 	p := startPod(w.t, id, configure, steps...)
 	ports := make(map[string]uint16)
@@ -240,7 +240,7 @@ func (w *town) pod(id string, configure func(*sidecar.Config), steps ...*step) *
 }
 
 // apply starts it all. want are the pods that must come to be used.
-func (w *town) apply(want ...string) {
+func (w *fixture) apply(want ...string) {
 	w.t.Helper()
 	for _, c := range w.seq {
 		if _, err := w.backend.EnsureLog(w.t.Context(), c.Log()); err != nil {
@@ -261,7 +261,7 @@ func (w *town) apply(want ...string) {
 	}
 }
 
-func (w *town) usable() []string {
+func (w *fixture) usable() []string {
 	w.pods.mu.Lock()
 	defer w.pods.mu.Unlock()
 	var ids []string
@@ -274,7 +274,7 @@ func (w *town) usable() []string {
 	return ids
 }
 
-func (w *town) publish(e *event.Event) {
+func (w *fixture) publish(e *event.Event) {
 	w.t.Helper()
 	v := w.d.Hold()
 	defer v.Release()
@@ -284,7 +284,7 @@ func (w *town) publish(e *event.Event) {
 }
 
 // settled waits until nothing is left in any channel.
-func (w *town) settled() {
+func (w *fixture) settled() {
 	w.t.Helper()
 	await.For(w.t, "all is settled", func() bool {
 		for _, c := range w.seq {
@@ -303,7 +303,7 @@ func (w *town) settled() {
 }
 
 // Hop notes calls of steps: pod, travel and status.
-func (w *town) Hop(h *channel.Hop) {
+func (w *fixture) Hop(h *channel.Hop) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	where := h.Pod
@@ -317,20 +317,20 @@ func (w *town) Hop(h *channel.Hop) {
 	w.hops = append(w.hops, line)
 }
 
-func (w *town) End(e *channel.End) {
+func (w *fixture) End(e *channel.End) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.ends = append(w.ends, e.Ending.String())
 }
 
 // told waits until so many records have ended: that is told after they are settled.
-func (w *town) told(n int) {
+func (w *fixture) told(n int) {
 	for end := time.Now().Add(patience); len(w.lines()) < n && time.Now().Before(end); time.Sleep(time.Millisecond) {
 	}
 }
 
 // story is what happened, and forgets it.
-func (w *town) story() string {
+func (w *fixture) story() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := strings.Join(w.hops, "; ") + ": " + strings.Join(w.ends, " ")

@@ -10,8 +10,8 @@ import (
 )
 
 // keysOf returns the Idempotency-Keys of all calls of four steps, the third of which fails once.
-func keysOf(t *testing.T, edit func(*town), inPod bool) (keys []string) {
-	w := newTown(t, "a", "b", "c", "d")
+func keysOf(t *testing.T, edit func(*fixture), inPod bool) (keys []string) {
+	w := newFixture(t, "a", "b", "c", "d")
 	w.seq[2].Subscriptions[0].Policy.Retry = 1
 	w.steps[2].answer = func(n int, _ *http.Request) int { return []int{500, 0}[min(n-1, 1)] }
 	edit(w)
@@ -37,12 +37,12 @@ func keysOf(t *testing.T, edit func(*town), inPod bool) (keys []string) {
 func TestAStepGetsTheSameIdempotencyKeyFromASidecarAndFromADispatcher(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		edit    func(*town)
+		edit    func(*fixture)
 		without int // the call that has no key, or -1
 	}{
-		"a chain":        {func(*town) {}, -1},
-		"a cascade":      {func(w *town) { w.triggers(channel.Always) }, -1},
-		"one turned off": {func(w *town) { w.seq[1].Subscriptions[0].Subscriber.NoKey = true }, 1},
+		"a chain":        {func(*fixture) {}, -1},
+		"a cascade":      {func(w *fixture) { w.triggers(channel.Always) }, -1},
+		"one turned off": {func(w *fixture) { w.seq[1].Subscriptions[0].Subscriber.NoKey = true }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -28,7 +28,7 @@ func (s *limitsSeen) Send(ctx context.Context, r *egress.Request, f egress.Forma
 func TestASidecarIsToldOfAStepThatNeverReadsEarly(t *testing.T) {
 	t.Parallel()
 	for early, want := range map[egress.Early]bool{egress.EarlyInPod: false, egress.EarlyNever: true} {
-		w := newTown(t, "a", "b")
+		w := newFixture(t, "a", "b")
 		seen := &limitsSeen{Sender: w.client}
 		w.pods.Close()
 		var err error

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
 )
 
-// keepPayloads has the town's dispatcher keep what is large, and hand it over by link.
-func (w *town) keepPayloads() *channel.Claims {
+// keepPayloads has the fixture's dispatcher keep what is large, and hand it over by link.
+func (w *fixture) keepPayloads() *channel.Claims {
 	w.t.Helper()
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	if err != nil {
@@ -81,7 +81,7 @@ func TestALinkEndsWithItsStepInAllModes(t *testing.T) {
 // seenAfterALink is what steps b and c get after step a, which was given a link.
 func seenAfterALink(t *testing.T, answer string, mode channel.ShortCircuit, pod bool) string {
 	t.Helper()
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	claims := w.keepPayloads()
 	bodies := make(chan string, 2)
 	for i, s := range w.steps {

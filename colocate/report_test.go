@@ -57,7 +57,7 @@ func loadOf(t *testing.T, r *balance.Report, s *step) balance.Load {
 
 func TestADispatcherReadsWhatASidecarSaysOfItsLoad(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	const places = 3
 	p := w.pod("p", func(c *sidecar.Config) { c.MaxInFlight = places; c.MaxWait = patience }, w.steps...)
 	a, b := w.steps[0], w.steps[1]
@@ -155,7 +155,7 @@ func TestAReportSpeaksOfAllSteps(t *testing.T) {
 
 func TestChainsRunInPodsOfTheOwnZone(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	w.pod("far", nil, w.steps...)
 	w.pod("near", nil, w.steps...)
 	w.m.Zone, w.m.Pods[0].Zone, w.m.Pods[1].Zone = "west", "east", "west"

@@ -30,8 +30,8 @@ func certified(t testing.TB) (configure func(*sidecar.Config), certificate strin
 	return func(c *sidecar.Config) { c.Certificate = &pair }, string(public)
 }
 
-// podWithTLS adds a pod with all of the town's steps, and returns its entry in the Map.
-func (w *town) podWithTLS(id string) *Pod {
+// podWithTLS adds a pod with all of the fixture's steps, and returns its entry in the Map.
+func (w *fixture) podWithTLS(id string) *Pod {
 	configure, certificate := certified(w.t)
 	w.pod(id, configure, w.steps...)
 	p := &w.m.Pods[len(w.m.Pods)-1]
@@ -40,7 +40,7 @@ func (w *town) podWithTLS(id string) *Pod {
 }
 
 // serveTLS replaces the server of step i by one with an https address.
-func (w *town) serveTLS(i int) {
+func (w *fixture) serveTLS(i int) {
 	s := w.steps[i]
 	s.Close()
 	s.Server = httptest.NewTLSServer(s)
@@ -100,7 +100,7 @@ func record(t *testing.T, p *Pod) *recording {
 func TestTheWayToASidecarWithACertificateIsEncrypted(t *testing.T) {
 	t.Parallel()
 	for _, encrypted := range []bool{false, true} {
-		w := newTown(t, "a", "b")
+		w := newFixture(t, "a", "b")
 		if encrypted {
 			w.podWithTLS("p")
 		} else {
@@ -122,7 +122,7 @@ func TestTheWayToASidecarWithACertificateIsEncrypted(t *testing.T) {
 
 func TestHTTPSStepsRunInAPodWithACertificate(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	w.serveTLS(0)
 	w.serveTLS(2)
 	w.podWithTLS("p")
@@ -137,7 +137,7 @@ func TestHTTPSStepsRunInAPodWithACertificate(t *testing.T) {
 
 func TestHTTPSStepsRunInNoPodWithoutACertificate(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	w.serveTLS(2)
 	w.pod("p", nil, w.steps...)
 	w.apply("p")
@@ -150,7 +150,7 @@ func TestHTTPSStepsRunInNoPodWithoutACertificate(t *testing.T) {
 	}
 }
 
-func (w *town) stepCalls() (calls []string) {
+func (w *fixture) stepCalls() (calls []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, hop := range w.hops {
@@ -163,7 +163,7 @@ func (w *town) stepCalls() (calls []string) {
 
 func TestASidecarWithAnotherCertificateIsNotUsed(t *testing.T) {
 	t.Parallel()
-	w := newTown(t, "a", "b")
+	w := newFixture(t, "a", "b")
 	p := w.podWithTLS("p")
 	_, p.Certificate = certified(t)
 	await.For(w.t, "the handshake fails for the certificate", func() bool {

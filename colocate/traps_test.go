@@ -11,7 +11,7 @@ import (
 func TestABodyThatASidecarThrowsAwayIsInTheDispatchersLog(t *testing.T) {
 	t.Parallel()
 	var log testlog.Buffer
-	w := newTown(t, "a", "b", "c")
+	w := newFixture(t, "a", "b", "c")
 	w.logger = log.Logger()
 	w.force(w.pods)
 	w.steps[1].answer = func(int, *http.Request) int { return http.StatusOK }

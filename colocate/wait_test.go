@@ -38,7 +38,7 @@ func TestARunThatWaitsForAFullPodIsWoken(t *testing.T) {
 	for name, lateRefusal := range map[string]bool{"by the end of a chain": false, "by an end that overtook its refusal": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newTown(t, "a", "b")
+			w := newFixture(t, "a", "b")
 			sender, enough, ended := &longPauses{Sender: w.client, refused: func() {}}, make(chan struct{}), make(chan struct{})
 			events := 20
 			if lateRefusal {

@@ -40,21 +40,21 @@ func (b *book) SetStores(urls []string) error {
 	return nil
 }
 
-// vault is Stores on folders, of a process whose ledger is a book.
-type vault struct {
+// folderStores is Stores on folders, of a process whose ledger is a book.
+type folderStores struct {
 	*Stores
 	t    *testing.T
 	logs *bytes.Buffer
 	dir  string
 }
 
-func openVault(t *testing.T, b *book, folders, current string) *vault {
+func openFolderStores(t *testing.T, b *book, folders, current string) *folderStores {
 	t.Helper()
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := &vault{t: t, logs: new(bytes.Buffer), dir: folders}
+	v := &folderStores{t: t, logs: new(bytes.Buffer), dir: folders}
 	v.Stores, err = Open(t.Context(), v.url(current), Config{
 		Ledger: b, Keys: keys, Logger: slog.New(slog.NewTextHandler(v.logs, nil)),
 		Dial: func() (*nats.Conn, error) { return nil, errors.New("there is none") },
@@ -66,9 +66,9 @@ func openVault(t *testing.T, b *book, folders, current string) *vault {
 	return v
 }
 
-func (v *vault) url(folder string) string { return "file://" + filepath.Join(v.dir, folder) }
+func (v *folderStores) url(folder string) string { return "file://" + filepath.Join(v.dir, folder) }
 
-func (v *vault) put(rest io.Reader) claimcheck.Claim {
+func (v *folderStores) put(rest io.Reader) claimcheck.Claim {
 	v.t.Helper()
 	c, err := v.room.Store(v.t.Context(), claimcheck.Payload{Owner: "ns/a", Length: -1, Rest: rest})
 	if err != nil {
@@ -77,7 +77,7 @@ func (v *vault) put(rest io.Reader) claimcheck.Claim {
 	return c
 }
 
-func (v *vault) read(c claimcheck.Claim) (string, error) {
+func (v *folderStores) read(c claimcheck.Claim) (string, error) {
 	r, err := v.room.Open(v.t.Context(), c)
 	if err != nil {
 		return "", err
@@ -87,14 +87,14 @@ func (v *vault) read(c claimcheck.Claim) (string, error) {
 	return string(b), err
 }
 
-func (v *vault) wantPayload(c claimcheck.Claim, want string) {
+func (v *folderStores) wantPayload(c claimcheck.Claim, want string) {
 	v.t.Helper()
 	if got, err := v.read(c); got != want || err != nil {
 		v.t.Errorf("read %q, %v; want %q", got, err, want)
 	}
 }
 
-func (v *vault) wantStores(folders ...string) {
+func (v *folderStores) wantStores(folders ...string) {
 	v.t.Helper()
 	var want []string
 	for _, f := range folders {
@@ -108,7 +108,7 @@ func (v *vault) wantStores(folders ...string) {
 	}
 }
 
-func (v *vault) must(err error) {
+func (v *folderStores) must(err error) {
 	v.t.Helper()
 	if err != nil {
 		v.t.Fatal(err)
@@ -118,7 +118,7 @@ func (v *vault) must(err error) {
 func TestFormerStoreIsReadUntilNothingIsInItAndThenForgotten(t *testing.T) {
 	t.Parallel()
 	b, folders := new(book), t.TempDir()
-	v := openVault(t, b, folders, "a")
+	v := openFolderStores(t, b, folders, "a")
 	old := v.put(strings.NewReader("old"))
 	v.must(v.Use(t.Context(), v.url("b")))
 	v.wantStores("b", "a")
@@ -131,7 +131,7 @@ func TestFormerStoreIsReadUntilNothingIsInItAndThenForgotten(t *testing.T) {
 	v.wantPayload(old, "old")
 
 	// So does the next process, of which the files name but the new one.
-	next := openVault(t, b, folders, "b")
+	next := openFolderStores(t, b, folders, "b")
 	next.wantStores("b", "a")
 	next.wantPayload(old, "old")
 	next.wantPayload(newer, "new")
@@ -141,12 +141,12 @@ func TestFormerStoreIsReadUntilNothingIsInItAndThenForgotten(t *testing.T) {
 	next.must(next.forget(t.Context()))
 	next.wantStores("b")
 	next.wantPayload(newer, "new")
-	openVault(t, b, folders, "b").wantStores("b")
+	openFolderStores(t, b, folders, "b").wantStores("b")
 }
 
 func TestStoreThatIsReturnedToIsNotForgotten(t *testing.T) {
 	t.Parallel()
-	v := openVault(t, new(book), t.TempDir(), "a")
+	v := openFolderStores(t, new(book), t.TempDir(), "a")
 	for _, folder := range []string{"b", "a", "b", "a"} {
 		v.must(v.Use(t.Context(), v.url(folder)))
 	}
@@ -159,7 +159,7 @@ func TestStoreThatIsReturnedToIsNotForgotten(t *testing.T) {
 func TestUploadThatIsOnItsWayKeepsTheFormerStore(t *testing.T) {
 	t.Parallel()
 	b, folders := new(book), t.TempDir()
-	v := openVault(t, b, folders, "a")
+	v := openFolderStores(t, b, folders, "a")
 	r, w := io.Pipe()
 	came := make(chan struct{})
 	go func() {
@@ -174,7 +174,7 @@ func TestUploadThatIsOnItsWayKeepsTheFormerStore(t *testing.T) {
 	<-came
 	v.wantStores("b", "a")
 	v.wantPayload(c, "first half, second half")
-	openVault(t, b, folders, "b").wantPayload(c, "first half, second half")
+	openFolderStores(t, b, folders, "b").wantPayload(c, "first half, second half")
 }
 
 // Its volume is not there when the process starts: what is in it is out of reach,
@@ -182,13 +182,13 @@ func TestUploadThatIsOnItsWayKeepsTheFormerStore(t *testing.T) {
 func TestFormerStoreThatIsAwayIsOpenedWhenItIsBack(t *testing.T) {
 	t.Parallel()
 	b, folders := new(book), t.TempDir()
-	v := openVault(t, b, folders, "a")
+	v := openFolderStores(t, b, folders, "a")
 	c := v.put(strings.NewReader("text"))
 	v.must(v.Use(t.Context(), v.url("b")))
 	a := filepath.Join(folders, "a")
 	v.must(os.Rename(a, a+".away"))
 
-	next := openVault(t, b, folders, "b")
+	next := openFolderStores(t, b, folders, "b")
 	if _, err := next.read(c); !errors.Is(err, claimcheck.ErrUnavailable) {
 		t.Errorf("got %v, want ErrUnavailable", err)
 	}
@@ -209,7 +209,7 @@ func TestFormerStoreThatIsAwayIsOpenedWhenItIsBack(t *testing.T) {
 // Another process may have yet to learn that a store is a former one.
 func TestAStoreThatOthersMayWriteToIsNotForgotten(t *testing.T) {
 	t.Parallel()
-	v := openVault(t, new(book), t.TempDir(), "a")
+	v := openFolderStores(t, new(book), t.TempDir(), "a")
 	unused, asked := false, ""
 	v.Unused = func(_ context.Context, id string) (bool, error) {
 		asked = id

@@ -23,7 +23,7 @@
 // # Goroutines
 //
 // One for each pod while its handshake is under way or due again; none for a
-// pod that is in use. Close ends and awaits them.
+// pod that is in use. Close ends and awaits them. One for each long chain behind a mesh's proxy, which Run awaits.
 //
 // # Decisions
 //

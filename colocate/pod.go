@@ -42,8 +42,10 @@ type pod struct {
 	cancel context.CancelFunc // ends a handshake; guarded by Pods.mu
 	// suspensions counts how often the pod went out of use since a chain last succeeded there.
 	suspensions atomic.Int32
-	full        atomic.Bool   // tellRoom has logged that an event did not fit
-	vacated     atomic.Uint64 // counts the chains that ended here while no run waited
+	full        atomic.Bool               // tellRoom has logged that an event did not fit
+	vacated     atomic.Uint64             // counts the chains that ended here while no run waited
+	proxied     atomic.Bool               // its last good handshake passed a proxy that speaks HTTP
+	heard       atomic.Pointer[time.Time] // when that was
 }
 
 func newPod(p Pod) *pod {
@@ -109,7 +111,7 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, told func(error)) 
 		case <-ctx.Done():
 			return nil, false
 		}
-		shake, err := h.ask(ctx, p)
+		shake, err := h.ask(ctx, p, handshakeTimeout)
 		<-h.slots
 		if err == nil {
 			return shake, true
@@ -128,8 +130,8 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, told func(error)) 
 }
 
 // ask makes one handshake.
-func (h *handshaker) ask(ctx context.Context, p *pod) (*wire.Handshake, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+func (h *handshaker) ask(ctx context.Context, p *pod, timeout time.Duration) (*wire.Handshake, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	url := strings.TrimSuffix(p.Sidecar, "/") + wire.HandshakePath
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
@@ -152,7 +154,13 @@ func (h *handshaker) ask(ctx context.Context, p *pod) (*wire.Handshake, error) {
 	if err != nil {
 		return nil, err
 	}
-	return shake, p.accepts(shake)
+	if err := p.accepts(shake); err != nil {
+		return nil, err
+	}
+	now := time.Now()
+	p.heard.Store(&now)
+	p.proxied.Store(viaProxy(resp.Header))
+	return shake, nil
 }
 
 // accepts returns an error if the handshake is not of this pod's sidecar.

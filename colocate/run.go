@@ -193,14 +193,7 @@ func (a *attempt) exchange(ctx context.Context) (channel.PodResult, bool) {
 		}
 		return channel.PodResult{}, true // other pods would not do better
 	}
-	timeout := timeoutOf(a.steps.calls[:a.n], max(0, a.run.Budget)) + slack
-	a.request.Quiet = a.pods.quiet
-	if a.pod.OnDemand {
-		// Knative Serving is in between, which passes on the first sign of life alone. It
-		// answers itself if the pod has gone.
-		a.request.Quiet = timeout
-	}
-	got := a.pods.sender.Send(ctx, &a.request, egress.Binary, timeout)
+	got := a.send(ctx)
 	if got.Status == 0 {
 		return a.unanswered(ctx, &got)
 	}
@@ -218,6 +211,24 @@ func (a *attempt) exchange(ctx context.Context) (channel.PodResult, bool) {
 		a.exclude = append(a.exclude, a.pod.ID)
 	}
 	return res, ran
+}
+
+// send makes the request, and gives it up if the pod shows no sign of life.
+func (a *attempt) send(ctx context.Context) egress.Result {
+	timeout := timeoutOf(a.steps.calls[:a.n], max(0, a.run.Budget)) + slack
+	a.request.Quiet = a.pods.quiet
+	switch {
+	case a.pod.OnDemand:
+		// Knative Serving is in between, which passes on the first sign of life alone. It
+		// answers itself if the pod has gone.
+		a.request.Quiet = timeout
+	case a.pod.proxied.Load():
+		a.request.Quiet = timeout
+		var stop func()
+		ctx, stop = a.pods.whileAlive(ctx, a.pod)
+		defer stop()
+	}
+	return a.pods.sender.Send(ctx, &a.request, egress.Binary, timeout)
 }
 
 // prepare fills in the request.

@@ -167,7 +167,7 @@ func TestASidecarWithAnotherCertificateIsNotUsed(t *testing.T) {
 	p := w.podWithTLS("p")
 	_, p.Certificate = certified(t)
 	await.For(w.t, "the handshake fails for the certificate", func() bool {
-		_, err := newHandshaker().ask(t.Context(), newPod(*p))
+		_, err := newHandshaker().ask(t.Context(), newPod(*p), patience)
 		if err == nil {
 			t.Fatal("the handshake succeeded")
 		}

@@ -274,7 +274,7 @@ var rules = []rule{
 	{
 		name:    "only tests and developers' tools run a Kafka broker, or need a port before they listen",
 		instead: "connect to a broker that runs, with kafkabackend; listen on port 0",
-		of:      []string{"..."}, except: []string{"hack/...", "internal/testing/brokertest/...", "internal/testing/kafkabroker", "claimcheck/storetest/..."},
+		of:      []string{"..."}, except: []string{"hack/...", "internal/testing/brokertest/...", "internal/testing/kafkabroker", "internal/testing/envoy", "claimcheck/storetest/..."},
 		never: []string{"internal/testing/kafkabroker/...", "internal/testing/freeport"},
 	},
 	{
@@ -309,11 +309,11 @@ var rules = []rule{
 		instead: "import it from a _test.go file",
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
-			"claimcheck/storetest/...", "internal/testing/await", "internal/base/panics", // which asks whether it is in a test binary
+			"claimcheck/storetest/...", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // which asks whether it is in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
-			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await",
+			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await", "internal/testing/envoy",
 			"testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},

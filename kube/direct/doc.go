@@ -14,8 +14,8 @@
 // direct call needs all of these:
 //
 //   - The KIngress is Ready as it is now, and has nothing that this package does not know.
-//   - The ingress is known to authorize no requests (see LookForGuard), or somebody has said that it may
-//     be gone around.
+//   - The ingress is known to authorize no requests (see LookForGuard), and neither it nor the dispatcher is
+//     in a mesh; or somebody has said that it may be gone around.
 //   - The host is one within the cluster, of the KIngress' own namespace, and no other KIngress has
 //     it. The way is plain HTTP/1.1.
 //   - Each revision that gets events has a server that has answered a probe of Serving's own. A

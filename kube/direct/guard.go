@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -118,3 +119,24 @@ func guarded(all map[string]*ingress, g Guard) map[string]*ingress {
 	}
 	return out
 }
+
+var errMeshOnTheWay = errors.New("the way to its ingress passes a mesh, whose rules a direct call would go around; " +
+	"if that is wanted, set knativeServices: direct under dispatch in config-sidestep")
+
+// kourierGateways are the addresses of Kourier's gateway within a cluster, with Knative and with OpenShift.
+var kourierGateways = []string{"http://kourier-internal.kourier-system", "http://kourier-internal.knative-serving-ingress"}
+
+// AndMesh returns a Guard that also has the gateway passed if it or this process is in a mesh, as behindProxy tells of a
+// URL. A probe does not reveal that: it notices only a proxy in front of the server itself.
+func (g Guard) AndMesh(behindProxy func(url string) bool) Guard {
+	return func(class string) error {
+		why := g(class)
+		if why == nil && slices.ContainsFunc(kourierGateways, behindProxy) {
+			return errMeshOnTheWay
+		}
+		return why
+	}
+}
+
+// AskGuardAgain tells a Router that its Guard's answers may have changed.
+func (r *Router) AskGuardAgain() { r.mark() }

@@ -142,6 +142,7 @@ func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher 
 			}
 			if was := p.colocation.found.Swap(f); !f.SameReferences(was) || !f.SameProxies(was) {
 				changed()
+				p.router.AskGuardAgain()
 			}
 			return nil
 		},

@@ -123,9 +123,14 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 		}
 		g, err := direct.LookForGuard(ctx, api)
 		if err == nil {
-			p.router.Respect(g)
+			p.router.Respect(g.AndMesh(p.colocation.behindProxy))
 		}
 		return err
+	}
+	for p.colocation.found.Load() == nil { // it tells of a mesh
+		if !sleep.For(ctx, settingPoll/10) {
+			return nil
+		}
 	}
 	if err := look(); err != nil {
 		return err // callDirectly tries again

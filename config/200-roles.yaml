@@ -19,7 +19,11 @@ rules:
   verbs: [update]                       # to own their Services and channels, where that is checked
 - apiGroups: [""]
   resources: [services]
-  verbs: [get, list, watch, create, update]   # the channels' ExternalName Services; 300-admission.yaml lets it write no others
+  verbs: [get, list, watch, create, update]   # the channels' ExternalName Services; 300-admission.yaml lets it write no others but sidestep-sidecars
+- apiGroups: [""]
+  resources: [services]
+  resourceNames: [sidestep-sidecars]
+  verbs: [delete]                       # it tells Istio of sidecars, for as long as dispatchers are in the mesh
 - apiGroups: [eventing.knative.dev]
   resources: [eventpolicies]
   verbs: [get, list, watch]

@@ -104,9 +104,13 @@ spec:
       request.resource.resource != "services" ||
       object.spec.type == "ExternalName" &&
       (oldObject == null ? [object] : [object, oldObject]).all(s, has(s.metadata.ownerReferences) &&
-      s.metadata.ownerReferences.exists(o, o.kind == "SidestepChannel" && o.apiVersion.startsWith("messaging.sidestep.dev/")))
+      s.metadata.ownerReferences.exists(o, o.kind == "SidestepChannel" && o.apiVersion.startsWith("messaging.sidestep.dev/"))) ||
+      oldObject == null && object.metadata.name == "sidestep-sidecars" &&
+      has(object.spec.clusterIP) && object.spec.clusterIP == "None" && !has(object.spec.externalIPs) &&
+      has(object.spec.selector) && object.spec.selector == {"sidestep.dev/inject": "true", "security.istio.io/tlsMode": "istio"} &&
+      has(object.spec.ports) && object.spec.ports.all(p, p.port == 9300 && p.targetPort == 9300)
     reason: Forbidden
-    message: Sidestep's controller writes the Services of channels alone
+    message: Sidestep's controller writes the Services of channels alone, and makes the headless Service of sidecars
   - expression: request.resource.resource != "deployments" || object.spec == oldObject.spec
     reason: Forbidden
     message: Sidestep's controller changes no Deployment but for its finalizer

@@ -23,6 +23,11 @@
 // While Knative's transport-encryption is on, a pod also gets an init container that makes a key for its
 // sidecar's TLS: see pods.CertificateContainer.
 //
+// # Istio
+//
+// While a dispatcher has Istio's proxy, each namespace with that ConfigMap also gets the Service sidestep-sidecars. It
+// follows the dispatchers and not the webhook, so that pods from before Sidestep joined the mesh are covered too.
+//
 // # When something is wrong
 //
 // An annotation that cannot be used, or a pod that cannot have a sidecar, is refused: its author

@@ -177,6 +177,9 @@ func (k *Keeper) keep(ctx context.Context, changed <-chan struct{}) {
 		if err := errors.Join(k.told(ctx), k.publish(ctx)); err != nil && ctx.Err() == nil {
 			k.Logger.Error("those who should trust our keys cannot be told; trying again", "error", err)
 		}
+		if err := k.keepMeshServices(ctx); err != nil && ctx.Err() == nil {
+			k.Logger.Error("Istio cannot be told of sidecars, so their steps may be called by their addresses; trying again", "error", err)
+		}
 		select {
 		case <-ctx.Done():
 			return

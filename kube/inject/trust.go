@@ -97,7 +97,7 @@ func (k *Keeper) update(ctx context.Context, cm *corev1.ConfigMap, keys string) 
 func (k *Keeper) owner(ctx context.Context) []metav1.OwnerReference {
 	crd := &metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "apiextensions.k8s.io/v1", Kind: "CustomResourceDefinition"}}
 	if err := k.Client.Get(ctx, types.NamespacedName{Name: crdName}, crd); err != nil {
-		k.Logger.Warn("a ConfigMap is made that stays when Sidestep is uninstalled", "error", err)
+		k.Logger.Warn("an object is made that stays when Sidestep is uninstalled", "error", err)
 		return nil
 	}
 	return []metav1.OwnerReference{{APIVersion: crd.APIVersion, Kind: crd.Kind, Name: crd.Name, UID: crd.UID}}

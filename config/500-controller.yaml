@@ -17,6 +17,8 @@ spec:
         prometheus.io/path: /metrics
         # Prometheus and the API server are in no mesh: Istio must not want its TLS of them.
         traffic.sidecar.istio.io/excludeInboundPorts: "9090,9443"
+        traffic.sidecar.istio.io/excludeOutboundPorts: "9090"   # no Service names the dispatchers' admin port
+        sidecar.istio.io/nativeSidecar: "true"   # Istio's proxy starts first and ends last
     spec:
       serviceAccountName: sidestep-controller
       enableServiceLinks: false

@@ -31,6 +31,8 @@ spec:
         prometheus.io/port: "9090"
         prometheus.io/path: /metrics
         traffic.sidecar.istio.io/excludeInboundPorts: "9090"
+        prometheus.istio.io/merge-metrics: "false"   # Prometheus would be sent to a port that the NetworkPolicy blocks
+        sidecar.istio.io/nativeSidecar: "true"   # Istio's proxy starts first and ends last
     spec:
       serviceAccountName: sidestep-dispatcher
       enableServiceLinks: false

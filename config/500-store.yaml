@@ -31,7 +31,9 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: sidestep, app.kubernetes.io/component: store}
-      annotations: {config.linkerd.io/opaque-ports: "4222,6222"}
+      annotations:
+        config.linkerd.io/opaque-ports: "4222,6222"
+        sidecar.istio.io/nativeSidecar: "true"   # Istio's proxy starts first and ends last
     spec:
       serviceAccountName: sidestep-store
       automountServiceAccountToken: false

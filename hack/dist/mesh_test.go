@@ -50,3 +50,25 @@ func TestTheStoresPortsAreOpaqueToLinkerd(t *testing.T) {
 		}
 	}
 }
+
+// A selector cannot be changed, so the label must be on the pods alone.
+func TestOneValuePutsAllPodsIntoIstio(t *testing.T) {
+	t.Parallel()
+	const label = "sidecar.istio.io/inject"
+	c, _, _ := charted(t)
+	for values, want := range map[string]any{"{}": nil, "mesh: {istio: true}": "true"} {
+		found, err := render(t, c, values)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"Deployment sidestep-controller", "Deployment sidestep-dispatcher", "StatefulSet sidestep-store"} {
+			spec := at(found[name], "spec")
+			if got := at(spec, "template", "metadata", "labels", label); got != want || at(spec, "selector", "matchLabels", label) != nil {
+				t.Errorf("%s: %s has the label %v, want %v; its selector is %s", values, name, got, want, asJSON(at(spec, "selector")))
+			}
+			if got := at(spec, "template", "metadata", "annotations", "sidecar.istio.io/nativeSidecar"); got != "true" {
+				t.Errorf("%s: the proxy of %s may end before the process does", values, name)
+			}
+		}
+	}
+}

@@ -60,9 +60,10 @@ tls:
   issuer: {kind: ClusterIssuer, name: knative-eventing-ca-issuer}
   clusterDomain: cluster.local
 
-# Lets Istio's ambient mode and Linkerd through the NetworkPolicies: docs/security.md.
+# See docs/mesh.md.
 mesh:
-  openPorts: false
+  istio: false                  # gives controller, dispatchers and store Istio's sidecar
+  openPorts: false              # lets Istio's ambient mode and Linkerd through the NetworkPolicies
 
 # What Prometheus' operator reads.
 monitoring:

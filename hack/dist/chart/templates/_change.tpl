@@ -85,6 +85,9 @@
 {{- if ne .part "dispatcher" }}
 {{- $_ := set $o.spec "replicas" $set.replicas }}
 {{- end }}
+{{- if .Values.mesh.istio }}
+{{- $_ := set $o.spec.template.metadata.labels "sidecar.istio.io/inject" "true" }}
+{{- end }}
 {{- range list "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
 {{- if index $set . }}{{ $_ := set $pod . (index $set .) }}{{ end }}
 {{- end }}

@@ -42,7 +42,11 @@ func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T)
 		t.Fatalf("%d dispatchers run, want two or more", len(all))
 	}
 	for _, p := range all {
-		if err := answers("http://"+net.JoinHostPort(p.Status.PodIP, "8080"), first); err != nil {
+		at := "http://" + net.JoinHostPort(p.Status.PodIP, "8080")
+		if s.meshed {
+			at = f.address // STRICT refuses calls to a pod's own address; the mesh takes turns among the pods
+		}
+		if err := answers(at, first); err != nil {
 			t.Error(err)
 		}
 	}

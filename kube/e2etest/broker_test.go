@@ -12,6 +12,7 @@ import (
 // lets through, and what it answers is in the broker again.
 func TestABrokerStandsOnOurChannels(t *testing.T) {
 	s := newScene(t)
+	s.needsNoMesh("Knative's own broker is outside the mesh")
 	if _, err := s.kube.CoreV1().Services(system).Get(s.ctx, "broker-ingress", metav1.GetOptions{}); err != nil {
 		t.Skipf("needs Knative's channel based broker, which hack/cluster knative installs: %v", err)
 	}

@@ -86,7 +86,7 @@ kind: Service
 metadata: {name: nats}
 spec:
   selector: {app: nats}
-  ports: [{port: 4222}]
+  ports: [{port: 4222, appProtocol: tcp}]
 `, envOr("NATS_IMAGE", "registry.local/sidestep/nats-server:dev")))
 	s.served("nats")
 	return fmt.Sprintf("nats://nats.%s.svc:4222", s.ns)

@@ -11,5 +11,5 @@
 //	(actor)    `----------- dispatchers -----------'          (actor)
 //
 // All parts of a flow run as pods of one program, actor, so that nothing has to reach
-// the machine on which the tests run.
+// the machine on which the tests run. Where Sidestep is in Istio, so are these pods, under STRICT.
 package e2etest

@@ -50,6 +50,9 @@ type scene struct {
 	ns   string
 	api  client.Client
 	kube kubernetes.Interface
+	conf *rest.Config
+
+	meshed bool // Sidestep and the namespace are in Istio
 }
 
 // newScene makes a namespace which is deleted with the test. The test is skipped
@@ -75,9 +78,10 @@ func newScene(t *testing.T) *scene {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
-	s := &scene{t: t, ctx: ctx, api: api, kube: kube}
+	s := &scene{t: t, ctx: ctx, api: api, kube: kube, conf: conf}
+	s.findMesh()
 	ns, err := kube.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
-		GenerateName: "e2e-", Labels: map[string]string{"pod-security.kubernetes.io/enforce": "restricted"},
+		GenerateName: "e2e-", Labels: s.namespaceLabels(),
 	}}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -93,6 +97,9 @@ func newScene(t *testing.T) *scene {
 			t.Error(err)
 		}
 	})
+	if s.meshed {
+		s.apply(strictTLS)
+	}
 	return s
 }
 
@@ -300,8 +307,7 @@ func (s *scene) kill(p *corev1.Pod) {
 
 // ask calls a Service of the namespace through the API server.
 func (s *scene) ask(verb, service, path string, into any) error {
-	r := s.kube.CoreV1().RESTClient().Verb(verb).Namespace(s.ns).Resource("services").Name(service + ":80").SubResource("proxy").Suffix(path)
-	b, err := r.DoRaw(s.ctx)
+	b, err := s.callService(verb, service, path, nil)
 	if err != nil || into == nil {
 		return err
 	}

@@ -7,13 +7,17 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // together starts a pod whose two containers are the steps a and b, and a sidecar that
 // is put into it; each step has a Service.
-func (s *scene) together(replicas int) {
+func (s *scene) together(replicas int) { s.t.Helper(); s.slowTogether(replicas, 0) }
+
+// slowTogether is together with a step b that takes a while.
+func (s *scene) slowTogether(replicas int, takes time.Duration) {
 	s.t.Helper()
 	containers, services := "", ""
 	for i, step := range []string{"a", "b"} {
@@ -22,11 +26,11 @@ func (s *scene) together(replicas int) {
       - name: %[1]s
         image: %[2]s
         imagePullPolicy: IfNotPresent
-        args: [answer, --name, %[1]s, --listen, ":%[3]d"]
+        args: [answer, --name, %[1]s, --listen, ":%[3]d", --delay, %[4]s]
         ports: [{containerPort: %[3]d}]
         readinessProbe: {httpGet: {path: /healthz, port: %[3]d}, periodSeconds: 1}
         securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-`, step, image, port)
+`, step, image, port, time.Duration(i)*takes)
 		services += fmt.Sprintf(`
 ---
 apiVersion: v1
@@ -54,12 +58,12 @@ spec:
       containers:%s%s`, replicas, containers, services))
 	s.served("a")
 	s.served("b")
+	s.awaitSidecarInMesh()
 }
 
 // calls is how often each event was sent to a step in a pod.
 func (s *scene) calls(pod string, port int) (times map[string]int, err error) {
-	b, err := s.kube.CoreV1().RESTClient().Get().Namespace(s.ns).Resource("pods").Name(fmt.Sprintf("%s:%d", pod, port)).
-		SubResource("proxy").Suffix("report").DoRaw(s.ctx)
+	b, err := s.callPod("GET", pod, port, "report", nil)
 	if err != nil {
 		return nil, err
 	}

@@ -49,8 +49,7 @@ func (s *scene) try(t *testing.T, a attempt) (o outcome) {
 		t.Fatal(err)
 	}
 	await.For(s.t, "the stranger's answer", func() error {
-		b, err := s.kube.CoreV1().RESTClient().Post().Namespace(s.ns).Resource("services").Name("stranger:80").SubResource("proxy").
-			Body(b).DoRaw(s.ctx)
+		b, err := s.callService(http.MethodPost, "stranger", "", b)
 		if err != nil {
 			return err
 		}
@@ -140,6 +139,7 @@ func TestTheStoreIsForWhoShowsThePasswordOverTLS(t *testing.T) {
 
 func TestTheStoresMonitorTellsNothingButHealth(t *testing.T) {
 	s := newScene(t)
+	s.needsNoMesh("STRICT refuses calls to a port that no Service names")
 	s.part("stranger", "try")
 	at := "http://" + s.one(stores).Status.PodIP + ":8222"
 	if o := s.try(t, attempt{URL: at + "/healthz"}); o.Status != http.StatusOK || strings.TrimSpace(o.Text) != `{"status":"ok"}` {

@@ -31,6 +31,7 @@ const bare = "{runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities
 // needsServing skips a test where Knative Serving is not installed.
 func (s *scene) needsServing() {
 	s.t.Helper()
+	s.needsNoMesh("Kourier and the activator are outside the mesh")
 	err := s.api.Get(s.ctx, client.ObjectKey{Namespace: s.ns, Name: "any"}, object("serving.knative.dev/v1", "Service", "", ""))
 	if meta.IsNoMatchError(err) {
 		s.t.Skip(`needs Knative Serving: run "hack/cluster serving"`)

@@ -24,11 +24,17 @@ var needs = []struct{ what, namespace, deployment string }{
 }
 
 // check returns an error that says what to do unless all that is needed runs.
-func check(ctx context.Context) error {
+func check(ctx context.Context, mesh bool) error {
 	if err := cluster.Run(ctx, nil, nil, "kubectl", "get", "--raw", "/readyz", "--request-timeout=10s"); err != nil {
 		return fmt.Errorf("no cluster answers: %w\n%s", err, howto)
 	}
+	if mesh && !inMesh(ctx, "imc-dispatcher") {
+		return errChannelOutside
+	}
 	for _, n := range needs {
+		if mesh && n.namespace == "knative-serving" {
+			continue
+		}
 		if err := cluster.Namespace(n.namespace).Kubectl(ctx, nil, "get", "deployment", n.deployment); err != nil {
 			return fmt.Errorf("%s is not installed: %w\n%s", n.what, err, howto)
 		}

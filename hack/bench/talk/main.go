@@ -29,6 +29,7 @@ type options struct {
 	rounds, largest        int
 	namespace, load, write string
 	keep                   bool
+	mesh                   bool // Sidestep is in Istio
 	most                   time.Duration
 	part                   part
 }
@@ -64,10 +65,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.part.listen != "" {
 		return o.part.serve(ctx)
 	}
+	name := sectionName
+	if o.mesh = inMesh(ctx, "sidestep-dispatcher"); o.mesh {
+		name, o.largest = meshSection, min(o.largest, meshLargest)
+	}
 	if o.write != "" { // an error now, and not after all has been measured
 		document, err := os.ReadFile(o.write)
 		if err == nil {
-			_, err = section.Text(document, sectionName)
+			_, err = section.Text(document, name)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", o.write, err)
@@ -82,7 +87,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.write == "" {
 		return nil
 	}
-	if err := section.Write(o.write, sectionName, text); err != nil {
+	if err := section.Write(o.write, name, text); err != nil || o.mesh { // a mesh has no charts
 		return err
 	}
 	return charts.Draw(o.write, sectionName)

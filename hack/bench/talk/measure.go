@@ -78,7 +78,7 @@ type refusal struct {
 }
 
 func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, err error) {
-	if err := check(ctx); err != nil {
+	if err := check(ctx, o.mesh); err != nil {
 		return nil, err
 	}
 	if err := cluster.Load(ctx, o.load, image); err != nil {
@@ -97,12 +97,18 @@ func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, e
 		return nil, err
 	}
 	fmt.Fprintln(progress, "make the steps, and Sequences over them")
-	if err := n.Apply(ctx, objects(o.namespace), "deployment --all --for=condition=Available", "ksvc --all --for=condition=Ready", "sequence --all --for=condition=Ready"); err != nil {
+	ready := []string{"deployment --all --for=condition=Available", "sequence --all --for=condition=Ready"}
+	if o.mesh { // without it the pod's steps would be called by their Services
+		ready = append(ready, "service/sidestep-sidecars --for=create")
+	} else {
+		ready = append(ready, "ksvc --all --for=condition=Ready")
+	}
+	if err := n.Apply(ctx, o.objects(), ready...); err != nil {
 		return nil, err
 	}
 	b := &bench{namespace: n, to: map[way]string{}}
 	r := &results{options: *o, hop: map[key][]float64{}, whole: map[key][]float64{}, refused: map[way]refusal{}, failed: map[key]failure{}, made: map[int64]int{}}
-	for _, w := range ways() {
+	for _, w := range r.ways() {
 		if b.to[w], err = w.entrance(ctx, n); err != nil {
 			return nil, err
 		}
@@ -130,7 +136,7 @@ func (r *results) measure(ctx context.Context, b *bench, s size, progress io.Wri
 			break
 		}
 		r.made[s.bytes]++
-		all := ways()
+		all := r.ways()
 		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		for _, w := range all {
 			if _, out := r.refused[w]; out {
@@ -160,7 +166,7 @@ func (r *results) measure(ctx context.Context, b *bench, s size, progress io.Wri
 			r.hop[k], r.whole[k] = append(r.hop[k], median(hops)), append(r.whole[k], median(whole))
 		}
 		fmt.Fprintf(progress, "%s: round %d of %d, after %.0f s:", s, round+1, s.rounds(r.rounds), time.Since(began).Seconds())
-		for _, w := range ways() {
+		for _, w := range r.ways() {
 			if v := r.whole[key{w, s.bytes}]; len(v) > round {
 				fmt.Fprintf(progress, " %s", milliseconds(v[round]))
 			}

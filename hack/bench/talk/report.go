@@ -29,22 +29,25 @@ const confidence = 0.95
 
 func (r *results) report(on string) string {
 	var b strings.Builder
-	b.WriteString(method)
-	fmt.Fprintf(&b, "**Times in ms, median (min–max) of the rounds; ratios within a round, their mean and its %.0f %% confidence interval**\n\n", 100*confidence)
-	for _, steps := range []string{services, knative} {
-		r.table(&b, steps, "hop", r.hop)
-		r.table(&b, steps, "whole way", r.whole)
+	if r.mesh {
+		b.WriteString(meshMethod)
+	} else {
+		b.WriteString(method)
 	}
-	r.goals(&b)
-	r.largeGoals(&b)
-	for _, w := range ways() {
+	fmt.Fprintf(&b, "**Times in ms, median (min–max) of the rounds; ratios within a round, their mean and its %.0f %% confidence interval**\n\n", 100*confidence)
+	if r.mesh {
+		r.meshTables(&b)
+	} else {
+		r.tables(&b)
+	}
+	for _, w := range r.ways() {
 		if no, is := r.refused[w]; is {
 			fmt.Fprintf(&b, "- %s has no value with %s: %s.\n", w, no.size, escape(no.why))
 		}
 	}
 	var rounds []string
 	for _, s := range r.sizes {
-		for _, w := range ways() {
+		for _, w := range r.ways() {
 			if f := r.failed[key{w, s.bytes}]; f.events > 0 && r.refused[w].size != s {
 				fmt.Fprintf(&b, "- %s, with %s: events that did not get through: %d, such as %s.\n", w, s, f.events, escape(f.why))
 			}
@@ -57,6 +60,15 @@ func (r *results) report(on string) string {
 	return b.String()
 }
 
+func (r *results) tables(b *strings.Builder) {
+	for _, steps := range []string{services, knative} {
+		r.table(b, steps, "hop", r.hop)
+		r.table(b, steps, "whole way", r.whole)
+	}
+	r.goals(b)
+	r.largeGoals(b)
+}
+
 // escape keeps what somebody else has said from being Markdown.
 func escape(text string) string {
 	return "`" + strings.NewReplacer("`", "'", "\n", " ").Replace(text) + "`"
@@ -64,7 +76,7 @@ func escape(text string) string {
 
 func (r *results) table(b *strings.Builder, steps, what string, values map[key][]float64) {
 	head := []string{steps + ": " + what}
-	for _, w := range ways() {
+	for _, w := range r.ways() {
 		if w.steps == steps {
 			head = append(head, w.by)
 		}

@@ -125,7 +125,7 @@ func TestAChannelCarriesAnswersOn(t *testing.T) {
 
 func measured() *results {
 	r := &results{options: options{rounds: 25}, sizes: sizes[:2], hop: map[key][]float64{}, whole: map[key][]float64{}, refused: map[way]refusal{}, failed: map[key]failure{}, made: map[int64]int{sizes[0].bytes: 25, sizes[1].bytes: 25}}
-	for i, w := range ways() {
+	for i, w := range new(options).ways() {
 		for _, s := range r.sizes {
 			k, v := key{w, s.bytes}, float64(i+1)/10
 			r.hop[k], r.whole[k] = []float64{v, 1.01 * v, v}, []float64{1000 * v, 1010 * v, 1000 * v}
@@ -171,7 +171,7 @@ func TestChartsAreDrawnFromTheReport(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, w := range ways() {
+		for _, w := range new(options).ways() {
 			if !strings.Contains(string(svg), ">"+w.String()+"<") {
 				t.Errorf("%s has no line %q", file, w)
 			}

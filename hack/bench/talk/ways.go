@@ -18,7 +18,7 @@ const (
 	calls    = "each calls the next"
 	inMemory = "InMemoryChannel"
 	sidestep = "Sidestep"
-	inOne    = "Sidestep, all in one" // the steps are containers of one Knative Service
+	inOne    = "Sidestep, all in one" // the steps are containers of one Knative Service, or of one pod
 )
 
 // way is one by which events go through the steps.
@@ -27,7 +27,10 @@ type way struct{ steps, by string }
 func (w way) String() string { return w.steps + ", " + w.by }
 
 // ways are those that are compared.
-func ways() (all []way) {
+func (o *options) ways() (all []way) {
+	if o.mesh {
+		return meshWays()
+	}
 	for _, steps := range []string{services, knative} {
 		for _, by := range []string{calls, inMemory, sidestep} {
 			all = append(all, way{steps, by})
@@ -50,16 +53,27 @@ func (w way) address(namespace string, step int) string {
 const secure = "{runAsNonRoot: true, runAsUser: 65532, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}"
 
 // objects are all that is made, in YAML.
-func objects(namespace string) string {
+func (o *options) objects() string {
+	namespace := o.namespace
+	if o.mesh {
+		return meshObjects(namespace)
+	}
 	var b strings.Builder
 	fmt.Fprintf(&b, `
 apiVersion: v1
 kind: Namespace
 metadata: {name: %s, labels: {pod-security.kubernetes.io/enforce: restricted}}
 `, namespace)
-	deployment(&b, namespace, "client", `["-listen", ":8080"]`)
-	report := fmt.Sprintf("http://client.%s.svc.cluster.local/arrived", namespace)
-	for _, steps := range []string{services, knative} {
+	together(&b, namespace, clientAndSteps(&b, namespace, services, knative))
+	sequences(&b, namespace, o.ways())
+	return b.String()
+}
+
+// clientAndSteps writes the client and the steps of each kind, and returns where the last step reports to.
+func clientAndSteps(b *strings.Builder, namespace string, kinds ...string) (report string) {
+	deployment(b, namespace, "client", `["-listen", ":8080"]`)
+	report = fmt.Sprintf("http://client.%s.svc.cluster.local/arrived", namespace)
+	for _, steps := range kinds {
 		for n := 1; n <= length; n++ {
 			next := report
 			if n < length {
@@ -67,11 +81,11 @@ metadata: {name: %s, labels: {pod-security.kubernetes.io/enforce: restricted}}
 			}
 			name, args := fmt.Sprintf("%s-%d", named[steps], n), fmt.Sprintf(`["-listen", ":8080", "-step", "%d", "-next", %q]`, n, next)
 			if steps == services {
-				deployment(&b, namespace, name, args)
+				deployment(b, namespace, name, args)
 				continue
 			}
 			// One pod always runs: a cold start is not what is measured.
-			fmt.Fprintf(&b, `---
+			fmt.Fprintf(b, `---
 apiVersion: serving.knative.dev/v1
 kind: Service
 metadata: {name: %[2]s, namespace: %[1]s}
@@ -84,13 +98,15 @@ spec:
 `, namespace, name, image, args, secure)
 		}
 	}
-	together(&b, namespace, report)
-	for _, w := range ways() {
+	return report
+}
+
+func sequences(b *strings.Builder, namespace string, ways []way) {
+	for _, w := range ways {
 		if w.by != calls {
-			sequence(&b, namespace, w)
+			sequence(b, namespace, w)
 		}
 	}
-	return b.String()
 }
 
 func sequence(b *strings.Builder, namespace string, w way) {
@@ -108,6 +124,8 @@ spec:
 `, w.sequence(), namespace, channel)
 	for n := 1; n <= length; n++ {
 		switch {
+		case w == way{services, inOne}:
+			fmt.Fprintf(b, "  - ref: {apiVersion: v1, kind: Service, name: together-%d}\n", n)
 		case w.by == inOne:
 			fmt.Fprintf(b, "  - ref: {apiVersion: serving.knative.dev/v1, kind: Service, name: together}\n    uri: /step-%d\n", n)
 		case w.steps == knative:
@@ -179,6 +197,6 @@ spec:
 apiVersion: v1
 kind: Service
 metadata: {name: %[2]s, namespace: %[1]s}
-spec: {selector: {app: %[2]s}, ports: [{port: 80, targetPort: 8080}]}
+spec: {selector: {app: %[2]s}, ports: [{name: http, port: 80, targetPort: 8080}]}
 `, namespace, name, image, args, secure)
 }

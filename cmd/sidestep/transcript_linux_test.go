@@ -350,6 +350,10 @@ func TestDocumentedCommandsWork(t *testing.T) {
 	w.broken.Store(true)
 	w.post("order-17")
 	w.until("is a dead letter", "why order-17")
+	const workflow = "document: {dsl: '1.0.3', namespace: default, name: order, version: '1.0.0'}\ndo: [{pause: {wait: PT1S}}]\n"
+	if err := os.WriteFile(filepath.Join(w.dir, "order.yaml"), []byte(workflow), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	ran := 0
 	for _, m := range regexp.MustCompile("(?m)^(?:\\| `)?sidestep ([^`\n]+)").FindAllStringSubmatch(string(page), -1) {
 		line, _, _ := strings.Cut(m[1], " #")

@@ -179,7 +179,7 @@ func (d *Dispatcher) cancelLink(ctx context.Context, s *flow.Step, written strin
 	if !ok {
 		return nil
 	}
-	return d.linkNotes().end(ctx, s, key, written, linkVerdict{state: LinkCancelled})
+	return d.linkNotes().end(ctx, s, key, flow.LateAnswer{Key: written}, linkVerdict{state: LinkCancelled})
 }
 
 func cancelledAt(s *flow.Step) callers.Answer {

@@ -1,6 +1,7 @@
 package channel
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -147,8 +148,9 @@ func (j *joinTerm) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID,
 	return moved, nil
 }
 
-// moveLateWait hands the event or the answer of a link to the subscription that has its step now. Hosts are removed from
-// the end of a flow, so a wait never returns to a journal that has marked it.
+// moveLateWait hands the event or the early answer of a link to the subscription that has its step now. The first to move
+// writes that into the wait note, and the other follows the note. Hosts are removed from the end of a flow, so a wait
+// never returns to a journal that has marked it.
 func (j *joinTerm) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.r.d.linkNotes()
 	if len(pieces) > 1 {
@@ -160,25 +162,34 @@ func (j *joinTerm) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID
 		return nil, nil // its step was removed
 	}
 	n, err := notes.wait(j.ctx, p.Key)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case p.IsAnswer(): // it has come before the 202
-		if to = n.host(j.r.d.tables.Current()); to == nil || to.UID == host.UID {
+	}
+	switch noted := n.host(j.r.d.tables.Current()); {
+	case noted != nil && noted.UID != host.UID && (p.IsAnswer() || !noted.Removed()):
+		to = noted
+	case p.IsAnswer() && noted == nil:
+		return nil, nil // no event is to come
+	case p.IsAnswer(): // its event may wait for another attempt for longer than the host drains
+		if to, _ = host.For(n.Steps); to == nil || to == host {
 			return nil, nil
 		}
+		n.placeAt(to)
+		err = notes.putWait(j.ctx, p.Key, n, max(time.Until(n.Until), to.AnswersWithin))
 	default:
-		if n == nil {
-			n = new(waitNote)
-		}
-		if n.placeAt(to); n.Until.IsZero() {
+		n = cmp.Or(n, new(waitNote))
+		n.placeAt(to)
+	}
+	if !p.IsAnswer() {
+		if n.Until.IsZero() {
 			n.Until = p.Deadline
 		}
-		if err := notes.putWait(j.ctx, p.Key, n, time.Until(n.Until)); err != nil {
-			return nil, err
-		}
+		err = notes.putWait(j.ctx, p.Key, n, time.Until(n.Until))
 		run.Late.Steps = string(n.Steps)
 		p.Event = run.On(p.Event)
+	}
+	if err != nil {
+		return nil, err
 	}
 	return []join.ID{p.ID}, j.handInAnew(to, p)
 }

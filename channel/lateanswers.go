@@ -81,14 +81,14 @@ func (d *Dispatcher) noteOffer(ctx context.Context, view *View, s *flow.Step, l 
 	if err != nil {
 		return err
 	}
-	// After an edit, an earlier answer or copy of the event is still in the journal of the step's former subscription.
-	if host := earlier.host(view); host != nil && !host.Removed() {
-		l.wait = *earlier
-	}
 	v, err := notes.verdict(ctx, s, l.key)
 	if err == nil && v.state == linkUnused { // the step is called again, as after a crash, and may say 202 this time
 		v = linkVerdict{}
 		err = notes.putVerdict(ctx, s, l.key, v)
+	}
+	// After an edit, an earlier answer or copy of the event is still in the journal of the step's former subscription.
+	if host := earlier.host(view); host != nil && (!host.Removed() || v.state != LinkOpen) {
+		l.wait = *earlier
 	}
 	if l.settled = v.state != LinkOpen || !l.wait.Until.IsZero(); err != nil || l.settled {
 		return err
@@ -189,6 +189,7 @@ func (t *task) promised(s *flow.Step, l *offeredLink, res *egress.Result) outcom
 	if err != nil {
 		return refusedAt("", res.Status, err)
 	}
+	t.r.d.linkNotes().followMove(t.r.work, l.key, &l.wait, t.view)
 	host := l.wait.host(t.view)
 	if host == nil {
 		host = s
@@ -231,7 +232,7 @@ func (t *task) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 			accepted.Deadline = accepted.Since.Add(n.Until.Sub(accepted.Since).Round(time.Second))
 		}
 	}
-	return true, notes.end(t.r.work, s, c.Key, flow.ContextOf(accepted.Event).Late.Key, v)
+	return true, notes.end(t.r.work, s, c.Key, flow.ContextOf(accepted.Event).Late, v)
 }
 
 // endLateWait returns the outcome of the event that has waited for a late answer at s.

@@ -1,6 +1,7 @@
 package channel
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -104,6 +105,14 @@ func (l linkNotes) wait(ctx context.Context, key join.Key) (*waitNote, error) {
 	return n, json.Unmarshal(text, n)
 }
 
+// followMove gives n the host that the stored note has: an early answer may have left a removed host while the step was called.
+func (l linkNotes) followMove(ctx context.Context, key join.Key, n *waitNote, v *View) {
+	// Without the store the event goes to the former host, whose leader hands it on.
+	if now, err := l.wait(ctx, key); err == nil && now.host(v) != nil && now.UID != n.UID && !now.host(v).Removed() {
+		n.UID, n.Log, n.Name, n.Steps = now.UID, now.Log, now.Name, now.Steps
+	}
+}
+
 // putWait stores a wait note for a wait that lasts so long. It stays a day longer, as the leader may be late.
 func (l linkNotes) putWait(ctx context.Context, key join.Key, n *waitNote, lasts time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, publishHorizon)
@@ -139,14 +148,16 @@ func (l linkNotes) putVerdict(ctx context.Context, host *flow.Step, key join.Key
 	return noteError(l.room.PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes a link for good. written is its key as in the link; "" if that is not known.
-func (l linkNotes) end(ctx context.Context, host *flow.Step, key join.Key, written string, v linkVerdict) error {
+// end closes a link for good. late is as its event has it, as far as that is known.
+func (l linkNotes) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := l.putVerdict(ctx, host, key, v); err != nil {
 		return err
 	}
 	var n waitNote
 	n.placeAt(host) // it leads to the verdict if the link's own subscription is gone
-	return l.putOver(ctx, key, written, &n)
+	// After a crash the event may come again, and has to find the same step from this host.
+	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
+	return l.putOver(ctx, key, late.Key, &n)
 }
 
 // putOver stores n as the note of a wait that is over, for as long as the link would be open without it.

@@ -267,6 +267,6 @@ func (d *Dispatcher) closeLinks(ctx context.Context, s *flow.Step, links join.Ke
 			_ = notes.deleteWait(ctx, key)
 			continue
 		}
-		_ = notes.end(ctx, s, key, "", v)
+		_ = notes.end(ctx, s, key, flow.LateAnswer{}, v)
 	}
 }

@@ -230,8 +230,13 @@ func (j *Journal) Finish(ctx context.Context, c *Claim) error {
 	if c.Reason == Full {
 		return nil // its part has never waited
 	}
+	return j.mark(ctx, c, c.parts[0].id.once())
+}
+
+// mark ends the parts of a claim. If it closes their key, a part that comes later is Late.
+func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	var ids []ID
-	if c.parts[0].id.once() {
+	if closes {
 		ids = append(ids, closed)
 	}
 	for i := range c.parts {

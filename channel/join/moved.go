@@ -28,7 +28,8 @@ func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
 	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p claimedPart) bool { return !slices.Contains(ids, p.id) })
 	j.mu.Unlock()
-	return j.Finish(ctx, &Claim{Key: c.Key, parts: parts})
+	// The event of an early answer may still come here, and has to wait until it is moved, too.
+	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
 }
 
 // Waits reports whether a key has parts, and is not claimed.

@@ -26,6 +26,9 @@ func (t *task) toStep(s *flow.Step) outcome {
 		if pause := untilDue(t.at.event); pause > 0 {
 			return waitFor(action{wait: sidelog.NextPause(pause)})
 		}
+		if run := flow.ContextIn(t.at.event); run.Returning && run.Returns != "" {
+			return t.returnFrom(s, nil)
+		}
 		if t.r.d.isOrphanedRun(s, t.at.event) {
 			return failedAt(s.Channel.URL, egress.Result{Err: errNoWorkflow})
 		}

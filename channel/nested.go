@@ -51,7 +51,7 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) outcome {
 	to, run := flow.ContextOf(t.at.event).Return()
 	outer, steps := t.view.StepOf(to)
 	if outer == nil {
-		return failedAt(s.Channel.URL, egress.Result{Err: fmt.Errorf("%w: the one that has called this flow", flow.ErrStepRemoved)})
+		return t.withoutOuterStep(s, answer)
 	}
 	if t.r.isForeign(outer) && to.Call != "" {
 		t.chain.returned = &once.Claim{
@@ -61,6 +61,18 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) outcome {
 	// The event that entered the outer step is not stored anywhere: the inner flow's last event stands in.
 	entered := run.On(cmp.Or(answer, t.at.event).With(to.Carried...))
 	return outcome{verdict: answered, answer: answer, earlier: true}.at(outer, place{event: entered, steps: steps, travel: t.at.travel})
+}
+
+// withoutOuterStep is the failure of a flow that cannot return. The dead letter has the answer of s, or says that there
+// was none, so that a redrive does not call s again.
+func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) outcome {
+	o := failedAt(s.Channel.URL, egress.Result{Err: fmt.Errorf("%w: the one that has called this flow", flow.ErrStepRemoved)})
+	if o.answer = answer; answer == nil {
+		run := flow.ContextOf(t.at.event)
+		run.Returning = true
+		t.mark(run.On(t.at.event))
+	}
+	return o
 }
 
 // isForeign reports whether s is in another namespace than the runner. Nothing that may take long is done for such a step

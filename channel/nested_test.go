@@ -82,6 +82,29 @@ func TestTheOuterFlowGoesOnAfterTheInnerOnesRetriesRedriveAndReply(t *testing.T)
 	})
 }
 
+func TestAnInnerFlowThatEndsWhileItsOuterFlowIsAwayIsNotCalledAgain(t *testing.T) {
+	for want, last := range map[string]func(*egress.Request) egress.Result{"s2": anew("s4"), "none": accept} {
+		bubble(t, want, func(t *testing.T) {
+			w := newPayloadWorld(t)
+			defer w.stop()
+			w.apply(pausing(nested(w, channel.Always), "u3")...)
+			answer := w.ask(withOrder("1"))
+			w.sleep(time.Minute)
+			c := nested(w, channel.Always)
+			w.step("http://s4", last)
+			w.apply(c[3:]...)
+			w.sleep(time.Minute)
+			w.wantLetters("step removed: the one that has called this flow")
+			w.apply(c...)
+			w.redriveAll()
+			w.wantAt("http://s4", "s3[]")
+			if got := answer(); got != want {
+				t.Errorf("the caller has %q", got)
+			}
+		})
+	}
+}
+
 func TestAFlowThatCallsItselfEndsAsADeadLetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)

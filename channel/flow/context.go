@@ -30,6 +30,8 @@ type Context struct {
 	ChosenAt string
 	// Returns say where the event goes on after the flows that are steps of others.
 	Returns Returns
+	// Returning: the event's step has ended its flow without an answer, and only the innermost Return is left to do.
+	Returning bool
 	// Unverified stands in for all other fields but Run if they cannot be trusted; nil for nearly all.
 	Unverified *Unverified
 }
@@ -165,6 +167,9 @@ func (c *Context) encode(scope string) string {
 	if c.Caller.Workflow {
 		values.Set("workflow", "1")
 	}
+	if c.Returning {
+		values.Set("returning", "1")
+	}
 	return values.Encode()
 }
 
@@ -215,6 +220,7 @@ func (s *Signer) ParseContext(value string, e *event.Event, scope string) (Conte
 		*text = values.Get(name)
 	}
 	c.Caller.Named, c.Caller.Workflow = values.Has("named"), values.Has("workflow")
+	c.Returning = values.Has("returning")
 	c.Run, _ = parseRun(values.Get("run")) // without one, the event begins a run
 	return c, nil
 }

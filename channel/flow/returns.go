@@ -65,6 +65,7 @@ func (all Returns) Pop() (Return, Returns) {
 func (c Context) Return() (Return, Context) {
 	to, rest := c.Returns.Pop()
 	c.Returns, c.Run.Scope, c.Run.Round = rest, cmp.Or(to.Scope, c.Run.Scope), 0
+	c.Returning = false
 	return to, c
 }
 

@@ -204,16 +204,17 @@ func (e *edits) use() {
 	e.apply(table...)
 	for n := range e.removed {
 		if n >= len(e.flow) && !e.gone[n] {
-			e.moveLetters(n)
+			e.moveFrom(n, e.dead)
+			e.moveFrom(n, e.waiting)
 		}
 		e.gone[n] = n >= len(e.flow)
 	}
 }
 
-// moveLetters has the dead letters of a number that is gone be where their step is.
-func (e *edits) moveLetters(n int) {
-	for i := range e.dead {
-		at := &e.dead[i].at
+// moveFrom has the events of a number that is gone be where their step is, due or not.
+func (e *edits) moveFrom(n int, all []journey) {
+	for i := range all {
+		at := &all[i].at
 		if at.n != n || at.steps == nil {
 			continue
 		}

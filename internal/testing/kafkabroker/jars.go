@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 )
 
 // Version of the broker, as in pom.xml.
@@ -27,9 +28,14 @@ func Available() error {
 	return nil
 }
 
+// fetching is held while mvn may run: two of them spoil each other's downloads.
+var fetching sync.Mutex
+
 // jars returns the folder with the broker's jars, after having mvn fill it the
 // first time.
 func jars(ctx context.Context) (string, error) {
+	fetching.Lock()
+	defer fetching.Unlock()
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", fmt.Errorf("find a place for the broker's jars: %w", err)

@@ -331,7 +331,8 @@ func (j *joinTerm) host() (*flow.Step, error) {
 func (j *joinTerm) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
-		return err
+		// The journal may be held until its flow returns, and parts without their mark would wait again then.
+		return j.r.d.Backend.Publish(ctx, backend.SideLog(j.r.log, j.r.uid, sidelog.JoinJournal), r)
 	}
 	return j.r.d.sides.Publish(ctx, s, sidelog.JoinJournal, r)
 }

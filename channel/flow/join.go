@@ -37,12 +37,26 @@ func (v *View) addJoins() {
 		return
 	}
 	for _, s := range v.steps {
+		if s.IsBranch() && s.row == nil && parallels[s.JoinSource()] != nil {
+			parallels[s.JoinSource()].nameDraining(s)
+		}
+	}
+	for _, s := range v.steps {
 		if s.Part.Parallel {
 			if j := parallels[s.JoinSource()]; j != nil && len(j.Names) <= join.MaxSlots {
 				s.Join = j
 			}
 		}
 	}
+}
+
+// nameDraining adds a branch of a deleted Parallel, which has no row, and still joins its stored events.
+func (j *Join) nameDraining(branch *Step) {
+	n := min(branch.Part.Number, join.MaxSlots)
+	for len(j.Names) <= n {
+		j.Names = append(j.Names, "(removed)")
+	}
+	j.Names[n] = branch.PartName()
 }
 
 // hostsBefore chooses between two first branches, one of which drains. All processes choose the same.

@@ -1,0 +1,41 @@
+package channel_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/join"
+)
+
+func TestADeletedParallelJoinsWhileItDrains(t *testing.T) {
+	joinTest(t, func(w *world) {
+		table := joining(2, &join.Spec{Within: time.Hour})
+		for _, c := range table {
+			c.Draining = true
+		}
+		w.apply(table...)
+		v := w.d.Hold()
+		err := w.d.Publish(w.t.Context(), v.ByLog("ns/p"), ev("1")) // as an outer flow does
+		if v.Release(); err != nil {
+			w.t.Fatal(err)
+		}
+		w.wantJoined(time.Minute, "1 b0:1 b1:1")
+	})
+}
+
+func TestPartsThatGoOnAsTheirFlowIsDeletedDoNotWaitAgainWhenItReturns(t *testing.T) {
+	joinTest(t, func(w *world) {
+		table := func() []*channel.Channel { return joining(2, &join.Spec{Within: time.Hour}) }
+		w.step("http://b1", after(5*time.Second, answerAs("b1")))
+		w.step("http://reply", after(5*time.Second, accept))
+		w.apply(table()...)
+		w.publish("p", ev("1"))
+		time.Sleep(7 * time.Second)
+		w.apply(table()[2]) // the host goes first
+		time.Sleep(time.Minute)
+		w.apply(table()...)
+		w.wantJoined(2*time.Hour, "1 b0:1 b1:1")
+		w.wantLetters()
+	})
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -31,7 +32,7 @@ import (
 
 // Random trees of Sequences, Parallels, joins, Triggers, late answers and nested flows do what a sequential interpreter
 // says, with one or two dispatchers, while those are killed and stopped, flows are edited, orders are posted twice and
-// cancelled, and the backend or the payload store is away.
+// cancelled, the backend or the payload store is away, and an operator does what model_operator_test.go has.
 func TestFlowsDoWhatTheModelSays(t *testing.T) {
 	n := uint64(200)
 	if raceEnabled || testing.Short() {
@@ -51,21 +52,35 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 type modelSystem struct {
 	t              *testing.T
 	steps          http.Handler
-	store          *membackend.Store
-	admin          *membackend.Backend
+	stores         map[string]*membackend.Store
+	admin          *swapbackend.Backend
 	memoryPayloads *memoryPayloads
-	versions       []*manifest.Set // of the flows, the newest last
+	beside         sync.WaitGroup // pauses and moves
+
+	control    sync.Mutex      // guards the next fields, and is held while processes learn of them
+	versions   []*manifest.Set // of the flows, the newest last
+	generation int             // of the UIDs
+	served     *channel.Table
+	removal    modelRemoval
+	drained    bool           // deleted flows have drained; as the manual says, their events would follow no edit
+	paused     map[string]int // by the full name of a subscription
+	home       string         // the backend that is wanted
+	places     map[string]swapbackend.Place
+	moving     bool
 
 	mu        sync.Mutex
 	processes []*modelProcess // nil while it is away
 	requests  int
 	away      bool // the backend
 	dropsAcks bool
+	deleted   bool            // some flows
+	gone      map[string]bool // links that have answered 410 meanwhile
 }
 
 type modelProcess struct {
 	*channel.Dispatcher
-	memory  *membackend.Backend
+	backend *swapbackend.Backend
+	members []*membackend.Backend
 	vault   *faultstore.Store
 	ingress *ingress.Handler
 	life    context.Context
@@ -73,8 +88,12 @@ type modelProcess struct {
 }
 
 func newModelSystem(t *testing.T, steps http.Handler, processes int) *modelSystem {
-	s := &modelSystem{t: t, steps: steps, store: membackend.NewStore(membackend.Options{}), memoryPayloads: newMemoryPayloads(t), processes: make([]*modelProcess, processes)}
-	s.admin = s.store.Connect()
+	s := &modelSystem{
+		t: t, steps: steps, memoryPayloads: newMemoryPayloads(t), processes: make([]*modelProcess, processes), served: new(channel.Table), home: "a",
+		stores: map[string]*membackend.Store{"a": membackend.NewStore(membackend.Options{}), "b": membackend.NewStore(membackend.Options{})},
+		paused: make(map[string]int), places: make(map[string]swapbackend.Place), gone: make(map[string]bool),
+	}
+	s.admin, _ = s.connect(func(faultbackend.Call) (none faultbackend.Fault) { return none })
 	for i := range s.processes {
 		s.start(i)
 	}
@@ -106,9 +125,26 @@ func (o modelObserver) Hop(h *channel.Hop) {
 
 func (o modelObserver) End(e *channel.End) { o.tell("%d: %s, %v", o.process, e.Log, e.Ending) }
 
+// connect returns both backends as one, and each by itself.
+func (s *modelSystem) connect(plan faultbackend.Plan) (all *swapbackend.Backend, members []*membackend.Backend) {
+	all = swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
+	for name, store := range s.stores {
+		member := store.Connect()
+		s.must(all.Add(name, faultbackend.New(member, plan)))
+		members = append(members, member)
+	}
+	for log, place := range s.places {
+		s.must(all.Set(log, place))
+	}
+	return all, members
+}
+
 func (s *modelSystem) start(i int) {
 	s.tell("%d starts", i)
-	p := &modelProcess{memory: s.store.Connect(), vault: faultstore.New(s.memoryPayloads.vault)}
+	s.control.Lock()
+	defer s.control.Unlock()
+	p := &modelProcess{vault: faultstore.New(s.memoryPayloads.vault)}
+	p.backend, p.members = s.connect(s.fault)
 	p.life, p.die = context.WithCancel(context.Background())
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	s.must(err)
@@ -118,7 +154,7 @@ func (s *modelSystem) start(i int) {
 	s.must(err)
 	memory := budget.New(64 << 20)
 	p.Dispatcher, err = channel.New(channel.Config{
-		Backend: faultbackend.New(p.memory, s.fault), Sender: modelSender{s.steps, p.life}, Claims: claims, Budget: memory, Key: make([]byte, 32),
+		Backend: p.backend, Sender: modelSender{s.steps, p.life}, Claims: claims, Budget: memory, Key: make([]byte, 32),
 		Observer: modelObserver{s, i},
 	})
 	s.must(err)
@@ -151,37 +187,50 @@ func (s *modelSystem) fault(c faultbackend.Call) (f faultbackend.Fault) {
 func (s *modelSystem) end(i int, kill bool) {
 	s.tell("%d ends; killed: %v", i, kill)
 	p := s.processes[i]
+	s.control.Lock()
 	s.set(func() { s.processes[i] = nil })
+	s.control.Unlock()
 	if kill {
 		p.die()
-		p.memory.Kill()
+		for _, member := range p.members {
+			member.Kill()
+		}
 		p.vault.Down(claimcheck.ErrUnavailable)
 	}
 	ctx, cancel := context.WithTimeout(p.life, time.Minute)
 	defer cancel()
-	if err := p.Close(ctx); !kill {
-		s.must(errors.Join(err, p.memory.Close(ctx)))
+	if err := errors.Join(p.Close(ctx), p.backend.Close(ctx)); !kill {
+		s.must(err)
 	}
 	p.die()
 }
 
 func (s *modelSystem) stop() {
+	s.beside.Wait()
 	for i := range s.processes {
 		s.end(i, false)
 	}
 	time.Sleep(2 * time.Minute) // for notes that are stored in the background
 }
 
-// table returns the table of the newest flows, with the channels that only former versions had as draining.
+// table returns the table of the newest flows, with the channels that only former versions had as draining. s.control is held.
 func (s *modelSystem) table() *channel.Table {
 	all := new(channel.Table)
 	for i, set := range slices.Backward(s.versions) {
-		table, _, err := set.Table(manifest.TableOptions{UID: func(kind, namespace, name string) string { return kind + "-" + namespace + "-" + name }})
+		table, _, err := set.Table(manifest.TableOptions{UID: func(kind, namespace, name string) string {
+			return fmt.Sprint(kind, "-", namespace, "-", name, "-", s.generation)
+		}})
 		s.must(err)
 		for _, c := range table.Channels {
 			if !slices.ContainsFunc(all.Channels, func(newer *channel.Channel) bool { return newer.LogName() == c.LogName() }) {
 				c.Draining, all.Channels = i < len(s.versions)-1, append(all.Channels, c)
 			}
+		}
+	}
+	s.removal.from(all)
+	for _, c := range all.Channels {
+		for _, sub := range c.Subscriptions {
+			sub.Paused = s.paused[sub.FullName()] > 0
 		}
 	}
 	return all
@@ -191,41 +240,63 @@ func (s *modelSystem) Apply(yaml string) {
 	s.tell("the flows are\n%s", yaml)
 	set, err := manifest.Parse("model.yaml", []byte(yaml))
 	s.must(err)
-	s.versions = append(s.versions, set)
-	for i, p := range s.processes {
-		table := s.table()
-		for _, c := range table.Channels {
-			if i > 0 {
-				break
-			}
-			_, err := s.admin.EnsureLog(s.t.Context(), c.Log())
-			s.must(err)
-			for _, sub := range c.Subscriptions {
-				s.must(s.admin.EnsureGroup(s.t.Context(), c.LogName(), backend.Group{Name: sub.UID}))
-			}
+	s.change(func() {
+		if !s.drained {
+			s.versions = append(s.versions, set)
 		}
-		_, err := p.Apply(table)
-		s.must(err)
+	})
+}
+
+// change serves the table that follows from an edit of the fields under s.control.
+func (s *modelSystem) change(edit func()) {
+	s.control.Lock()
+	defer s.control.Unlock()
+	edit()
+	s.served = s.table()
+	for _, c := range s.served.Channels {
+		s.ensure(c)
+	}
+	for _, p := range s.processes {
+		if p != nil {
+			_, err := p.Apply(s.table())
+			s.must(err)
+		}
+	}
+}
+
+// ensure makes the log of a channel, and its groups. s.control is held.
+func (s *modelSystem) ensure(c *channel.Channel) {
+	if _, placed := s.places[c.LogName()]; !placed {
+		s.place(c.LogName(), swapbackend.Place{Home: s.home})
+	}
+	_, err := s.admin.EnsureLog(s.t.Context(), c.Log())
+	s.must(err)
+	for _, sub := range c.Subscriptions {
+		s.must(s.admin.EnsureGroup(s.t.Context(), c.LogName(), backend.Group{Name: sub.UID}))
 	}
 }
 
 func (s *modelSystem) Do(r *http.Request) (*http.Response, error) {
 	var p *modelProcess
+	deleted := false
 	s.set(func() {
 		s.requests++
-		p = s.processes[s.requests%len(s.processes)]
+		p, deleted = s.processes[s.requests%len(s.processes)], s.deleted
 	})
 	if p == nil {
 		return nil, errDied
 	}
 	w := httptest.NewRecorder()
 	p.ingress.ServeHTTP(w, r.WithContext(p.life))
+	if !s.believes(r.URL.Path, w.Code, deleted) {
+		return nil, errDied
+	}
 	return w.Result(), p.life.Err()
 }
 
 func (s *modelSystem) Disturb(r *rand.Rand) {
 	i, pause := r.IntN(len(s.processes)), []time.Duration{0, time.Second, 11 * time.Second, 2 * time.Minute}[r.IntN(4)]
-	how := r.IntN(6)
+	how := r.IntN(10)
 	switch s.tell("disturbance %d for %v", how, pause); how {
 	case 0:
 		s.set(func() { s.away = true })
@@ -235,6 +306,12 @@ func (s *modelSystem) Disturb(r *rand.Rand) {
 		s.memoryPayloads.vault.Down(claimcheck.ErrUnavailable)
 		time.Sleep(min(pause, 20*time.Second))
 		s.memoryPayloads.vault.Down(nil)
+	case 6:
+		s.pauseSome(r, pause)
+	case 7:
+		s.moveAll()
+	case 8, 9:
+		s.deleteFlows(r, pause)
 	default:
 		if how > 3 { // records come again whose outcomes are stored
 			s.set(func() { s.dropsAcks = true })
@@ -274,7 +351,8 @@ func (s *modelSystem) Runs() (all []flowmodel.Stay) {
 	s.must(err)
 	for _, r := range runs {
 		stay := flowmodel.Stay{ID: r.Run.ID, Step: r.Step.FullName(), Reason: fmt.Sprint(r.Waits, r.Missing), DeadLetter: r.Letter != nil}
-		if stay.AtTrigger = r.Waits == channel.ForParts && r.Step.Channel.Trigger != nil; stay.DeadLetter {
+		stay.ForParts = r.Waits == channel.ForParts
+		if stay.AtTrigger = stay.ForParts && r.Step.Channel.Trigger != nil; stay.DeadLetter {
 			stay.Reason = r.Letter.Reason
 		}
 		all = append(all, stay)

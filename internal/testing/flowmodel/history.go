@@ -42,8 +42,8 @@ type System interface {
 type Stay struct {
 	ID, Step, Reason string
 	DeadLetter       bool
-	// AtTrigger: it waits for the other parts of a Trigger's join.
-	AtTrigger bool
+	// ForParts: it waits for the other parts of a join. AtTrigger: that is a Trigger's.
+	ForParts, AtTrigger bool
 }
 
 // Options of a History.
@@ -256,19 +256,23 @@ func (h *History) longestPause() int {
 	return 16
 }
 
-// left leaves out the dead letters of a cancelled order, which stay until they are dropped, and the parts at a Trigger that
-// wait for a dead letter, or for an event that was cancelled.
+// left leaves out the dead letters of a cancelled order, which stay until they are dropped, the parts at a Trigger that
+// wait for a dead letter or for an event that was cancelled, and the parts that wait for a flow that could not return.
 func (h *History) left() (waiting, letters []Stay) {
 	all := h.system.Runs()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, s := range all {
 		hasLetter := func(other Stay) bool { return other.ID == s.ID && other.DeadLetter }
+		couldNotReturn := func(other Stay) bool {
+			return hasLetter(other) && strings.Contains(other.Reason, "has called this flow")
+		}
 		switch o := h.orders[s.ID]; {
 		case o == nil: // of another history
 		case s.DeadLetter && o.cancelled:
 		case s.DeadLetter:
 			letters = append(letters, s)
+		case s.ForParts && slices.ContainsFunc(all, couldNotReturn):
 		case !s.AtTrigger || !o.cancelled && !slices.ContainsFunc(all, hasLetter):
 			waiting = append(waiting, s)
 		}

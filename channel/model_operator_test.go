@@ -1,0 +1,213 @@
+package channel_test
+
+import (
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+)
+
+// This file has what an operator does to a modelSystem. Pauses and moves last while the history goes on, and so meet its
+// edits and kills.
+
+// pauseSome pauses a third of the subscriptions for a while.
+func (s *modelSystem) pauseSome(r *rand.Rand, lasts time.Duration) {
+	var names []string
+	s.change(func() {
+		for _, c := range s.served.Channels {
+			for _, sub := range c.Subscriptions {
+				if r.IntN(3) == 0 {
+					names = append(names, sub.FullName())
+					s.paused[sub.FullName()]++
+				}
+			}
+		}
+	})
+	s.tell("paused: %v", names)
+	s.beside.Go(func() {
+		time.Sleep(lasts)
+		s.tell("resumed: %v", names)
+		s.change(func() {
+			for _, name := range names {
+				s.paused[name]--
+			}
+		})
+	})
+}
+
+// moveAll has all logs move to the other backend, or back.
+func (s *modelSystem) moveAll() {
+	s.control.Lock()
+	defer s.control.Unlock()
+	if s.home = map[string]string{"a": "b", "b": "a"}[s.home]; s.moving {
+		return
+	}
+	s.moving = true
+	s.beside.Go(func() {
+		for began := time.Now(); !s.moveOn(); time.Sleep(max(200*time.Millisecond, time.Since(began)/8)) {
+			if time.Since(began) > time.Hour {
+				s.t.Errorf("the move to %s does not end: %+v", s.home, s.places)
+				return
+			}
+		}
+	})
+}
+
+// moveOn takes each log one step further, and reports whether all have arrived.
+func (s *modelSystem) moveOn() (done bool) {
+	s.control.Lock()
+	channels, home := s.served.Channels, s.home
+	s.control.Unlock()
+	done = true
+	for _, c := range channels {
+		if at := s.admin.Place(c.LogName()); at.Home != home || at.Moving() {
+			done = false
+			s.moveLog(c, home)
+		}
+	}
+	s.control.Lock()
+	defer s.control.Unlock()
+	s.moving = !done || home != s.home
+	return !s.moving
+}
+
+func (s *modelSystem) moveLog(c *channel.Channel, to string) {
+	joined := true
+	s.set(func() {
+		joined = !slices.ContainsFunc(s.processes, func(p *modelProcess) bool { return p != nil && !p.backend.Joined(c.LogName()) })
+	})
+	if !joined {
+		return
+	}
+	var groups []string
+	for _, sub := range c.Subscriptions {
+		if groups = append(groups, sub.UID); sub.Paused && s.admin.CarryHeld(s.t.Context(), c.Log(), sub.UID, channel.HeldPurpose) != nil {
+			return
+		}
+	}
+	if next, err := s.admin.Step(s.t.Context(), c.Log(), groups, to); err == nil && !next.Equal(s.admin.Place(c.LogName())) {
+		s.tell("%s is at %+v", c.LogName(), next)
+		s.control.Lock()
+		defer s.control.Unlock()
+		s.place(c.LogName(), next)
+	}
+}
+
+// place tells all processes where a log is. s.control is held.
+func (s *modelSystem) place(log string, p swapbackend.Place) {
+	s.places[log] = p
+	s.must(s.admin.Set(log, p))
+	for _, process := range s.processes {
+		if process != nil {
+			s.must(process.backend.Set(log, p))
+		}
+	}
+}
+
+// modelRemoval says which flows are deleted, and how far that has come.
+type modelRemoval struct {
+	draining, held bool
+	outermost      bool // the flows that it calls stay
+}
+
+// from takes the removal into a table.
+func (m modelRemoval) from(t *channel.Table) {
+	called := make(map[string]bool)
+	for _, outer := range t.Channels {
+		for _, sub := range outer.Subscriptions {
+			if i := slices.IndexFunc(t.Channels, func(c *channel.Channel) bool { return c.LogName() == sub.Calls }); i >= 0 && m.outermost {
+				called[t.Channels[i].Subscriptions[0].Part.Flow] = true
+			}
+		}
+	}
+	t.Channels = slices.DeleteFunc(t.Channels, func(c *channel.Channel) bool {
+		if len(c.Subscriptions) > 0 && called[c.Subscriptions[0].Part.Flow] {
+			return false
+		}
+		c.Draining = c.Draining || m.draining
+		return m.held
+	})
+}
+
+// deleteFlows deletes flows, and applies them again when they have drained for a moment and have been held for a while.
+func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
+	removal, onCluster := modelRemoval{draining: true, outermost: r.IntN(2) == 0}, false
+	s.set(func() { s.deleted = true })
+	defer s.set(func() { s.deleted = false })
+	var former *channel.Table
+	s.change(func() {
+		// A deleted Trigger gets no further answers, so only flows without one have the same effects when they drain.
+		s.drained = len(s.versions) == 1 && !slices.ContainsFunc(s.served.Channels, func(c *channel.Channel) bool { return c.Broker })
+		removal.held = !s.drained
+		former, s.removal = s.served, removal
+		onCluster = r.IntN(2) == 0 && !removal.outermost && !s.moving && lasts > time.Second
+	})
+	s.tell("deleted: %+v; on a cluster: %v", removal, onCluster)
+	time.Sleep(time.Duration(r.IntN(3)) * time.Second)
+	s.tell("held")
+	s.change(func() { s.removal.held = true })
+	time.Sleep(lasts)
+	if onCluster {
+		s.returnWithNewUIDs(former)
+	} else {
+		s.change(func() { s.removal = modelRemoval{} })
+	}
+	s.tell("applied again")
+}
+
+// returnWithNewUIDs does what the controller does: the records of a deleted flow move to logs of their own, and from there
+// to the subscriptions of the same names.
+func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
+	ctx, held := s.t.Context(), make(map[string]records.Group)
+	for _, c := range former.Channels {
+		for _, sub := range c.Subscriptions {
+			to := records.Group{Log: c.Namespace + "/held-" + sub.UID, Name: sub.UID}
+			_, err := s.admin.EnsureLog(ctx, backend.Log{Name: to.Log})
+			s.must(err)
+			s.must(s.admin.EnsureGroup(ctx, to.Log, backend.Group{Name: to.Name}))
+			s.must((&records.Move{From: records.Group{Log: c.LogName(), Name: sub.UID}, To: to}).Run(ctx, s.admin))
+			held[c.LogName()+" "+sub.Name] = to
+		}
+		s.must(s.admin.DeleteLog(ctx, c.LogName()))
+	}
+	var now *channel.Table
+	s.change(func() {
+		s.removal, s.generation = modelRemoval{}, s.generation+1
+		for _, c := range former.Channels {
+			delete(s.places, c.LogName())
+		}
+		now = s.table()
+	})
+	for _, c := range now.Channels {
+		for _, sub := range c.Subscriptions {
+			back := records.Move{From: held[c.LogName()+" "+sub.Name], To: records.Group{Log: c.LogName(), Name: sub.UID}, Purpose: channel.HeldPurpose}
+			s.must(back.Run(ctx, s.admin))
+			s.must(s.admin.DeleteLog(ctx, back.From.Log))
+		}
+	}
+}
+
+// believes reports false if a request is to be sent again when its flow is back. A link whose wait has ended may say 410
+// meanwhile; one that still takes an answer must not. wasDeleted is as at the beginning of the request.
+func (s *modelSystem) believes(path string, status int, wasDeleted bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	deleted := wasDeleted || s.deleted
+	if !strings.HasPrefix(path, channel.LateAnswerPath) {
+		return !deleted || status != http.StatusNotFound
+	}
+	if status == http.StatusAccepted && s.gone[path] {
+		s.t.Errorf("a link has answered 410 while its flow was deleted, and takes an answer now")
+	}
+	if status == http.StatusGone && deleted {
+		s.gone[path] = true
+		return false
+	}
+	return true
+}

@@ -22,47 +22,83 @@ func TestProcessesDoWhatTheModelSays(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it starts processes and kills them")
 	}
-	const atOnce = 8 // a history mostly waits for its broker to notice a kill
+	// A start of Kafka takes more processor time than twenty histories, so these share their processes.
+	atOnce, batches := uint64(scaled(2, 20)), uint64(scaled(1, 5))
+	var both sync.WaitGroup
+	for i, name := range []string{"nats", "kafka"} {
+		start := []func(testing.TB) outside{startNATS, startKafka}[i]
+		both.Go(func() {
+			for batch := range batches {
+				first := (2*batch + uint64(i)) * atOnce
+				t.Run(fmt.Sprint(name, " from ", first), func(t *testing.T) { playHistories(t, start(t), first, atOnce) })
+			}
+		})
+	}
+	both.Wait()
+}
+
+// playHistories plays n histories side by side, on one dispatcher.
+func playHistories(t *testing.T, broker outside, first, n uint64) {
+	shared := &modelProcesses{installation: install(t, "", ""), broker: broker, flows: make([]string, n)}
+	shared.api = &adminapi.Client{URL: "http://" + shared.admin}
+	shared.declared.Add(int(n))
 	var all sync.WaitGroup
-	turns := make(chan struct{}, atOnce)
-	for seed := range uint64(scaled(4, 200)) {
-		name, start := "nats", startNATS
-		if seed%2 == 1 {
-			name, start = "kafka", startKafka
-		}
-		turns <- struct{}{}
+	for i := range n {
+		var h *flowmodel.History
+		steps := startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(w, r) }))
+		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: 2 * patience})
 		all.Go(func() {
-			defer func() { <-turns }()
-			t.Run(fmt.Sprint(seed, " on ", name), func(t *testing.T) {
-				var h *flowmodel.History
-				steps := startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(w, r) }))
-				h = flowmodel.New(flowmodel.Options{Seed: seed, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: 2 * patience})
-				s := &modelInstallation{t: t, installation: install(t, "", ""), broker: start(t)}
-				s.api = &adminapi.Client{URL: "http://" + s.admin}
+			s := &modelInstallation{modelProcesses: shared, number: i}
+			defer s.declare() // -run may leave the history out
+			t.Run(fmt.Sprint(first+i), func(t *testing.T) {
+				s.t = t
 				if err := h.Run(s); err != nil {
 					t.Error(err)
 				}
-				s.alive(t)
 			})
 		})
 	}
 	all.Wait()
+	shared.alive(t)
+}
+
+// modelProcesses are the dispatcher and the broker of some histories.
+type modelProcesses struct {
+	*installation
+	broker   outside
+	api      *adminapi.Client
+	declared sync.WaitGroup // the first flows of all histories
+	started  sync.Once
+	// disturbed is held for as long as a disturbance lasts.
+	disturbed sync.Mutex
+
+	mu    sync.Mutex
+	flows []string // of each history
 }
 
 // modelInstallation is a flowmodel.System.
 type modelInstallation struct {
-	*installation
+	*modelProcesses
 	t      *testing.T
-	broker outside
-	api    *adminapi.Client
+	number uint64
+	once   sync.Once
 }
+
+func (s *modelInstallation) declare() { s.once.Do(s.declared.Done) }
 
 // Apply does not wait for an edit: the model's edits change no result, whenever they apply.
 func (s *modelInstallation) Apply(yaml string) {
-	s.configure(s.t, yaml+configYAML(s.broker.config+fmt.Sprintf("  claim-check: \"threshold: %d\"\n", flowmodel.LargeBytes/2)))
-	if s.cmd == nil {
-		s.startAndAwait()
-	}
+	s.write(yaml)
+	s.declare()
+	s.declared.Wait()
+	s.started.Do(s.startAndAwait)
+}
+
+func (s *modelInstallation) write(yaml string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.flows[s.number] = yaml
+	s.configure(s.t, strings.Join(s.flows, "")+configYAML(s.broker.config+fmt.Sprintf("  claim-check: \"threshold: %d\"\n", flowmodel.LargeBytes/2)))
 }
 
 func (s *modelInstallation) startAndAwait() {
@@ -82,6 +118,14 @@ func (s *modelInstallation) Do(r *http.Request) (*http.Response, error) {
 
 func (s *modelInstallation) Disturb(r *rand.Rand) {
 	how := r.IntN(6)
+	if !s.disturbed.TryLock() { // another history's disturbance hits this one, too
+		s.disturbed.Lock()
+		how = -1
+	}
+	defer s.disturbed.Unlock()
+	if how < 0 {
+		return
+	}
 	if how == 0 {
 		s.terminate(s.t)
 	}
@@ -139,7 +183,7 @@ func (s *modelInstallation) Runs() (all []flowmodel.Stay) {
 	for _, r := range runs {
 		all = append(all, flowmodel.Stay{
 			ID: r.ID, Step: r.Subscription, Reason: r.Reason + " " + r.Because, DeadLetter: r.Reason == adminapi.AsDeadLetter,
-			AtTrigger: r.Reason == adminapi.ForParts && strings.HasSuffix(r.Subscription, "-all"),
+			ForParts: r.Reason == adminapi.ForParts, AtTrigger: r.Reason == adminapi.ForParts && strings.HasSuffix(r.Subscription, "-all"),
 		})
 	}
 	return all

@@ -16,6 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
 )
 
+// modelPatience outlasts a start of Kafka on an overloaded machine, which other histories wait for.
+const modelPatience = 8 * time.Minute
+
 // The histories of the reference model, with a real dispatcher and a real broker that are killed.
 func TestProcessesDoWhatTheModelSays(t *testing.T) {
 	t.Parallel()
@@ -46,9 +49,9 @@ func playHistories(t *testing.T, broker outside, first, n uint64) {
 	for i := range n {
 		var h *flowmodel.History
 		steps := startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(w, r) }))
-		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: 2 * patience})
+		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: modelPatience})
 		all.Go(func() {
-			s := &modelInstallation{modelProcesses: shared, number: i}
+			s := &modelInstallation{modelProcesses: shared, number: i, namespaces: h.Namespaces()}
 			defer s.declare() // -run may leave the history out
 			t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 				s.t = t
@@ -79,9 +82,10 @@ type modelProcesses struct {
 // modelInstallation is a flowmodel.System.
 type modelInstallation struct {
 	*modelProcesses
-	t      *testing.T
-	number uint64
-	once   sync.Once
+	t          *testing.T
+	number     uint64
+	namespaces []string
+	once       sync.Once
 }
 
 func (s *modelInstallation) declare() { s.once.Do(s.declared.Done) }
@@ -149,7 +153,7 @@ func (s *modelInstallation) insist(what string, request func() error) {
 			s.t.Logf("%s: %v", what, err)
 		}
 	}()
-	await.For(s.t, what, func() bool {
+	await.Within(s.t, modelPatience, what, func() bool {
 		err = request()
 		return err == nil
 	})
@@ -168,18 +172,25 @@ func (s *modelInstallation) Cancel(source, id string) (cancelled bool) {
 }
 
 func (s *modelInstallation) Redrive() {
-	s.insist("the redrive", func() error {
-		_, err := s.api.Redrive(s.t.Context(), adminapi.Choice{All: true}, 0, func(adminapi.Progress) {})
-		return err
-	})
+	for _, namespace := range s.namespaces {
+		s.insist("the redrive", func() error {
+			_, err := s.api.Redrive(s.t.Context(), adminapi.Choice{Namespace: namespace}, 0, func(adminapi.Progress) {})
+			return err
+		})
+	}
 }
 
 func (s *modelInstallation) Runs() (all []flowmodel.Stay) {
 	var runs []adminapi.Run
-	s.insist("the list of runs", func() (err error) {
-		runs, err = s.api.Runs(s.t.Context(), adminapi.Choice{}, false)
-		return err
-	})
+	for _, namespace := range s.namespaces {
+		s.insist("the list of runs", func() error {
+			some, err := s.api.Runs(s.t.Context(), adminapi.Choice{Namespace: namespace}, false)
+			if err == nil {
+				runs = append(runs, some...)
+			}
+			return err
+		})
+	}
 	for _, r := range runs {
 		all = append(all, flowmodel.Stay{
 			ID: r.ID, Step: r.Subscription, Reason: r.Reason + " " + r.Because, DeadLetter: r.Reason == adminapi.AsDeadLetter,

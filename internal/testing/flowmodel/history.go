@@ -136,10 +136,40 @@ func (h *History) Run(s System) error {
 		h.busy.Wait()
 		return nil
 	}
+	// A list of runs is no snapshot: on a slow machine an event that is under way may be missed twice.
+	for end := time.Now().Add(h.Patience); !h.Simulated && settled == nil && h.lacksEffects(orders) && time.Now().Before(end); {
+		h.Sleep(h.longestPause())
+		settled = h.settle()
+	}
 	if err := errors.Join(settled, h.compare(orders)); err != nil {
 		return fmt.Errorf("history %d:\n%w\n%s", h.Seed, err, h.tree.yaml(h.Server))
 	}
 	return nil
+}
+
+// lacksEffects reports whether something is yet to happen for an order that was not cancelled.
+func (h *History) lacksEffects(orders []*order) bool {
+	want := make(map[effect]int)
+	for _, o := range orders {
+		(&meaning{history: h, order: o.name, effects: want}).run(h.tree.root, o.name)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for e, n := range want {
+		if h.effects[e] < n && !h.orders[e.order].cancelled {
+			return true
+		}
+	}
+	return false
+}
+
+// Namespaces returns those of the history's flows. No other history has them.
+func (h *History) Namespaces() (all []string) {
+	for _, n := range h.tree.nodes {
+		all = append(all, n.namespace)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 func (h *History) drawOrders() (all []*order) {

@@ -105,6 +105,25 @@ func TestAnInnerFlowThatEndsWhileItsOuterFlowIsAwayIsNotCalledAgain(t *testing.T
 	}
 }
 
+func TestAFlowThatWasCalledByADrainingOneReturnsToItsSuccessorOfTheSameName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		w.apply(pausing(nested(w, channel.Always), "u0")...)
+		w.publish("c0", withOrder("1"))
+		draining := pausing(nested(w, channel.Always), "u3")
+		for _, c := range draining[:3] {
+			c.Draining = true
+		}
+		w.apply(draining...)
+		w.sleep(time.Minute)
+		again := nested(w, channel.Always)
+		again[1].Subscriptions[0].UID = "new"
+		w.apply(again...)
+		w.wantAt("http://s2", "s4[{order 7}]")
+	})
+}
+
 func TestAFlowThatCallsItselfEndsAsADeadLetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)

@@ -75,7 +75,13 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
 	}
-	if now := v.rows[rowKey{namespace: r.Namespace, flow: r.Flow}]; now != nil && r.Number < r.Steps.Len() {
+	switch now := v.rows[rowKey{namespace: r.Namespace, flow: r.Flow}]; {
+	case now == nil:
+	case r.Steps == "" && r.Number < len(now.steps): // the flow was draining at the call, and is back with new UIDs
+		if s := now.steps[r.Number]; s != nil && s.Kind == CallsFlow {
+			return s, now.sums
+		}
+	case r.Number < r.Steps.Len():
 		if n, ok := r.Steps.Find(r.Number, now.sums); ok {
 			return now.steps[n], now.sums
 		}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
@@ -37,5 +38,30 @@ func TestPartsThatGoOnAsTheirFlowIsDeletedDoNotWaitAgainWhenItReturns(t *testing
 		w.apply(table()...)
 		w.wantJoined(2*time.Hour, "1 b0:1 b1:1")
 		w.wantLetters()
+	})
+}
+
+func TestTheRecordsOfABrokerReachTheirTriggersFromASideLog(t *testing.T) {
+	joinTest(t, func(w *world) {
+		table := joiningTrigger(join.Spec{Within: time.Hour})
+		table[1].Join = nil
+		other := *table[1]
+		other.Name, other.Subscriptions = "bill", []*channel.Subscription{{UID: "bill", Namespace: "ns", Name: "bill", Subscriber: table[1].Subscriptions[0].Subscriber}}
+		table = append(table, &other) // the event of a single Trigger is not stored in the Broker
+		w.apply(pausing(table, "broker")...)
+		w.publish("broker", ofOrder("1", "paid", "7"))
+		table[0].Subscriptions[0].UID = "new"
+		move := records.Move{From: records.Group{Log: "ns/broker", Name: "broker"}, To: records.Group{Log: "ns/broker", Name: "new"}, Purpose: channel.HeldPurpose}
+		if lag := w.lag("broker", "broker"); lag != 1 {
+			w.t.Fatalf("the Broker has %d records", lag)
+		}
+		w.apply(table...)
+		if err := move.Run(w.t.Context(), w.backend); err != nil {
+			w.t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if n := len(w.called("http://reply")); n != 2 {
+			w.t.Errorf("two Triggers have made %d calls", n)
+		}
 	})
 }

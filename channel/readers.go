@@ -107,6 +107,7 @@ func (r *runner) startSide(purpose string) {
 	}
 	side := r.d.newRunner(r.uid, r.log, r.namespace, r.d.Window)
 	side.source, side.sideLog, side.most, side.removed = backend.SideLog(r.log, r.uid, purpose), true, longest, r.removed
+	side.broker = r.broker // a move carries the records of a paused Broker into a side log
 	if order != nil {
 		side.keyTasks, side.order = new(keyTasks), order
 		order.side.Store(side)

@@ -200,24 +200,43 @@ func (f *folder) walk(prefix string) iter.Seq2[claimcheck.Object, error] {
 			}
 			top = filepath.Join(top, filepath.FromSlash(prefix[:i]))
 		}
-		err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
-			return f.visit(prefix, path, d, err, yield)
-		})
+		err := walkFolder(top, func(path string, d fs.DirEntry) error { return f.visit(prefix, path, d, yield) })
 		if err != nil && !errors.Is(err, fs.SkipAll) {
 			yield(claimcheck.Object{}, err)
 		}
 	}
 }
 
-func (f *folder) visit(prefix, path string, d fs.DirEntry, err error,
-	yield func(claimcheck.Object, error) bool,
-) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // deleted meanwhile
+// folderBatch is how many entries of a folder are in memory at a time. filepath.WalkDir would read and sort all, and a
+// folder of notes may have millions.
+const folderBatch = 1024
+
+// walkFolder calls visit for everything below a folder that is no folder, until it fails.
+func walkFolder(dir string, visit func(path string, d fs.DirEntry) error) error {
+	entries, err := os.Open(dir)
+	if err == nil {
+		defer entries.Close()
 	}
-	if err != nil || d.IsDir() {
-		return err
+	for err == nil {
+		var some []fs.DirEntry
+		some, err = entries.ReadDir(folderBatch)
+		for _, d := range some {
+			next := visit
+			if d.IsDir() {
+				next = func(path string, _ fs.DirEntry) error { return walkFolder(path, visit) }
+			}
+			if err := next(filepath.Join(dir, d.Name()), d); err != nil {
+				return err
+			}
+		}
 	}
+	if errors.Is(err, io.EOF) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // the latter have no objects
+		return nil
+	}
+	return err
+}
+
+func (f *folder) visit(prefix, path string, d fs.DirEntry, yield func(claimcheck.Object, error) bool) error {
 	name, err := filepath.Rel(f.dir, path)
 	if err != nil {
 		return err

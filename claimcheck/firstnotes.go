@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -25,6 +26,21 @@ func Create(ctx context.Context, s Store, name string, data []byte) error {
 		return c.Create(ctx, name, data)
 	}
 	return s.Put(ctx, name, bytes.NewReader(data))
+}
+
+// OncePrefix begins the names of notes that are a few hundred bytes each, and of which there may be millions.
+const OncePrefix = "once-"
+
+// IsOnceNote reports whether an object is a note with OncePrefix. A Store may keep those apart from the others.
+func IsOnceNote(object string) bool {
+	rest, isNote := strings.CutPrefix(object, notes)
+	_, name, _ := strings.Cut(rest, "/")
+	return isNote && strings.HasPrefix(name, OncePrefix)
+}
+
+// ListsOnceNotes reports whether a list with a prefix may have such notes.
+func ListsOnceNotes(prefix string) bool {
+	return strings.HasPrefix(notes, prefix) || strings.HasPrefix(prefix, notes)
 }
 
 // maxSuccessions bounds how often FirstNote looks again. Each time another process has been faster.

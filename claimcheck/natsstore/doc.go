@@ -10,6 +10,7 @@
 // the few that came before the wanted one are skipped.
 //
 // List asks for the entries of all objects, for any prefix: JetStream knows them by their encoded names only.
+// So the millions of names of deduplicate are no objects: see once.go.
 //
 // Goroutines: only the NATS client's, which end with the call they serve. The connection is the caller's.
 //

@@ -40,7 +40,10 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	}); err != nil {
 		return err
 	}
-	return s.partials(ctx, orphans, yield)
+	if err := s.partials(ctx, orphans, yield); err != nil || !claimcheck.ListsOnceNotes(prefix) {
+		return err
+	}
+	return s.listMessages(ctx, prefix, yield)
 }
 
 // subjects returns the subjects of all chunks. Chunks have no name, so there are none for a prefix.

@@ -17,6 +17,9 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 	if err := claimcheck.ValidName(name); err != nil {
 		return nil, fmt.Errorf("open %q: %w", name, err)
 	}
+	if isMessage(name) {
+		return s.openMessage(ctx, name, offset, length)
+	}
 	info, err := s.info(ctx, name)
 	if err != nil {
 		return nil, fmt.Errorf("open %q: %w", name, err)

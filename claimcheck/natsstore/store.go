@@ -148,7 +148,11 @@ func (s *store) Put(ctx context.Context, name string, r io.Reader) error {
 	if err := s.reachable(); err != nil {
 		return fmt.Errorf("put %q: %w", name, err)
 	}
-	if err := s.upload(ctx, name, r); err != nil {
+	put := s.upload
+	if isMessage(name) {
+		put = s.putMessage
+	}
+	if err := put(ctx, name, r); err != nil {
 		return fmt.Errorf("put %q: %w", name, err)
 	}
 	return nil
@@ -160,6 +164,9 @@ func (s *store) Delete(ctx context.Context, name string) error {
 	}
 	if err := claimcheck.ValidName(name); err != nil {
 		return fmt.Errorf("delete %q: %w", name, err)
+	}
+	if isMessage(name) {
+		return s.purge(ctx, name, s.messageSubject(name))
 	}
 	info, err := s.info(ctx, name)
 	if errors.Is(err, claimcheck.ErrNotFound) {
@@ -190,14 +197,21 @@ func (s *store) purge(ctx context.Context, name, subject string) error {
 }
 
 func (s *store) info(ctx context.Context, name string) (*jetstream.ObjectInfo, error) {
+	return lookUp(ctx, s, jetstream.ErrObjectNotFound, func(ctx context.Context) (*jetstream.ObjectInfo, error) {
+		return s.objects.GetInfo(ctx, name)
+	})
+}
+
+// lookUp asks the bucket for one thing. missing is the error of ask if that is not there.
+func lookUp[T any](ctx context.Context, s *store, missing error, ask func(context.Context) (*T, error)) (*T, error) {
 	if err := s.reachable(); err != nil {
 		return nil, err
 	}
 	limited, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	info, err := s.objects.GetInfo(limited, name)
+	found, err := ask(limited)
 	switch {
-	case errors.Is(err, jetstream.ErrObjectNotFound):
+	case errors.Is(err, missing):
 		s.seen.Store(time.Now().UnixNano())
 		return nil, claimcheck.ErrNotFound
 	case err != nil && ctx.Err() != nil:
@@ -206,7 +220,7 @@ func (s *store) info(ctx context.Context, name string) (*jetstream.ObjectInfo, e
 		return nil, s.missed(ctx, err)
 	}
 	s.seen.Store(time.Now().UnixNano())
-	return info, nil
+	return found, nil
 }
 
 func (s *store) Close() error {

@@ -193,3 +193,50 @@ func TestObjectsAreThoseOfTheClientLibrary(t *testing.T) {
 		t.Errorf("the library's, read by us: %d bytes, %v", len(got), err)
 	}
 }
+
+// A sweep deletes notes while it lists them, in several batches. On a busy machine a batch may come too late.
+func TestManyNamesAreListedOnceEachWhileSomeAreDeletedAndSomeGetLost(t *testing.T) {
+	conn := connect(t, startServer(t))
+	s := open(t, conn, natsstore.Config{Bucket: "names"})
+	lose := func() {
+		js, _ := jetstream.New(conn)
+		stream, err := js.Stream(t.Context(), "OBJ_names")
+		if err != nil {
+			t.Fatal(err)
+		}
+		lost := 0
+		for info := range stream.ListConsumers(t.Context()).Info() {
+			if c, err := stream.Consumer(t.Context(), info.Name); err == nil { // only the one that is pulled
+				if _, err := c.Next(); err == nil {
+					lost++
+				}
+			}
+		}
+		if lost != 1 {
+			t.Fatalf("%d messages were taken from the list", lost)
+		}
+	}
+	const names = 2100
+	for i := range names {
+		if err := claimcheck.Create(t.Context(), s, fmt.Sprint("note/ns/once-", i), []byte("x")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	listed := make(map[string]int)
+	for o, err := range s.List(t.Context(), "") {
+		if listed[o.Name]++; err != nil || listed[o.Name] > 1 {
+			t.Fatalf("%q was listed %d times, %v", o.Name, listed[o.Name], err)
+		}
+		if len(listed) == 1 {
+			lose()
+		}
+		if len(listed)%100 == 0 {
+			if err := s.Delete(t.Context(), o.Name); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if len(listed) != names {
+		t.Errorf("%d of %d names were listed", len(listed), names)
+	}
+}

@@ -52,16 +52,23 @@ func (s *store) Create(ctx context.Context, name string, data []byte) error {
 	if err := claimcheck.ValidName(name); err != nil {
 		return fmt.Errorf("create %q: %w", name, err)
 	}
+	if err := s.create(ctx, name, data); err != nil {
+		return fmt.Errorf("create %q: %w", name, err)
+	}
+	return nil
+}
+
+func (s *store) create(ctx context.Context, name string, data []byte) error {
+	if isMessage(name) {
+		return s.replace(ctx, s.messageSubject(name), data, true)
+	}
 	u := s.newUploader(ctx)
 	u.mustBeNew, u.slots[0].buffer = true, make([]byte, min(len(data)+1, u.chunk))
 	err := u.run(name, bytes.NewReader(data))
 	if errors.Is(err, claimcheck.ErrExists) { // after any other error the entry may be there, and need its chunks
 		u.undo(name)
 	}
-	if err != nil {
-		return fmt.Errorf("create %q: %w", name, err)
-	}
-	return nil
+	return err
 }
 
 func (s *store) newUploader(ctx context.Context) *uploader {
@@ -203,16 +210,25 @@ func (u *uploader) complete(name string) error {
 	if err != nil {
 		return err
 	}
-	m := nats.NewMsg(u.s.entry(name))
-	m.Header.Set(jetstream.MsgRollup, jetstream.MsgRollupSubject)
-	if m.Data = info; u.mustBeNew {
-		m.Header.Set(jetstream.ExpectedLastSubjSeqHeader, "0")
+	return u.s.replace(u.ctx, u.s.entry(name), info, u.mustBeNew)
+}
+
+// replace stores the only message of a subject. If it must be new and is not, the error is claimcheck.ErrExists.
+func (s *store) replace(ctx context.Context, subject string, data []byte, mustBeNew bool) error {
+	if err := s.reachable(); err != nil {
+		return err
 	}
-	ctx, cancel := context.WithTimeout(u.ctx, u.s.timeout)
+	m := nats.NewMsg(subject)
+	if m.Data = data; mustBeNew {
+		m.Header.Set(jetstream.ExpectedLastSubjSeqHeader, "0")
+	} else {
+		m.Header.Set(jetstream.MsgRollup, jetstream.MsgRollupSubject)
+	}
+	limited, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	_, err = u.s.js.PublishMsg(ctx, m)
-	if err != nil && u.ctx.Err() != nil {
-		return context.Cause(u.ctx)
+	_, err := s.js.PublishMsg(limited, m)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
 	}
 	if api := (*jetstream.APIError)(nil); errors.As(err, &api) && (api.ErrorCode == codeWrongLastSequence || api.ErrorCode == codeEntryInFlight) {
 		return claimcheck.ErrExists

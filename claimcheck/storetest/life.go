@@ -276,7 +276,41 @@ func interrupted(t *testing.T, h Harness) {
 }
 
 func created(t *testing.T, h Harness) {
+	for _, name := range []string{"a/x", onceNote} {
+		t.Run(name, func(t *testing.T) { createdAs(t, h.open(t), name) })
+	}
+}
+
+// onceNote is a name that a store may keep in a way of its own.
+const onceNote = "note/ns/" + claimcheck.OncePrefix + "1"
+
+func onceNotes(t *testing.T, h Harness) {
 	s := h.open(t)
+	wantMissing(t, s, onceNote)
+	put(t, s, onceNote, []byte("former"))
+	put(t, s, onceNote, []byte("present"))
+	put(t, s, "payload/ns/x", []byte("x"))
+	wantBytes(t, s, onceNote, 0, -1, []byte("present"))
+	wantBytes(t, s, onceNote, 3, 2, []byte("se"))
+	for prefix, want := range map[string]int{"": 2, "note/": 1, "note/ns/": 1, "note/other/": 0, "payload/": 1} {
+		found := list(t, s, prefix)
+		o, has := found[onceNote]
+		if len(found) != want || has != strings.HasPrefix(onceNote, prefix) || has && (o.Size != 7 || o.Partial || time.Since(o.Modified).Abs() > time.Hour) {
+			t.Errorf("with the prefix %q: got %v, want %d objects", prefix, found, want)
+		}
+	}
+	for _, name := range []string{onceNote, onceNote, "payload/ns/x"} {
+		if err := s.Delete(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantMissing(t, s, onceNote)
+	if found := list(t, s, ""); len(found) > 0 {
+		t.Errorf("got %v after it was deleted", found)
+	}
+}
+
+func createdAs(t *testing.T, s claimcheck.Store, name string) {
 	c, ok := s.(claimcheck.Creator)
 	if !ok {
 		t.Skip("the store is no Creator")
@@ -285,7 +319,7 @@ func created(t *testing.T, h Harness) {
 		errs := make([]error, 8)
 		var all sync.WaitGroup
 		for i := range errs {
-			all.Go(func() { errs[i] = c.Create(t.Context(), "a/x", []byte{byte(i)}) })
+			all.Go(func() { errs[i] = c.Create(t.Context(), name, []byte{byte(i)}) })
 		}
 		all.Wait()
 		winner := slices.Index(errs, nil)
@@ -294,11 +328,11 @@ func created(t *testing.T, h Harness) {
 				t.Fatalf("got %v, want one nil, and else ErrExists", errs)
 			}
 		}
-		wantBytes(t, s, "a/x", 0, -1, []byte{byte(winner)})
+		wantBytes(t, s, name, 0, -1, []byte{byte(winner)})
 		if found := list(t, s, ""); len(found) != 1 {
 			t.Errorf("got %v, want one object", found)
 		}
-		if err := s.Delete(t.Context(), "a/x"); err != nil {
+		if err := s.Delete(t.Context(), name); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -29,6 +29,7 @@ func Run(t *testing.T, h Harness) {
 		{"any range can be read", anyRange},
 		{"an object is replaced in one step", replaced},
 		{"of several that create an object, one succeeds", created},
+		{"names that are notes are objects like others", onceNotes},
 		{"a missing object is ErrNotFound", missing},
 		{"names that are none are refused", badNames},
 		{"a failing reader leaves nothing", failingReader},

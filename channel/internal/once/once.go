@@ -122,7 +122,7 @@ func (n *Names) First(ctx context.Context, c *Claim) (*Claim, error) {
 func (n *Names) ask(ctx context.Context, c *Claim) (*Claim, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // others may wait for this answer
 	defer cancel()
-	text, err := n.Room.FirstNote(ctx, c.Namespace, "once-"+scope.Key(c.Name), []byte(c.String()), c.Window+slack, func(text []byte) bool {
+	text, err := n.Room.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+slack, func(text []byte) bool {
 		held := parse(string(text))
 		return held != nil && c.At.Sub(held.At) < c.Window
 	})

@@ -41,6 +41,23 @@ func TestPartsThatGoOnAsTheirFlowIsDeletedDoNotWaitAgainWhenItReturns(t *testing
 	})
 }
 
+func TestABranchWhoseRecordWasMovedMeetsTheOthers(t *testing.T) {
+	joinTest(t, func(w *world) {
+		table := joining(2, &join.Spec{Within: time.Hour})
+		filter := table[0].Subscriptions[1]
+		move := records.Move{From: records.Group{Log: "ns/p", Name: filter.UID}, To: records.Group{Log: "ns/p", Name: "new"}, Purpose: channel.HeldPurpose}
+		w.apply(pausing(table, filter.UID)...)
+		w.publish("p", ev("1"))
+		time.Sleep(time.Minute)
+		filter.UID = "new"
+		w.apply(table...)
+		if err := move.Run(w.t.Context(), w.backend); err != nil {
+			w.t.Fatal(err)
+		}
+		w.wantJoined(time.Minute, "1 b0:1 b1:1")
+	})
+}
+
 func TestTheRecordsOfABrokerReachTheirTriggersFromASideLog(t *testing.T) {
 	joinTest(t, func(w *world) {
 		table := joiningTrigger(join.Spec{Within: time.Hour})

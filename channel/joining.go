@@ -136,9 +136,10 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// entersParallel reports whether the record is the one with which an event has entered the Parallel of s.
+// entersParallel reports whether the record is the one with which an event has entered the Parallel of s. A move may have
+// carried it into a side log.
 func (in *input) entersParallel(s *flow.Step) bool {
-	return s.Part.Filter && !in.r.sideLog && s.UID == in.r.uid
+	return s.Part.Filter && s.UID == in.r.uid && (!in.r.sideLog || flow.HeaderValue(&in.rec.Record, entryHeader) != "")
 }
 
 // newTicket returns the ticket of an event for the branch of s.

@@ -63,8 +63,8 @@ func (s *modelSystem) moveAll() {
 func (s *modelSystem) moveOn() (done bool) {
 	s.control.Lock()
 	channels, home := s.served.Channels, s.home
+	done = !s.removal.held // else some logs are not in the table
 	s.control.Unlock()
-	done = true
 	for _, c := range channels {
 		if at := s.admin.Place(c.LogName()); at.Home != home || at.Moving() {
 			done = false

@@ -146,7 +146,7 @@ func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 		s.drained = len(s.versions) == 1 && !slices.ContainsFunc(s.served.Channels, func(c *channel.Channel) bool { return c.Broker })
 		removal.held = !s.drained
 		former, s.removal = s.served, removal
-		onCluster = r.IntN(2) == 0 && !removal.outermost && !s.moving && lasts > time.Second
+		onCluster = r.IntN(2) == 0 && !removal.outermost && !s.moving && !s.storeWasAway && lasts > time.Second
 	})
 	s.tell("deleted: %+v; on a cluster: %v", removal, onCluster)
 	time.Sleep(time.Duration(r.IntN(3)) * time.Second)
@@ -202,7 +202,7 @@ func (s *modelSystem) believes(path string, status int, wasDeleted bool) bool {
 	if !strings.HasPrefix(path, channel.LateAnswerPath) {
 		return !deleted || status != http.StatusNotFound
 	}
-	if status == http.StatusAccepted && s.gone[path] {
+	if status == http.StatusAccepted && s.gone[path] && !s.storeWasAway {
 		s.t.Errorf("a link has answered 410 while its flow was deleted, and takes an answer now")
 	}
 	if status == http.StatusGone && deleted {

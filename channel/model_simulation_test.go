@@ -75,6 +75,8 @@ type modelSystem struct {
 	dropsAcks bool
 	deleted   bool            // some flows
 	gone      map[string]bool // links that have answered 410 meanwhile
+	// storeWasAway: some links may have no note, and as the manual says do not know that their flow may return.
+	storeWasAway bool
 }
 
 type modelProcess struct {
@@ -303,6 +305,7 @@ func (s *modelSystem) Disturb(r *rand.Rand) {
 		time.Sleep(min(pause, 20*time.Second))
 		s.set(func() { s.away = false })
 	case 1:
+		s.set(func() { s.storeWasAway = true })
 		s.memoryPayloads.vault.Down(claimcheck.ErrUnavailable)
 		time.Sleep(min(pause, 20*time.Second))
 		s.memoryPayloads.vault.Down(nil)

@@ -9,7 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -92,7 +92,7 @@ func TestAnEventIsAwaitedUntilAllOfItIsKnown(t *testing.T) {
 	j.addKept(kept{ID: "run-1"})
 	early := adminapi.Hop{ID: "run-1", Start: begin, Leg: adminapi.ToStep, Status: 200}
 	j.addHop(&early)
-	if hops := <-got; !slices.Equal(hops, []adminapi.Hop{early, late}) {
+	if hops := <-got; !reflect.DeepEqual(hops, []adminapi.Hop{early, late}) {
 		t.Errorf("got %+v, want them in the order in which they began", hops)
 	}
 

@@ -1,15 +1,20 @@
 package brokertest
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/minio/highwayhash"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
@@ -152,7 +157,27 @@ func (b *Broker) Kill() {
 func (b *Broker) Restart(t testing.TB) {
 	t.Helper()
 	b.Kill()
+	b.completeChanges(t)
 	b.start(t)
+}
+
+// completeChanges writes the checksum of each stream's configuration anew. A single server that dies between these two files
+// starts without the stream: a limit of NATS, which docs/design/jetstream.md names, and which would fail any test by chance.
+func (b *Broker) completeChanges(t testing.TB) {
+	t.Helper()
+	files, _ := fs.Glob(os.DirFS(b.dir), "jetstream/*/streams/*/"+server.JetStreamMetaFile) // the pattern is valid
+	for _, file := range files {
+		stream := filepath.Join(b.dir, filepath.Dir(file))
+		key := sha256.Sum256([]byte(filepath.Base(stream)))
+		sum, _ := highwayhash.NewDigest64(key[:]) // the key has its length
+		config, err := os.ReadFile(filepath.Join(b.dir, file))
+		if sum.Write(config); err == nil {
+			err = os.WriteFile(filepath.Join(stream, server.JetStreamMetaFileSum), []byte(hex.EncodeToString(sum.Sum(nil))), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // Empty kills the broker and starts it again without its data.

@@ -277,7 +277,9 @@ func (t *task) withoutCancelled(host *flow.Step, w *join.Whole) outcome {
 func (t *task) endCancelled(s *flow.Step) action {
 	run := flow.ContextOf(t.at.event)
 	_ = t.r.d.cancelLink(t.r.work, s, run.Late.Key) // its verdict is tried again in the background
-	t.r.d.closeLinks(t.r.work, s, linksOf(t.at.event), LinkCancelled)
+	if links := linksOf(t.at.event); links != "" && t.r.d.sign.IsStoredRun(s.Channel, t.at.event) {
+		t.r.d.closeLinks(t.r.work, s, links, LinkCancelled)
+	}
 	if run.Caller.ID != "" {
 		t.caller.tellCaller(s, cancelledAt(s))
 	}

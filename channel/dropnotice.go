@@ -59,8 +59,10 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 		run := n.contextOf(rec)
 		key, hasLink := join.ParseKey(run.Late.Key)
 		var links join.Keys
-		if e, err := event.FromRecord(join.WithoutData(rec)); err == nil {
-			links = linksOf(e)
+		if p, _ := join.PartOf(rec); p.Role == join.RunRole {
+			if e, err := event.FromRecord(rec); err == nil {
+				links = linksOf(e)
+			}
 		}
 		if !hasLink && links == "" && run.Caller.ID == "" {
 			return

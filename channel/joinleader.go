@@ -222,7 +222,6 @@ func (j *joinTerm) receive(rec *backend.Delivery) (err error) {
 		in := input{sub: j.r.sub, rec: rec}
 		if host, _ := j.host(); host != nil && host.Workflow != nil {
 			in.inbox = j
-			j.unsorted.Store(rec, time.Now())
 		}
 		if err := j.begin(in); err != nil {
 			return err
@@ -240,6 +239,9 @@ func (j *joinTerm) begin(in input) error {
 	if err := j.r.charge(in.charged); err != nil {
 		<-j.r.slots
 		return err
+	}
+	if in.inbox != nil { // not sooner: the tasks that fill the window would wait for it
+		j.unsorted.Store(in.rec, time.Now())
 	}
 	j.r.take(j.r.newTask(in))
 	return nil

@@ -20,13 +20,16 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	}
 	r := StoredRun{
 		Run: flow.RecordedRun(rec), Event: e, Step: l.step, Waits: ForTurn, Since: sidelog.SinceOf(rec),
-		Cursor: runCursor{l.key(), rec.Position()}.String(), context: flow.ContextOf(e), links: linksOf(e),
+		Cursor: runCursor{l.key(), rec.Position()}.String(), context: flow.ContextOf(e),
 	}
 	if l.step.Workflow != nil {
 		r.Tasks = flow.TasksOf(e)
 	}
 	steps := flow.RecordedSteps(&entered)
 	part, isPart := join.PartOf(&rec.Record)
+	if part.Role == join.RunRole {
+		r.links = linksOf(e)
+	}
 	if isPart {
 		steps = flow.Steps(r.context.Late.Steps)
 	}

@@ -84,10 +84,7 @@ func (t *task) runWorkflow(s *flow.Step) outcome {
 	if c := t.in.wait; c != nil && c.woken != nil {
 		saved = c.woken
 	}
-	w := &stint{task: t, step: s, tried: t.at.tried, pauses: t.at.pauses, links: linksOf(t.at.event), unsaved: !flow.SameState(t.at.event, saved)}
-	if w.tried.None() && t.at.event.Type == flow.StoredRunType {
-		w.tried = triedBefore(t.at.event)
-	}
+	w := &stint{task: t, step: s, tried: t.at.tried, pauses: t.at.pauses, unsaved: !flow.SameState(t.at.event, saved)}
 	if !w.unsaved {
 		t.chain.started = time.Now()
 	}
@@ -117,7 +114,11 @@ func (w *stint) open() outcome {
 	case err != nil:
 		return w.fail(err)
 	}
-	w.run.Began = w.hops.taskBegins
+	if w.run.Began = w.hops.taskBegins; w.at.event.Type == flow.StoredRunType {
+		if w.links = linksOf(w.at.event); w.tried.None() {
+			w.tried = triedBefore(w.at.event)
+		}
+	}
 	return outcome{}
 }
 

@@ -46,13 +46,9 @@ func wakesOf(e *event.Event) int {
 	return n
 }
 
-// linksOf returns the keys of the answers that a stored run may still get.
-func linksOf(e *event.Event) join.Keys {
-	if e.Type != flow.StoredRunType {
-		return ""
-	}
-	return join.Keys(e.Get(linksAttribute))
-}
+// linksOf returns the keys of the answers that a stored run may still get. Any sender can write the attribute, so e must be
+// known to be such a run.
+func linksOf(e *event.Event) join.Keys { return join.Keys(e.Get(linksAttribute)) }
 
 // waitInMailbox is interruption for a run that has Waits.
 func (w *stint) waitInMailbox(step workflow.Step, ready []*workflow.Effect) outcome {

@@ -22,7 +22,7 @@ TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-upgrade e2e test-long lint lint-generated lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench generate release clean
+.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-upgrade e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -97,14 +97,6 @@ test-long: ## the tests that kill processes, with larger counts, and those of a 
 	SIDESTEP_LONG=1 $(GO) test -count=1 -timeout 90m -v -p 1 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/store/
 
 lint: ## format, vet, staticcheck, tidy and generated files
-	@$(MAKE) --no-print-directory lint-code
-	@$(MAKE) --no-print-directory lint-generated
-
-# It writes into the tree, so it cannot run beside tests, as lint-code can.
-lint-generated:
-	@hack/check-generated
-
-lint-code:
 	@bad=$$($(GO) run $(GOFUMPT) -l $$(git ls-files '*.go')); test -z "$$bad" || { echo "not formatted (gofumpt):"; echo "$$bad"; exit 1; }
 	@for m in . $(MODULES); do \
 		echo "lint $$m"; \
@@ -114,6 +106,7 @@ lint-code:
 	$(GO) vet -tags 'gcs azure' ./claimcheck/... ./with/s3
 	$(GO) build -tags nocluster -o /dev/null ./cmd/dispatcher
 	$(GO) build -tags lean -o /dev/null ./cmd/dispatcher
+	@hack/check-generated
 	@hack/check-files
 	@hack/check-api
 

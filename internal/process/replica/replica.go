@@ -85,7 +85,9 @@ func (r *Replica) Open(e Engine) (err error) {
 	set.MaxStructuredBytes = cmp.Or(set.MaxStructuredBytes, e.Backend.Limits().MaxRecordBytes)
 	r.engine = e
 	client := e.Egress
-	client.RefuseCalls = refuseAdmin(r.admin.Addr())
+	if r.admin != nil { // a simulation listens nowhere
+		client.RefuseCalls = refuseAdmin(r.admin.Addr())
+	}
 	client.MaxReplyBytes = set.MaxStructuredBytes
 	if e.Claims != nil { // not a PayloadStore that is a nil *Claims
 		client.Payloads = e.Claims

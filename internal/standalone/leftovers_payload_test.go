@@ -25,7 +25,8 @@ func TestLargeEventsOfARemovedSubscriptionKeepTheirPayloads(t *testing.T) {
 	}
 	s.write("fan.yaml", settings+"---\n"+fanYAML)
 	await.For(t, "the event to be kept", func() bool {
-		return r.metric(`sidestep_removed_records_kept{reason="subscription-removed"} 1`)
+		const kept = `sidestep_removed_records_kept{reason="subscription-removed"} `
+		return r.metric(kept+"1") || r.metric(kept+"2") // the drain may end while it is being stored for a retry
 	})
 	w.ill.Store(false)
 	s.write("fan.yaml", with)

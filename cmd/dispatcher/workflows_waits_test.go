@@ -261,7 +261,7 @@ func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it starts processes and kills them")
 	}
-	embedded := func(testing.TB) outside { return outside{} }
+	embedded := func(testing.TB) outside { return outside{config: embeddedConfig} }
 	for name, start := range map[string]func(testing.TB) outside{"embedded": embedded, "nats": startNATS, "kafka": startKafka} {
 		t.Run(name, func(t *testing.T) {
 			if t.Parallel(); name != "embedded" && !long() {
@@ -280,7 +280,7 @@ func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 - refund:
     if: . != "yes"
     run: {workflow: {namespace: default, name: refund, version: 1.0.0, input: '${ $workflow.input }'}}
-    output: {as: $input}`), start(t).config)
+    output: {as: $input}`)+configYAML(start(t).config), "")
 			i.start(t)
 			kills := random.Perm(3 * orders)[:scaled(2, 6)]
 			turn := 0

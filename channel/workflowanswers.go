@@ -106,7 +106,7 @@ func (c *workflowCall) putOff(why error) {
 }
 
 // awaitLater ends the waiting in memory for a flow. The flow stores its answer before it reads the note, and this writes the
-// note before it looks for the answer: so one of them finds the other.
+// note before it looks for the answer: so either the flow finds the note, or the call finds the answer.
 func (c *workflowCall) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers.Answer, found bool) {
 	if answer, found := waiting.Leave(); found {
 		return answer, true

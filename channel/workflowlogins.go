@@ -93,7 +93,7 @@ type tokenFetch struct {
 }
 
 // fetch returns the request that has a token other than the refused one, or is about to. If there is none, the caller has to make
-// the one that it gets.
+// the request that it gets.
 func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -28,7 +28,7 @@ import (
 
 // Attributes of a stored run that has been in its mailbox.
 const (
-	// wakesAttribute counts how often the run has left it. Copies of a run have the same count, and only one of them waits.
+	// wakesAttribute counts how often the run has left it. Copies of a run have the same count, and only one copy waits.
 	wakesAttribute = "sidestepwakes"
 	// linksAttribute has the join.Keys of the answers that the run may still get.
 	linksAttribute = "sidesteplinks"

@@ -24,7 +24,7 @@ const (
 	mostRemovedListens = 64
 )
 
-// KeepListens returns the listens of a definition, and those of the workflow's former table that stored runs may still wait
+// KeepListens returns the listens of a definition, and the listens of the workflow's former table that stored runs may still wait
 // with. The source of a table has to keep the result for the next edit.
 func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	var removed []Listen

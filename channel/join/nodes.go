@@ -31,7 +31,7 @@ type nodes struct {
 	made   handle // the highest that was handed out
 	free   handle // a list
 	used   int
-	// inFirstSlot are the used ones of slot 0.
+	// inFirstSlot counts the used nodes of slot 0.
 	inFirstSlot int
 
 	// table has the first nodes, each at the hash of its key or in the next free slot behind that.

@@ -113,7 +113,7 @@ type Part struct {
 	Subject string
 	// Name is the name of the branch's step, or the type. Reason is why the branch failed.
 	Name, Reason string
-	// Role and Keys are for workflows. Keys are those that a run listens to, or name the wait that a letter or event is for, or
+	// Role and Keys are for workflows. Keys are the keys that a run listens to, or name the wait that a letter or event is for, or
 	// the mailbox that an AnswerPart is for.
 	Role Role
 	Keys Keys

@@ -80,7 +80,7 @@ func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Tim
 	}
 }
 
-// listener is a run that listens to the key of an event. Those of one key are a list, as a million runs may listen to it.
+// listener is a run that listens to the key of an event. The listeners of a key are a list, as a million runs may listen to it.
 type listener struct {
 	event, mailbox Key
 	before, after  *listener

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Runs come and go at random, and an event's key is due exactly while one of them listens.
+// Runs come and go at random, and an event's key is due exactly while a run listens to it.
 func TestListenersFollowTheRunsThatWait(t *testing.T) {
 	t.Parallel()
 	now, random := time.Now(), rand.New(rand.NewPCG(1, 0))

@@ -48,17 +48,25 @@ func (w *Workflow) Replacing(former *Workflow, now time.Time) *Workflow {
 
 // brokerFilter returns a filter that wants at least the events that the workflow listens to.
 func (w *Workflow) brokerFilter() *filter.Filter {
-	var spec filter.Spec
+	var alternatives []map[string]string
 	for _, l := range w.Listens {
 		if len(l.Attributes) == 0 {
 			return nil
 		}
+		alternatives = append(alternatives, l.Attributes)
+	}
+	f, _ := filter.New(AnyOf(alternatives)) // nil, which wants all events, if the spec is beyond the limits of a Trigger
+	return f
+}
+
+// AnyOf returns the filter for events that have all attributes of at least one alternative, as a workflow chooses them.
+func AnyOf(alternatives []map[string]string) (spec filter.Spec) {
+	for _, attributes := range alternatives {
 		var all filter.Spec
-		for _, name := range slices.Sorted(maps.Keys(l.Attributes)) {
-			all.All = append(all.All, filter.Spec{Exact: map[string]string{name: l.Attributes[name]}})
+		for _, name := range slices.Sorted(maps.Keys(attributes)) {
+			all.All = append(all.All, filter.Spec{Exact: map[string]string{name: attributes[name]}})
 		}
 		spec.Any = append(spec.Any, all)
 	}
-	f, _ := filter.New(spec) // nil, which wants all events, if the spec is beyond the limits of a Trigger
-	return f
+	return spec
 }

@@ -4,8 +4,6 @@ import (
 	"container/heap"
 	"context"
 	"iter"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -48,7 +46,12 @@ func (ks Keys) With(k Key) Keys {
 
 // Has reports whether k is among ks.
 func (ks Keys) Has(k Key) bool {
-	return strings.Contains(string(ks), k.String()) && slices.Contains(slices.Collect(ks.All()), k)
+	for other := range ks.All() {
+		if other == k {
+			return true
+		}
+	}
+	return false
 }
 
 // All yields the keys.

@@ -209,14 +209,7 @@ func (d *document) triggerOf(w *workflowFile, on value) {
 		d.pass(on, "starts no runs: name a Broker with %s in document.metadata", brokerKey)
 		return
 	}
-	var spec filter.Spec
-	for _, attributes := range w.Schedule.Filters {
-		var all filter.Spec
-		for _, name := range slices.Sorted(maps.Keys(attributes)) {
-			all.All = append(all.All, filter.Spec{Exact: map[string]string{name: attributes[name]}})
-		}
-		spec.Any = append(spec.Any, all)
-	}
+	spec := flow.AnyOf(w.Schedule.Filters)
 	ref := w.ref()
 	t := &trigger{Trigger: sequence.Trigger{Namespace: w.Namespace, Name: w.Name + "-schedule", Subscriber: sequence.Destination{Ref: &ref}}, broker: *w.broker}
 	w.triggers = append(w.triggers, WorkflowTrigger{t.Name, w.Schedule.Filters})

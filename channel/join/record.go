@@ -14,7 +14,7 @@ import (
 
 // A part is the record of its event with one more header, and a mark is a record of one header:
 //
-//	sidestep-join-part: 1;<key>;<id>;<since, unix ms>;<deadline, unix ms>;<late>;<outcome>;<subject>;<name>;<reason>[;<role>;<keys>]
+//	sidestep-join-part: 1;<key>;<id>;<since, unix ms>;<deadline, unix ms>;<late>;<outcome>;<subject>;<name>;<reason>[;<role>;<keys>;<ns>]
 //	sidestep-join-mark: 1;<key>;<id>;<id>...
 //
 // Keys and ids are hexadecimal, the three texts base64url. Neither header is signed: a client that
@@ -23,6 +23,8 @@ const (
 	partHeader = "sidestep-join-part"
 	markHeader = "sidestep-join-mark"
 	partFields = 10
+	// workflowPartFields: a part with a Role or Keys has these two, and the nanoseconds that Since lacks.
+	workflowPartFields = partFields + 3
 
 	// maxText limits each text of a part, in bytes.
 	maxText = 256
@@ -127,7 +129,9 @@ func (p *Part) Header() backend.Header {
 		strconv.FormatBool(p.Late), string(p.Outcome), encodeText(p.Subject), encodeText(p.Name), encodeText(p.Reason),
 	}, ";")
 	if p.Role != "" || p.Keys != "" {
-		text += ";" + string(p.Role) + ";" + string(p.Keys)
+		// Since decides between a run's letters, and two may be sent within one millisecond.
+		nanoseconds := p.Since.Sub(time.UnixMilli(p.Since.UnixMilli())).Nanoseconds()
+		text += ";" + string(p.Role) + ";" + string(p.Keys) + ";" + strconv.FormatInt(nanoseconds, 10)
 	}
 	return backend.Header{Name: partHeader, Value: text}
 }
@@ -135,7 +139,7 @@ func (p *Part) Header() backend.Header {
 // PartOf undoes Part.Header. It reports false if r is no part.
 func PartOf(r *backend.Record) (p Part, ok bool) {
 	f := fields(r, partHeader)
-	if len(f) != partFields && len(f) != partFields+2 {
+	if len(f) != partFields && len(f) != workflowPartFields {
 		return p, false
 	}
 	id, badID := strconv.ParseUint(f[2], 16, 64)
@@ -145,8 +149,12 @@ func PartOf(r *backend.Record) (p Part, ok bool) {
 		ID: ID(id), Since: time.UnixMilli(since), Deadline: time.UnixMilli(deadline), Late: f[5] == "true",
 		Outcome: Outcome(f[6]), Subject: decodeText(f[7]), Name: decodeText(f[8]), Reason: decodeText(f[9]),
 	}
-	if len(f) > partFields {
-		p.Role, p.Keys = Role(f[10]), Keys(f[11])
+	if len(f) == workflowPartFields {
+		nanoseconds, err := strconv.ParseInt(f[12], 10, 32)
+		if err != nil {
+			return p, false
+		}
+		p.Role, p.Keys, p.Since = Role(f[10]), Keys(f[11]), p.Since.Add(time.Duration(nanoseconds))
 	}
 	p.Key, ok = ParseKey(f[1])
 	return p, ok && badID == nil && badSince == nil && badDeadline == nil && p.ID.valid()

@@ -6,7 +6,23 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
 )
+
+// An event and an answer may be accepted within one millisecond, and the first decides.
+func TestStoredLettersKeepTheOrderOfTheirSending(t *testing.T) {
+	t.Parallel()
+	sent := time.Unix(1_800_000_000, 123_456_789)
+	answer := AnswerPart(KeyOf("link"), "id", sent, time.Hour)
+	answer.Keys = answer.Keys.With(KeyOf("mailbox"))
+	for _, p := range []Part{answer, PartFor(KeyOf("mailbox"), LetterRole, KeyOf("listen"), "/", "id", sent, sent)} {
+		stored, ok := PartOf(&backend.Record{Header: []backend.Header{p.Header()}})
+		if !ok || !stored.Since.Equal(sent) {
+			t.Errorf("%+v was sent at %v, and is stored as %+v", p, sent, stored)
+		}
+	}
+}
 
 // Runs come and go at random, and an event's key is due exactly while a run listens to it.
 func TestListenersFollowTheRunsThatWait(t *testing.T) {

@@ -2,13 +2,16 @@
 //
 //	actor answer --name NAME [--delay D] [--fail FRACTION]   a step: it answers with the event it got
 //	actor refuse                                             a step that answers 400 to all
+//	actor approve [--delay D]                                a step that says 202, and clicks its link later
+//	actor unjoin                                             a step that answers a joined event with its first part
 //	actor collect                                            the end of a flow: it keeps which events came
 //	actor post --to URL [--every D] [--data N] [--events N]  a client: it posts events until told to stop
 //	actor shop --workflow URL --broker URL --orders N        customers, approver and bank of an order workflow
 //	actor try                                                a stranger: it makes the requests that POST / tells it to
 //
-// GET /report tells, in JSON, what each but the last has seen, and GET /work how much a step has
-// to do; POST /stop ends posting. With a key and a certificate in PEM in TLS_KEY it serves https.
+// GET /report tells, in JSON, what a collector, a client, a shop or an answering step has seen, and
+// GET /work how much a step has to do; POST /stop ends posting. With a key and a certificate
+// in PEM in TLS_KEY it serves https.
 package main
 
 import (
@@ -38,7 +41,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
-		return errors.New("want answer, refuse, collect, post, shop or try")
+		return errors.New("want answer, refuse, approve, unjoin, collect, post, shop or try")
 	}
 	fs := flag.NewFlagSet(args[0], flag.ContinueOnError)
 	listen := fs.String("listen", ":8080", "`address` to serve on")
@@ -56,6 +59,12 @@ func run(ctx context.Context, args []string) error {
 		h = &gauge{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, "refusing as told", http.StatusBadRequest)
 		})}
+	case "approve":
+		a := &approver{ctx: ctx}
+		fs.DurationVar(&a.delay, "delay", time.Second, "time before each click")
+		h = a
+	case "unjoin":
+		h = http.HandlerFunc(unjoin)
 	case "collect":
 		h = &collector{came: map[string]*arrival{}}
 	case "post":
@@ -77,7 +86,7 @@ func run(ctx context.Context, args []string) error {
 	case "try":
 		h = http.HandlerFunc(stranger)
 	default:
-		return fmt.Errorf("unknown part %q: want answer, refuse, collect, post, shop or try", args[0])
+		return fmt.Errorf("unknown part %q: want answer, refuse, approve, unjoin, collect, post, shop or try", args[0])
 	}
 	if err := fs.Parse(args[1:]); err != nil {
 		return err

@@ -1,0 +1,78 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// approver promises an answer to each event, and clicks its link a moment later.
+type approver struct {
+	ctx   context.Context
+	delay time.Duration
+}
+
+func (a *approver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	link := r.Header.Get("Ce-Answerlink")
+	if _, err := io.Copy(io.Discard, r.Body); err != nil || link == "" {
+		http.Error(w, "want a whole event with a link", http.StatusInternalServerError)
+		return
+	}
+	w.WriteHeader(http.StatusAccepted)
+	go func() {
+		for sleep.For(a.ctx, a.delay) && !a.click(link) {
+		}
+	}()
+}
+
+// click reports false if it is worth trying again.
+func (a *approver) click(link string) bool {
+	r, err := http.NewRequestWithContext(a.ctx, http.MethodPost, link+"?answer=approved", http.NoBody)
+	if err != nil {
+		return true
+	}
+	res, err := httpClient.Do(r)
+	if err != nil {
+		return false
+	}
+	_, _ = io.Copy(io.Discard, res.Body)
+	res.Body.Close()
+	return res.StatusCode < http.StatusInternalServerError
+}
+
+// unjoin answers a joined event with its first part, whose way is then those of all parts.
+func unjoin(w http.ResponseWriter, r *http.Request) {
+	var joined struct {
+		Parts []struct {
+			Outcome string
+			Event   struct {
+				ID, Source, Type, Sum, Way string
+				Data                       []byte `json:"data_base64"`
+			}
+		}
+	}
+	if err := json.NewDecoder(r.Body).Decode(&joined); err != nil || len(joined.Parts) == 0 {
+		http.Error(w, fmt.Sprint("want a joined event: ", err), http.StatusInternalServerError)
+		return
+	}
+	first, way := joined.Parts[0].Event, ""
+	for _, p := range joined.Parts {
+		if p.Event.ID != first.ID {
+			p.Event.Way = "of another event"
+		}
+		way += "(" + cmp.Or(p.Event.Way, p.Outcome) + ")"
+	}
+	for name, v := range map[string]string{
+		"Ce-Id": first.ID, "Ce-Source": first.Source, "Ce-Type": first.Type, "Ce-Specversion": "1.0",
+		sumHeader: first.Sum, wayHeader: way, "Content-Type": "application/octet-stream",
+	} {
+		w.Header().Set(name, v)
+	}
+	_, _ = w.Write(first.Data)
+}

@@ -134,6 +134,9 @@ func (w *stint) newCall(e *workflow.Effect) (c *workflowCall, err error) {
 	c.hops = reporter{r: w.r, at: &w.at, in: &w.in, began: w.hops.takeBegan()}
 	h := c.hops.call(w.step, ToStep, dest, w.at.event)
 	h.Task, h.Attempt = e.Task, w.tried.Attempts+1
+	if e.Request != nil {
+		h.Method = e.Request.Method
+	}
 	c.span = c.d.begin(h)
 	c.hops.begins(h, c.d.timeout(w.step), 0)
 	return c, nil

@@ -146,6 +146,8 @@ type Hop struct {
 	// Dest is the URL without its password, or "namespace/name" for a channel of ours.
 	Dest   string
 	Result *egress.Result
+	// Method is that of a workflow's HTTP call; "" stands for POST.
+	Method string
 	// Task is the path of the workflow's task that has made the call or has failed, or at which the run is stored; "" for any
 	// other step. Began has the tasks since the run's last hop, or is nil.
 	Task  string

@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -100,7 +101,7 @@ func describeHop(s trace.Span, h *channel.Hop) {
 
 // appendHTTP appends the attributes that the conventions want for a client's request.
 func appendHTTP(all []attribute.KeyValue, h *channel.Hop) []attribute.KeyValue {
-	all = append(all, semconv.HTTPRequestMethodPost, semconv.URLFull(h.Dest))
+	all = append(all, semconv.HTTPRequestMethodKey.String(cmp.Or(h.Method, http.MethodPost)), semconv.URLFull(h.Dest))
 	if u, err := url.Parse(h.Dest); err == nil {
 		all = append(all, semconv.ServerAddress(u.Hostname()), semconv.ServerPort(port(u)))
 	}

@@ -12,13 +12,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-func TestASpanNamesItsTask(t *testing.T) {
+func TestASpanNamesItsTaskAndMethod(t *testing.T) {
 	t.Parallel()
 	_, span := sdk.NewTracerProvider().Tracer("test").Start(t.Context(), "call")
 	describeHop(span, &channel.Hop{
-		Channel: &channel.Channel{}, Subscription: &channel.Subscription{}, Event: &event.Event{}, Result: &egress.Result{}, Task: "deliver/ship",
+		Channel: &channel.Channel{}, Subscription: &channel.Subscription{}, Event: &event.Event{}, Result: &egress.Result{},
+		Task: "deliver/ship", Method: "DELETE",
 	})
-	if got := span.(sdk.ReadOnlySpan).Attributes(); !slices.Contains(got, attribute.String("sidestep.task", "deliver/ship")) {
+	got := span.(sdk.ReadOnlySpan).Attributes()
+	if !slices.Contains(got, attribute.String("sidestep.task", "deliver/ship")) || !slices.Contains(got, attribute.String("http.request.method", "DELETE")) {
 		t.Errorf("got %v", got)
 	}
 }

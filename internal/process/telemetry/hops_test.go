@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"reflect"
@@ -117,18 +118,31 @@ func TestEachWatcherSeesEachHop(t *testing.T) {
 	}
 }
 
-// The watcher reads nothing while far more hops are made than the connection
-// and the backlog hold. Were the hot path to wait for it, this test would hang.
+// pipedResponse has no buffer and no deadline: each write waits for its reader.
+type pipedResponse struct {
+	*httptest.ResponseRecorder
+	to io.Writer
+}
+
+func (p pipedResponse) Write(line []byte) (int, error) { return p.to.Write(line) }
+func (pipedResponse) SetWriteDeadline(time.Time) error { return nil }
+
+// The watcher reads nothing while more hops are made than its backlog holds. Were the hot path to wait for it, this test
+// would hang.
 func TestSlowWatcherDoesNotBlockTheHotPath(t *testing.T) {
 	t.Parallel()
-	_, m, url := serveHops(t)
-	lines, _ := watch(t, url)
-	for i := range 100_000 {
+	s := new(Hops)
+	m := New(prometheus.NewRegistry(), s)
+	from, to := io.Pipe()
+	defer from.Close()
+	go s.ServeHTTP(pipedResponse{httptest.NewRecorder(), to}, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil))
+	wantWatchers(t, s, 1)
+	for i := range 2 * hopBacklog {
 		m.Hop(sampleHop(i))
 	}
-	// It is told of what it lost with a hop that comes later.
-	for next(t, lines).Missed == 0 {
-		m.Hop(sampleHop(0))
+	// The first line may have been made before any hop was lost.
+	if lines := bufio.NewReader(from); next(t, lines).Missed+next(t, lines).Missed == 0 {
+		t.Error("the watcher is not told that it has lost hops")
 	}
 }
 

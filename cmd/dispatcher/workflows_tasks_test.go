@@ -75,9 +75,12 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 		`sidestep_workflow_tasks_total{channel="order",namespace="default",task="choose"}`:                   "5",
 		`sidestep_workflow_faults_total{channel="order",ending="failed",namespace="default",task="early/x"}`: "1",
 	} {
-		if got := i.metric(t, series); got != want {
-			t.Errorf("%s is %q, want %s", series, got, want)
-		}
+		await.For(t, series, func() error { // a hop is counted after the store has its record
+			if got := i.metric(t, series); got != want {
+				return fmt.Errorf("it is %q, want %s", got, want)
+			}
+			return nil
+		})
 	}
 	i.terminate(t)
 	i.start(t)

@@ -42,7 +42,7 @@ func (t *task) leaveAfterEdit(s *flow.Step) outcome {
 // editLag is how long an edit may take to reach this process after another one has acted on it.
 const editLag = 10 * time.Second
 
-// mayLackEdit reports whether the step that the flow of s lacks may be a new step, and not a removed one. Events in side
+// mayLackEdit reports whether the step that the flow of s lacks may be new, and not removed. Events in side
 // logs have been here before, or are redriven or replayed with their old steps.
 func (t *task) mayLackEdit(s *flow.Step) bool {
 	stored := t.in.rec.Stored

@@ -22,7 +22,7 @@ import (
 //
 //	part --+-- another process leads ---> stored in the inbox ---> the task ends
 //	       +-- other parts are missing --> stored in the journal --> the task ends
-//	       '-- it is the last one -------> the task goes on with the joined event: see joined.go
+//	       '-- it is the last part ------> the task goes on with the joined event: see joined.go
 //
 // The last part is not stored: its record is settled only after the joined event is safe, as in any chain.
 
@@ -48,11 +48,11 @@ type pendingPart struct {
 	join.Part
 	event *event.Event
 	host  string // its UID
-	// branches are the branches of its Parallel, by which missing ones are named after an edit.
+	// branches are the branches of its Parallel, by which missing parts are named after an edit.
 	branches flow.Steps
 	// goesOn: the task has more to do afterwards, and so cannot take on the joined event.
 	goesOn bool
-	// stored: the part is stored even if it is the last one, as its step must not run twice.
+	// stored: even the last part is stored, as its step must not run twice.
 	stored bool
 	// inInbox: the part is the task's own record, in the inbox of the join.
 	inInbox bool
@@ -136,7 +136,7 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// entersParallel reports whether the record is the one with which an event has entered the Parallel of s. A move may have
+// entersParallel reports whether an event has entered the Parallel of s with this record. A move may have
 // carried it into a side log.
 func (in *input) entersParallel(s *flow.Step) bool {
 	return s.Part.Filter && s.UID == in.r.uid && (!in.r.sideLog || flow.HeaderValue(&in.rec.Record, entryHeader) != "")
@@ -284,7 +284,7 @@ func refusedForGood(err error) bool {
 	return errors.Is(err, backend.ErrTooLarge) || errors.Is(err, event.ErrPayloadGone)
 }
 
-// storePart makes a part durable, unless it is the last one: then it returns the wait that the part ends.
+// storePart makes a part durable, unless it is the last part: then it returns the wait that the part ends.
 func (out *writer) storePart(host *flow.Step, p *pendingPart) (*heldWait, error) {
 	d := out.r.d
 	if p.inInbox && p.IsAnswer() && d.Claims != nil {

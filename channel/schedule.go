@@ -15,7 +15,7 @@ import (
 const scheduledType = "dev.sidestep.workflow.scheduled"
 
 // StartScheduled stores the event that starts the run of a workflow at a time of its schedule. Until the next time, any number
-// of dispatchers with one payload store may do so: one of their events goes on. No sender can take the name that decides that.
+// of dispatchers with one payload store may do so: the event that takes the time's name goes on. No sender can take that name.
 func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	view := d.Hold()
 	defer view.Release()

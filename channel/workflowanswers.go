@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
-// This file brings late answers to a workflow's run. A call that has got a link may promise one, as a step does; and a flow
+// This file brings late answers to a workflow's run. A call with a link may promise an answer, as a step does; and a flow
 // does so by taking longer than shortWait. Either way a wait note (linknotes.go) leads to the run's mailbox:
 //
 //	POST to the link --> the inbox --> the verdict --+--> a letter
@@ -32,7 +32,7 @@ const LinkHeader = "sidestep-answer-link"
 // letterOnItsWay is how long a run waits past its deadline for an answer that has come in time.
 const letterOnItsWay = time.Minute
 
-// promise is what a call has ended with if its answer is to come later.
+// promise is the result of a call whose answer is to come later.
 type promise struct {
 	until   time.Time
 	choices []string
@@ -201,7 +201,7 @@ func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure
 	return sendToRemoved(ctx, n.Backend, note, key, failure)
 }
 
-// sendToRemoved stores an answer in the inbox of a workflow without its step. A removed one finds it there if it comes back.
+// sendToRemoved stores an answer in the inbox of a workflow without its step. A removed workflow finds it if it comes back.
 func sendToRemoved(ctx context.Context, b backend.Backend, n *waitNote, key join.Key, a callers.Answer) error {
 	p := answerLetter(n, key, a)
 	publish := func() error {

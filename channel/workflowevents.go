@@ -200,7 +200,7 @@ func (in *input) leaveInbox() {
 	}
 }
 
-// expireEvents drops the events for which no run has begun to listen in time. Later ones wait on.
+// expireEvents drops the events for which no run has begun to listen in time. Later events wait on.
 func (t *task) expireEvents(events []join.Piece) outcome {
 	c := t.in.wait
 	var gone, staying []join.Part

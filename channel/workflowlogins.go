@@ -69,7 +69,7 @@ func (c *workflowCall) secret(ctx context.Context, name string) (map[string]stri
 	return trimmed, nil
 }
 
-// tokens are the access tokens of workflows. The calls that need one at the same time share one request for it.
+// tokens are the access tokens of workflows. The calls that need a token at the same time share one request.
 type tokens struct {
 	mu      sync.Mutex
 	fetches cache[tokenName, tokenFetch]
@@ -80,7 +80,7 @@ type tokenName struct {
 	login [sha256.Size]byte
 }
 
-// usualToken is what a token counts for in the cache, in bytes.
+// usualToken is the size that the cache assumes for a token, in bytes.
 const usualToken = 4 << 10
 
 // tokenFetch is one request for a token. Its other fields are set when done is closed.
@@ -198,7 +198,7 @@ func (c *workflowCall) hide(mask *workflow.Mask) {
 	switch {
 	case res.Err == nil:
 	case res.Status != 0:
-		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)]) // the former one may end within a secret
+		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)]) // the former body may end within a secret
 	default:
 		res.Err = masked(res.Err, mask)
 		res.Body = []byte(res.Err.Error())

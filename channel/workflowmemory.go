@@ -21,7 +21,7 @@ type workflows struct {
 	filters   cache[string, workflow.Filter]
 	documents cache[documentName, workflow.Document]
 	tokens    tokens
-	// moving is held while a dead run gets the newest definition. The budget does not count its memory, so it is one at a time.
+	// moving is held while a dead run gets the newest definition. The budget does not count its memory, so runs take turns.
 	moving sync.Mutex
 }
 

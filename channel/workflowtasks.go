@@ -5,7 +5,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
-// A run tells where it is by the paths of its tasks. Each hop has the tasks that have begun since the one before, and a run
+// A run tells where it is by the paths of its tasks. Each hop has the tasks that have begun since the last hop, and a run
 // that is stored has the tasks at which it stands: see flow.AtTasks.
 
 // Outline returns the tasks of a workflow's present definition.

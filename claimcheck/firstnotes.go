@@ -31,7 +31,7 @@ func Create(ctx context.Context, s Store, name string, data []byte) error {
 // OncePrefix begins the names of notes that are a few hundred bytes each, and of which there may be millions.
 const OncePrefix = "once-"
 
-// IsOnceNote reports whether an object is a note with OncePrefix. A Store may keep those apart from the others.
+// IsOnceNote reports whether an object is a note with OncePrefix. A Store may keep such notes apart from other objects.
 func IsOnceNote(object string) bool {
 	rest, isNote := strings.CutPrefix(object, notes)
 	_, name, _ := strings.Cut(rest, "/")

@@ -10,7 +10,7 @@ import (
 )
 
 // A proxy that speaks HTTP, such as a mesh's, passes on only the first sign of life of a chain. So while a long chain
-// runs behind one, the sidecar is asked for handshakes instead, which sidecars of all versions answer.
+// runs behind such a proxy, the sidecar is asked for handshakes instead, which sidecars of all versions answer.
 
 // errSilent ends a chain whose sidecar has stopped answering handshakes.
 var errSilent = errors.New("no sign of life: the sidecar answers no handshake")

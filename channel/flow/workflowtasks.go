@@ -17,7 +17,7 @@ const TaskAttribute = "sidesteptask"
 // mostTaskBytes is the length from which a TaskAttribute gets no more tasks.
 const mostTaskBytes = 1 << 10
 
-// AtTasks returns e with a TaskAttribute; without one if there are no tasks.
+// AtTasks returns e with a TaskAttribute, or without that attribute if there are no tasks.
 func AtTasks(e *event.Event, tasks ...string) *event.Event {
 	if len(tasks) == 0 {
 		return e.Drop(TaskAttribute)

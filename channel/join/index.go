@@ -155,7 +155,7 @@ func (x *index) insert(p *Part, size uint32, now time.Time) handle {
 	if h == 0 {
 		h = x.insertNew(p, size, now)
 	}
-	if p.Role == RunRole { // of two copies the later one is read
+	if p.Role == RunRole { // the later of two copies is read
 		x.listen(h, p)
 	}
 	return h

@@ -18,7 +18,7 @@ import (
 //
 // The run's part names the keys that it listens to. An event's key is complete when it has a listener.
 
-// Role is what a part is to a workflow. The parts of other joins have none.
+// Role is the meaning of a part for a workflow. The parts of other joins have none.
 type Role string
 
 // The roles.
@@ -66,7 +66,7 @@ func (ks Keys) All() iter.Seq[Key] {
 	}
 }
 
-// RunPart returns the part of a run in its mailbox. wait tells this wait from the run's other ones.
+// RunPart returns the part of a run in its mailbox. wait tells this wait from the run's other waits.
 func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) Part {
 	return Part{
 		Key: mailbox, ID: newID(0, 2, string(RunRole), wait), Since: now, Deadline: until, Outcome: Arrived,

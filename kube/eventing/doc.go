@@ -21,7 +21,7 @@
 //
 //   - spec.broker and spec.trigger are not in spec.subscribers, which Knative's controller patches from a cache.
 //   - Senders see the Broker, not its channel: tokens and EventPolicies name the Broker.
-//   - A workflow gets the channels of Triggers, but no Triggers: people who may not write workflows could edit those,
+//   - A workflow gets the channels of Triggers, but no Triggers: people who may not write workflows could edit Triggers,
 //     and its EventPolicies would have to name them.
 //   - A Trigger without a Broker may be of any class, so its status is written only if Knative's controller has not
 //     done so.

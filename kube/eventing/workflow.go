@@ -117,12 +117,12 @@ func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, fr
 		return &apis.Condition{Status: corev1.ConditionUnknown, Reason: "ReferenceUnresolved", Message: "it takes events once its references are resolved"}, nil
 	}
 	if ready := subscribed(is); !ready.IsTrue() || is.Status.Address == nil {
-		return ready, nil // events of the Broker come when every dispatcher knows what to do with them
+		return ready, nil // events of the Broker come when every dispatcher has the definition
 	}
 	return w.triggers(ctx, from, is.Status.Address)
 }
 
-// notices names the parts of the definition that most likely do not do what was meant. They are not part of Ready.
+// notices names the parts of the definition that are most likely mistakes. They are not part of Ready.
 func (w *workflow) notices() {
 	if len(w.file.Notices) == 0 {
 		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for a part of Ready

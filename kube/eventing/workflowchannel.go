@@ -104,7 +104,7 @@ func (l *lookup) broker(ctx context.Context) *brokerOfWorkflow {
 	case b.Status.Address == nil:
 		err = errors.New("the Broker has no address yet")
 	default:
-		mode, _ := shortCircuit(b) // the Broker's status tells of a wrong one
+		mode, _ := shortCircuit(b) // the Broker's status tells of a wrong mode
 		return &brokerOfWorkflow{watch.Key(b.Namespace, (&sequence.Broker{Name: b.Name}).ChannelName()), mode}
 	}
 	l.problems = append(l.problems, l.file.ProblemAt(nil, err))
@@ -220,7 +220,7 @@ func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepCha
 		next.Workflow.Subscriber.Generation = is.Workflow.Subscriber.Generation
 	}
 	if !equality.Semantic.DeepEqual(*is, next) {
-		next.Workflow.Subscriber.Generation++ // it is ready when dispatchers have this one
+		next.Workflow.Subscriber.Generation++ // it is ready when dispatchers have this generation
 	}
 	return next
 }

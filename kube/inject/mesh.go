@@ -36,7 +36,7 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 		return fmt.Errorf("list dispatchers: %w", err)
 	}
 	if len(dispatchers.Items) == 0 {
-		return nil // nothing says whether the next ones will be in the mesh
+		return nil // nothing says whether the next dispatchers will be in the mesh
 	}
 	missing := make(map[string]bool)
 	if slices.ContainsFunc(dispatchers.Items, func(p corev1.Pod) bool { return p.Labels[istioLabel] == istioValue }) {
@@ -71,7 +71,7 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// newMeshService returns the only Service that config/300-admission.yaml lets the controller make besides those of channels.
+// newMeshService returns the only Service that config/300-admission.yaml lets the controller make besides channels' Services.
 func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Service {
 	tcp := "tcp" // as HTTP, the proxy would hold back signs of life
 	return &corev1.Service{
@@ -83,7 +83,7 @@ func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Se
 			ClusterIP: corev1.ClusterIPNone,
 			// One pod without a proxy would make Istio call all pods of a headless Service plainly.
 			Selector: map[string]string{Label: "true", istioLabel: istioValue},
-			// Proxies know a pod before its first chain, and until its last one has ended.
+			// Proxies know a pod before its first chain, and until its last chain has ended.
 			PublishNotReadyAddresses: true,
 			Ports:                    []corev1.ServicePort{{Name: "tcp-sidestep", Port: firstPort, AppProtocol: &tcp}},
 		},

@@ -46,7 +46,7 @@ type want struct {
 	uses  string
 	// shared: none may delete a payload early any more.
 	shared bool
-	// partitions: all have to know logs in several; workflows: all have to run those.
+	// partitions: all have to know logs in several; workflows: all have to run workflows.
 	partitions, workflows bool
 }
 

@@ -9,8 +9,8 @@ import (
 
 var errOlderRelease = errors.New("a workflow waits for the upgrade to end")
 
-// mayRunWorkflow fails for the new channel of a workflow while a dispatcher runs that knows none. That would take its events
-// as those of a channel without subscriptions, and delete their payloads.
+// mayRunWorkflow fails for the new channel of a workflow while a dispatcher runs that knows none. It would mistake its events
+// for events of a channel without subscriptions, and delete their payloads.
 func (w *work) mayRunWorkflow() error {
 	if w.c.Spec.Workflow == nil {
 		return nil

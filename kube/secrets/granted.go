@@ -41,7 +41,7 @@ type Granted struct {
 type grant struct {
 	keys map[string]string
 	err  error
-	// asked is the last attempt to read it, and answered the last one that the API server has answered.
+	// asked is the last attempt to read it, and answered the last attempt that the API server has answered.
 	asked, answered time.Time
 }
 
@@ -50,7 +50,7 @@ func (g *Granted) Read(ctx context.Context, namespace, name string) (map[string]
 	key := types.NamespacedName{Namespace: namespace, Name: name}
 	last := g.last(key)
 	if time.Since(last.asked) >= poll {
-		// Other calls share the request, so it does not end with this one.
+		// Other calls share the request, so it does not end with this call.
 		_, _, _ = g.reading.Do(key.String(), func() (any, error) { g.refresh(context.WithoutCancel(ctx), key); return nil, nil })
 		last = g.last(key)
 	}

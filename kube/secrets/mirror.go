@@ -3,7 +3,7 @@
 //
 //	Secret --get, every now and then--> Mirror --> DIR/<who>/<key> --> natsbackend, kafkabackend, S3
 //
-// Granted has those of other namespaces, for workflows, in memory alone.
+// Granted has the Secrets of other namespaces, for workflows, in memory alone.
 //
 // Secrets are got by name: to watch them would be to be allowed to list them.
 //

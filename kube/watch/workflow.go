@@ -19,7 +19,7 @@ func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *event
 	return s
 }
 
-// outlivesWorkflow reports whether c has the runs that a removed workflow has left. Its annotations say so too, but those can be
+// outlivesWorkflow reports whether c has the runs that a removed workflow has left. Its annotations say so too, but they can be
 // edited by people who may not write workflows.
 func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
 	w := c.Spec.Workflow
@@ -60,7 +60,7 @@ func notAdmitted(c *v1alpha1.SidestepChannel) string {
 	return fmt.Sprintf("the workflow may not send to %s %s: name it in an EventPolicy without filters (from.ref)", kind.Kind, to.Name)
 }
 
-// Listens returns those of a workflow as a table has them.
+// Listens returns the listens of a workflow as a table has them.
 func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	for _, l := range w.Listens {
 		one := flow.Listen{Filter: l.Filter, Attributes: l.Attributes}
@@ -88,6 +88,6 @@ func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination 
 
 // CheckTarget returns an error if an object with these annotations cannot be the target of a workflow.
 func CheckTarget(annotations map[string]string) error {
-	a, _ := readAnnotations(annotations) // an invalid value counts as a careful one
+	a, _ := readAnnotations(annotations) // an invalid value counts as the careful choice
 	return a.CheckTarget()
 }

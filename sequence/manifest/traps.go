@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Traps returns the steps and annotations that can be used and most likely do not do what their author meant, in the order of files and lines.
+// Traps returns the steps and annotations that can be used and are most likely mistakes, in the order of files and lines.
 func (s *Set) Traps() (all Problems) {
 	t, _, err := s.Table(TableOptions{UID: func(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }})
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// workflowObjectKind is the kind that has a workflow file as text. Its name and namespace count, not those in the file: so
+// workflowObjectKind is the kind that has a workflow file as text. Its name and namespace count, not the file's: so
 // tools such as kustomize can change them.
 const workflowObjectKind = "SidestepWorkflow"
 
@@ -38,7 +38,7 @@ func (d *document) decodeDefinition(text value) {
 	}
 }
 
-// Workflow is what the definition of a SidestepWorkflow asks of a cluster. Its references are not resolved.
+// Workflow has the needs of a SidestepWorkflow's definition on a cluster. Its references are not resolved.
 type Workflow struct {
 	// Definition, Hosts and Listens are flow.Workflow's.
 	Definition string
@@ -53,7 +53,7 @@ type Workflow struct {
 	Reply   *sequence.Destination
 	// Triggers bring it events of the Broker.
 	Triggers []WorkflowTrigger
-	// Notices are the parts that most likely do not do what was meant.
+	// Notices are the parts that are most likely mistakes.
 	Notices Problems
 
 	brokerAt Problem
@@ -63,7 +63,7 @@ type Workflow struct {
 // WorkflowTrigger is a Trigger that a workflow stands for.
 type WorkflowTrigger struct {
 	Name string
-	// Filters are alternatives: an event must have all attributes of one. Without any, all events match.
+	// Filters are alternatives: an event must have all attributes of one filter. Without any, all events match.
 	Filters []map[string]string
 }
 

@@ -350,7 +350,7 @@ func hostOf(u *url.URL) string {
 	return net.JoinHostPort(strings.ToLower(u.Hostname()), port)
 }
 
-// Allows reports whether a request's host is among the allowed ones. Each is a host name or *.domain, with a port or else for
+// Allows reports whether a request's host is among the allowed hosts. Each is a host name or *.domain, with a port or else for
 // the ports 80 and 443.
 func Allows(allowed []string, u *url.URL) bool {
 	host, port, _ := net.SplitHostPort(hostOf(u))

@@ -18,7 +18,7 @@ import (
 type Filter struct {
 	// Text is the filter as JSON, for CompileFilter.
 	Text string
-	// Attributes are those with fixed values.
+	// Attributes are the filter's attributes with fixed values.
 	Attributes map[string]string
 
 	conditions map[string]*expression // by attribute, or for the data

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Mask hides secrets in what a server says, which may repeat the request. The zero value hides nothing.
+// Mask hides secrets in a server's answer, which may repeat the request. The zero value hides nothing.
 type Mask struct {
 	texts []string // the longest first, so that none is left in part
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// MoveTo has a run that has faulted go on by another definition. Its tasks are found there by their names, and those of the tasks
+// MoveTo has a run that has faulted go on by another definition. Its tasks are found there by their names, and the names of the tasks
 // around them. A task that was changed begins anew, unless it has a result or tasks within it are under way. After an error the
 // Run is of no more use.
 func (r *Run) MoveTo(p *Program) error {

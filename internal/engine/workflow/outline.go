@@ -16,24 +16,24 @@ type Outlined struct {
 	Path, Name string
 	// Parent is the Path of the task around it, and List the field of that task that has it, such as "catch.do".
 	Parent, List string
-	// Kind is the field that says what the task does. Calls is what a call calls: a protocol, or a function.
+	// Kind is the field that names the task's type. Calls is the callee of a call: a protocol, or a function.
 	Kind, Calls string
 	// Conditional: it has an "if". Competes: its first branch that succeeds ends it. Retries: its catch does.
 	Conditional, Competes, Retries bool
 	// Parallel is how many rounds of a loop run at once; 0: one after the other.
 	Parallel int
-	// Then is its directive, and Cases are those that it chooses among.
+	// Then is its directive, and Cases are the ways that it chooses among.
 	Then  string
 	Cases []Case
 }
 
-// Case is a case of a switch, or the catch of a try. A Default one has no condition.
+// Case is a case of a switch, or the catch of a try. A Default case has no condition.
 type Case = struct {
 	Name, Then string
 	Default    bool
 }
 
-// Outline returns the tasks in the order in which they are written, each before those within it.
+// Outline returns the tasks in the order in which they are written, each before its inner tasks.
 func (p *Program) Outline() []Outlined {
 	all := make([]Outlined, 0, len(p.tasks))
 	for _, t := range p.tasks {
@@ -73,7 +73,7 @@ func casesOf(fields map[string]any) (all []Case) {
 // listed is a task in a list. Its name is escaped as in a pointer.
 type listed struct{ list, name string }
 
-// routeOf returns the tasks from the root down to the one with the pointer; none for the tasks of a function.
+// routeOf returns the tasks from the root down to the task with the pointer; none for the tasks of a function.
 func routeOf(pointer string) (route []listed) {
 	if strings.HasPrefix(pointer, "/use/") {
 		return nil

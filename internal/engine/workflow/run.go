@@ -41,7 +41,7 @@ type Step struct {
 	Waits []Wait
 	// Wake is when Advance is due even if no effect has ended; zero: never.
 	Wake time.Time
-	// Tasks are the paths of the tasks that wait, or of the one with the Fault. They have none for a fault of the whole run.
+	// Tasks are the paths of the tasks that wait, or of the task with the Fault. They have none for a fault of the whole run.
 	Tasks []string
 }
 

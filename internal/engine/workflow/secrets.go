@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A run never has a secret. The parts of a call that may need one stay templates until the call is made:
+// A run never has a secret. The parts of a call that may need a secret stay templates until the call is made:
 //
 //	Request.Credentials --Resolve(secrets)--> Access --Apply--> the request that is sent
 //	                                            '-----Mask----> the answer, as the run may have it
@@ -91,7 +91,7 @@ func readsSecrets(t template) bool {
 	return slices.ContainsFunc(expressionsOf(t), func(e *expression) bool { return e.secrets != nil })
 }
 
-// splitSecret returns the fields of an object's template that read no secret, and those that do. Either may be nil.
+// splitSecret returns the fields of an object's template that read no secret, and the fields that do. Either may be nil.
 func splitSecret(t template) (open, secret template) {
 	members, isObject := t.(objectTemplate)
 	switch {
@@ -162,7 +162,7 @@ type Credentials struct {
 // Secrets returns the names of the secrets that Resolve needs.
 func (c *Credentials) Secrets() []string { return c.template.secrets }
 
-// Access is what Credentials add to one attempt at a request.
+// Access has the values that Credentials add to one attempt at a request.
 type Access struct {
 	// Mask hides the secrets that the attempt sends.
 	Mask Mask
@@ -232,7 +232,7 @@ func (r *resolution) form(t template, what string) (url.Values, error) {
 	return form, nil
 }
 
-// hide adds to the mask what t has made of secrets. data is the result of t.
+// hide adds to the mask the texts that t has made of secrets. data is the result of t.
 func (r *resolution) hide(t template, data any) (err error) {
 	switch t := t.(type) {
 	case listTemplate:

@@ -14,7 +14,7 @@ type state struct {
 	Tasks   int    `json:"tasks"` // that have begun
 	Context *value `json:"context"`
 	Root    *frame `json:"root"`
-	// Letters are those that no task has taken, and Heard are hashes of the last events that were taken.
+	// Letters wait for a task to take them, and Heard are hashes of the last events that were taken.
 	Letters []*keptLetter `json:"letters,omitempty"`
 	Heard   []string      `json:"heard,omitempty"`
 }
@@ -39,7 +39,7 @@ type frame struct {
 	// Until ends a wait, or the pause before a retry.
 	Until moment `json:"until,omitempty"`
 
-	// A loop has Items. A parallel one has begun the rounds before Next, and collects their Outputs. A listen has both, too.
+	// A loop has Items. A parallel loop has begun the rounds before Next, and collects their Outputs. A listen has both, too.
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
@@ -53,7 +53,7 @@ type frame struct {
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
-	// Its call may end with a Promise. Asked counts the broken ones: their links are spent, so the next call is another one.
+	// Its call may end with a Promise. Asked counts the broken promises: their links are spent, so the next call has a new key.
 	Promise *promise `json:"promise,omitempty"`
 	Asked   int      `json:"asked,omitempty"`
 }

@@ -12,7 +12,7 @@ import (
 
 // Wait is a promised answer or an event that a run waits for.
 type Wait struct {
-	// Name is the one given to Promise, or for an event what Filter.Name returns.
+	// Name is the name given to Promise, or for an event the result of Filter.Name.
 	Name string
 	// Event: a listen waits.
 	Event bool
@@ -44,7 +44,7 @@ type keptLetter struct {
 const (
 	// EarlyEvent is how long an event waits for a listen that has not begun yet.
 	EarlyEvent = 10 * time.Minute
-	// earlyAnswer is the same for the answer to a call, which may have to be tried again before it has promised one.
+	// earlyAnswer is the same for the answer to a call, which may have to be tried again before it has made its promise.
 	earlyAnswer = 24 * time.Hour
 	maxWaits    = 2 * MaxCalls
 	maxLetters  = 256 // that a run keeps, and events that it remembers to have taken

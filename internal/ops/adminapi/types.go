@@ -35,7 +35,7 @@ type Step struct {
 	PartName string `json:"partName,omitempty"`
 	// CallsFlow is the flow, "namespace/name", that takes the place of a Destination.
 	CallsFlow string `json:"callsFlow,omitempty"`
-	// Workflow: the step is one, which takes the place of a Destination. WorkflowsPath has its tasks.
+	// Workflow: the step is a workflow, which takes the place of a Destination. WorkflowsPath has its tasks.
 	Workflow bool `json:"workflow,omitempty"`
 	// Destination is the address that is called, "" if events go straight to Reply. Reply and
 	// DeadLetterSink are addresses, or "namespace/name" of a channel; "": there is none. Possible

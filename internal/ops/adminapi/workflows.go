@@ -15,7 +15,7 @@ type Workflow struct {
 	// Channel and Subscription identify the step, as in Step.
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
-	// Tasks are in the order in which they are written, each before those within it.
+	// Tasks are in the order in which they are written, each before its inner tasks.
 	Tasks []Task `json:"tasks"`
 	// Activity is that of one process over the last Seconds, by Task.Path. Quiet tasks are left out.
 	Seconds  float64                 `json:"seconds"`
@@ -31,14 +31,14 @@ const MostCounted = 10_000
 
 // Task is the shape of a workflow's task. It has none of the task's arguments, expressions or logins.
 type Task struct {
-	// Path tells it from all others: its Name behind those of the tasks around it, as in "deliver/ship", and in a catch
+	// Path tells it from all others: its Name behind the names of its outer tasks, as in "deliver/ship", and in a catch
 	// "deliver/catch/refund".
 	Path string `json:"path"`
 	Name string `json:"name"`
 	// Parent is the Path of the task around it, and List the field of that task that has it, such as "catch.do".
 	Parent string `json:"parent,omitempty"`
 	List   string `json:"list"`
-	// Kind is the field that says what the task does. Calls is what a call calls: a protocol, or a function.
+	// Kind is the field that names the task's type. Calls is the callee of a call: a protocol, or a function.
 	Kind  string `json:"kind"`
 	Calls string `json:"calls,omitempty"`
 	// Conditional: it has an "if". Competes: its first branch that succeeds ends it. Retries: its catch does.
@@ -47,7 +47,7 @@ type Task struct {
 	Retries     bool `json:"retries,omitempty"`
 	// Parallel is how many rounds of a loop run at once; 0: one after the other.
 	Parallel int `json:"parallel,omitempty"`
-	// Then is its directive, and Cases are those of a switch or a catch. A Default case has no condition.
+	// Then is its directive, and Cases are the ways of a switch or a catch. A Default case has no condition.
 	Then  string `json:"then,omitempty"`
 	Cases []struct {
 		Name    string `json:"name"`
@@ -78,13 +78,13 @@ func (a TaskActivity) Plus(b TaskActivity) TaskActivity {
 	return TaskActivity{a.Begun + b.Begun, a.Calls + b.Calls, a.Failed + b.Failed, a.Took + b.Took, a.Faults + b.Faults, a.UnderWay + b.UnderWay}
 }
 
-// StoredAtTask counts the runs that wait at a task, and those that are dead letters there.
+// StoredAtTask counts the runs that wait at a task, and its dead letters.
 type StoredAtTask struct {
 	Waiting     int64 `json:"waiting,omitempty"`
 	DeadLetters int64 `json:"deadLetters,omitempty"`
 }
 
-// AddActivity adds to workflows what other processes have done at their tasks.
+// AddActivity adds the activity of other processes to the tasks of workflows.
 func AddActivity(all, others []Workflow) {
 	for _, more := range others {
 		at := slices.IndexFunc(all, func(w Workflow) bool { return w.Subscription == more.Subscription })

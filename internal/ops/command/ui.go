@@ -222,7 +222,7 @@ func (u *mergedFleet) Hours(c adminapi.Choice) (all []adminapi.Hour) {
 	return all
 }
 
-// Workflows adds up what the dispatchers do at each task. One of them counts the stored runs.
+// Workflows adds up the dispatchers' activity at each task. One dispatcher counts the stored runs.
 func (u *mergedFleet) Workflows(ctx context.Context, c adminapi.Choice) ([]adminapi.Workflow, error) {
 	c = u.in(c)
 	var by Dispatcher

@@ -69,7 +69,7 @@ var documentStart = regexp.MustCompile(`(?m)^---([ \t]*\n|[ \t]+|\z)`)
 // escape matches the beginning of each escape. JSON has some that the parser of YAML refuses, and names need none.
 var escape = regexp.MustCompile(`\\[\\/u]`)
 
-// wrap writes the documents of a file. A workflow keeps its text, so that the lines in its conditions are those of its document.
+// wrap writes the documents of a file. A workflow keeps its text, so that the line numbers in its conditions fit its document.
 func wrap(out io.Writer, file, namespace string) error {
 	workflows := 0
 	for i, text := range documentStart.Split(file, -1) {

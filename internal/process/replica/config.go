@@ -125,7 +125,7 @@ type Life struct {
 	// Begun is called when events are taken and the replica is ready; an error
 	// stops it.
 	Begun func() error
-	// Run are run from then on. Their context ends when the engine has stopped. One that panics is run again, so it
+	// Run are run from then on. Their context ends when the engine has stopped. A func that panics is run again, so it
 	// must end its own goroutines when it is left.
 	Run []func(context.Context)
 	// Ready says why the replica is not ready, or nil, once it has begun.

@@ -31,7 +31,7 @@ func isOfThisMachine(ip netip.Addr) bool {
 	})
 }
 
-// notForWorkflows refuses the calls that no address gives away: those of other dispatchers, and through a Service or a proxy.
+// notForWorkflows refuses the calls that no address gives away: from other dispatchers, and through a Service or a proxy.
 func notForWorkflows(admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Values(egress.CallHeader) != nil {

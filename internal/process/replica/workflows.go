@@ -59,7 +59,7 @@ func (o *operator) countUnderWay(w *adminapi.Workflow) (entries map[string]bool)
 	return entries
 }
 
-// countStored counts the runs that wait in the store. One whose turn has come may have gone on from its record's task.
+// countStored counts the runs that wait in the store. A run whose turn has come may have gone on from its record's task.
 func (o *operator) countStored(ctx context.Context, w *adminapi.Workflow, s *flow.Step, underWay map[string]bool) {
 	runs, err := o.Dispatcher.Runs(ctx, channel.RunChoice{
 		Namespace: s.Channel.Namespace, Limit: adminapi.MostCounted,

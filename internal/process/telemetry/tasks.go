@@ -14,13 +14,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
-// maxTasks bounds the labels of one workflow: a definition has half as many tasks, but edits bring new ones.
+// maxTasks bounds the labels of one workflow: a definition has half as many tasks, but edits bring new tasks.
 const maxTasks = 512
 
 // otherTask stands for all further tasks. It is no task's path.
 const otherTask = "~other"
 
-// taskMeters counts what happens at the tasks of workflows: for metrics, and over the last minute.
+// taskMeters counts the starts, calls and faults at the tasks of workflows: for metrics, and over the last minute.
 type taskMeters struct {
 	begun, faults *prometheus.CounterVec
 	calls         *prometheus.HistogramVec

@@ -10,7 +10,7 @@ import (
 // patience is no claim about speed, as the machine may be overloaded: it only ends a test that hangs.
 const patience = 3 * time.Minute
 
-// A Condition holds once it returns true, or nil. An error tells what there is instead.
+// A Condition holds once it returns true, or nil. An error describes the present state.
 type Condition interface {
 	func() bool | func() error
 }
@@ -24,7 +24,7 @@ func For[C Condition](t testing.TB, what string, holds C) {
 	Within(t, patience, what, holds)
 }
 
-// Within is For with a limit of its own: for what takes longer, or where the limit is what is tested.
+// Within is For with a limit of its own: for slower work, or where the test is about the limit.
 func Within[C Condition](t testing.TB, limit time.Duration, what string, holds C) {
 	t.Helper()
 	end := time.Now().Add(limit)
@@ -37,7 +37,7 @@ func Within[C Condition](t testing.TB, limit time.Duration, what string, holds C
 		if asked.After(end) {
 			t.Fatalf("waited %v for %s: %v", limit, what, err)
 		}
-		// A costly question is asked less often, or it would slow down what it waits for.
+		// A costly question is asked less often, or it would slow down the awaited work.
 		time.Sleep(min(max(pause, 4*time.Since(asked)), 100*time.Millisecond))
 	}
 }

@@ -2,7 +2,7 @@
 //
 //	caller --> Outbound --mutual TLS--> Inbound --> server
 //
-// There is no iptables here, so a test hands a listener's address to whoever is to pass it. Istio's own filters, for
+// There is no iptables here, so a test hands a listener's address to the client that is to pass it. Istio's own filters, for
 // telemetry and the exchange of metadata, are not in upstream's Envoy.
 package envoy
 

@@ -28,10 +28,10 @@ type Mesh struct {
 	addresses           []string
 }
 
-// Protocol is what Istio takes a port for.
+// Protocol is Istio's kind of a port.
 type Protocol bool
 
-// A port is TCP if its Service says so, and else HTTP if that is what comes.
+// A port is TCP if its Service says so, and else HTTP if its traffic is.
 const (
 	HTTP Protocol = false
 	TCP  Protocol = true

@@ -163,7 +163,7 @@ func (h *History) lacksEffects(orders []*order) bool {
 	return false
 }
 
-// Namespaces returns those of the history's flows. No other history has them.
+// Namespaces returns the namespaces of the history's flows. No other history has them.
 func (h *History) Namespaces() (all []string) {
 	for _, n := range h.tree.nodes {
 		all = append(all, n.namespace)

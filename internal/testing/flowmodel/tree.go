@@ -74,7 +74,7 @@ func (t *tree) grow(r *rand.Rand, prefix string, k kind, namespace string, depth
 	return n
 }
 
-// edit puts a step into a Sequence, or takes the one in front away again.
+// edit puts a step into a Sequence, or takes the step in front away again.
 func (t *tree) edit(r *rand.Rand) {
 	if len(t.sequences) == 0 {
 		return

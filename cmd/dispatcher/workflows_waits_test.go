@@ -319,7 +319,8 @@ func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 				if len(charges) != 1 || len(refunds) != min(n%4, 1) {
 					t.Errorf("%s is charged under the keys %q, and refunded under %q", id(n), charges, refunds)
 				}
-				if n%4 >= 2 {
+				// A run that is stored after a slow charge may hear of its cancellation before it asks.
+				if _, asked := a.links.Load(id(n)); asked && n%4 >= 2 {
 					wantLinkStatus(t, a.link(t, id(n))+"?answer=yes", "", http.StatusGone)
 				}
 			}

@@ -53,7 +53,7 @@ func unjoin(w http.ResponseWriter, r *http.Request) {
 			Outcome string
 			Event   struct {
 				ID, Source, Type, Sum, Way string
-				Data                       []byte `json:"data_base64"`
+				Data                       string // the client sends text
 			}
 		}
 	}
@@ -74,5 +74,5 @@ func unjoin(w http.ResponseWriter, r *http.Request) {
 	} {
 		w.Header().Set(name, v)
 	}
-	_, _ = w.Write(first.Data)
+	_, _ = io.WriteString(w, first.Data)
 }

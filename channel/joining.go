@@ -30,6 +30,9 @@ import (
 // their key of it.
 const entryHeader = "sidestep-entry"
 
+// removedBranch is the name of a part whose step is no longer known.
+const removedBranch = "(removed)"
+
 // markEntry adds the entryHeader to a record of c that has its Dedup. Copies of an event get the same, wherever a crash has
 // stored them: a step that answers late answers only the first copy, so the copies' parts have to meet.
 func markEntry(c *Channel, r *backend.Record) {
@@ -64,6 +67,11 @@ func (t *task) enterJoin(s *flow.Step) outcome {
 	if s.Channel.Trigger != nil {
 		return t.triggerPart(s, e)
 	}
+	if run := flow.ContextOf(e); run.Takers != "" { // a redriven event may be for another step than before
+		run.Takers = run.Takers.Without(s.JoinSource())
+		e = run.On(e)
+		t.mark(e)
+	}
 	switch ticket, has := ticketAt(s, e); {
 	case s.Part.Filter && (!has || t.in.entersParallel(s)), !has && !t.in.isJoined(s, e) && !s.PassesOn():
 		t.mark(withTicket(s, e, t.in.newTicket(s, &t.at)))
@@ -71,6 +79,9 @@ func (t *task) enterJoin(s *flow.Step) outcome {
 	case !has && t.in.isJoined(s, e):
 		return answeredWith(e) // a joined event that was a dead letter, and is redriven
 	case has && s.PassesOn(): // its subscriber is a channel, which answers nothing
+		if to, _ := s.For(t.at.steps); to != s {
+			break // the event is for a step that an edit has moved or removed
+		}
 		p := branchPart(s, ticket, join.Empty, payload.With(e, nil))
 		p.goesOn = true
 		t.mark(flow.Detached(e))
@@ -132,8 +143,25 @@ func withTicket(s *flow.Step, e *event.Event, ticket join.Ticket) *event.Event {
 
 func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
-	run.Joins = run.Joins.Without(s.JoinSource())
+	run.Joins, run.Takers = run.Joins.Without(s.JoinSource()), run.Takers.Without(s.JoinSource())
 	return run.On(e)
+}
+
+// takenBy returns the Context of an event that s answers later. If s is a branch of a join, its part keeps the name of s.
+func takenBy(s *flow.Step, e *event.Event) flow.Context {
+	run := flow.ContextOf(e)
+	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
+		run.Takers = run.Takers.With(s.JoinSource(), join.Taker{Name: s.PartName(), Branches: string(branchesOf(s, ticket))})
+	}
+	return run
+}
+
+// branchesOf returns the branches that a ticket at s has counted; "" if an edit has visibly changed them.
+func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
+	if now := s.Join.Host.Steps(); s.Part.Number == ticket.Branch && now.Len() == ticket.Branches {
+		return now
+	}
+	return ""
 }
 
 // entersParallel reports whether an event has entered the Parallel of s with this record. A move may have
@@ -169,8 +197,9 @@ func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event
 	if p.Name = s.PartName(); s.Part.Filter && s.Part.Number < len(s.Join.Names) {
 		p.Name = s.Join.Names[s.Part.Number]
 	}
-	if now := s.Join.Host.Steps(); s.Part.Number == ticket.Branch && now.Len() == ticket.Branches {
-		p.branches = now
+	p.branches = branchesOf(s, ticket)
+	if taker, ok := flow.ContextIn(e).Takers.Find(s.JoinSource()); ok {
+		p.Name, p.branches = taker.Name, flow.Steps(taker.Branches)
 	}
 	return p
 }
@@ -202,6 +231,9 @@ func failedBranch(v *View, s *flow.Step, e *event.Event, res egress.Result) (*fl
 			return s, nil
 		case has:
 			p := branchPart(s, ticket, join.Failed, run.On(payload.With(e, nil).With(outer.Carried...)))
+			if _, taken := run.Takers.Find(s.JoinSource()); !taken && outer.UID == "" && errors.Is(res.Err, flow.ErrStepRemoved) {
+				p.Name, p.branches = removedBranch, "" // s only has the number of the event's step
+			}
 			if p.goesOn = true; res.Err != nil {
 				p.Reason = reason.Of(res.Status, res.Err.Error(), string(res.Body))
 			}

@@ -246,7 +246,7 @@ func slotNames(s *flow.Step, pieces []join.Piece) []string {
 	names := s.Join.Names
 	if i := slices.IndexFunc(pieces, func(p join.Piece) bool { return p.Branches != "" }); i >= 0 && s.Steps().Len() == len(names) {
 		if were := flow.Steps(pieces[i].Branches); were != s.Steps() {
-			names = slices.Repeat([]string{"(removed)"}, were.Len())
+			names = slices.Repeat([]string{removedBranch}, were.Len())
 			for slot := range names {
 				if now, ok := were.Find(slot, s.Steps()); ok {
 					names[slot] = s.Join.Names[now]

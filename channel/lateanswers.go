@@ -201,7 +201,7 @@ func (t *task) promised(s *flow.Step, l *offeredLink, res *egress.Result) outcom
 	if !l.settled {
 		_ = t.r.d.linkNotes().putWait(t.r.work, l.key, &l.wait, within) // else the join alone holds answers to the terms
 	}
-	run := flow.ContextOf(t.at.event)
+	run := takenBy(s, t.at.event)
 	run.Late.Steps, run.Late.Replies = string(l.wait.Steps), strconv.Itoa(t.chain.repliesLeft)
 	t.chain.ran = append(t.chain.ran, s.UID)
 	return outcome{verdict: becamePart, part: &pendingPart{Part: part, event: run.On(t.at.event), host: host.UID}}

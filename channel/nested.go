@@ -22,7 +22,7 @@ var errTooDeep = fmt.Errorf("flows are nested more than %d deep: does one call i
 
 // callFlow stores the event at hand in the flow that s calls.
 func (t *task) callFlow(s *flow.Step) outcome {
-	inner, run := t.view.ByLog(s.Calls), flow.ContextOf(t.at.event)
+	inner, run := t.view.ByLog(s.Calls), takenBy(s, t.at.event)
 	if run.Returns.Depth() >= flow.MaxReturns {
 		return refusedAt(inner.URL, 0, errTooDeep)
 	}

@@ -96,6 +96,7 @@ func (q *runSearch) namedBehind(ctx context.Context, l *runLog) bool {
 func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredRun, more bool, _ error) {
 	var survey join.Survey
 	var parts []join.Part
+	branches := make(map[join.Key]flow.Steps) // that the Parallel had, by the first part of a chosen wait that knows them
 	after := l.read
 	for rec, err := range records.All(ctx, q.d.Backend, l.Name, backend.Position{}) {
 		if err != nil {
@@ -112,19 +113,23 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 		if !named && l.step.Channel.Trigger == nil {
 			continue // only a Trigger joins the events of several runs
 		}
-		if p, ok := join.PartOf(&rec.Record); ok && survey.SeePart(&p) && named && isNew && !more {
+		p, isPart := join.PartOf(&rec.Record)
+		if were, chosen := branches[p.Key]; chosen && were == "" {
+			branches[p.Key] = flow.RecordedSteps(&rec.Record)
+		}
+		if isPart && survey.SeePart(&p) && named && isNew && !more {
 			if !q.Events {
 				rec.Record = *join.WithoutData(&rec.Record)
 			}
 			if r, ok := q.d.storedRun(l, rec); ok && q.takes(&r) {
-				all, parts = append(all, r), append(parts, p)
+				all, parts, branches[p.Key] = append(all, r), append(parts, p), flow.RecordedSteps(&rec.Record)
 			}
 		}
 	}
 	waiting := all[:0]
 	for i, r := range all {
 		if survey.Waits(&parts[i]) {
-			r.Missing = missingNames(l.step, &parts[i], survey.Missing(&parts[i]))
+			r.Missing = missingNames(l.step, &parts[i], branches[parts[i].Key], survey.Missing(&parts[i]))
 			waiting = append(waiting, r)
 		}
 	}
@@ -132,17 +137,18 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 }
 
 // missingNames returns the names of the slots that the key of a part at a host waits for.
-func missingNames(host *flow.Step, p *join.Part, slots []int) (names []string) {
+func missingNames(host *flow.Step, p *join.Part, branches flow.Steps, slots []int) (names []string) {
 	if p.AwaitsAnswer() {
 		return nil
 	}
 	if p.Role == join.EventRole {
 		return []string{"a run that listens"}
 	}
+	known := slotNames(host, []join.Piece{{Part: *p, Branches: string(branches)}})
 	for _, slot := range slots {
 		name := strconv.Itoa(slot) // the join was edited
-		if host.Join != nil && len(host.Join.Names) == p.ID.Slots() {
-			name = host.Join.DisplayName(host.Join.Names[slot], slot)
+		if len(known) == p.ID.Slots() {
+			name = host.Join.DisplayName(known[slot], slot)
 		}
 		names = append(names, name)
 	}

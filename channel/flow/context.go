@@ -22,6 +22,8 @@ type Context struct {
 	Origin Origin
 	// Joins say which parts the event is to contribute to the Parallels that it is in.
 	Joins join.Tickets
+	// Takers name the branches that owe these parts, where the answer comes later.
+	Takers join.Takers
 	// Joined is the id of an event that a join has made, where it could be taken for a part.
 	Joined string
 	// Late is set while the event is at a step that answers late.
@@ -124,7 +126,7 @@ func WithoutCaller(e *event.Event) *event.Event {
 // Detached returns e as an event that somebody else has answered for: to its caller, its outer flows and their joins.
 func Detached(e *event.Event) *event.Event {
 	c := ContextOf(e)
-	c.Caller, c.Returns, c.Joins = Caller{}, "", ""
+	c.Caller, c.Returns, c.Joins, c.Takers = Caller{}, "", "", ""
 	return c.On(e)
 }
 
@@ -146,7 +148,7 @@ func (c *Context) fields() map[string]*string {
 	return map[string]*string{
 		"namespace": &c.Caller.Namespace, "caller": &c.Caller.ID,
 		"owner": &c.Origin.Owner, "origin": &c.Origin.Claim,
-		"joins": (*string)(&c.Joins), "returns": (*string)(&c.Returns),
+		"joins": (*string)(&c.Joins), "takers": (*string)(&c.Takers), "returns": (*string)(&c.Returns),
 		"link": &c.Late.Key, "steps": &c.Late.Steps, "replies": &c.Late.Replies, "chosen": &c.ChosenAt, "joined": &c.Joined,
 	}
 }

@@ -83,11 +83,14 @@ func (s *Step) branchNames() (names []string) {
 
 // DisplayName returns the name that people know a part by: a branch's Subscription.StepName, and else the name itself.
 func (j *Join) DisplayName(part string, slot int) string {
-	if j == nil || j.Host.row == nil || !j.Host.IsBranch() || slot >= len(j.Host.row.steps) {
+	if j == nil || j.Host.row == nil || !j.Host.IsBranch() {
 		return part
 	}
-	if branch := j.Host.row.steps[slot]; branch != nil && branch.PartName() == part {
-		return branch.StepName()
+	branches := j.Host.row.steps
+	for i := range branches { // from its slot on, as an edit may have moved the branch
+		if branch := branches[(slot+i)%len(branches)]; branch != nil && branch.PartName() == part {
+			return branch.StepName()
+		}
 	}
 	return part
 }

@@ -147,6 +147,12 @@ func (s *Step) For(were Steps) (*Step, error) {
 	return s, nil // the step itself was removed, and drains
 }
 
+// NewSince reports whether s has come into its flow since that had the given steps.
+func (s *Step) NewSince(were Steps) bool {
+	now := s.Steps()
+	return were != "" && now != "" && were != now && !slices.Contains(were.match(now), s.Part.Number)
+}
+
 // Steps returns which steps the flow has, for the record of an event that s has had. "": s is in none.
 func (s *Step) Steps() Steps {
 	if !s.inFlow() {

@@ -61,6 +61,10 @@ type Letter struct {
 	// InJoin means that the event is in a branch whose join was told of the failure. A redrive runs the branch again, but its
 	// answer reaches the join only while that still waits for another branch.
 	InJoin bool
+	// For is the step that a redrive calls, which after an edit is not the Subscription; nil: there is none. Replaced means
+	// that it has taken the place of the step that has failed.
+	For      *flow.Step
+	Replaced bool
 	// Event is the event that entered the step, with the attributes of a dead letter. nil: the record
 	// holds none.
 	Event *event.Event
@@ -201,6 +205,11 @@ func keptAt(rec *backend.Delivery) time.Time {
 func (st *Store) letterOf(rec *backend.Delivery, log *letterLog) Letter {
 	l := Letter{DeadLetter: DeadLetter{Channel: log.channel, Subscription: log.sub.FullName(), Time: keptAt(rec)}, Cursor: cursorOf(log.name, rec)}
 	entered, _, answered := flow.Disclose(&rec.Record)
+	if log.step != nil {
+		were := flow.RecordedSteps(&entered)
+		l.For, _ = log.step.For(were)
+		l.Replaced = l.For != nil && l.For.NewSince(were)
+	}
 	e, err := st.Codec.Decode(&entered, log.channel)
 	if err != nil {
 		l.Reason, l.Cause = err.Error(), flow.OtherCause

@@ -101,13 +101,22 @@ func (o *operator) stepNames(ctx context.Context) (stepNames, error) {
 // call another step.
 func (n stepNames) of(l *channel.Letter) string {
 	s := n.bySubscription[l.Subscription]
+	if l.For != nil {
+		s = l.For.Subscription
+	}
+	hasAddress := !l.Answered && strings.Contains(l.Destination, "://")
 	switch {
-	case l.Cause == channel.StepRemoved:
+	case l.Cause == channel.StepRemoved, s != nil && l.For == nil && !hasAddress:
 		return removedStep
 	case s == nil:
 		return ""
-	case l.Answered, s.Subscriber == nil, s.Subscriber.Display() == l.Destination, s.Part.Flow == "", !strings.Contains(l.Destination, "://"):
+	case !hasAddress, s.Part.Flow == "", s.Subscriber != nil && s.Subscriber.Display() == l.Destination:
 		return s.StepName()
+	case s.Subscriber == nil && l.For != nil && !l.Replaced:
+		if s.Workflow != nil { // the address is a task's
+			return s.StepName()
+		}
+		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName()) // a first step's record names no steps
 	}
 	return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], address.Short(l.Destination))
 }

@@ -54,6 +54,8 @@ type runLog struct {
 	step *flow.Step
 	held bool             // the step is of Table.Held, and so in no View
 	read backend.Position // the search goes on behind it
+	// answered are the keys of the waits whose answers are stored, and wait for the step to be resumed.
+	answered map[join.Key]bool
 }
 
 // key orders the logs of a list.
@@ -209,6 +211,9 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 func (q *runSearch) chooses(s *flow.Step) bool { return q.Of == nil || q.Of(s.Channel, s.Subscription) }
 
 func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ error) {
+	if err := q.d.readAnswered(ctx, l); err != nil {
+		return nil, err
+	}
 	if l.Purpose == sidelog.JoinJournal {
 		return q.readJournal(ctx, l)
 	}

@@ -48,6 +48,8 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		r.Waits, r.Since, r.Key = ForFlow, part.Since, part.Key.String()
 	case l.held:
 		r.Waits = ForFlow
+	case isPart && part.AwaitsAnswer() && l.answered[part.Key]:
+		r.Waits, r.Since, r.Key = ForResume, part.Since, part.Key.String()
 	case isPart:
 		r.Waits, r.Since, r.Until, r.Key, r.Subject = ForParts, part.Since, part.Deadline, part.Key.String(), part.Subject
 		if part.AwaitsAnswer() {
@@ -64,6 +66,27 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		r.Waits, r.Until = ForRetry, r.Progress.Tried.NotBefore
 	}
 	return r, true
+}
+
+// readAnswered sets l.answered. Nobody takes the answers out of the inbox of a paused step.
+func (d *Dispatcher) readAnswered(ctx context.Context, l *runLog) error {
+	l.answered = nil
+	if l.held || l.Purpose != sidelog.JoinJournal && l.Purpose != sidelog.JoinInbox || !l.step.Paused && l.step.Full() == nil {
+		return nil
+	}
+	l.answered = make(map[join.Key]bool)
+	for rec, err := range records.All(ctx, d.Backend, sidelog.Name(l.step, sidelog.JoinInbox), backend.Position{}) {
+		if err != nil {
+			return backend.IgnoreNotFound(err)
+		}
+		if p, ok := join.PartOf(&rec.Record); ok && p.IsAnswer() {
+			l.answered[p.Key] = true
+			for mailbox := range p.Keys.All() {
+				l.answered[mailbox] = true
+			}
+		}
+	}
+	return nil
 }
 
 // journalBatch limits how many waits one reading of a journal has in memory.

@@ -103,6 +103,9 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 			out.Because = fmt.Sprintf("%s, after %d attempts", out.Because, p.Tried.Attempts)
 		}
 	}
+	if r.Waits == channel.ForResume && r.Key != "" {
+		out.Because = "its link was answered"
+	}
 	if r.Waits == channel.ForParts {
 		if out.Join = s.Name; s.IsBranch() {
 			out.Join, out.Step = path.Base(out.Flow), path.Base(out.Flow)

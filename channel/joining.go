@@ -337,6 +337,8 @@ func (out *writer) storePart(host *flow.Step, p *pendingPart) (*heldWait, error)
 		}
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
 			j.misplaced.Store(true) // it was made from an older table
+		} else if now != nil && lacksStep(now, &p.Part, p.event) {
+			j.stepLacks.Store(true)
 		}
 		// A process that has taken over may have read the journal before the part was in it.
 		if err != nil || j.holds() {

@@ -49,6 +49,7 @@ type joinTerm struct {
 	firstAnswers sync.Map    // see queueAnswer
 	unsorted     sync.Map    // see awaitEarlierLetters
 	misplaced    atomic.Bool // a part has come that followEdits has to move
+	stepLacks    atomic.Bool // a part has come that endRemovedWaits has to look at
 }
 
 // inboxPosition says how far the leader has read the inbox.
@@ -180,6 +181,7 @@ func (r *runner) leadJoin() (err error) {
 	all.Go(func() { end(r.contained(j.watch)) })
 	all.Go(func() { end(r.contained(j.trim)) })
 	all.Go(func() { end(r.contained(j.followEdits)) })
+	all.Go(func() { end(r.contained(j.endRemovedWaits)) })
 	end(r.contained(func() error { return j.receive(first) }))
 	all.Wait()
 	r.d.joins.ended.Store(r.uid, time.Now())

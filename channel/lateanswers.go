@@ -270,6 +270,8 @@ func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) o
 		return refusedAt("", 0, &join.IncompleteError{Reason: why, Whole: w})
 	case posted.Outcome == join.Missing && why == join.Released:
 		return answeredWith(e.Drop(ChoiceAttribute))
+	case posted.Outcome == join.Missing && why == join.Edited:
+		return refusedAt("", 0, flow.ErrStepRemoved)
 	case posted.Outcome == join.Missing:
 		return refusedAt("", 0, noAnswerError(accepted.Deadline.Sub(accepted.Since)))
 	case posted.IsFailure():

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // A log cannot give up one record, so a cancelled run is marked (marks.go), and each task looks at the marks:
@@ -206,6 +207,24 @@ func (d *Dispatcher) endWaits(ctx context.Context, waits []CancelledWait) (err e
 		}
 	}
 	return err
+}
+
+// endCancelledWaits ends the waits that were cancelled while nobody led their join, until the term is over. It looks
+// again and again, and by keys alone: an edit, or the return of a removed flow, brings waits from other hosts.
+func (j *joinTerm) endCancelledWaits() error {
+	looks := sleep.Backoff{First: time.Second, Max: joinLook}
+	for pause := time.Duration(0); sleep.For(j.ctx, pause); pause = looks.Next() {
+		set := j.r.d.marks.now.Load()
+		if keys, _ := j.Waiting(); set == nil || keys == 0 {
+			continue
+		}
+		for key := range set.waits {
+			if j.r.d.endWaits(j.ctx, []CancelledWait{{Host: j.r.uid, Key: key}}) != nil {
+				break // the backend is away
+			}
+		}
+	}
+	return errNotOurs
 }
 
 // cancelledParts divides the parts of a wait at a host. Only at a Trigger can some be of other runs, and stay.

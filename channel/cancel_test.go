@@ -190,6 +190,41 @@ func TestThePartsOfOtherRunsWaitOnAtATrigger(t *testing.T) {
 	}
 }
 
+func TestWaitsThatWereCancelledWithoutALeaderEndWhenOneComes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		w.step("http://b0", answerAs("b0"))
+		w.step("http://b1", accept)
+		table := func(paused bool) []*channel.Channel {
+			all := joining(2, &join.Spec{Within: time.Hour})
+			all[2].Subscriptions[0].AnswersWithin = time.Hour
+			for _, c := range all {
+				for _, s := range c.Subscriptions {
+					s.Paused = paused
+				}
+			}
+			return all
+		}
+		w.apply(table(false)...)
+		w.publish("p", ev("order-1"))
+		w.publish("p", ev("order-2"))
+		w.sleep(time.Minute)
+		w.apply(table(true)...)
+		w.sleep(time.Minute)
+		w.cancelRun("order-1")
+		w.apply(table(false)...)
+		w.sleep(10 * time.Second)
+		var keys []int
+		for _, j := range w.d.Joins(everyStep) {
+			keys = append(keys, j.Keys)
+		}
+		if !slices.Equal(keys, []int{1, 1}) {
+			t.Errorf("%v keys wait, want those of order-2: one in the join, one for a late answer", keys)
+		}
+	})
+}
+
 func pausedStep(paused bool) []*channel.Channel {
 	return sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Paused = paused })
 }

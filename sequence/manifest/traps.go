@@ -1,12 +1,15 @@
 package manifest
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/config/tables"
 	"github.com/sidestep-dev/sidestep/internal/engine/trap"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -31,7 +34,48 @@ func (s *Set) Traps() (all Problems) {
 			}
 		}
 	}
-	return append(all, s.misplaced...).sorted(s.Files)
+	return slices.Concat(all, s.misplaced, s.missedAnnotations()).sorted(s.Files)
+}
+
+// missedAnnotations returns the steps that have only a uri, at the address of a Service with annotations. They do not get
+// those, since in files unrelated steps often share a port. A path that no ref to the Service has is such a step.
+func (s *Set) missedAnnotations() (all Problems) {
+	annotated := make(map[string][]objectKey) // by server
+	for key, svc := range s.services {
+		if svc.annotations != (tables.Annotations{}) {
+			annotated[svc.server()] = append(annotated[svc.server()], key)
+		}
+	}
+	_, subs := s.expand()
+	paths := make(map[objectKey][]string)
+	for i := range subs {
+		if to := subs[i].Subscriber; to != nil && to.Ref != nil {
+			key := objectKey{to.Ref.Kind, cmp.Or(to.Ref.Namespace, subs[i].Namespace), to.Ref.Name}
+			paths[key] = append(paths[key], strings.Trim(to.URI, "/"))
+		}
+	}
+	for i := range subs {
+		to := subs[i].Subscriber
+		p, known := s.stepsAt[subs[i].Namespace+"/"+subs[i].Name]
+		if !known || to == nil || to.Ref != nil {
+			continue
+		}
+		u, why := parseURL(to.URI)
+		if why != "" {
+			continue
+		}
+		var names []string
+		for _, key := range annotated[service{address: u.Scheme + "://" + u.Host}.server()] {
+			if path := strings.Trim(u.Path, "/"); path == "" || paths[key] == nil || slices.Contains(paths[key], path) {
+				names = append(names, strconv.Quote(key.name))
+			}
+		}
+		if slices.Sort(names); names != nil {
+			p.Message = "warning: a step with only a uri has no annotations in files: for those of Service " + orList(names) + ", name it by ref"
+			all = append(all, &p)
+		}
+	}
+	return all
 }
 
 // placeStep notes where the step of a subscription is written.

@@ -34,6 +34,8 @@ spec:
 	)
 	for _, tt := range []struct{ spec, step, want string }{
 		{"", "uri: http://pay", ""},
+		{"", "uri: http://127.0.0.1:3", `a step with only a uri has no annotations in files: for those of Service "once"`},
+		{"", "uri: http://127.0.0.1:2/ask", `a step with only a uri has no annotations in files: for those of Service "approve"`},
 		{"", "{uri: 'http://pay', delivery: {timeout: PT1S}}", "pay has no retries"},
 		{"", "{uri: 'http://pay', delivery: {deadLetterSink: {uri: 'http://sink'}}}", "pay has no retries"},
 		{"", "{uri: 'http://pay', delivery: {timeout: PT1S, retry: 0}}", ""},
@@ -75,5 +77,29 @@ func TestAnnotationsWithoutEffectAreNamed(t *testing.T) {
 		if !strings.Contains(traps[i].Message, want) {
 			t.Errorf("got %q, want %q in it", traps[i].Message, want)
 		}
+	}
+}
+
+func TestAURIStepIsNotTakenForAServiceThatSharesItsPort(t *testing.T) {
+	t.Parallel()
+	set, err := manifest.Parse("a.yaml", []byte(`apiVersion: flows.knative.dev/v1
+kind: Sequence
+metadata: {name: order}
+spec:
+  steps:
+  - {ref: {apiVersion: v1, kind: Service, name: pay}, uri: /pay}
+  - uri: http://shop/ship
+  - uri: http://plain
+  - uri: http://shop/pay
+---
+{apiVersion: v1, kind: Service, metadata: {name: pay, annotations: {sidestep.dev/address: "http://shop:80", sidestep.dev/rate: 1/s}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: plain, annotations: {sidestep.dev/address: "http://plain"}}}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := set.Traps(); len(got) != 1 || got[0].Field != "spec.steps[3]" {
+		t.Errorf("want a warning of the last step alone, got %v", got)
 	}
 }

@@ -117,6 +117,24 @@ func notYours(v value) {
 	v.problem("is written by Knative; declare a Subscription instead")
 }
 
+// foreignChannel returns the kind of a Subscription's channel if that is another project's, and else "".
+func foreignChannel(root value) (kind string) {
+	root.within("spec", func(spec value) {
+		spec.within("channel", func(ref value) {
+			var to struct {
+				APIVersion string `yaml:"apiVersion"`
+				Kind       string
+			}
+			if ref.node.Decode(&to) == nil && strings.Contains(to.APIVersion, "/") && strings.HasSuffix(to.Kind, sequence.ChannelKind) && foreign(to.APIVersion, to.Kind) {
+				if _, ours := kinds()[to.Kind]; !ours && to.Kind != inMemoryKind {
+					kind = to.Kind
+				}
+			}
+		})
+	})
+	return kind
+}
+
 func (d *document) decodeSubscription(root value) {
 	d.decodeMeta(root, subdomainName())
 	s := &sequence.Subscription{Namespace: d.meta.namespace, Name: d.meta.name}

@@ -114,6 +114,10 @@ func (d *document) take(root, apiVersionAt, kindAt value) {
 			d.pass(root, "is passed over: it is made by %s", maker)
 			return
 		}
+		if kind := foreignChannel(root); kind != "" && d.kind == sequence.SubscriptionKind {
+			d.pass(root, "is passed over: its channel is a %s, which does nothing here", kind)
+			return
+		}
 		if d.isReplaced(root) {
 			return
 		}
@@ -171,7 +175,7 @@ func foreign(apiVersion, kind string) bool {
 	case "flows.knative.dev", "messaging.sidestep.dev", "sidestep.dev":
 		return false
 	case "messaging.knative.dev":
-		// Another project's channel, such as a KafkaChannel. A reference to it is still refused.
+		// Another project's channel, such as a KafkaChannel. A flow that sends to it is still refused.
 		_, known := kinds()[kind]
 		return strings.HasSuffix(kind, sequence.ChannelKind) && !known && !oneEdit(kind, inMemoryKind)
 	case "eventing.knative.dev":

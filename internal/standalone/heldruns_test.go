@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 )
@@ -70,6 +72,41 @@ func TestAHeldRunIsFoundAndStaysCancelledWhenItsStepReturns(t *testing.T) {
 				after(10 * time.Minute)
 				if n := w.called("http://s0") - before; n != 1 {
 					t.Errorf("the step got %d events once it was back, want only the other one", n)
+				}
+			})
+		})
+	}
+}
+
+// A journal also has marks, and parts that have gone on.
+func TestOnlyWaitingPartsCountAsEventsOfARemovedFlow(t *testing.T) {
+	t.Parallel()
+	for name, waiting := range map[string]int64{"one waits": 1, "none waits": 0} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorldWith(t, claimsInMemory(t))
+				w.step("http://s0", func(*egress.Request) egress.Result { return egress.Result{Status: 202} })
+				flow := func(paused bool) *channel.Channel {
+					c := line(1, channel.Never)[0]
+					c.Subscriptions[0].AnswersWithin, c.Subscriptions[0].Paused = time.Hour, paused
+					return c
+				}
+				w.mustApply(flow(false))
+				for _, id := range []string{"1", "2", "3"} {
+					w.publish("c0", id)
+					after(100 * time.Millisecond)
+				}
+				joins := w.d.Joins(func(*channel.Channel, *channel.Subscription) bool { return true })
+				if n, err := joins[0].End(t.Context(), channel.WaitChoice{Limit: 3 - int(waiting)}, join.Dropped); err != nil || n != 3-int(waiting) {
+					t.Fatalf("%d waits have ended: %v", n, err)
+				}
+				after(time.Second)
+				w.mustApply(flow(true)) // so that nobody trims the journal
+				w.mustApply()
+				after(drainTime + 10*time.Second)
+				if n := w.keptNow(channelRemoved); n != float64(waiting) || w.exists("ns/c0", "u0") != (waiting > 0) {
+					t.Errorf("%v events count as kept, want %d; the channel is there: %t", n, waiting, w.exists("ns/c0", "u0"))
 				}
 			})
 		})

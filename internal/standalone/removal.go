@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 )
@@ -155,22 +156,41 @@ func (l *reconciler) setDeadlines(removals []removal, until time.Time) error {
 
 // left counts the unsettled records, including side logs. The list of side logs from the start of
 // this round is enough to show that records are left. That none are, only the engine can tell, as
-// it knows how events move between side logs.
+// it knows how events move between side logs. Nobody trims the journal of a held join, so there
+// only the parts that wait are counted.
 func (l *reconciler) left(ctx context.Context, r removal) (left int64, err error) {
 	groups := groupsOf(r.channel.Log().Name, r.groups())
 	sides, err := l.sides()
 	if err != nil {
 		return 0, err
 	}
-	err = eachLag(ctx, l.backend, groups, withoutRetained(sides), func(_ channel.Group, lag backend.Lag) { left += lag.Records })
-	if err != nil || left > 0 || len(groups) == 0 {
-		return left, err
+	var joins []channel.Group
+	var journaled int64
+	err = eachLag(ctx, l.backend, groups, withoutRetained(sides), func(g channel.Group, lag backend.Lag) {
+		if log, _, purpose, _ := backend.ParseSideLog(g.Log); purpose == sidelog.JoinJournal && lag.Records > 0 && r.state() == lifecycle.Held {
+			joins, journaled = append(joins, channel.Group{Log: log, UID: g.UID}), journaled+lag.Records
+		} else {
+			left += lag.Records
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	for _, g := range joins {
+		parts, err := channel.WaitingParts(ctx, l.backend, g)
+		if err != nil {
+			return 0, err
+		}
+		left += parts
+	}
+	if left > 0 || len(groups) == 0 {
+		return left, nil
 	}
 	all, err := channel.BacklogOf(ctx, l.backend, groups...)
 	if errors.Is(err, backend.ErrNotFound) {
 		return 0, nil // a removal that broke off had come so far
 	}
-	return all.Unsettled.Records + all.Kept.Records, err
+	return all.Unsettled.Records - min(all.Journaled, journaled) + all.Kept.Records, err
 }
 
 // remove takes removals out of the table, waits a while until the old table is out of use, and then

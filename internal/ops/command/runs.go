@@ -33,7 +33,10 @@ func (a *app) runsCommand() *cobra.Command {
 			}
 			choice.Namespace = f.Namespace
 			if err := a.chosen(c.Context(), f, args, &choice); err != nil {
-				return err
+				if len(args) > 1 || !a.hasHeldRuns(c.Context(), f, args[0]) {
+					return err
+				}
+				choice.Flow = args[0]
 			}
 			all, err := a.runPages(c.Context(), f, choice)
 			switch {
@@ -62,6 +65,12 @@ func (a *app) runsCommand() *cobra.Command {
 	f.StringVar(&choice.After, "after", "", "only those behind the one with this cursor, which -o json shows")
 	_ = c.RegisterFlagCompletionFunc("reason", cobra.FixedCompletions(adminapi.RunReasons(), cobra.ShellCompDirectiveNoFileComp))
 	return c
+}
+
+// hasHeldRuns reports whether runs wait for a removed flow, which no list of steps has.
+func (a *app) hasHeldRuns(ctx context.Context, f *Fleet, flow string) bool {
+	held, _ := a.runs(ctx, f, adminapi.Choice{Namespace: f.Namespace, Flow: flow, Reason: adminapi.ForFlow, Limit: 1}, false)
+	return len(held) > 0
 }
 
 // runPages asks for as many runs as are wanted, in parts that one answer may have.

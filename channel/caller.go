@@ -1,6 +1,7 @@
 package channel
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/callers"
@@ -73,6 +74,9 @@ func (an *answerer) failCaller(s *flow.Step, res egress.Result) {
 		return
 	}
 	f := &callers.Failure{Step: s.StepName(), Attempts: res.Attempts, Status: res.Status, Error: callers.JSON(problemOf(res))}
+	if errors.Is(res.Err, flow.ErrStepRemoved) {
+		f.Step = "(removed)" // s has only taken its number
+	}
 	if res.Err != nil {
 		f.Reason = reason.Of(res.Status, res.Err.Error(), string(res.Body))
 	}

@@ -1,7 +1,6 @@
 package channel_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -36,7 +35,7 @@ func TestAWaitEndsSoonAfterItsStepIsRemoved(t *testing.T) {
 				answer = w.ask(ev("1"))
 				w.sleep(time.Second)
 			})
-			if got := answer(); !strings.HasSuffix(got, "step removed") {
+			if got := answer(); got != "(removed) step removed" {
 				t.Errorf("the caller has %q", got)
 			}
 			var want []string

@@ -70,6 +70,7 @@ func TestAPartHasTheNameOfTheStepThatMadeItAfterAnEdit(t *testing.T) {
 			w.sleep(15 * time.Minute)
 			w.redrive(channel.LetterChoice{}, 0)
 			w.sleep(time.Minute)
+			w.step("http://a", after(5*time.Second, answerAs("a"))) // so that the join has read both parts in its inbox
 			w.apply(letteredJoin("ax")...)
 		}},
 	} {

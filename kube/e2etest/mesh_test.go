@@ -150,7 +150,7 @@ func TestALongStepInAPodRunsOnceUnderIstio(t *testing.T) {
 			}
 		}
 	}
-	if n := f.hops("flow-kn-sequence-1", "colocated"); n != 1 {
-		t.Errorf("%d hops within the pod, want 1", n)
+	if n := f.hops("flow-kn-sequence-1", "colocated"); n != 2 {
+		t.Errorf("%d hops of an event that came within the pod, want 2: to the second step, and its reply", n)
 	}
 }

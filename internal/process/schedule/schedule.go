@@ -10,6 +10,7 @@ package schedule
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -49,10 +50,12 @@ func (s *Scheduler) Use(t *channel.Table) {
 	s.edited <- definitions
 }
 
+var errEdited = errors.New("the workflow was edited or removed")
+
 // follower is the goroutine of one definition.
 type follower struct {
 	definition string
-	stop       context.CancelFunc
+	stop       context.CancelCauseFunc
 	// handled gets the time up to which it has started runs, when it ends. So an edit skips no run and repeats none.
 	handled chan time.Time
 }
@@ -71,7 +74,7 @@ func (s *Scheduler) Run(ctx context.Context, start Start) {
 		}
 		for log, f := range followers {
 			if definitions[log] != f.definition {
-				f.stop()
+				f.stop(errEdited)
 			}
 			if definitions[log] == "" {
 				delete(followers, log)
@@ -82,7 +85,7 @@ func (s *Scheduler) Run(ctx context.Context, start Start) {
 			if former != nil && former.definition == definition {
 				continue
 			}
-			current, stop := context.WithCancel(ctx)
+			current, stop := context.WithCancelCause(ctx)
 			f := &follower{definition: definition, stop: stop, handled: make(chan time.Time, 1)}
 			followers[log] = f
 			following.Go(func() { f.handled <- s.takeOver(current, former, log, definition, start) })
@@ -121,6 +124,9 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 		if now := time.Now(); ctx.Err() != nil && now.Before(due) {
 			return now
 		} else if ctx.Err() != nil {
+			if failed.Equal(due) && !errors.Is(context.Cause(ctx), errEdited) {
+				logger.Error("stopping before a scheduled run was stored: it is skipped, unless another dispatcher stores it", "due", due)
+			}
 			return due.Add(-time.Nanosecond)
 		}
 		if pause := time.Until(due); pause > 0 {

@@ -36,6 +36,22 @@ func TestAScheduledRunIsTriedUntilTheNextOneIsDue(t *testing.T) {
 	})
 }
 
+func TestAStopTellsOfTheRunThatItSkips(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for cause, want := range map[error]int{context.Canceled: 1, errEdited: 0} {
+			ctx, stop := context.WithCancelCause(t.Context())
+			var log strings.Builder
+			follow(ctx, slog.New(slog.NewTextHandler(&log, nil)), time.Now(), func(after time.Time) time.Time { return after.Add(time.Hour) }, func(time.Time) error {
+				stop(cause)
+				return errors.New("the backend is away")
+			})
+			if stop(nil); strings.Count(log.String(), "it is skipped") != want {
+				t.Errorf("after %q the log has:\n%s", cause, &log)
+			}
+		}
+	})
+}
+
 // On a cluster any object's change brings a new table, also at the very time that a run is due.
 func TestEditsSkipNoRunAndRepeatNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -200,13 +201,27 @@ func (d *Dispatcher) endWaits(ctx context.Context, waits []CancelledWait) (err e
 			continue
 		}
 		if gone, staying := d.cancelledParts(host, d.assemble(host, recs)); len(gone) > 0 {
-			failed := j.Withdraw(ctx, gone, staying)
+			// The parts are the last record of the run: once they are gone, nobody could make up for a failure here.
+			failed := d.tellCancelled(ctx, d.cancelledPlaces(host, recs))
+			if failed == nil {
+				failed = j.Withdraw(ctx, gone, staying)
+			}
 			if err = errors.Join(err, failed); failed == nil && len(staying) == 0 {
 				d.joined(&heldWait{Claim: &join.Claim{Reason: join.Dropped}, term: j})
 			}
 		}
 	}
 	return err
+}
+
+// cancelledPlaces returns those parts of a wait at a host that are of cancelled runs.
+func (d *Dispatcher) cancelledPlaces(host *flow.Step, parts []*backend.Record) (places []StoredRun) {
+	for _, part := range parts {
+		if r, ok := d.storedRun(&runLog{step: host}, &backend.Delivery{Record: *part}); ok && d.isCancelled(host, r.Event) {
+			places = append(places, r)
+		}
+	}
+	return places
 }
 
 // endCancelledWaits ends the waits that were cancelled while nobody led their join, until the term is over. It looks
@@ -220,7 +235,7 @@ func (j *joinTerm) endCancelledWaits() error {
 		}
 		for key := range set.waits {
 			if j.r.d.endWaits(j.ctx, []CancelledWait{{Host: j.r.uid, Key: key}}) != nil {
-				break // the backend is away
+				break // the backend or the payload store is away
 			}
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
 // wantRuns checks the stored runs of a choice, each as "id step reason missing".
@@ -221,6 +222,38 @@ func TestWaitsThatWereCancelledWithoutALeaderEndWhenOneComes(t *testing.T) {
 		}
 		if !slices.Equal(keys, []int{1, 1}) {
 			t.Errorf("%v keys wait, want those of order-2: one in the join, one for a late answer", keys)
+		}
+	})
+}
+
+// A process that dies between the mark and the notes leaves the same behind.
+func TestTheLinkAndTheCallerHearOfACancellationThatWasCutShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, table := lateWorld(t)
+		defer w.stop()
+		answer := w.ask(ev("order-1"))
+		w.sleep(time.Minute)
+		w.vault.SetPlan(func(op faultstore.Op, name string) error {
+			if op == faultstore.Put && !strings.Contains(name, "notice") {
+				return claimcheck.ErrUnavailable
+			}
+			return nil
+		})
+		if _, err := w.d.Cancel(t.Context(), channel.RunChoice{ID: "order-1"}); err == nil || len(w.d.Cancellations()) != 1 {
+			t.Fatalf("got %v, want a cancellation that nobody was told of", err)
+		}
+		w.stop()
+		w.vault.SetPlan(nil)
+		w.start(func(c *channel.Config) { c.Claims = w.claims })
+		w.apply(table...)
+		if got := answer(); got != "s1 cancelled" {
+			t.Errorf("the caller has %q", got)
+		}
+		if state := w.open(w.links("http://s1")[0]).State; state != channel.LinkCancelled {
+			t.Errorf("the link is %q", state)
+		}
+		if keys := w.d.Joins(everyStep)[0].Keys; keys != 0 {
+			t.Errorf("%d keys still wait", keys)
 		}
 	})
 }

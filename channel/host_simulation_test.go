@@ -49,6 +49,7 @@ func (s *simulation) shareHost() {
 	s.t.Cleanup(func() {
 		h.client.Close()
 		server.Close()
+		time.Sleep(time.Minute) // a slow step goes on after the process that called it has crashed
 	})
 	extra := sequence(1, channel.Never, nil)[0]
 	extra.Name, extra.Subscriptions[0].UID, extra.Subscriptions[0].Subscriber.URL = "hangs", "hangs", hangs

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
 // The logs of an external broker outlive the data folder, for example in a container without a volume. So
@@ -24,8 +25,12 @@ const (
 	stateLogGroup = "process"
 )
 
-// stateLogLimit limits a request to the broker.
-const stateLogLimit = 10 * time.Second
+const (
+	// stateLogLimit limits a request to the broker.
+	stateLogLimit = 10 * time.Second
+	// probeLimit is short, as a client would otherwise sit out an outage and report none.
+	probeLimit = 3 * time.Second
+)
 
 // stateLog is one of these logs, as a member of the group of its readers.
 type stateLog struct {
@@ -95,6 +100,29 @@ func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, e
 		logger.Warn("the copy of a state has damaged entries, which are left out", "log", l.name, "entries", newest.damaged)
 	}
 	return newest, unknown
+}
+
+// probe returns nil if the broker answers.
+func (l *stateLog) probe(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, probeLimit)
+	defer cancel()
+	_, err := l.backend.Lag(ctx, l.name, stateLogGroup)
+	return err
+}
+
+// writer returns the process that wrote the newest copy, "" if there is none. It needs no turn.
+func (l *stateLog) writer(ctx context.Context) (process string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, stateLogLimit)
+	defer cancel()
+	for d, err := range records.OfGroup(ctx, l.backend, l.name, stateLogGroup, backend.Position{}) {
+		if err != nil {
+			return "", err
+		}
+		if c, wrong := decodeCopy(d.Data); wrong == nil {
+			process = c.Process
+		}
+	}
+	return process, nil
 }
 
 // isLost reports whether the broker has lost the log, or its copy.

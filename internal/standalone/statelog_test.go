@@ -17,6 +17,7 @@ import (
 	"github.com/segmentio/kafka-go"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
@@ -152,27 +153,38 @@ func TestALostCopyOfTheStateIsWrittenAnew(t *testing.T) {
 	awaitCopies(t, b, 1)
 }
 
-func TestTheCopyOfTheStateOutlivesKafkasRetention(t *testing.T) {
-	t.Parallel()
-	address, ctx := kafkatest.Shared(t).Address, t.Context()
-	// A catalog of its own: other tests have state logs on this broker, too.
+// ownKafka gives processes a catalog of their own on the shared broker: other tests have state logs there, too. Their
+// calls meet the faults of a plan. It also returns a client of the catalog, and the YAML that names the broker.
+func ownKafka(t *testing.T, settings string, plan faultbackend.Plan) (apart func(*Config), client *kafkabackend.Backend, yaml string) {
+	t.Helper()
+	address := kafkatest.Shared(t).Address
 	own := kafkabackend.Config{Brokers: []string{address}, Prefix: "test-" + rand.Text()}
-	apart := func(c *Config) {
+	apart = func(c *Config) {
 		c.Clients.Kafka = func(ctx context.Context, k *manifest.Kafka, instance string, logger *slog.Logger) (backend.Backend, error) {
 			c := own
 			c.Retention, c.Instance, c.Logger = k.Retention, instance, logger
-			return kafkabackend.Connect(ctx, c)
+			b, err := kafkabackend.Connect(ctx, c)
+			if err != nil {
+				return nil, err
+			}
+			return faultbackend.New(b, plan), nil
 		}
 	}
-	config := "---\n" + configDataYAML(fmt.Sprintf("  backend: kafka\n  kafka: '{brokers: [%q], retention: 1m}'\n", address))
-	s := newSite(t)
-	s.write("flow.yaml", sequenceYAML("flow", "Always", "http://127.0.0.1:9")+config) // nothing listens there
-	r := s.start(apart)
-	b, err := kafkabackend.Connect(ctx, own)
+	client, err := kafkabackend.Connect(t.Context(), own)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer b.Close(ctx)
+	t.Cleanup(func() { _ = client.Close(context.Background()) })
+	return apart, client, "---\n" + configDataYAML(fmt.Sprintf("  backend: kafka\n  kafka: '{brokers: [%q], %s}'\n", address, settings))
+}
+
+func TestTheCopyOfTheStateOutlivesKafkasRetention(t *testing.T) {
+	t.Parallel()
+	address, ctx := kafkatest.Shared(t).Address, t.Context()
+	apart, b, config := ownKafka(t, "retention: 1m", faultbackend.Script())
+	s := newSite(t)
+	s.write("flow.yaml", sequenceYAML("flow", "Always", "http://127.0.0.1:9")+config) // nothing listens there
+	r := s.start(apart)
 	awaitCopies(t, b, 1)
 	topic, err := b.Topic(ctx, firstStateLog)
 	if err != nil {

@@ -28,11 +28,11 @@ type successor struct {
 
 	log     *stateLog // nil: there is none yet
 	home    string    // the backend that log is on
-	since   time.Time // when this process joined the readers of log
+	since   time.Time // from when this process has waited for its turn, with a broker that answers
 	term    uint64    // in which log was read last; 0: it is another's turn
 	written int64     // how often the state had been saved when it was copied
 	wrote   time.Time // when that was
-	checked time.Time // when the broker was last asked whether it has the copy
+	checked time.Time // when the broker was last asked about the copy
 	failed  bool
 }
 
@@ -45,6 +45,9 @@ type stateLogRef struct {
 const (
 	// deadReader is longer than a broker takes to see that the reader of an ordered log is dead.
 	deadReader = 15 * time.Second
+	// twinWait is how long a process waits for a turn that no successor has taken. A process that runs on a copy of its
+	// data folder may have it: that one writes under the same name.
+	twinWait = 5 * time.Minute
 	// turnPoll is the pause between two looks at whose turn it is.
 	turnPoll = 250 * time.Millisecond
 	// lastCopy is how long a stop waits for the broker to take the copy.
@@ -164,9 +167,10 @@ func (s *successor) look(ctx context.Context) error {
 	case term == 0 && s.term != 0: // it holds a record, which the next reader waits for
 		s.leave()
 		return nil
-	case term == 0 && time.Since(s.since) < deadReader:
-		return nil
 	case term == 0:
+		if taken, err := s.isTaken(ctx); !taken {
+			return err
+		}
 		return s.yield(ctx)
 	case term != s.term:
 		if err := s.resume(ctx); err != nil {
@@ -216,12 +220,27 @@ func (s *successor) leave() {
 	s.log, s.term = nil, 0
 }
 
+// isTaken reports whether the turn that this process waits for is another's. It may also be nobody's, as after a
+// restart of the broker, and a process that yields then leaves its events to nobody. So only the time counts in which
+// the broker has answered, and a successor must have shown itself by writing a copy.
+func (s *successor) isTaken(ctx context.Context) (bool, error) {
+	if err := s.log.probe(ctx); err != nil {
+		s.since = time.Now()
+		return false, err
+	}
+	if time.Since(s.since) < deadReader || time.Since(s.checked) < copyPoll {
+		return false, nil
+	}
+	if time.Since(s.since) >= twinWait {
+		return true, nil
+	}
+	s.checked = time.Now()
+	writer, err := s.log.writer(ctx)
+	return writer != "" && writer != s.process(), err
+}
+
 // yield leaves the log to the process that reads it.
 func (s *successor) yield(ctx context.Context) error {
-	if _, err := s.log.backend.Lag(ctx, s.log.name, stateLogGroup); err != nil {
-		s.since = time.Now() // it may be nobody's turn
-		return err
-	}
 	defer s.leave()
 	if s.reconciler.stateLog(s.home) == "" {
 		return nil // two processes have made it at the same moment

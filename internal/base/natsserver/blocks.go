@@ -56,11 +56,15 @@ type block struct {
 	index    uint32
 	mu       *sync.RWMutex // guards the fields below
 	name     *string       // "" once the file is removed
+	open     **os.File     // nil unless the server writes to it
 	needSync *bool
 }
 
 func blockOf(b reflect.Value) block {
-	return block{*pointer[uint32](b, "index"), pointer[sync.RWMutex](b, "mu"), pointer[string](b, "mfn"), pointer[bool](b, "needSync")}
+	return block{
+		*pointer[uint32](b, "index"), pointer[sync.RWMutex](b, "mu"),
+		pointer[string](b, "mfn"), pointer[*os.File](b, "mfd"), pointer[bool](b, "needSync"),
+	}
 }
 
 func (b *blocks) mayShare() bool {
@@ -104,6 +108,20 @@ func (b *blocks) takeOver() {
 	}
 }
 
+// afterStoring has the stream call do for each message that it stores from now on.
+func (b *blocks) afterStoring(do func(sequence uint64)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if tell := *b.stored; tell != nil {
+		*b.stored = func(messages, bytes int64, sequence uint64, subject string) {
+			if messages > 0 {
+				do(sequence)
+			}
+			tell(messages, bytes, sequence, subject)
+		}
+	}
+}
+
 // wantTending reports whether the last block has unsynced writes, or the stream syncs each write though it need not.
 func (b *blocks) wantTending() bool {
 	b.mu.RLock()
@@ -125,9 +143,9 @@ func (b *blocks) wantTending() bool {
 func (b *blocks) sync(tidy bool) (last uint64, err error) {
 	b.syncing.Lock()
 	defer b.syncing.Unlock()
-	names, last, err := b.unsynced(tidy)
-	for _, name := range names {
-		if err = syncFile(name); err != nil {
+	files, last, err := b.unsynced(tidy)
+	for _, file := range files {
+		if err = file.sync(); err != nil {
 			b.log.Error("cannot sync a file of the store: its stream takes nothing until the server starts again", "error", err)
 			b.mu.Lock()
 			*b.failure = err
@@ -140,7 +158,7 @@ func (b *blocks) sync(tidy bool) (last uint64, err error) {
 }
 
 // unsynced returns the files that the caller has to sync, the oldest first, and the last sequence in them.
-func (b *blocks) unsynced(tidy bool) (names []string, last uint64, err error) {
+func (b *blocks) unsynced(tidy bool) (files []blockFile, last uint64, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.syncAlways.Load() && b.gated.Load() && b.mayShareLocked() { // each change of a stream's configuration turns it on again
@@ -162,25 +180,36 @@ func (b *blocks) unsynced(tidy bool) (names []string, last uint64, err error) {
 		b.oldest = max(b.oldest, block.index)
 		block.mu.Lock()
 		if *block.needSync && *block.name != "" {
-			names = append(names, *block.name)
+			files = append(files, blockFile{*block.name, *block.open})
 		}
 		*block.needSync = false
 		block.mu.Unlock()
 	}
-	slices.Reverse(names)
-	return names, last, nil
+	slices.Reverse(files)
+	return files, last, nil
 }
 
 // openPause is between attempts to open a file while the process has too many open.
 const openPause = 10 * time.Millisecond
 
-// syncFile syncs a block, unless the server has removed it with its last message.
-func syncFile(name string) error {
+// blockFile is the file of a block. The server may close or remove it at any time.
+type blockFile struct {
+	name string
+	open *os.File
+}
+
+// sync syncs the file, unless the server has removed it with its last message.
+func (file blockFile) sync() error {
+	if file.open != nil {
+		if err := fsync(file.open); !errors.Is(err, os.ErrClosed) {
+			return err
+		}
+	}
 	for {
-		f, err := os.OpenFile(name, os.O_RDWR, 0)
+		f, err := os.OpenFile(file.name, os.O_RDWR, 0)
 		switch {
 		case err == nil:
-			return errors.Join(f.Sync(), f.Close())
+			return errors.Join(fsync(f), f.Close())
 		case errors.Is(err, fs.ErrNotExist):
 			return nil
 		case !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE):

@@ -13,6 +13,8 @@
 //     by a file that it has not synced.
 //   - Atomic batches are written to files of their own first, and cost six syncs. Purging settled messages in bulk
 //     is no faster than acking them.
+//   - One sync of the whole file system would serve all streams. But it also waits for what other programs have
+//     written, and on some file systems it does nothing.
 //   - The answers wait in the server and not in its clients, so clients of every release are safe.
 //   - Streams with several replicas are left alone: their Raft log takes messages that come together in one entry.
 package natsserver

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"time"
 	"unsafe"
 )
 
@@ -19,10 +20,12 @@ type gate struct {
 	signal chan struct{}     // wakes the outbox's reader
 
 	held, spare []unsafe.Pointer
-	synced      uint64 // the last sequence that is known to be on the disk
-	running     bool   // run is
-	busy        bool   // an entry was held since tend was last called
-	tidy        bool   // the next sync includes the writes that nobody waits for
+	last        uint64    // the last sequence that the stream has stored; 0: not known
+	synced      uint64    // the last sequence that is known to be on the disk
+	aloneFrom   time.Time // a message that comes later is taken to come alone
+	running     bool      // a sync is under way, or about to be
+	busy        bool      // an entry was held or a message stored since tend was last called
+	tidy        bool      // the next sync includes the writes that nobody waits for
 }
 
 // The outbox takes entries up to outboxLimit, and the gate says that each has the size refused.
@@ -30,6 +33,10 @@ const (
 	outboxLimit = 1
 	refused     = 2
 )
+
+// A message comes alone after a pause. The more messages have shared the last sync, the likelier are others to follow:
+// the pause is the time of that sync for each of them, and at most longestPause such times.
+const longestPause = 16
 
 func installGate(outbox reflect.Value, b *blocks) *gate {
 	queue := field(outbox, "ipQueue").Elem()
@@ -46,6 +53,7 @@ func installGate(outbox reflect.Value, b *blocks) *gate {
 		outbox: (*[]unsafe.Pointer)(entries.Addr().UnsafePointer()),
 		signal: *pointer[chan struct{}](queue, "ch"),
 	}
+	b.afterStoring(g.stored)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	*(*func(unsafe.Pointer) uint64)(size.Addr().UnsafePointer()), *limit = g.hold, outboxLimit
@@ -55,7 +63,8 @@ func installGate(outbox reflect.Value, b *blocks) *gate {
 
 // hold is called by the outbox for each entry, with g.mu held.
 func (g *gate) hold(entry unsafe.Pointer) uint64 {
-	if !g.running && g.layout.deliversUpTo(entry, g.synced) {
+	allSynced := g.last > 0 && g.last <= g.synced
+	if !g.running && (g.layout.deliversUpTo(entry, g.synced) || allSynced && g.layout.confirms(entry)) {
 		return 0
 	}
 	g.held, g.busy = append(g.held, entry), true
@@ -63,8 +72,24 @@ func (g *gate) hold(entry unsafe.Pointer) uint64 {
 	return refused
 }
 
+// stored is called by the stream for each message, before it confirms that. A message that comes alone is synced
+// right here: another goroutine would first have to be woken, and would wait its turn behind the message's steps.
+func (g *gate) stored(sequence uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.last, g.busy = sequence, true
+	if g.running || time.Now().Before(g.aloneFrom) {
+		return
+	}
+	g.running = true
+	g.syncOnce()
+	if g.running = false; len(g.held) > 0 || g.tidy {
+		g.start()
+	}
+}
+
 // tend syncs the removals of a stream that has come to rest. A busy stream syncs them with its next message.
-func (g *gate) tend() {
+func (g *gate) tend() (busy bool) {
 	unsynced := g.blocks.wantTending()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -72,7 +97,8 @@ func (g *gate) tend() {
 		g.tidy = true
 		g.start()
 	}
-	g.busy = false
+	busy, g.busy = g.busy, false
+	return busy
 }
 
 // start sees to it that run runs. With g.mu held.
@@ -88,20 +114,29 @@ func (g *gate) run() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for len(g.held) > 0 || g.tidy {
-		entries, tidy := g.held, g.tidy
-		g.held, g.tidy = g.spare, false
-		g.mu.Unlock()
-		synced, err := g.blocks.sync(tidy)
-		g.mu.Lock()
-		if err == nil { // after an error the stream is silent, as after one of its own
-			g.synced = synced
-			entries = g.takeCovered(entries)
-			g.pass(entries)
-		}
-		clear(entries)
-		g.spare = entries[:0]
+		g.syncOnce()
 	}
 	g.running = false
+}
+
+// syncOnce lets the entries pass that are held now. With g.mu held, which it gives up during the sync.
+func (g *gate) syncOnce() {
+	entries, tidy := g.held, g.tidy
+	g.held, g.tidy = g.spare, false
+	g.mu.Unlock()
+	began := time.Now()
+	synced, err := g.blocks.sync(tidy)
+	g.mu.Lock()
+	if err == nil { // after an error the stream is silent, as after one of its own
+		if synced > g.synced {
+			g.aloneFrom = time.Now().Add(time.Since(began) * time.Duration(min(synced-g.synced, longestPause)))
+		}
+		g.synced = synced
+		entries = g.takeCovered(entries)
+		g.pass(entries)
+	}
+	clear(entries)
+	g.spare = entries[:0]
 }
 
 // takeCovered moves the held deliveries whose messages are synced to the end of entries. They follow their
@@ -121,10 +156,7 @@ func (g *gate) takeCovered(entries []unsafe.Pointer) []unsafe.Pointer {
 
 func (g *gate) pass(entries []unsafe.Pointer) {
 	*g.outbox = append(*g.outbox, entries...)
-	select {
-	case g.signal <- struct{}{}:
-	default:
-	}
+	wake(g.signal)
 }
 
 // entryLayout has the offsets of fields in an entry of the outbox. Package reflect would be too slow for each entry.

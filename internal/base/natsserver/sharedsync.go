@@ -20,8 +20,9 @@ import (
 //	                  '--> consumer --> delivery ----+--> gate: wait for a sync of the blocks --> client
 //
 // So no client acts on a message that a power cut can take, and a message is acked only after its successor was
-// confirmed. A removal may be lost, and its message delivered again. A consumer's position may be ahead of a stream
-// that has lost unconfirmed messages; the server sets it back when it starts (consumer.reconcileStateWithStream).
+// confirmed. A removal may be lost, and its message delivered again. A consumer's position may be behind
+// (positions.go), or ahead of a stream that has lost unconfirmed messages; the server sets it back when it starts
+// (consumer.reconcileStateWithStream).
 
 // tendInterval is how long a new stream may sync each write by itself, and about how long a write that nobody waits
 // for stays unsynced.
@@ -36,9 +37,9 @@ func ShareSyncs(s *server.Server, log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		var gates map[unsafe.Pointer]*gate
+		var streams map[unsafe.Pointer]tended
 		for more := true; more; more = sleep.For(ctx, tendInterval) {
-			if err := reach(func() { gates = tend(s, gates, log) }); err != nil {
+			if err := reach(func() { streams = tend(s, streams, log) }); err != nil {
 				log.Warn("the store syncs each write by itself, which is slower", "reason", err)
 				return
 			}
@@ -50,22 +51,29 @@ func ShareSyncs(s *server.Server, log *slog.Logger) (stop func()) {
 	}
 }
 
-// tend gives new streams a gate, and returns the gates of all streams by the address of their fileStore.
-func tend(s *server.Server, known map[unsafe.Pointer]*gate, log *slog.Logger) map[unsafe.Pointer]*gate {
-	gates := make(map[unsafe.Pointer]*gate, len(known))
+// tended is a stream that shares its syncs.
+type tended struct {
+	gate      *gate
+	positions *positions
+}
+
+// tend gives new streams a gate, and returns all that have one by the address of their fileStore.
+func tend(s *server.Server, known map[unsafe.Pointer]tended, log *slog.Logger) map[unsafe.Pointer]tended {
+	all := make(map[unsafe.Pointer]tended, len(known))
 	for _, stream := range fileStreamsOf(s) {
 		key := stream.files.Addr().UnsafePointer()
-		g := known[key]
-		if g == nil {
+		t, ok := known[key]
+		if !ok {
 			b := blocksOf(stream.files, log)
 			if !stream.outbox.IsValid() || !b.mayShare() {
 				continue
 			}
+			t.positions = positionsOf(stream.files)
 			b.takeOver()
-			g = installGate(stream.outbox, b)
+			t.gate = installGate(stream.outbox, b)
 		}
-		gates[key] = g
-		g.tend()
+		all[key] = t
+		t.positions.tend(t.gate.tend())
 	}
-	return gates
+	return all
 }

@@ -2,10 +2,8 @@ package natsserver
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -119,8 +117,24 @@ func TestTheFirstSyncCoversTheBlocksThatAKilledProcessHasFilledAtOnce(t *testing
 	}
 	b := blocksOf(fileStreamsOf(s)[0].files, nil)
 	b.takeOver()
-	if names, _, err := b.unsynced(false); err != nil || len(names) != blocks {
-		t.Errorf("the first sync is of %q, %v; want %d blocks", names, err, blocks)
+	if files, _, err := b.unsynced(false); err != nil || len(files) != blocks {
+		t.Errorf("the first sync is of %v, %v; want %d blocks", files, err, blocks)
+	}
+}
+
+func TestABlockIsSyncedByItsNameOnceTheServerHasClosedIt(t *testing.T) {
+	t.Parallel()
+	closed, err := os.Create(t.TempDir() + "/1.blk")
+	if err == nil {
+		err = closed.Close()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, fails := range map[string]bool{closed.Name(): false, closed.Name() + ".removed": false, os.DevNull: true} {
+		if err := (blockFile{name, closed}).sync(); (err != nil) != fails {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 
@@ -134,9 +148,16 @@ func TestAMessageThatCannotBeSyncedIsNotConfirmed(t *testing.T) {
 	defer logged()
 	log := slog.New(slog.NewTextHandler(writerFunc(func(p []byte) (int, error) { logged(); return len(p), nil }), nil))
 	s, js := startStream(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew}, log)
-	// The server goes on writing to its open file.
-	block := filepath.Join(s.StoreDir(), server.DEFAULT_GLOBAL_ACCOUNT, "streams", "s", "msgs", "1.blk")
-	if err := errors.Join(os.Remove(block), os.Mkdir(block, 0o700)); err != nil {
+	// The null device takes writes, and refuses a sync.
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	block := blockOf(blocksOf(fileStreamsOf(s)[0].files, nil).list.Index(0).Elem())
+	block.mu.Lock()
+	err, *block.open = (*block.open).Close(), null
+	block.mu.Unlock()
+	if err != nil {
 		t.Fatal(err)
 	}
 	first, err := js.PublishAsync("s", nil)

@@ -10,8 +10,8 @@ import (
 const (
 	// streams is how many streams the logs are spread over. They sync side by side.
 	streams = 64
-	// positionsPerSecond is how often a busy consumer's position is written, with two syncs.
-	positionsPerSecond = 10
+	// How often a second a busy consumer's position is written, with two syncs: by a store of one, and by one of three.
+	positionsAlone, positionsCopied = 1, 10
 	// slowSync is how long a sync may take on a busy disk before the plan has more disks.
 	slowSync = 20 * time.Millisecond
 )
@@ -68,13 +68,17 @@ func (l *Load) allDisks(sync time.Duration) DiskUse {
 	// All records that come to a file during one sync share the next.
 	shared := func(files, most float64) float64 { return records / (1 + records/files/most) }
 	most, used := 1/sync.Seconds(), min(logs, streams)
-	u := DiskUse{Syncs: shared(used, most) + 2*shared(logs, positionsPerSecond), Bytes: records * float64(l.Size)}
+	copied, positions := l.Copies > 1 && l.Broker != Embedded, float64(positionsAlone)
+	if copied {
+		positions = positionsCopied
+	}
+	u := DiskUse{Syncs: shared(used, most) + 2*shared(logs, positions), Bytes: records * float64(l.Size)}
 	// On a busy stream a record waits for the rest of one sync, and for its own.
 	u.Wait = time.Duration(float64(l.writes()) * float64(sync) * (1 + shared(used, most)/used/most/2))
 	if l.Size > inLog {
 		u.Bytes = 0 // the payload store gets them
 	}
-	if l.Copies > 1 && l.Broker != Embedded {
+	if copied {
 		// Each consumer has a Raft log of deliveries and acks, and each record is in its stream's as well.
 		u.Syncs = (u.Syncs + 2*shared(logs, most)) * float64(l.Copies)
 		u.Bytes *= 2 * float64(l.Copies)

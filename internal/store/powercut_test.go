@@ -37,6 +37,9 @@ const (
 
 	senders     = 32
 	loadRecords = 1500
+	// The last records come alone, and so take another way to their sync.
+	loneRecords = 50
+	lonePause   = 20 * time.Millisecond
 	keptEvery   = 25
 	// smallStream gives blocks of 32 KB, so that the load fills, removes and compacts many.
 	smallStream = 120_000
@@ -102,7 +105,10 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 	}
 
 	var disk *recordedDisk
-	moments, confirmed, syncsBefore := chance.Perm(loadRecords)[:n], 0, 0
+	moments, confirmed, syncsBefore := chance.Perm(loadRecords - loneRecords)[:n], 0, 0
+	for i, lone := range chance.Perm(loneRecords)[:(n+3)/4] {
+		moments[4*i] = loadRecords - 1 - lone
+	}
 	now, done := powerCut{owed: map[int]bool{}}, map[int]bool{}
 	cut := func(allNames bool) {
 		cuts = append(cuts, powerCut{t.TempDir(), disk.line, maps.Clone(now.owed), now.note})
@@ -252,12 +258,15 @@ func (s *loadedStore) load(ctx context.Context) error {
 	var sending sync.WaitGroup
 	for range senders {
 		sending.Go(func() {
-			for id := int(next.Add(1) - 1); id < loadRecords && s.publish(ctx, "in", id) == nil; id = int(next.Add(1) - 1) {
+			for id := int(next.Add(1) - 1); id < loadRecords-loneRecords && s.publish(ctx, "in", id) == nil; id = int(next.Add(1) - 1) {
 				fmt.Println("confirmed", id)
 			}
 		})
 	}
 	sending.Wait()
+	for id := loadRecords - loneRecords; id < loadRecords && sleep.For(ctx, lonePause) && s.publish(ctx, "in", id) == nil; id++ {
+		fmt.Println("confirmed", id)
+	}
 	return ctx.Err()
 }
 

@@ -3,7 +3,6 @@ package swapbackend
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
@@ -21,18 +20,14 @@ type reading struct {
 	failing sync.Once
 	failed  chan struct{} // closed once err says why nothing more comes
 	err     error
-
-	// derived caches the context made from the last caller's, as callers mostly pass the same one.
-	derived atomic.Pointer[derived]
 }
-
-type derived struct{ from, ctx context.Context } // ctx is made from from
 
 func (r *reading) receive(ctx context.Context) (*backend.Delivery, error) {
 	if len(r.feeds) == 1 {
-		within, done := r.within(ctx)
-		defer done()
-		d, err := r.feeds[0].sub.Receive(within)
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(r.ctx, cancel)()
+		d, err := r.feeds[0].sub.Receive(ctx)
 		if err == nil {
 			r.feeds[0].received(d)
 		}
@@ -55,18 +50,4 @@ func (r *reading) fail(err error) {
 		r.err = err
 		close(r.failed)
 	})
-}
-
-// within returns a context that ends with ctx or with r.
-func (r *reading) within(ctx context.Context) (context.Context, func()) {
-	if d := r.derived.Load(); d != nil && d.from == ctx {
-		return d.ctx, func() {}
-	}
-	c, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(r.ctx, cancel)
-	if r.derived.CompareAndSwap(nil, &derived{ctx, c}) {
-		// Kept for the calls that come: it ends with r at the latest.
-		return c, func() {}
-	}
-	return c, func() { stop(); cancel() }
 }

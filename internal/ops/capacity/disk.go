@@ -75,7 +75,10 @@ func (l *Load) allDisks(sync time.Duration) DiskUse {
 	u := DiskUse{Syncs: shared(used, most) + 2*shared(logs, positions), Bytes: records * float64(l.Size)}
 	// On a busy stream a record waits for the rest of one sync, and for its own.
 	u.Wait = time.Duration(float64(l.writes()) * float64(sync) * (1 + shared(used, most)/used/most/2))
-	if l.Size > inLog {
+	switch {
+	case l.Size > inLog && l.Broker == Embedded: // each payload is a file on the same disk, synced before its folder
+		u.Syncs, u.Wait = u.Syncs+2*records, u.Wait+2*time.Duration(l.writes())*sync
+	case l.Size > inLog:
 		u.Bytes = 0 // the payload store gets them
 	}
 	if copied {
@@ -99,6 +102,15 @@ func (l *Load) disks() (n float64) {
 		n = max(n, all.Bytes/float64(l.Disk.Bytes))
 	}
 	return n / Busy
+}
+
+// neededDisk describes one disk that would carry the load, by what the given one lacks.
+func (l *Load) neededDisk() string {
+	all := l.allDisks(l.slowestSync())
+	if syncs := all.Syncs / Busy; l.Disk.Syncs > 0 && syncs > l.Disk.Syncs {
+		return fmt.Sprintf("%s syncs a second, not %s", Count(math.Ceil(syncs)), Count(l.Disk.Syncs))
+	}
+	return fmt.Sprintf("%s a second, not %s", Bytes(all.Bytes/Busy), Bytes(float64(l.Disk.Bytes)))
 }
 
 // diskText returns the lines about the disks.

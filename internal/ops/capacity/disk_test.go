@@ -2,6 +2,7 @@ package capacity
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 )
@@ -26,7 +27,11 @@ func TestTheDiskIsCounted(t *testing.T) {
 		t.Errorf("a disk of 1 MiB/s: %d brokers, %+v", p.Brokers.Number, p.Disk)
 	}
 	embedded := load(func(l *Load) { l.Broker, l.Events, l.Disk = Embedded, 3000, Disk{Sync: time.Millisecond, Syncs: 100} })
-	if _, err := embedded.Plan(); !errors.Is(err, ErrTooMuch) {
+	if _, err := embedded.Plan(); !errors.Is(err, ErrTooMuch) || !strings.Contains(err.Error(), "syncs a second") {
 		t.Errorf("one process with too slow a disk: %v", err)
+	}
+	embedded.Events, embedded.Size, embedded.Disk = 100, 1<<20, Disk{Sync: time.Millisecond, Bytes: 10 << 20}
+	if _, err := embedded.Plan(); !errors.Is(err, ErrTooMuch) || !strings.Contains(err.Error(), "MiB a second") {
+		t.Errorf("one process whose payloads are too much for its disk: %v", err)
 	}
 }

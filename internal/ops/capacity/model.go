@@ -146,8 +146,9 @@ func (l Load) Plan() (*Plan, error) {
 			return nil, fmt.Errorf("%w: one process with an embedded store carries %.0f such events a second: use a broker, nats or kafka",
 				ErrTooMuch, usable*1e6/dispatcher)
 		}
-		if disks := l.disks(); disks > 1 {
-			return nil, fmt.Errorf("%w: the embedded store would need a disk %.1f times as fast: say what yours does, or use a broker", ErrTooMuch, disks)
+		if l.disks() > 1 {
+			return nil, fmt.Errorf("%w: the embedded store would need a disk that takes %s: say what yours does, or use a broker",
+				ErrTooMuch, l.neededDisk())
 		}
 		p.Dispatchers.Number = 1
 	} else {
@@ -306,5 +307,6 @@ func (l *Load) unmeasured(dispatchers int) (all []string) {
 	note(l.Mode == Colocated, "how the work is shared between dispatchers and sidecars: all of it is counted for dispatchers")
 	note(l.Size > sizes[len(sizes)-1], "events of more than %d KiB", sizes[len(sizes)-1]>>10)
 	note(l.Size > inLog, "payload stores other than files")
+	note(l.Size > inLog && l.syncs() && l.Broker != Embedded, "the disk of the payload store, which may be that of sidestep-store")
 	return all
 }

@@ -32,6 +32,9 @@ func openEmbedded(life context.Context, data string, p *progress) backends.Open 
 		if err != nil {
 			return nil, err
 		}
+		if s.NATS.Memory && s.NATS.SyncAlways {
+			logger.Warn("nats.sync does not keep events while nats.storage is memory: they end with the process; remove storage to keep them")
+		}
 		impatient := context.AfterFunc(life, func() {
 			logger.Warn("told to stop: that is when the log was read; a second signal ends the process at once, and nothing is lost")
 		})

@@ -88,10 +88,13 @@ func nats(v value) NATS {
 		"maxBytes":    func(v value) { n.MaxBytes = byteCount(v, leastNATSBytes) },
 		"storage":     func(v value) { n.Memory = v.oneOf("file", "memory") == "memory" },
 		"sync": func(v value) {
-			if s := v.str(); s == "always" {
+			switch s := v.node.Value; {
+			case s == "always":
 				n.SyncAlways = true
-			} else if isString(v.node) {
+			case strings.ContainsAny(s, "0123456789"):
 				n.SyncInterval = goDuration(v, time.Second)
+			default:
+				v.problem("want always, or a duration such as 30s or 2m, got %s", v.kind())
 			}
 		},
 	})

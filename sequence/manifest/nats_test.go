@@ -13,6 +13,7 @@ func TestWhatANATSAccountAsksFor(t *testing.T) {
 		"{url: 'nats://n', apiPrefix: store.API, tls: {ca: /ca.pem, first: true}}": {
 			URL: "nats://n", APIPrefix: "store.API", TLS: NATSTLS{CAFile: "/ca.pem"}, TLSFirst: true,
 		},
+		"{url: 'nats://n', sync: null}":          {URL: "nats://n"},
 		"{url: 'nats://n', tls: {first: false}}": {URL: "nats://n"},
 	} {
 		set, err := Parse("c", configText("  backend: nats\n  nats: |\n    "+data+"\n"))
@@ -30,6 +31,8 @@ func TestNATSSettingsThatCannotBeMeantAreRefused(t *testing.T) {
 		"{domain: a, apiPrefix: b}":      "one of them at most",
 		"{apiPrefix: 'a..b'}":            "words with dots between them",
 		"{inboxPrefix: '_INBOX.>'}":      "words with dots between them",
+		"{sync: true}":                   "want always, or a duration",
+		"{sync: 5}":                      "name the unit",
 		"{streams: 65}":                  "from 1 to 64",
 		"{maxBytes: 1Ki}":                "at least 1048576",
 		"{tls: {first: 1}}":              "true or false",

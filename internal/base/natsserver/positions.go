@@ -12,7 +12,7 @@ import (
 
 // positionInterval is how often the consumers of a busy stream write their positions. The server would do it ten
 // times as often, with two syncs each time, which for many flows is more than their messages take. No message waits for
-// a position, and one that all consumers have acked is gone whatever their positions say.
+// a position, and a message that all consumers have acked is gone whatever their positions say.
 const positionInterval = time.Second
 
 // positions paces the writes of a stream's consumers. Each consumer has a writer, which it wakes by a channel when its

@@ -10,7 +10,7 @@ import (
 const (
 	// streams is how many streams the logs are spread over. They sync side by side.
 	streams = 64
-	// How often a second a busy consumer's position is written, with two syncs: by a store of one, and by one of three.
+	// Writes a second of a busy consumer's position, two syncs each: in a store of one pod, and in a store of three.
 	positionsAlone, positionsCopied = 1, 10
 	// slowSync is how long a sync may take on a busy disk before the plan has more disks.
 	slowSync = 20 * time.Millisecond

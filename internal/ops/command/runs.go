@@ -45,7 +45,7 @@ func (a *app) runsCommand() *cobra.Command {
 			case a.asJSON():
 				return printJSON(a, all...)
 			case len(all) == 0:
-				a.screen.Printf("There is no such run%s.\n", inNamespace(f))
+				a.screen.Printf("Found no unfinished run%s.\n", inNamespace(f))
 				return nil
 			}
 			a.printRuns(all)

@@ -124,7 +124,7 @@ func TestAllDispatchersKnowOfACancellationWhenItReturns(t *testing.T) {
 	known(1)
 	says("viewer", "why order-1", 0, "order-1 is cancelled")
 	says("viewer", "runs --reason cancelled -o json", 0, `"id":"order-1"`)
-	says("viewer", "runs --id order-2 --type other", 0, "There is no such run")
+	says("viewer", "runs --id order-2 --type other", 0, "Found no unfinished run")
 
 	// A program that asks one dispatcher waits until the others have looked.
 	if _, err := fleetOf("operator").Dispatchers[1].Cancel(t.Context(), adminapi.Choice{Namespace: "n", ID: "order-2"}, true); err != nil {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -237,19 +236,14 @@ func (d *Dispatcher) awaitVerdict(ctx context.Context, l *Link, answer string) (
 			return v, err
 		}
 	}
-	first := linkVerdict{LinkAnswered, answer}
-	for rec, err := range records.All(ctx, d.Backend, sidelog.Name(l.host, sidelog.JoinInbox), backend.Position{}) {
-		if err != nil {
-			return linkVerdict{}, fmt.Errorf("look for an earlier answer: %w", err)
-		}
-		if p, ok := join.PartOf(&rec.Record); ok && p.Key == l.key && p.IsAnswer() {
-			first.answer = p.Subject
-			break
-		}
+	subject, err := d.inboxes.firstAnswer(ctx, d.Backend, sidelog.Name(l.host, sidelog.JoinInbox), l.key, answer)
+	if err != nil {
+		return linkVerdict{}, fmt.Errorf("look for an earlier answer: %w", err)
 	}
 	if v, err := notes.verdict(ctx, l.host, l.key); err != nil || v.state != LinkOpen {
 		return v, err
 	}
+	first := linkVerdict{LinkAnswered, subject}
 	return first, notes.putVerdict(ctx, l.host, l.key, first)
 }
 

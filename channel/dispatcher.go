@@ -156,6 +156,7 @@ type Dispatcher struct {
 	attempts  attempts
 	overdue   sidelog.Overdue
 	joins     joins
+	inboxes   inboxIndexes
 	marks     marks
 	traps     loggedTraps
 	panics    panicScores

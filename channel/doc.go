@@ -94,7 +94,8 @@
 //   - the answer for a caller: caller.go; a flow as a step of another one: nested.go
 //   - a join: joining.go for its parts, joined.go for its result, joinleader.go for the process that has its journal,
 //     joinedits.go for parts that an edit moves;
-//     a step that answers late: lateanswers.go, removedwaits.go; callers and links of a removed flow's dropped events: dropnotice.go
+//     a step that answers late: lateanswers.go, removedwaits.go; its link: answerlinks.go, inboxindex.go, firstanswer.go;
+//     callers and links of a removed flow's dropped events: dropnotice.go
 //   - a workflow: workflow.go for its run, workflowtasks.go for where it stands, workflowcalls.go for its effects, workflowhttp.go for plain HTTP;
 //     workflowlogins.go for secrets and tokens, workflownewest.go for a dead run's corrected definition;
 //     workflowwaits.go for its mailbox, with workflowevents.go and workflowanswers.go; the language is internal/engine/workflow

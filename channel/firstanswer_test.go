@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -26,8 +27,12 @@ func promising(fields ...string) func(*egress.Request) egress.Result {
 
 // beside starts a second process on the same logs and payload store.
 func (w *payloadWorld) beside(table []*channel.Channel) *channel.Dispatcher {
+	return w.besideOn(w.world.store.Connect(), table)
+}
+
+func (w *payloadWorld) besideOn(b backend.Backend, table []*channel.Channel) *channel.Dispatcher {
 	t := w.world.t
-	d, err := channel.New(channel.Config{Backend: w.world.store.Connect(), Sender: w.world, Key: w.d.Key, Claims: w.claims})
+	d, err := channel.New(channel.Config{Backend: b, Sender: w.world, Key: w.d.Key, Claims: w.claims})
 	if err == nil {
 		_, err = d.Apply(&channel.Table{Channels: table})
 	}

@@ -46,17 +46,23 @@ func (w *payloadWorld) besideSlowly(table []*channel.Channel, perRecord time.Dur
 	return w.besideOn(broker, table), broker
 }
 
+// pausedWaits lets events wait in a lateWorld, and pauses their step, so that answers stay in the inbox.
+func (w *payloadWorld) pausedWaits(table []*channel.Channel, events int) (links []string, paused []*channel.Channel) {
+	for i := range events {
+		w.publish("c0", ev(fmt.Sprint(i)))
+	}
+	links, paused = w.links("http://s1"), pausing(table, "u1")
+	w.apply(paused...)
+	return links, paused
+}
+
 func TestABacklogOfAnswersIsReadOnceForAllLinks(t *testing.T) {
 	for name, apart := range map[string]time.Duration{"at once": 0, "one by one": 2 * time.Second} {
 		bubble(t, name, func(t *testing.T) {
 			const events = 200
 			w, table := lateWorld(t)
 			defer w.stop()
-			for i := range events {
-				w.publish("c0", ev(fmt.Sprint(i)))
-			}
-			links, paused := w.links("http://s1"), pausing(table, "u1")
-			w.apply(paused...)
+			links, paused := w.pausedWaits(table, events)
 			d, broker := w.besideSlowly(paused, time.Millisecond)
 			var all sync.WaitGroup
 			var refused atomic.Int64
@@ -88,11 +94,7 @@ func TestAnInboxTooLongForOneRequestIsReadBySeveral(t *testing.T) {
 		const events = 20
 		w, table := lateWorld(t)
 		defer w.stop()
-		for i := range events {
-			w.publish("c0", ev(fmt.Sprint(i)))
-		}
-		links, paused := w.links("http://s1"), pausing(table, "u1")
-		w.apply(paused...)
+		links, paused := w.pausedWaits(table, events)
 		for _, link := range links[1:] {
 			w.answer(link, ev("other"))
 		}

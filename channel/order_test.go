@@ -320,3 +320,49 @@ func TestOrderMovesBetweenProcessesThatGoOn(t *testing.T) {
 		}
 	})
 }
+
+// An attempt fails just when its process has lost the records, so that the event waits in memory, and those
+// behind it fill the window. The process still leaves the side log to the next one.
+func TestAFullWindowDoesNotKeepTheWaitingEventsFromTheNextProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOrdered(t)
+		o.stop()
+		first := &breakable{Backend: o.store.Connect()}
+		for _, b := range []backend.Backend{first, o.store.Connect()} {
+			o.backend = b
+			o.start(func(c *channel.Config) { c.Window = 8 })
+			defer func(d *channel.Dispatcher) {
+				if err := d.Close(t.Context()); err != nil {
+					t.Error(err)
+				}
+			}(o.d)
+			o.apply(o.table...)
+			time.Sleep(time.Second)
+		}
+		var attempts atomic.Int64
+		var came atomic.Bool
+		lost := make(chan struct{})
+		o.step("http://s0", func(q *egress.Request) egress.Result {
+			if q.Event.ID == "other" {
+				came.Store(true)
+				return accept(q)
+			}
+			if attempts.Add(1) == 3 {
+				time.Sleep(time.Second) // the window fills
+				(*first.end.Load())()
+				time.Sleep(time.Millisecond)
+				close(lost)
+			}
+			return status(503, "")(q)
+		})
+		for n := range 20 {
+			o.publish("c0", keyed(fmt.Sprint(n), "bad"))
+		}
+		<-lost
+		o.publish("c0", keyed("other", "good"))
+		time.Sleep(20 * time.Second)
+		if !came.Load() {
+			t.Error("an event of another key does not come")
+		}
+	})
+}

@@ -46,6 +46,10 @@ type reading struct {
 func (o *order) read(side *runner) error {
 	l := side.keyQueues
 	var at reading
+	// The window may stay full for as long as an event waits in memory, and a new leader cannot begin
+	// until this process has left the side log.
+	checkTerm := time.NewTicker(readPause)
+	defer checkTerm.Stop()
 	for {
 		if l.Known.Load() && at.left <= 0 {
 			if err := o.awaitDue(side, &at); err != nil {
@@ -55,7 +59,10 @@ func (o *order) read(side *runner) error {
 		if !o.holds(l) {
 			return errNotOurs
 		}
-		if err := side.admit(); err != nil {
+		switch err := side.admitBefore(checkTerm.C); {
+		case errors.Is(err, errWindowFull):
+			continue
+		case err != nil:
 			return err
 		}
 		ctx, cancel := context.WithTimeout(side.session, readPause)

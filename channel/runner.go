@@ -386,12 +386,20 @@ func (r *runner) isFull() bool { return len(r.slots) == cap(r.slots) || r.tooMan
 
 func (r *runner) tooManyStuck() bool { return r.stuck.Load() >= int64(max(1, cap(r.slots)/4)) }
 
+// errWindowFull: no slot of the window was free in time.
+var errWindowFull = errors.New("the window is full")
+
 // admit waits for a slot of the window. Stuck records must not fill it: beyond a quarter, fetching
 // stops, since further records would only be stuck too.
-func (r *runner) admit() error {
+func (r *runner) admit() error { return r.admitBefore(nil) }
+
+// admitBefore is admit, but returns errWindowFull if a tick comes first.
+func (r *runner) admitBefore(tick <-chan time.Time) error {
 	for r.tooManyStuck() {
 		select {
 		case <-r.unstuck:
+		case <-tick:
+			return errWindowFull
 		case <-r.session.Done():
 			return context.Cause(r.session)
 		}
@@ -399,6 +407,8 @@ func (r *runner) admit() error {
 	select {
 	case r.slots <- struct{}{}:
 		return nil
+	case <-tick:
+		return errWindowFull
 	case <-r.session.Done():
 		return context.Cause(r.session)
 	}

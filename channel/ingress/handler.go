@@ -53,6 +53,9 @@ type Handler struct {
 	// Entrances, if set, returns the names that the first channel of a flow may have. A sender that posts to the
 	// flow's own name is then told the right address.
 	Entrances func(flow string) []string
+	// Stopping, if set, reports whether the server will shut down soon. Answers then close their connections: a
+	// shutdown closes idle ones without notice, and a request that is just being sent on one gets no answer.
+	Stopping func() bool
 	// BodyIdle is how long the body of a request may pause, and the reader of a link.
 	// 0: DefaultBodyIdle.
 	BodyIdle time.Duration
@@ -73,6 +76,8 @@ type Handler struct {
 	// Deprecated: have the Dispatcher's Observer implement Observer.
 	Stored func(c *channel.Channel, e *event.Event, start time.Time)
 }
+
+func (h *Handler) isStopping() bool { return h.Stopping != nil && h.Stopping() }
 
 // Observer is a Dispatcher's Observer that is also told of requests. It is optional.
 type Observer interface {

@@ -21,6 +21,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		n.ReadUntil(time.Now().Add(cmp.Or(h.BodyIdle, DefaultBodyIdle)))
 	}
 	a := h.handle(n)
+	if h.isStopping() {
+		w.Header().Set("Connection", "close")
+	}
 	if a.waiter != nil {
 		waiter := a.waiter
 		n.ReadUntil(time.Time{}) // or the server would end the request's context while it waits

@@ -84,6 +84,9 @@ func (s *Server) serve(ctx *fasthttp.RequestCtx) {
 		return
 	}
 	a := s.handler.handle((*fastRequest)(ctx))
+	if s.handler.isStopping() {
+		ctx.SetConnectionClose()
+	}
 	if a.waiter != nil {
 		s.respond(ctx, a.waiter)
 		return

@@ -18,8 +18,9 @@
 // # The end
 //
 // Told to stop, a replica is unready at once and serves on for Linger, as its senders learn of that
-// no sooner. Then it takes no more events, finishes the events in flight up to Drain, and gives the
-// rest back. Only then are Life.Run and the admin server told to stop.
+// no sooner. Its answers close their connections meanwhile, so that senders connect to other replicas.
+// Then it takes no more events, finishes the events in flight up to Drain, and gives the rest back.
+// Only then are Life.Run and the admin server told to stop.
 //
 // # Goroutines
 //

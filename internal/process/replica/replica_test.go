@@ -230,6 +230,45 @@ func TestAReplicaThatStopsSaysWhatItWaitsFor(t *testing.T) {
 	})
 }
 
+// A connection that is still open when the server shuts down is closed, perhaps under a request that has just been sent.
+func TestAReplicaThatIsToldToStopHasSendersCloseTheirConnections(t *testing.T) {
+	certified := httptest.NewTLSServer(nil)
+	defer certified.Close()
+	sub := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer sub.Close()
+	c, e := config(t)
+	c.Linger = 2 * time.Second
+	c.ListenTLS, c.TLS = "127.0.0.1:0", &tls.Config{Certificates: certified.TLS.Certificates, MinVersion: tls.VersionTLS13}
+	r, stop, done := serve(t, c, e, sub.URL)
+	events, secure, _ := r.Addresses()
+	client := certified.Client()
+	defer client.CloseIdleConnections()
+	var closes bool
+	watching := &http.Client{Transport: roundTripper(func(q *http.Request) (*http.Response, error) {
+		res, err := client.Transport.RoundTrip(q)
+		closes = err == nil && res.Close
+		return res, err
+	})}
+	for _, stopping := range []bool{false, true} {
+		if stopping {
+			stop()
+			await.For(t, "it to know that it stops", r.ready.stopping.Load)
+		}
+		for _, base := range []string{"http://" + events, "https://" + secure} {
+			if got := post(t, watching, base); got != http.StatusAccepted || closes != stopping {
+				t.Errorf("stopping is %v: %s answered %d, and closing the connection is %v", stopping, base, got, closes)
+			}
+		}
+	}
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(q *http.Request) (*http.Response, error) { return f(q) }
+
 func TestTheTwoDoorsHaveAGateEach(t *testing.T) {
 	sub := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer sub.Close() // its certificate is used for the replica

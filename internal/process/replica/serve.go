@@ -165,6 +165,7 @@ func (r *Replica) handler(admit Admission) *ingress.Handler {
 		Admit:         admit,
 		OwnName:       r.engine.OwnName,
 		Entrances:     sequence.Entrances,
+		Stopping:      r.ready.stopping.Load,
 	}
 	if r.engine.Claims != nil {
 		h.Payloads = r.engine.Claims

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
@@ -193,7 +194,11 @@ func (c *client) post(ctx context.Context, to, id string, data []byte, sum strin
 		}
 		res, err := httpClient.Do(r)
 		if err != nil {
-			return "no answer"
+			// The innermost error names no port, so equal failures are counted together.
+			for errors.Unwrap(err) != nil {
+				err = errors.Unwrap(err)
+			}
+			return "no answer: " + err.Error()
 		}
 		_, _ = io.Copy(io.Discard, res.Body)
 		res.Body.Close()

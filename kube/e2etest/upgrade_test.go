@@ -85,7 +85,7 @@ spec:
   delivery: {retry: 1, backoffPolicy: linear, backoffDelay: PT0.1S}
 `
 
-// wide is a channel of several partitions. The older release knows none.
+// wide is a channel of several partitions. The first release knows none.
 const wide = `
 apiVersion: messaging.sidestep.dev/v1alpha1
 kind: SidestepChannel
@@ -145,6 +145,12 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(olderFile)
 	f.untroubled("with the older release")
 
+	if knowsPauses(t, olderFile) {
+		if s.got("paused", ids[:1]) == nil {
+			t.Error("the older release has called a paused step")
+		}
+		s.kubectl("-n", s.ns, "annotate", "sidestepchannel/aside", "sidestep.dev/paused-")
+	}
 	s.kubectl("-n", s.ns, "scale", "deployment/late", "--replicas=1")
 	for _, name := range []string{"late", "paused"} {
 		await.For(s.t, "what was held for "+name, func() error { return s.got(name, ids) })
@@ -155,6 +161,17 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		}
 	}
 	s.install(newerFile)
+}
+
+// knowsPauses reports whether the release of an install file keeps a step paused. The first release does
+// not. The file shows no pauses, but they came in one release with partitions.
+func knowsPauses(t *testing.T, file string) bool {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return bytes.Contains(text, []byte("partitions:"))
 }
 
 // untroubled waits until events flow, and checks that no request was refused since the last time.

@@ -128,7 +128,7 @@ func (o *order) run() {
 			sleep.For(o.ctx, poll)
 			continue
 		}
-		if o.share.isOthers() && o.yield() {
+		if o.share.mayYield() && o.yield() {
 			continue
 		}
 		t := time.NewTimer(o.lease.ttl / 4)

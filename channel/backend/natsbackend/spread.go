@@ -30,6 +30,8 @@ const (
 	spreadPoll = 2 * time.Second
 	// otherTurns is for how many polls a free lease is left to the process whose turn it is.
 	otherTurns = 10
+	// standInFor is how long a process that has then taken the lease keeps it at least.
+	standInFor = 2 * time.Second
 	// yieldWait limits the wait for received records to be settled. yieldAgain is the pause after
 	// such a wait has timed out.
 	yieldWait  = 2 * time.Second
@@ -59,7 +61,8 @@ type share struct {
 	partition int
 	self      string
 	left      int       // for how many polls the lease was left to another
-	yielded   time.Time // when that was last tried in vain
+	standsIn  bool      // it was left in vain, so the next try for the lease is in the other's stead
+	keepUntil time.Time // the lease is not yielded before
 }
 
 // join is called with each member of an ordered log. A log has several partitions if there is a
@@ -132,11 +135,21 @@ func (h *share) isOthers() bool {
 
 // leavesToOther reports whether a member that does not lead should not try to now.
 func (h *share) leavesToOther() bool {
-	if h.left++; h.left < otherTurns && h.isOthers() {
+	others := h.isOthers()
+	if h.left++; h.left < otherTurns && others {
 		return true
 	}
-	h.left = 0
+	h.left, h.standsIn = 0, others
 	return false
+}
+
+// mayYield is called while the member delivers. A member that stands in first delivers for a while: were it to yield
+// at once, nobody would deliver.
+func (h *share) mayYield() bool {
+	if h.standsIn {
+		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)
+	}
+	return !time.Now().Before(h.keepUntil) && h.isOthers()
 }
 
 // run announces this process and reads the list of processes, until ctx ends.
@@ -155,26 +168,49 @@ func (s *spread) run(ctx context.Context) {
 }
 
 // look returns the announced processes, sorted so that all agree on the order.
+//
+// It removes announcements that have outlived their TTL: a killed server may bring back a removed one, and then
+// never expires it. Their age is told by the newest announcement, so that only the broker's clock counts.
 func (s *spread) look(ctx context.Context) (there []string, err error) {
+	all, err := s.announcements(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := s.lease.c
+	for _, m := range all {
+		if all[len(all)-1].Time.Sub(m.Time) <= s.lease.ttl {
+			there = append(there, string(m.Data))
+			continue
+		}
+		// If this fails, the next look tries again.
+		_, _ = ask(ctx, c.requests, c.limit, func(ctx context.Context) (any, error) {
+			return nil, c.stream.DeleteMsg(ctx, m.Sequence)
+		})
+	}
+	slices.Sort(there)
+	return slices.Compact(there), nil
+}
+
+// announcements returns the group's announcements in the catalog, the newest last.
+func (s *spread) announcements(ctx context.Context) (all []*jetstream.RawStreamMsg, err error) {
 	c := s.lease.c
 	for next := uint64(1); ; {
 		m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 			return c.stream.GetMsg(ctx, next, jetstream.WithGetMsgSubject(s.others))
 		})
 		if errors.Is(err, jetstream.ErrMsgNotFound) {
-			slices.Sort(there)
-			return slices.Compact(there), nil
+			return all, nil
 		}
 		if err != nil {
 			return nil, err
 		}
-		there, next = append(there, string(m.Data)), m.Sequence+1
+		all, next = append(all, m), m.Sequence+1
 	}
 }
 
 // yield releases the lease once the received records are settled, and reports whether it did.
 func (o *order) yield() bool {
-	if time.Since(o.share.yielded) < yieldAgain || !o.phase.CompareAndSwap(delivering, yielding) {
+	if !o.phase.CompareAndSwap(delivering, yielding) {
 		return false
 	}
 	m := o.m
@@ -190,7 +226,7 @@ func (o *order) yield() bool {
 	}
 	for end := time.Now().Add(yieldWait); !settled(); {
 		if time.Now().After(end) || !sleep.For(o.ctx, 10*time.Millisecond) {
-			o.share.yielded = time.Now()
+			o.share.keepUntil = time.Now().Add(yieldAgain)
 			o.phase.CompareAndSwap(yielding, recovering) // the returned records come again
 			return false
 		}

@@ -1,11 +1,15 @@
 package natsbackend
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
@@ -17,6 +21,21 @@ type shared struct {
 	partitions int
 	processes  []*Backend
 	members    [][]*member // by process and partition
+}
+
+func newShared(t *testing.T, b *Backend, partitions int) *shared {
+	t.Helper()
+	s := &shared{t: t, log: newLogName(), partitions: partitions}
+	for i := range partitions {
+		name := backend.Partition(s.log, i)
+		if _, err := b.EnsureLog(ctxOf(t), backend.Log{Name: name, Ordered: true}); err != nil {
+			t.Fatal(err)
+		}
+		if err := b.EnsureGroup(ctxOf(t), name, backend.Group{Name: "g"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return s
 }
 
 func (s *shared) join(b *Backend) {
@@ -66,16 +85,7 @@ func TestProcessesShareThePartitionsOfAnOrderedLog(t *testing.T) {
 	broker := brokertest.Start(t)
 	connect := func() *Backend { return connectTo(t, Config{URL: "nats://" + broker.Address}) }
 	first := connect()
-	s := &shared{t: t, log: newLogName(), partitions: partitions}
-	for i := range partitions {
-		name := backend.Partition(s.log, i)
-		if _, err := first.EnsureLog(ctxOf(t), backend.Log{Name: name, Ordered: true}); err != nil {
-			t.Fatal(err)
-		}
-		if err := first.EnsureGroup(ctxOf(t), name, backend.Group{Name: "g"}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	s := newShared(t, first, partitions)
 	s.join(first)
 	await.For(t, "one process to lead all", s.spread)
 	for i := range partitions {
@@ -108,4 +118,78 @@ func TestProcessesShareThePartitionsOfAnOrderedLog(t *testing.T) {
 	s.members[0] = nil
 	await.For(t, "three processes to lead four each", s.spread)
 	t.Logf("after %v", time.Since(began))
+}
+
+// announce puts a process that leads nothing on the list of processes. Its announcement has no TTL, as a killed
+// server may bring back a removed one and never expire it.
+func (s *shared) announce(b *Backend) (subject string, err error) {
+	subject = b.names.lease("there." + hashed(s.log+"\x00g") + ".absent")
+	_, err = b.catalog.js.Publish(ctxOf(s.t), subject, []byte("absent"))
+	return subject, err
+}
+
+// leadsOwnShare is an error unless the only process leads just the partitions that are not another's turn.
+func (s *shared) leadsOwnShare() error {
+	others := 0
+	for i, m := range s.members[0] {
+		h := share{of: &s.processes[0].spreads, key: s.log + "\x00g", partition: i, self: string(s.processes[0].holder)}
+		term, _ := m.Term()
+		if h.isOthers() == (term != 0) {
+			return fmt.Errorf("partition %d has the term %d", i, term)
+		}
+		if term == 0 {
+			others++
+		}
+	}
+	if others == 0 {
+		return errors.New("it leads all partitions")
+	}
+	return nil
+}
+
+func TestAnAnnouncementThatIsNotRenewedIsRemoved(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, Config{URL: "nats://" + brokertest.Start(t).Address})
+	s := newShared(t, b, 4)
+	subject, err := s.announce(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.join(b)
+	await.For(t, "the announcement to be removed", func() bool {
+		revision, err := b.catalog.revisionOf(ctxOf(t), subject)
+		return err == nil && revision == 0
+	})
+	await.For(t, "the process to lead all", s.spread)
+}
+
+func TestAPartitionIsDeliveredIfTheProcessWhoseTurnItIsDoesNotLeadIt(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, Config{URL: "nats://" + brokertest.Start(t).Address})
+	s := newShared(t, b, 4)
+	ctx, stop := context.WithCancel(t.Context())
+	var announcing sync.WaitGroup
+	defer announcing.Wait()
+	defer stop()
+	announcing.Go(func() {
+		for sleep.For(ctx, spreadPoll/10) {
+			if _, err := s.announce(b); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	s.join(b)
+	await.For(t, "the process to leave partitions to the other", s.leadsOwnShare)
+	for i := range s.partitions {
+		publish(t, b, backend.Partition(s.log, i), "a")
+	}
+	for _, m := range s.members[0] {
+		// Polled, because a Receive that waits may by luck get a record in the moment before a yield.
+		await.For(t, "a record to be ready", func() bool {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			return !m.mustWait()
+		})
+		ackAll(t, m, receive(t, m))
+	}
 }

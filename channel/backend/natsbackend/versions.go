@@ -48,7 +48,7 @@ func tooOld(version string) error {
 }
 
 // overdue finds a lease that its holder did not renew in time and that the broker has
-// all the same. Where the broker forgets leases there is never one.
+// all the same: it is too old to expire messages, or was killed and has brought back a removed one.
 type overdue struct {
 	revision uint64 // as seen
 	until    time.Time

@@ -42,11 +42,14 @@ func (t *task) leaveAfterEdit(s *flow.Step) outcome {
 // editLag is how long an edit may take to reach this process after another one has acted on it.
 const editLag = 10 * time.Second
 
-// mayLackEdit reports whether the step that the flow of s lacks may be new, and not removed. Events in side
-// logs have been here before, or are redriven or replayed with their old steps.
+// mayLackEdit reports whether the step that the flow of s lacks may be new, and not removed.
 func (t *task) mayLackEdit(s *flow.Step) bool {
-	stored := t.in.rec.Stored
-	return !t.r.sideLog && time.Since(stored) < editLag && !t.r.d.Edits(s.UID).Last.After(stored)
+	if t.r.sideLog && t.at.pauses == 0 {
+		return false // it has been at its step before, or is redriven or replayed with its old steps
+	}
+	edited := t.r.d.Edits(s.UID).Last.After(t.in.due)
+	// The edit may have come since the task took its table.
+	return time.Since(t.in.due) < editLag && (!edited || t.view != t.r.d.tables.Current())
 }
 
 // moveTo stores the event for another step of its flow.

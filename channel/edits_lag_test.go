@@ -26,7 +26,7 @@ func TestAnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 			if err := w.backend.Publish(t.Context(), "ns/c1", &r); err != nil {
 				t.Fatal(err)
 			}
-			if time.Sleep(2 * time.Second); arrives {
+			if time.Sleep(9 * time.Second); arrives { // by then the event waits in a side log
 				w.apply(steps("axb", egress.Policy{})...)
 			}
 			time.Sleep(time.Minute)

@@ -51,6 +51,9 @@ func (w *work) remove(ctx context.Context) error {
 		w.soon(time.Second)
 		return nil // Dispatchers has it looked at again
 	}
+	if again, err := w.drainAgain(ctx); err != nil || again {
+		return err
+	}
 	if done, err := w.holdAll(ctx); err != nil || !done {
 		return err
 	}
@@ -74,7 +77,7 @@ const formerWait = 5 * time.Minute
 // were any.
 func (w *work) abandon(ctx context.Context) bool {
 	p := w.c.Status.Place
-	if p == nil || w.now.Before(w.c.DeletionTimestamp.Add(w.settings.State.Config.Dispatch.DrainOnDelete+formerWait)) {
+	if p == nil || w.now.Before(w.drainsUntil().Add(formerWait)) {
 		return false
 	}
 	var away []string
@@ -100,7 +103,6 @@ func (w *work) abandon(ctx context.Context) bool {
 // drain reports whether the channel has drained, or had its time, and has then left
 // the tables.
 func (w *work) drain(ctx context.Context) (bool, error) {
-	until := w.c.DeletionTimestamp.Add(w.settings.State.Config.Dispatch.DrainOnDelete)
 	manage := w.c.Conditions()
 	// In this order: once nothing comes in any more, the count can only fall.
 	fed, err := w.fed(ctx)
@@ -113,24 +115,16 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	var left int64
-	for i := range w.c.Status.Positions {
-		p := &w.c.Status.Positions[i]
-		if !p.Delivered() {
-			continue
-		}
-		n, err := w.left(ctx, p)
-		if err != nil {
-			return false, err
-		}
-		left += n
+	left, err := w.leftToDeliver(ctx)
+	if err != nil {
+		return false, err
 	}
 	ends, err := w.ending(ctx)
 	if err != nil {
 		return false, err
 	}
 	growing := fed != "" || open || broker.Records > 0
-	late := isHeld(w.c) || !w.now.Before(until)
+	late := isHeld(w.c) || !w.now.Before(w.drainsUntil())
 	// Steps are deleted with their namespace: more attempts to deliver events to them would be in vain.
 	late = late || ends && w.stuck(left+broker.Records) && fed == "" && !open
 	next := lifecycle.Draining.Next(lifecycle.Facts{
@@ -139,7 +133,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if next == lifecycle.Draining {
 		switch {
 		case left > 0:
-			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "events are left; they are delivered until %s", until.UTC().Format(time.RFC3339))
+			w.noteEventsLeft()
 		case fed != "":
 			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "channel %s still leads here", fed)
 		case open && f != nil:
@@ -165,8 +159,51 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if err := w.save(ctx); err != nil {
 		return true, err
 	}
+	w.Dispatchers.Done(w.key()) // their answers so far say nothing of who has let go of it
 	w.Discarded.Add(float64(left))
 	return true, nil
+}
+
+// drainAgain puts a channel back into the tables if events came while it left them and there is time to deliver these,
+// and reports whether it did. drain cannot count an event that waits in a dispatcher's memory, or that a dispatcher
+// with an older table is about to store.
+func (w *work) drainAgain(ctx context.Context) (bool, error) {
+	if ends, err := w.ending(ctx); err != nil || ends || isHeld(w.c) || !w.now.Before(w.drainsUntil()) {
+		return false, err
+	}
+	if left, err := w.leftToDeliver(ctx); err != nil || left == 0 {
+		return false, err
+	}
+	w.setPlace(w.place())
+	w.noteEventsLeft()
+	w.soon(drainPoll)
+	return true, w.save(ctx)
+}
+
+// drainsUntil returns when a deleted channel has had its time.
+func (w *work) drainsUntil() time.Time {
+	return w.c.DeletionTimestamp.Add(w.settings.State.Config.Dispatch.DrainOnDelete)
+}
+
+func (w *work) noteEventsLeft() {
+	w.c.Conditions().MarkFalse(v1alpha1.ConditionDrained, "Draining", "events are left; they are delivered until %s",
+		w.drainsUntil().UTC().Format(time.RFC3339))
+}
+
+// leftToDeliver counts the records of the subscriptions that dispatchers deliver to.
+func (w *work) leftToDeliver(ctx context.Context) (left int64, err error) {
+	for i := range w.c.Status.Positions {
+		p := &w.c.Status.Positions[i]
+		if !p.Delivered() {
+			continue
+		}
+		n, err := w.left(ctx, p)
+		if err != nil {
+			return 0, err
+		}
+		left += n
+	}
+	return left, nil
 }
 
 // fed returns a channel whose subscriptions hand their answers, their dead letters or a workflow's events to this one,

@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/internal/process/backends"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
@@ -51,6 +52,7 @@ func remove(t *testing.T, c *v1alpha1.SidestepChannel, others ...client.Object) 
 	}
 	state := new(clusterbackends.State)
 	state.Homes.Default, state.Config.Dispatch.DrainOnDelete = "a", 30*time.Second
+	state.Backends = map[string]backends.Spec{"a": {Kind: "embedded"}}
 	api := apiServer(t, c, others...)
 	r.Reconciler = &Reconciler{
 		Client: api, Direct: api, Events: r.events, Discarded: prometheus.NewCounter(prometheus.CounterOpts{Name: "discarded"}),
@@ -237,5 +239,31 @@ func waitsForNoBackend(t *testing.T, ordering v1alpha1.Ordering) {
 		}
 	default:
 		t.Error("nobody is told that events may be left there")
+	}
+}
+
+// An event that waits in a dispatcher's memory is not counted, and may be stored for its step until the channel has
+// left the last table.
+func TestADeletedChannelDrainsOnIfAnEventComesWhileItLeaves(t *testing.T) {
+	for name, keep := range map[string]string{"it would be held": "", "it would be dropped": "0s"} {
+		t.Run(name, func(t *testing.T) {
+			c := named("c")
+			c.Spec.KeepDeadLetters = keep
+			c.Status.Place = &v1alpha1.Place{Home: "a"}
+			c.Status.Positions = []v1alpha1.Position{at(v1alpha1.Active, sub("s", 1), -1)}
+			c.Conditions().MarkTrue(v1alpha1.ConditionDrained)
+			r := remove(t, c)
+			r.log("a", "n/c", "s")
+			r.publish("a", "n/c")
+			if !r.served() {
+				t.Fatal("its event is not delivered, although there is time")
+			}
+			r.settle("a", "n/c", "s")
+			r.served()
+			var all v1alpha1.SidestepChannelList
+			if err := r.Client.List(t.Context(), &all); err != nil || len(all.Items) > 0 {
+				t.Errorf("%d channels are left after the event was delivered: %v", len(all.Items), err)
+			}
+		})
 	}
 }

@@ -69,6 +69,7 @@ type attempt struct {
 	again   bool // the attempt was repeated because a step ended and may have had the event
 
 	full     *pod          // the last pod that refused it since it last waited
+	given    *pod          // whose free place has woken it; nil once it has chosen a pod
 	vacated  uint64        // pod.vacated of the last pod, when it was chosen
 	deadline time.Time     // of its waiting; zero until it first waits
 	woken    chan struct{} // capacity 1
@@ -104,7 +105,7 @@ const loadHeader = "endpoint-load-metrics"
 func (a *attempt) free() {
 	a.pods, a.plan, a.run, a.pod, a.told, a.steps, a.wrong = nil, nil, nil, nil, nil, nil, nil
 	a.choice = balance.Choice{}
-	a.tries, a.again, a.full, a.deadline = 0, false, nil, time.Time{}
+	a.tries, a.again, a.full, a.given, a.deadline = 0, false, nil, nil, time.Time{}
 	clear(a.exclude)
 	a.exclude = a.exclude[:0]
 	a.request.Target, a.request.Event, a.request.ReplyOwner, a.request.ReplyMemory = nil, nil, "", nil
@@ -133,7 +134,7 @@ func (a *attempt) choose() bool {
 				if told != nil && !fits(told, a.run.Event) {
 					a.pods.tellRoom(d, told, size)
 				} else if told != nil && (told.Chooses || !a.plan.chooses) && (told.Carries || a.run.Carry == "") {
-					a.pod, a.told, a.choice, a.vacated = d, told, c, d.vacated.Load()
+					a.pod, a.told, a.choice, a.vacated, a.given = d, told, c, d.vacated.Load(), nil
 					a.take(r)
 					return true
 				}

@@ -28,6 +28,7 @@ func (p *Pods) chainEnded(d *pod) {
 	for i, a := range w.runs {
 		if a.resume(d) {
 			w.runs = slices.Delete(w.runs, i, i+1)
+			a.given = d
 			a.woken <- struct{}{}
 			return
 		}
@@ -96,7 +97,11 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	w := &a.pods.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	given := a.given
+	a.given = nil
 	switch {
+	case given != nil && a.resume(given): // a refusal from before that chain's end has paused the pod again
+		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):
 		return false
 	case full == nil && a.nextFree() == 0:

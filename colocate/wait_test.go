@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
@@ -66,5 +67,48 @@ func TestARunThatWaitsForAFullPodIsWoken(t *testing.T) {
 				t.Errorf("%d of %d chains ran in the pod", got, events)
 			}
 		})
+	}
+}
+
+// runWith implements channel.Pods: it shows each run to a function, and leaves the steps to their addresses.
+type runWith func(*channel.PodRun)
+
+func (f runWith) Run(_ context.Context, r *channel.PodRun) channel.PodResult {
+	f(r)
+	return channel.PodResult{}
+}
+
+// The pod has refused another run while its last chain ran, but that refusal is heard only after the chain's end.
+// The test takes the steps of Run itself, as nothing outside can come between a run's waking and its choice.
+func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t, "a", "b")
+	w.pods.Close()
+	var err error
+	if w.pods, err = New(Config{Key: slipKey, Sender: w.client, Balance: balance.Config{MaxRetryAfter: time.Hour}}); err != nil {
+		t.Fatal(err)
+	}
+	var gotPlace atomic.Bool
+	w.force(runWith(func(r *channel.PodRun) {
+		plan := w.pods.plan(r.Chain, r.AttemptTimeout)
+		woken := &attempt{pods: w.pods, plan: plan, run: r, least: 2, woken: make(chan struct{}, 1)}
+		other := &attempt{pods: w.pods, plan: plan, run: r, least: 2}
+		if !woken.choose() || !other.choose() {
+			return
+		}
+		refusal := &egress.Result{RetryAfter: time.Hour, Fields: make([]string, 2)}
+		woken.done(balance.Saturated, refusal)
+		woken.enqueue(woken.full, true)
+		w.pods.chainEnded(woken.pod)
+		<-woken.woken
+		other.done(balance.Saturated, refusal)
+		gotPlace.Store(woken.choose() || !woken.enqueue(nil, false) && woken.choose())
+	}))
+	w.pod("p", nil, w.steps...)
+	w.apply("p")
+	w.publish(ev("1"))
+	w.settled()
+	if !gotPlace.Load() {
+		t.Error("it waits again, although no chain is left whose end would wake it")
 	}
 }

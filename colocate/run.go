@@ -45,14 +45,20 @@ func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 	if r.Spilled != "" {
 		a.exclude = append(a.exclude, r.Spilled)
 	}
-	for a.tries < maxTries && ctx.Err() == nil {
-		if a.choose() {
+	for missed := false; a.tries < maxTries && ctx.Err() == nil; {
+		switch {
+		case a.choose():
+			missed = false
 			a.tries++
 			if res, ran := a.exchange(ctx); ran {
 				return res
 			}
-		} else if !a.wait(ctx) {
-			break
+		case a.wait(ctx):
+			missed = false
+		case missed:
+			return channel.PodResult{}
+		default:
+			missed = true // wait also sees no pause if that has ended since choose looked
 		}
 	}
 	return channel.PodResult{}

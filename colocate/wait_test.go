@@ -3,6 +3,7 @@ package colocate
 import (
 	"context"
 	"fmt"
+	"math"
 	"net/http"
 	"sync/atomic"
 	"testing"
@@ -45,11 +46,7 @@ func TestARunThatWaitsForAFullPodIsWoken(t *testing.T) {
 			if lateRefusal {
 				events, sender.refused = 2, func() { <-ended }
 			}
-			w.pods.Close()
-			var err error
-			if w.pods, err = New(Config{Key: slipKey, Sender: sender, Balance: balance.Config{MaxRetryAfter: time.Hour}}); err != nil {
-				t.Fatal(err)
-			}
+			w.balanceWith(sender, balance.Config{MaxRetryAfter: time.Hour})
 			w.pods.maxWait = time.Hour
 			w.force(w.pods)
 			w.steps[0].answer = func(int, *http.Request) int { <-enough; return 0 }
@@ -83,11 +80,7 @@ func (f runWith) Run(_ context.Context, r *channel.PodRun) channel.PodResult {
 func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
-	w.pods.Close()
-	var err error
-	if w.pods, err = New(Config{Key: slipKey, Sender: w.client, Balance: balance.Config{MaxRetryAfter: time.Hour}}); err != nil {
-		t.Fatal(err)
-	}
+	w.balanceWith(w.client, balance.Config{MaxRetryAfter: time.Hour})
 	var gotPlace atomic.Bool
 	w.force(runWith(func(r *channel.PodRun) {
 		plan := w.pods.plan(r.Chain, r.AttemptTimeout)
@@ -110,5 +103,46 @@ func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
 	w.settled()
 	if !gotPlace.Load() {
 		t.Error("it waits again, although no chain is left whose end would wake it")
+	}
+}
+
+func TestARunGetsItsPodWheneverThePauseEnds(t *testing.T) {
+	t.Parallel()
+	for looks := range int64(4) {
+		var left atomic.Int64 // looks at the clock until it jumps past the pause
+		left.Store(math.MaxInt64)
+		began := time.Now()
+		w := newFixture(t, "a", "b")
+		w.balanceWith(w.client, balance.Config{Now: func() time.Time {
+			if left.Add(-1) < 0 {
+				return began.Add(time.Second)
+			}
+			return began
+		}})
+		var ran atomic.Int64
+		w.force(runWith(func(r *channel.PodRun) {
+			refused := &attempt{pods: w.pods, plan: w.pods.plan(r.Chain, r.AttemptTimeout), run: r, least: 2}
+			if refused.choose() {
+				refused.choice.Done(balance.Outcome{Result: balance.Saturated})
+				left.Store(looks)
+				ran.Add(int64(w.pods.Run(t.Context(), r).Ran))
+			}
+		}))
+		w.pod("p", nil, w.steps...)
+		w.apply("p")
+		w.publish(ev("1"))
+		if w.settled(); ran.Load() != 2 {
+			t.Errorf("%d of 2 steps ran in a pod whose pause ended after %d looks at the clock", ran.Load(), looks)
+		}
+	}
+}
+
+// balanceWith replaces the fixture's Pods. It comes before force.
+func (w *fixture) balanceWith(sender egress.Sender, c balance.Config) {
+	w.t.Helper()
+	w.pods.Close()
+	var err error
+	if w.pods, err = New(Config{Key: slipKey, Sender: sender, Balance: c}); err != nil {
+		w.t.Fatal(err)
 	}
 }

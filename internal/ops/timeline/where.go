@@ -205,10 +205,14 @@ func (w *whereabouts) enter(h *adminapi.Hop) {
 // arrived notes that a subscription has the event: the answer that came there is no longer on its way.
 func (w *whereabouts) arrived(h *adminapi.Hop) {
 	w.reached[subscriptionOf(h)] = h.Start
-	w.overtakes(h)
-	if h.Travel == adminapi.Stored {
-		return
+	if h.Travel != adminapi.Stored {
+		w.continueChain(h) // first: after an edit, overtakes would end the stay that tells when the chain began
 	}
+	w.overtakes(h)
+}
+
+// continueChain ends the stay of the answer that a hop has taken straight to the next step.
+func (w *whereabouts) continueChain(h *adminapi.Hop) {
 	for at, s := range w.at {
 		if s.onward != nil && at != subscriptionOf(h) && !s.since.After(h.Start.Add(time.Millisecond)) && answeredWith(s.onward, h) {
 			w.chain = s.chain

@@ -271,3 +271,30 @@ func TestAnEventWithSeveralWaysIsNotToldByTheLastOneAlone(t *testing.T) {
 		}
 	}
 }
+
+// A chain goes by the flow as it was when the chain began, also at the steps that it calls after an edit.
+func TestAnEventWaitsForTheStepItFailedAtIfItsChainOutlastsAnEdit(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	const first, second, third = "f-kn-sequence-0", "f-kn-sequence-1", "f-kn-sequence-2"
+	e := way(now,
+		adminapi.Hop{
+			Leg: adminapi.ToStep, Travel: adminapi.Stored, Channel: first, Subscription: first, Step: "price", Dest: "http://price",
+			Status: 200, Answered: true, Onward: true,
+		},
+		adminapi.Hop{
+			Leg: adminapi.ToStep, Travel: adminapi.ShortCircuited, Channel: second, Subscription: second, Step: "charge", Dest: "http://charge",
+			Status: 503, Error: "not a success: status 503", Pause: time.Hour,
+		},
+	)
+	step := func(channel, name string) adminapi.Step {
+		return adminapi.Step{
+			Flow: "n/f", Kind: "Sequence", Channel: "n/" + channel, Subscription: "n/" + channel, Name: name, Destination: "http://" + name,
+			Edited: e.Hops[0].Start.Add(time.Millisecond),
+		}
+	}
+	got := Where(e, &Known{Steps: []adminapi.Step{step(first, "price"), step(second, "inserted"), step(third, "charge")}, Now: now})
+	if len(got) != 1 || got[0].State != adminapi.Waiting || got[0].Step != "charge" {
+		t.Errorf("it is %+v, want it to wait for charge", got)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -59,8 +60,7 @@ func (l *reconciler) look(ctx context.Context) error {
 	for i, r := range removals {
 		logs[i] = r.channel.Log().Name
 	}
-	// In this order: once nobody reaches a channel by an older table, and nothing in the current one
-	// adds to it, the count can only fall.
+	// Before the events are counted: else one may come, and its sender end, in between.
 	fed, observed, epoch := l.state.fed(), l.dispatcher.ObservedOf(logs...), l.dispatcher.Epoch()
 	var errs []error
 	next := make(map[lifecycle.State][]removal)
@@ -194,7 +194,7 @@ func (l *reconciler) left(ctx context.Context, r removal) (left int64, err error
 }
 
 // remove takes removals out of the table, waits a while until the old table is out of use, and then
-// deletes them in the backend.
+// deletes them in the backend, unless they drain again.
 func (l *reconciler) remove(ctx context.Context, removals []removal) error {
 	if len(removals) == 0 {
 		return nil
@@ -203,10 +203,15 @@ func (l *reconciler) remove(ctx context.Context, removals []removal) error {
 	if err != nil {
 		return err
 	}
-	if err := l.awaitObserved(ctx, removals, epoch); err != nil {
+	reached, err := l.awaitObserved(ctx, removals, epoch)
+	if err != nil {
 		return err
 	}
-	deleted, err := l.deleteAll(ctx, removals) // a failed removal stays in the state, and its turn comes again
+	leaving, err := l.drainAgain(ctx, removals, reached)
+	if err != nil {
+		return err
+	}
+	deleted, err := l.deleteAll(ctx, leaving) // a failed removal stays in the state, and its turn comes again
 	l.state.done(deleted...)
 	for _, r := range deleted {
 		switch n := l.tally.events(r); {
@@ -220,27 +225,45 @@ func (l *reconciler) remove(ctx context.Context, removals []removal) error {
 	return errors.Join(err, l.state.save())
 }
 
-// awaitObserved waits a while until nobody works from a table older than epoch. A task that still
-// does, and publishes later than this, is told that the log is gone, and runs the record again by
-// the current table: waiting saves work, no more.
-func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoch uint64) error {
+// awaitObserved waits a while until nobody works from a table older than epoch. It returns the logs that somebody
+// may still reach by one.
+func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoch uint64) (reached map[string]uint64, _ error) {
 	logs := make([]string, len(removals))
 	for i, r := range removals {
 		logs[i] = r.channel.Log().Name
 	}
-	for range observeTries {
-		older := false
-		for _, observed := range l.dispatcher.ObservedOf(logs...) {
-			older = older || observed < epoch
-		}
-		if !older {
-			break
+	for try := 0; ; try++ {
+		reached = l.dispatcher.ObservedOf(logs...)
+		maps.DeleteFunc(reached, func(_ string, observed uint64) bool { return observed >= epoch })
+		if len(reached) == 0 || try == observeTries {
+			return reached, nil
 		}
 		if !sleep.For(ctx, observePoll) {
-			return context.Cause(ctx)
+			return nil, context.Cause(ctx)
 		}
 	}
-	return nil
+}
+
+// drainAgain puts drained channels back into the table if an event has come while they left it, or still may, and
+// returns the other removals. An event that pauses in memory is not counted, and goes on by the current table.
+func (l *reconciler) drainAgain(ctx context.Context, removals []removal, reached map[string]uint64) (leaving []removal, _ error) {
+	for _, r := range removals {
+		// The count of a subscription would include the events that its channel goes on taking.
+		if r.sub == nil && r.state() == lifecycle.Draining && l.tally.events(r) == 0 {
+			if _, is := reached[r.channel.Log().Name]; is {
+				continue
+			}
+			if left, err := l.left(ctx, r); err != nil || left > 0 {
+				continue // the next look counts again, and reports a backend that fails
+			}
+		}
+		leaving = append(leaving, r)
+	}
+	if len(leaving) == len(removals) {
+		return leaving, nil
+	}
+	_, err := l.dispatcher.Apply(l.state.served(l.state.without(leaving...)))
+	return leaving, err
 }
 
 // deleteAll deletes removals, and returns the successful ones.

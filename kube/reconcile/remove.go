@@ -104,7 +104,7 @@ func (w *work) abandon(ctx context.Context) bool {
 // the tables.
 func (w *work) drain(ctx context.Context) (bool, error) {
 	manage := w.c.Conditions()
-	// In this order: once nothing comes in any more, the count can only fall.
+	// Before the events are counted: else one may come, and its sender end, in between.
 	fed, err := w.fed(ctx)
 	if err != nil {
 		return false, err

@@ -1,0 +1,48 @@
+package standalone
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
+)
+
+// An event that could not be stored for its step pauses in memory, where nobody counts it, and then goes on by the table
+// in which the step's channel drains.
+func TestAnEventThatIsStoredWhileItsChannelLeavesIsDelivered(t *testing.T) {
+	t.Parallel()
+	const patience = observeTries * observePoll
+	for name, storing := range map[string]time.Duration{
+		"while the removal waits for older tables": drainPoll + patience/2,
+		"just after it has stopped waiting":        drainPoll + patience + drainPoll,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.step("http://s1", unavailable)
+				channels := line(2, channel.Always)
+				channels[1].Subscriptions[0].Policy = patient
+				w.mustApply(channels...)
+				w.backend.SetPlan(faultbackend.Script(
+					faultbackend.Rule{Op: faultbackend.Publish, First: 2, Fault: faultbackend.Fault{Do: faultbackend.Fail}},
+					faultbackend.Rule{Op: faultbackend.Publish, First: 3, Fault: faultbackend.Fault{Delay: storing}},
+					faultbackend.Rule{Op: faultbackend.DeleteLog, First: 1, Fault: faultbackend.Fault{Delay: time.Second}},
+				))
+				w.publish("c0", "e")
+				synctest.Wait()
+				w.mustApply(line(1, channel.Always)...)
+				w.step("http://s1", nil)
+				after(drainTime / 2)
+				if n := w.called("http://s1"); n != 2 {
+					t.Errorf("the removed step was called %d times, want a failure and a success", n)
+				}
+				if left := w.deadlines(); len(left) > 0 || w.exists("ns/c1", "u1") {
+					t.Errorf("the channel is still there, with the removals %v", left)
+				}
+			})
+		})
+	}
+}

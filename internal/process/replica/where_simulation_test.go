@@ -419,6 +419,7 @@ func (h *history) judge(a *answer) string {
 		case n.State == adminapi.Gone && !a.dropped:
 			return "it was not dropped"
 		case n.State != adminapi.Waiting:
+		case n.Paused && at(next, n.Step) < 0 && at(h.calls[a.id], n.Step) >= 0 && h.diesLater(a): // its last attempt ended in the pause
 		case len(next) == 0 && !(h.edits && h.diesLater(a)):
 			return "it waits for nothing"
 		case h.edited.After(a.at), len(next) == 0: // nobody knew then which step would get it, if any

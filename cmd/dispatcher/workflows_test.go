@@ -108,7 +108,10 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 	for _, path := range []string{"/ship", "/bill"} {
 		await.For(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
 		i.kill()
-		i.configure(t, definition("new"))
+		// The first kill comes so soon that the run's first record may come back, and begin a copy by the definition it finds.
+		if path == "/bill" {
+			i.configure(t, definition("new"))
+		}
 		i.start(t)
 	}
 	if got, want := i.outputOf("a"), `{"by":"old","n":18446744073709551615}`; got != want {

@@ -1,6 +1,7 @@
 package natsbackend
 
 import (
+	"bytes"
 	"errors"
 	"math"
 	"slices"
@@ -117,10 +118,13 @@ func takeLease(t testing.TB, b *Backend, from, to *member) {
 		if to.order.leads() {
 			return nil
 		}
-		if from.order.leads() {
-			purgeLease(t, b, from)
+		// Only a lease of from: to may have got one just now, and would lose it to from again.
+		subject := b.names.lease(from.consumer)
+		last, err := b.catalog.stream.GetLastMsgForSubject(ctxOf(t), subject)
+		if err == nil && bytes.Equal(last.Data, from.order.lease.holder) {
+			err = b.catalog.stream.Purge(ctxOf(t), jetstream.WithPurgeSubject(subject), jetstream.WithPurgeSequence(last.Sequence+1))
 		}
-		return errors.New("the first leads still")
+		return errors.Join(err, errors.New("the first leads still"))
 	})
 	await.For(t, "the first", func() error {
 		if from.order.phase.Load() != waiting {

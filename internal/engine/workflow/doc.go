@@ -17,7 +17,7 @@
 //
 //	yaml.go, node.go        read a file, and report mistakes with their lines
 //	program.go, task.go     compile the document, and the fields that all tasks have
-//	run.go, state.go        advance, save and restore a run
+//	run.go, state.go        advance, save and restore a run; exact.go keeps the values that JSON would change
 //	control.go              do, set, switch, raise, wait, and calls of functions
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go

@@ -2,11 +2,13 @@ package workflow
 
 import (
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"maps"
 	"regexp"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // eventTask is emit; or our own "call: event" or "run: workflow", which send the event to a target and give its answer.
@@ -92,9 +94,16 @@ func (t eventTask) arguments(at *activation) (map[string]any, error) {
 	return event, nil
 }
 
-func (t eventTask) describe(e *Effect, event map[string]any) error {
-	e.Event, e.Target, e.Detached = encode(event), t.target, t.detached
-	return nil
+func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
+	contentType, _ := event["datacontenttype"].(string)
+	if text, isText := event["data"].(string); isText && contentType != "" && !IsJSON(contentType) && !utf8.ValidString(text) {
+		event = maps.Clone(event)
+		event["data_base64"] = base64.StdEncoding.EncodeToString([]byte(text))
+		delete(event, "data")
+	}
+	e.Target, e.Detached = t.target, t.detached
+	e.Event, err = encodeWhole(event, "the event")
+	return err
 }
 
 func (t eventTask) result(event map[string]any, o *Outcome) (any, error) {

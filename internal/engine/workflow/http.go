@@ -233,7 +233,9 @@ func (r *Request) setBody(data any) error {
 	r.Header["content-type"] = contentType
 	switch text, isScalar := scalarText(data); {
 	case IsJSON(contentType):
-		r.Body = encode(data)
+		var err error
+		r.Body, err = encodeWhole(data, "the body")
+		return err
 	case isScalar:
 		r.Body = []byte(text)
 	case mediaTypeOf(contentType) == formType:

@@ -87,7 +87,10 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	}
 	var fault *Error
 	if !errors.As(err, &fault) {
-		return Step{Output: encode(output.data)}
+		text, err := encodeWhole(output.data, "the output")
+		if !errors.As(err, &fault) {
+			return Step{Output: text}
+		}
 	}
 	r.state.Root.walk(func(f *frame) { // a run that goes on later has its time anew, and asks again for its answers
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {

@@ -121,9 +121,15 @@ type saved struct {
 	state
 	Values     []json.RawMessage `json:"values"`
 	Definition json.RawMessage   `json:"definition"`
+	// Kinds has the result of kindsOf for the values that need it, by their positions.
+	Kinds map[int]string `json:"kinds,omitempty"`
 }
 
-const savedFormat = 1
+// The formats of a saved run: see exact.go.
+const (
+	plainFormat   = 1
+	escapedFormat = 2
+)
 
 // MaxSaved bounds the result of Save, in bytes. JSON may need six bytes for one of a text.
 const MaxSaved = 16 * MaxData
@@ -138,11 +144,27 @@ func (v *value) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, &
 
 // Save returns the run as JSON, with its definition: a run ends by the definition with which it began.
 func (r *Run) Save() []byte {
-	s := saved{Format: savedFormat, state: r.state, Definition: json.RawMessage(r.program.Text)}
+	s := saved{Format: plainFormat, state: r.state, Definition: json.RawMessage(r.program.Text), Kinds: map[int]string{}}
+	var values []any
 	r.eachValue(func(v *value) {
-		v.number = len(s.Values)
-		s.Values = append(s.Values, encode(v.data))
+		v.number, values = len(values), append(values, v.data)
+		var lost loss
+		if lost.add(v.data); lost.content {
+			s.Format = escapedFormat
+		}
+		if lost.kinds {
+			s.Kinds[v.number] = ""
+		}
 	})
+	for i, data := range values {
+		if s.Format == escapedFormat {
+			data = escape(data)
+		}
+		if _, needed := s.Kinds[i]; needed {
+			s.Kinds[i] = kindsOf(data)
+		}
+		s.Values = append(s.Values, encode(data))
+	}
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false) // the definition must stay equal to Program.Text
@@ -157,7 +179,7 @@ func Restore(text []byte, program func(text string) (*Program, error)) (*Run, er
 	if err := json.Unmarshal(text, &s); err != nil {
 		return nil, fmt.Errorf("read stored run: %w", err)
 	}
-	if s.Format != savedFormat {
+	if s.Format != plainFormat && s.Format != escapedFormat {
 		return nil, fmt.Errorf("the run was stored in format %d, by a newer release: redrive it there", s.Format)
 	}
 	p, err := program(string(s.Definition))
@@ -169,6 +191,12 @@ func Restore(text []byte, program func(text string) (*Program, error)) (*Run, er
 		data, err := decode(text)
 		if err != nil {
 			return nil, fmt.Errorf("read stored run: %w", err)
+		}
+		if kinds := s.Kinds[i]; kinds != "" {
+			data = withKinds(data, kinds)
+		}
+		if s.Format == escapedFormat {
+			data = unescape(data)
 		}
 		e := measure(data, MaxSaved)
 		values[i] = &value{data: data, size: e.size()}

@@ -189,7 +189,7 @@ func (c *workflowCall) hide(mask *workflow.Mask) {
 	if mask.IsEmpty() {
 		return
 	}
-	c.d.workflows.compute(func() { o.Data = mask.Body(o.Data) })
+	c.d.workflows.compute(func() { mask.Answer(&o.Message) })
 	header := make(map[string]string, len(o.Header))
 	for name, value := range o.Header {
 		header[mask.Text(name)] = mask.Text(value)

@@ -21,6 +21,7 @@
 //	control.go              do, set, switch, raise, wait, and calls of functions
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go
+//	content.go              the form and the charset of a body
 //	outline.go              the paths of tasks, and the shape of a definition for people
 //	secrets.go              what a request gets only when it is sent: login.go, oauth.go; mask.go hides it in the answer
 //	newest.go               moves a faulted run to a corrected definition

@@ -3,11 +3,9 @@ package workflow
 import (
 	"encoding/base64"
 	"errors"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // Effect is something that a run needs from the world. It has a Request or an Event. Its fields do not change, and any
@@ -146,57 +144,10 @@ func (o *Outcome) refusal(highest int) error {
 	if o.Status <= highest {
 		return nil
 	}
+	text := o.UTF8()
 	return newError(standardTypes+"communication", o.Status, "Answered "+strconv.Itoa(o.Status), "%s",
-		strings.TrimSpace(string(o.Data[:min(len(o.Data), maxDetail)])))
+		strings.TrimSpace(string(text[:min(len(text), maxDetail)])))
 }
-
-// IsJSON reports whether a content type is JSON's.
-func IsJSON(contentType string) bool {
-	mediaType := mediaTypeOf(contentType)
-	return strings.HasSuffix(mediaType, "/json") || strings.HasSuffix(mediaType, "+json")
-}
-
-func mediaTypeOf(contentType string) string {
-	mediaType, _, _ := strings.Cut(contentType, ";")
-	return strings.ToLower(strings.TrimSpace(mediaType))
-}
-
-// content returns the data as expressions see it: JSON decoded, text as a string, and all else in base64. The
-// content type decides which it is, so that one server always gives the same form.
-func (m *Message) content(what string) (any, error) {
-	switch {
-	case len(m.Data) == 0:
-		return nil, nil
-	case len(m.Data) > MaxData:
-		return nil, TooLarge(what)
-	case m.ContentType == "" || IsJSON(m.ContentType):
-		data, err := decode(m.Data)
-		if err == nil {
-			return data, nil
-		}
-		if m.ContentType != "" {
-			return nil, validationError("%s is not JSON: %v", what, err)
-		}
-	}
-	switch {
-	case m.ContentType == "" && !utf8.Valid(m.Data), m.ContentType != "" && !textType.MatchString(m.ContentType):
-		return m.raw(), nil
-	case latin1.MatchString(m.ContentType):
-		text := make([]byte, 0, 2*len(m.Data))
-		for _, b := range m.Data {
-			text = utf8.AppendRune(text, rune(b))
-		}
-		return string(text), nil
-	case !utf8.Valid(m.Data):
-		return nil, validationError("%s is neither UTF-8 nor ISO 8859-1; a call takes it with output: raw", what)
-	}
-	return string(m.Data), nil
-}
-
-var (
-	textType = regexp.MustCompile(`(?i)^\s*text/|[/+-](xml|yaml|ndjson|javascript|urlencoded)\s*(;|$)|;\s*charset=`)
-	latin1   = regexp.MustCompile(`(?i);\s*charset="?(iso-8859-1|latin1)\b`)
-)
 
 func (m *Message) raw() any { return base64.StdEncoding.EncodeToString(m.Data) }
 

@@ -96,10 +96,16 @@ func (t eventTask) arguments(at *activation) (map[string]any, error) {
 
 func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
 	contentType, _ := event["datacontenttype"].(string)
-	if text, isText := event["data"].(string); isText && contentType != "" && !IsJSON(contentType) && !utf8.ValidString(text) {
-		event = maps.Clone(event)
-		event["data_base64"] = base64.StdEncoding.EncodeToString([]byte(text))
-		delete(event, "data")
+	if text, isString := event["data"].(string); isString && contentType != "" && !IsJSON(contentType) {
+		data, err := inCharset(contentType, []byte(text))
+		if err != nil {
+			return err
+		}
+		if string(data) != text || !utf8.Valid(data) {
+			event = maps.Clone(event)
+			event["data_base64"] = base64.StdEncoding.EncodeToString(data)
+			delete(event, "data")
+		}
 	}
 	e.Target, e.Detached = t.target, t.detached
 	e.Event, err = encodeWhole(event, "the event")

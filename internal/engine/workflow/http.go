@@ -225,7 +225,7 @@ func (r *Request) checkHead() error {
 	return nil
 }
 
-func (r *Request) setBody(data any) error {
+func (r *Request) setBody(data any) (err error) {
 	if data == nil {
 		return nil
 	}
@@ -233,9 +233,9 @@ func (r *Request) setBody(data any) error {
 	r.Header["content-type"] = contentType
 	switch text, isScalar := scalarText(data); {
 	case IsJSON(contentType):
-		var err error
-		r.Body, err = encodeWhole(data, "the body")
-		return err
+		if r.Body, err = encodeWhole(data, "the body"); err != nil {
+			return err
+		}
 	case isScalar:
 		r.Body = []byte(text)
 	case mediaTypeOf(contentType) == formType:
@@ -247,7 +247,8 @@ func (r *Request) setBody(data any) error {
 	default:
 		return expressionError("the body is %s, but for %.60s it must be a text", kindOf(data), contentType)
 	}
-	return nil
+	r.Body, err = inCharset(contentType, r.Body)
+	return err
 }
 
 const formType = "application/x-www-form-urlencoded"

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // Mask hides secrets in a server's answer, which may repeat the request. The zero value hides nothing.
@@ -60,11 +61,27 @@ func (m *Mask) Text(text string) string {
 	return text
 }
 
+// Answer takes the secrets out of an answer, in any charset. An answer without secrets stays as it is.
+func (m *Mask) Answer(answer *Message) {
+	if bytes.Equal(answer.UTF8(), answer.Data) {
+		answer.Data = m.Body(answer.Data)
+		return
+	}
+	answer.Data = []byte(m.Text(string(answer.Data))) // the server may repeat the bytes that it got
+	text := answer.UTF8()
+	if without := m.Body(text); !bytes.Equal(without, text) {
+		answer.ContentType, answer.Data = mediaTypeOf(answer.ContentType)+"; charset=utf-8", without
+	}
+}
+
 // Body returns the body of an answer without the secrets. JSON stays valid, and a body without secrets stays as it is.
 func (m *Mask) Body(body []byte) []byte {
 	plain := slices.ContainsFunc(m.texts, func(secret string) bool { return bytes.Contains(body, []byte(secret)) })
 	if m.IsEmpty() || !plain && !bytes.Contains(body, []byte(`\`)) { // JSON may escape any letter
 		return body
+	}
+	if !utf8.Valid(body) { // decoding would replace its letters, so that is left for a secret that nothing else finds
+		body = []byte(m.Text(string(body)))
 	}
 	data, err := decode(body)
 	if err != nil {

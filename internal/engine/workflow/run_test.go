@@ -195,23 +195,6 @@ func TestAnUnrepeatableCallIsNotMadeAgainAfterItsOutputHasFailed(t *testing.T) {
 	}
 }
 
-func TestTheContentTypeDecidesTheFormOfAnAnswer(t *testing.T) {
-	t.Parallel()
-	for _, c := range [][3]string{
-		{"text/plain; charset=ISO-8859-1", "caf\xe9", "café"},
-		{"text/plain", "caf\xe9", "neither UTF-8"},
-		{"application/soap+xml", "<é/>", "<é/>"},
-		{"image/png", "abc", "YWJj"},
-		{"", "abc", "abc"},
-		{"", "\xff", "/w=="},
-	} {
-		got, err := (&Message{ContentType: c[0], Data: []byte(c[1])}).content("it")
-		if got != c[2] && (err == nil || !strings.Contains(err.Error(), c[2])) {
-			t.Errorf("%q: got %v, %v", c, got, err)
-		}
-	}
-}
-
 // randomTasks returns a list of tasks that take and give a number.
 func randomTasks(random *rand.Rand, depth int) string {
 	var tasks []string

@@ -46,7 +46,7 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	}
 	fields := []event.Attribute{
 		{Name: "ce-specversion", Value: "1.0"},
-		{Name: "ce-id", Value: cmp.Or(strings.Trim(r.Field("Idempotency-Key"), `"`), rand.Text())},
+		{Name: "ce-id", Value: cmp.Or(idHeaderOf(r.Field("Idempotency-Key")), rand.Text())},
 		{Name: "ce-source", Value: "/" + x.channel.LogName()},
 		{Name: "ce-type", Value: PlainJSONType},
 		{Name: "content-type", Value: "application/json"},
@@ -57,4 +57,15 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 		}
 	}
 	return event.FromFields(fields, data)
+}
+
+// idEscapes keeps the characters that mean something in ce-id, and nothing in a key.
+var idEscapes = strings.NewReplacer("%", "%25", `"`, "%22")
+
+// idHeaderOf returns the ce-id whose id is an Idempotency-Key, which may have quotes around it.
+func idHeaderOf(key string) string {
+	if len(key) > 1 && key[0] == '"' && key[len(key)-1] == '"' {
+		key = key[1 : len(key)-1]
+	}
+	return idEscapes.Replace(key)
 }

@@ -28,7 +28,7 @@ type Effect struct {
 	// Event is a CloudEvent in the JSON format: for the Target with this name, or without one for the Broker.
 	Event  []byte
 	Target string
-	// Detached: the Target is a flow that is only started.
+	// Detached: the Target is a flow that is only started. The task gives its own input.
 	Detached bool
 
 	frame *frame
@@ -119,7 +119,9 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 	if err == nil {
 		data, err = e.task.result(object(f.Arguments.data), &o)
 	}
-	if err == nil {
+	if err == nil && e.Detached {
+		f.Result = f.Input
+	} else if err == nil {
 		f.Result, err = newValue(data, "the answer")
 	}
 	if fault := (*Error)(nil); errors.As(err, &fault) {

@@ -118,8 +118,6 @@ func (t eventTask) result(event map[string]any, o *Outcome) (any, error) {
 		return nil, err
 	case t.target == "":
 		return event, nil
-	case t.detached:
-		return event["data"], nil
 	case t.envelope && o.Attributes != nil:
 		return o.envelope("the answer")
 	}

@@ -194,7 +194,7 @@ func (t *task) wake(s *flow.Step, e *event.Event, whole *join.Whole) (*event.Eve
 func letterOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.Letter, error) {
 	l := workflow.Letter{For: string(p.Keys), At: p.Since}
 	if p.Role == join.LetterRole {
-		l.Event = p.Event.Source + " " + p.Event.ID
+		l.Event = workflow.EventName(p.Event.Source, p.Event.ID)
 	}
 	data, err := readData(ctx, p.Event, workflow.MaxData, memory)
 	switch {

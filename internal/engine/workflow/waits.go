@@ -3,6 +3,7 @@ package workflow
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -25,12 +26,20 @@ type Letter struct {
 	For string `json:"for"`
 	// At is when it was sent. It beats a timeout that ends later, however late the run gets it.
 	At time.Time `json:"at"`
-	// Event is the source and id of an event for a listen, "" for an answer. A run takes an event once.
+	// Event is the EventName of an event for a listen, "" for an answer. A run takes an event once.
 	Event string `json:"event,omitempty"`
 	Message
 	// Choice is set if the answer is only a choice, as by a button.
 	Choice  *string `json:"choice,omitempty"`
 	Failure *Error  `json:"failure,omitempty"`
+}
+
+// EventName returns the Event of a Letter. No two pairs of source and id have one name.
+func EventName(source, id string) string {
+	if strings.ContainsAny(source, ` "`) { // no URI has these, but nothing refuses them
+		source = strconv.Quote(source)
+	}
+	return source + " " + id
 }
 
 // keptLetter is a letter that no task has taken yet.

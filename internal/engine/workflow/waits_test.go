@@ -134,3 +134,10 @@ func TestAWaitEndsWithTheLifeOfItsRun(t *testing.T) {
 	m := startMail(t, "a: {try: [b: {listen: {to: {any: []}}}], catch: {}}", "")
 	m.after(m.step.Wake.Sub(epoch)).is("500 task /do/0/a/try/0/b: Limit exceeded: the run has lasted for 366 days")
 }
+
+func TestEventsOfOtherSourcesHaveOtherNames(t *testing.T) {
+	t.Parallel()
+	if EventName("/shop 1", "2") == EventName("/shop", "1 2") || EventName("/shop", "1 2") != "/shop 1 2" {
+		t.Errorf("got %s and %s", EventName("/shop 1", "2"), EventName("/shop", "1 2"))
+	}
+}

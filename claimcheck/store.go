@@ -10,7 +10,8 @@ import (
 
 // The errors of a Store and of the code built on it. They are wrapped: use errors.Is.
 var (
-	// ErrNotFound: there is no such object, or it is no longer there.
+	// ErrNotFound: there is no such object, or it is no longer there. Callers make final answers of it, so a
+	// store that cannot be sure says ErrUnavailable.
 	ErrNotFound = errors.New("payload not found")
 	// ErrUnavailable: the store cannot be reached, or refuses. Try again later.
 	ErrUnavailable = errors.New("payload store unavailable")
@@ -48,7 +49,8 @@ type Buffering interface {
 	PutMemory(length int64) int64
 }
 
-// Store keeps objects under names. Objects are written once and never changed.
+// Store keeps objects under names. An object is never changed, only replaced as a whole. A read or a list sees every Put
+// and Delete that had returned when it began, in any process.
 //
 // All methods may be called by many goroutines at once. They use memory that does not grow with the
 // size of an object. They do not retry for long: the caller knows how long the event can wait.
@@ -58,7 +60,9 @@ type Buffering interface {
 // ended, are handed back as they are.
 type Store interface {
 	// Put stores the content of r. The object is there, whole, when Put returns nil, and not before; if r
-	// fails, or ctx ends, nothing is left of it. An existing object of that name is replaced atomically.
+	// fails, or ctx ends, nothing is left of it. An existing object of that name is replaced atomically:
+	// it is never missing meanwhile, though a reader of the old bytes may get ErrUnavailable. If the store's last answer is
+	// lost, the whole object may be there after an error.
 	//
 	// Put looks at ctx between two reads: a read from r must end by itself.
 	Put(ctx context.Context, name string, r io.Reader) error

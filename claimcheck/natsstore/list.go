@@ -3,6 +3,7 @@ package natsstore
 import (
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"strings"
 
@@ -61,34 +62,25 @@ func (s *store) subjects(ctx context.Context, prefix string) (map[string]uint64,
 }
 
 func (s *store) entries(ctx context.Context, each func(*jetstream.ObjectInfo) error) error {
-	w, err := s.objects.Watch(ctx, jetstream.IgnoreDeletes())
-	if err != nil {
-		return fault(err)
-	}
-	defer func() { _ = w.Stop() }()
-	for {
-		select {
-		case info := <-w.Updates():
-			if info == nil {
-				return nil
-			}
-			if err := each(info); err != nil {
-				return err
-			}
-		case <-ctx.Done():
-			return context.Cause(ctx)
+	all := scan{s: s, subjects: "$O." + s.bucket + ".M.>", show: func(m *message) error {
+		var info jetstream.ObjectInfo
+		if json.Unmarshal(m.Data, &info) != nil || info.Deleted {
+			return nil
 		}
-	}
+		info.ModTime = m.Time
+		return each(&info)
+	}}
+	return all.run(ctx)
 }
 
 func (s *store) partials(ctx context.Context, orphans map[string]uint64, yield func(claimcheck.Object, error) bool) error {
 	for subject := range orphans {
-		last, err := s.lastChunk(ctx, subject)
-		if errors.Is(err, jetstream.ErrMsgNotFound) {
+		last, err := s.get(ctx, query{Last: subject})
+		if errors.Is(err, claimcheck.ErrNotFound) {
 			continue // deleted meanwhile
 		}
 		if err != nil {
-			return fault(err)
+			return err
 		}
 		o := claimcheck.Object{
 			Name:     partialPrefix + strings.TrimPrefix(subject, s.chunks("")),
@@ -99,10 +91,4 @@ func (s *store) partials(ctx context.Context, orphans map[string]uint64, yield f
 		}
 	}
 	return nil
-}
-
-func (s *store) lastChunk(ctx context.Context, subject string) (*jetstream.RawStreamMsg, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	return s.stream.GetLastMsgForSubject(ctx, subject)
 }

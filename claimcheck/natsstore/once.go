@@ -3,15 +3,9 @@ package natsstore
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
-	"time"
-
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
@@ -37,9 +31,7 @@ func (s *store) putMessage(ctx context.Context, name string, r io.Reader) error 
 }
 
 func (s *store) openMessage(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
-	m, err := lookUp(ctx, s, jetstream.ErrMsgNotFound, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
-		return s.stream.GetLastMsgForSubject(ctx, s.messageSubject(name))
-	})
+	m, err := s.get(ctx, query{Last: s.messageSubject(name)})
 	if err != nil {
 		return nil, fmt.Errorf("open %q: %w", name, err)
 	}
@@ -49,69 +41,13 @@ func (s *store) openMessage(ctx context.Context, name string, offset, length int
 	return io.NopCloser(io.NewSectionReader(bytes.NewReader(m.Data), offset, length)), nil
 }
 
-const (
-	// listBatch is how many messages a list asks for at a time, and listPause how long its reader may take for them.
-	listBatch = 1024
-	listPause = 10 * time.Minute
-)
-
-// errGap says that messages of a list have not come in time, and will not come again.
-var errGap = fmt.Errorf("%w: a part of the list was lost on its way", claimcheck.ErrUnavailable)
-
-// listMessages goes on behind a gap for as long as it gets further.
 func (s *store) listMessages(ctx context.Context, prefix string, yield func(claimcheck.Object, error) bool) error {
-	for next := uint64(1); ; {
-		from := next
-		err := s.eachMessage(ctx, from, func(seq uint64, o claimcheck.Object) bool {
-			next = seq + 1
-			return !strings.HasPrefix(o.Name, prefix) || yield(o, nil)
-		})
-		if !errors.Is(err, errGap) || next == from {
-			return err
+	all := scan{s: s, subjects: s.messageSubject("*"), sizeOnly: true, show: func(m *message) error {
+		name := strings.TrimPrefix(m.Subject, s.messageSubject(""))
+		if strings.HasPrefix(name, prefix) && !yield(claimcheck.Object{Name: name, Size: m.size, Modified: m.Time}, nil) {
+			return errStop
 		}
-	}
-}
-
-// eachMessage shows the messages from a sequence of the stream on, until show returns false: then the error is errStop.
-func (s *store) eachMessage(ctx context.Context, from uint64, show func(seq uint64, o claimcheck.Object) bool) error {
-	c, err := s.stream.CreateConsumer(ctx, jetstream.ConsumerConfig{
-		FilterSubject: s.messageSubject("*"), HeadersOnly: true, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: from,
-		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: listPause,
-	})
-	if err != nil {
-		return fault(err)
-	}
-	first := c.CachedInfo()
-	defer func() { _ = s.stream.DeleteConsumer(context.WithoutCancel(ctx), first.Name) }() // else the server does
-	for seen := uint64(0); seen < first.NumPending; {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		batch, err := c.Fetch(int(min(listBatch, first.NumPending-seen)), jetstream.FetchMaxWait(s.timeout))
-		if err != nil {
-			return fault(err)
-		}
-		var all []jetstream.Msg // so that no goroutine of the client is left if show stops
-		for m := range batch.Messages() {
-			all = append(all, m)
-		}
-		if len(all) == 0 {
-			if now, err := c.Info(ctx); err == nil && now.NumPending == 0 && now.Delivered.Consumer == seen {
-				return nil // the rest was deleted meanwhile
-			}
-			return errGap
-		}
-		for _, m := range all {
-			about, err := m.Metadata()
-			if seen++; err != nil || about.Sequence.Consumer != seen {
-				return errGap
-			}
-			size, _ := strconv.ParseInt(m.Headers().Get(nats.MsgSize), 10, 64) // the server has written it
-			name := strings.TrimPrefix(m.Subject(), s.messageSubject(""))
-			if !show(about.Sequence.Stream, claimcheck.Object{Name: name, Size: size, Modified: about.Timestamp}) {
-				return errStop
-			}
-		}
-	}
-	return nil
+		return nil
+	}}
+	return all.run(ctx)
 }

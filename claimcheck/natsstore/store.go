@@ -2,6 +2,7 @@ package natsstore
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -57,7 +58,6 @@ func (s *store) chunkSize() int {
 type store struct {
 	conn    *nats.Conn
 	js      jetstream.JetStream
-	objects jetstream.ObjectStore
 	stream  jetstream.Stream
 	bucket  string
 	timeout time.Duration
@@ -65,9 +65,8 @@ type store struct {
 	config  Config
 	seen    atomic.Int64 // when the bucket last answered, in nanoseconds
 
-	making  sync.Mutex // guards the fields below
-	created time.Time  // when the bucket was
-	missing time.Time  // since when it is
+	making  sync.Mutex // guards missing
+	missing time.Time  // since when the bucket is
 }
 
 var (
@@ -123,20 +122,16 @@ func (s *store) open(ctx context.Context, c Config) (err error) {
 	if s.js, err = jetstream.New(s.conn, jetstream.WithDefaultTimeout(s.timeout)); err != nil {
 		return err
 	}
-	s.objects, err = s.js.ObjectStore(ctx, c.Bucket)
+	_, err = s.js.ObjectStore(ctx, c.Bucket)
 	if errors.Is(err, jetstream.ErrBucketNotFound) && !c.Existing {
-		s.objects, err = s.js.CreateObjectStore(ctx, c.bucket())
-		if errors.Is(err, jetstream.ErrBucketExists) { // another process was faster
-			s.objects, err = s.js.ObjectStore(ctx, c.Bucket)
-		}
+		err = s.makeBucket(ctx)
 	}
 	if err != nil {
 		return fault(err)
 	}
-	if s.stream, err = s.js.Stream(ctx, "OBJ_"+c.Bucket); err != nil {
+	if s.stream, err = s.js.Stream(ctx, s.streamName()); err != nil {
 		return fault(err)
 	}
-	s.created = s.stream.CachedInfo().Created
 	s.seen.Store(time.Now().UnixNano())
 	return nil
 }
@@ -168,7 +163,7 @@ func (s *store) Delete(ctx context.Context, name string) error {
 	if isMessage(name) {
 		return s.purge(ctx, name, s.messageSubject(name))
 	}
-	info, err := s.info(ctx, name)
+	info, _, err := s.info(ctx, name)
 	if errors.Is(err, claimcheck.ErrNotFound) {
 		return nil
 	}
@@ -196,37 +191,28 @@ func (s *store) purge(ctx context.Context, name, subject string) error {
 	return nil
 }
 
-func (s *store) info(ctx context.Context, name string) (*jetstream.ObjectInfo, error) {
-	return lookUp(ctx, s, jetstream.ErrObjectNotFound, func(ctx context.Context) (*jetstream.ObjectInfo, error) {
-		return s.objects.GetInfo(ctx, name)
-	})
-}
-
-// lookUp asks the bucket for one thing. missing is the error of ask if that is not there.
-func lookUp[T any](ctx context.Context, s *store, missing error, ask func(context.Context) (*T, error)) (*T, error) {
-	if err := s.reachable(); err != nil {
-		return nil, err
+// info returns the entry of an object, and its sequence in the stream.
+func (s *store) info(ctx context.Context, name string) (*jetstream.ObjectInfo, uint64, error) {
+	m, err := s.get(ctx, query{Last: s.entry(name)})
+	if err != nil {
+		return nil, 0, err
 	}
-	limited, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	found, err := ask(limited)
-	switch {
-	case errors.Is(err, missing):
-		s.seen.Store(time.Now().UnixNano())
-		return nil, claimcheck.ErrNotFound
-	case err != nil && ctx.Err() != nil:
-		return nil, context.Cause(ctx)
-	case err != nil:
-		return nil, s.missed(ctx, err)
+	info := new(jetstream.ObjectInfo)
+	if err := json.Unmarshal(m.Data, info); err != nil {
+		return nil, 0, fault(jetstream.ErrBadObjectMeta)
 	}
-	s.seen.Store(time.Now().UnixNano())
-	return found, nil
+	if info.Deleted { // by the client library
+		return nil, 0, claimcheck.ErrNotFound
+	}
+	return info, m.Sequence, nil
 }
 
 func (s *store) Close() error {
 	s.js.CleanupPublisher()
 	return nil
 }
+
+func (s *store) streamName() string { return "OBJ_" + s.bucket }
 
 func (s *store) chunks(nuid string) string { return "$O." + s.bucket + ".C." + nuid }
 

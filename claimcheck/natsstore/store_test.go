@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,9 +19,14 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 func TestMain(m *testing.M) {
+	if brokertest.IsBroker() {
+		os.Exit(brokertest.Serve())
+	}
 	goleak.VerifyTestMain(m)
 }
 
@@ -67,16 +74,16 @@ func open(t *testing.T, conn *nats.Conn, c natsstore.Config) claimcheck.Store {
 	return s
 }
 
-func TestStore(t *testing.T) { testStore(t, startServer(t)) }
+func TestStore(t *testing.T) { testStore(t, startServer(t), replicated) }
 
 func TestStoreOfLargeMessages(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes as long as TestStore")
 	}
-	testStore(t, startServerWith(t, 8<<20))
+	testStore(t, startServerWith(t, 8<<20), nil)
 }
 
-func testStore(t *testing.T, srv *server.Server) {
+func testStore(t *testing.T, srv *server.Server, replicated func(*testing.T) (claimcheck.Store, func())) {
 	t.Helper()
 	conn := connect(t, srv)
 	var buckets atomic.Int64
@@ -86,6 +93,7 @@ func testStore(t *testing.T, srv *server.Server) {
 			bucket = fmt.Sprintf("claims-%d", buckets.Add(1))
 			return open(t, conn, natsstore.Config{Bucket: bucket})
 		},
+		Replicated: replicated,
 		Down: func(t *testing.T) claimcheck.Store {
 			other := startServer(t)
 			s := open(t, connect(t, other), natsstore.Config{Bucket: "claims", Timeout: time.Second})
@@ -238,5 +246,31 @@ func TestManyNamesAreListedOnceEachWhileSomeAreDeletedAndSomeGetLost(t *testing.
 	}
 	if len(listed) != names {
 		t.Errorf("%d of %d names were listed", len(listed), names)
+	}
+}
+
+// The server has stored the entry, and its answer is lost. The old chunks are no object any more, so the new ones must stay.
+func TestAPutWithoutAnAnswerLeavesAWholeObject(t *testing.T) {
+	srv := startServer(t)
+	conn := connect(t, srv)
+	s := open(t, conn, natsstore.Config{Bucket: "claims"})
+	defer s.Close()
+	if err := s.Put(t.Context(), "x", strings.NewReader("old")); err != nil {
+		t.Fatal(err)
+	}
+	// A second subscriber of the entry's subject answers with nonsense, and races the stream's answer.
+	other := connect(t, srv)
+	if _, err := other.Subscribe("$O.claims.M.>", func(m *nats.Msg) { _ = m.Respond([]byte("lost")) }); err != nil || other.Flush() != nil {
+		t.Fatal(err)
+	}
+	await.For(t, "a put that fails", func() bool { return s.Put(t.Context(), "x", strings.NewReader("new")) != nil })
+	other.Close()
+	r, err := s.Open(t.Context(), "x", 0, -1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	if got, err := io.ReadAll(r); err != nil || len(got) != 3 {
+		t.Errorf("got %q, %v", got, err)
 	}
 }

@@ -32,13 +32,12 @@ func (s *store) PutMemory(length int64) int64 {
 // It does not use that Put, which leaves a goroutine behind now and then (nats.go 1.55,
 // jetstream.resetPendingAcksOnReconnect), and the chunks of an upload whose context ends.
 func (s *store) upload(ctx context.Context, name string, r io.Reader) error {
-	former, err := s.info(ctx, name)
+	former, _, err := s.info(ctx, name)
 	if err != nil && !errors.Is(err, claimcheck.ErrNotFound) {
 		return err
 	}
 	u := s.newUploader(ctx)
 	if err := u.run(name, r); err != nil {
-		u.undo(name)
 		return err
 	}
 	if former != nil {
@@ -64,11 +63,7 @@ func (s *store) create(ctx context.Context, name string, data []byte) error {
 	}
 	u := s.newUploader(ctx)
 	u.mustBeNew, u.slots[0].buffer = true, make([]byte, min(len(data)+1, u.chunk))
-	err := u.run(name, bytes.NewReader(data))
-	if errors.Is(err, claimcheck.ErrExists) { // after any other error the entry may be there, and need its chunks
-		u.undo(name)
-	}
-	return err
+	return u.run(name, bytes.NewReader(data))
 }
 
 func (s *store) newUploader(ctx context.Context) *uploader {
@@ -98,6 +93,19 @@ type slot struct {
 }
 
 func (u *uploader) run(name string, r io.Reader) error {
+	if err := u.sendAll(r); err != nil {
+		u.undo(name)
+		return err
+	}
+	err := u.complete(name)
+	// After any other error the entry may be there, and need its chunks. If it is not, they are swept.
+	if errors.Is(err, claimcheck.ErrExists) || errors.Is(err, claimcheck.ErrFull) {
+		u.undo(name)
+	}
+	return err
+}
+
+func (u *uploader) sendAll(r io.Reader) error {
 	for more := true; more; {
 		slot := &u.slots[int(u.chunks)%len(u.slots)]
 		err := u.wait(slot)
@@ -117,7 +125,7 @@ func (u *uploader) run(name string, r io.Reader) error {
 			return err
 		}
 	}
-	return u.complete(name)
+	return context.Cause(u.ctx)
 }
 
 // undo deletes the chunks. Chunks that cannot be deleted now are listed as partial, and swept.

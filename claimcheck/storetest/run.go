@@ -14,6 +14,9 @@ type Harness struct {
 	Down func(t *testing.T) claimcheck.Store
 	// Interrupt leaves in s, a store made by Open, the leftovers of a Put of name whose process was killed.
 	Interrupt func(t *testing.T, s claimcheck.Store, name string)
+	// Replicated makes an empty store with several replicas. refill has one of them lose all its data, and returns when
+	// it has that again.
+	Replicated func(t *testing.T) (s claimcheck.Store, refill func())
 	// InMemory: the objects themselves are on the heap.
 	InMemory bool
 }
@@ -28,6 +31,8 @@ func Run(t *testing.T, h Harness) {
 		{"bytes come back as they were", bytesComeBack},
 		{"any range can be read", anyRange},
 		{"an object is replaced in one step", replaced},
+		{"an object that is being replaced is never missing", replacedWhileRead},
+		{"nothing is missing or old while a replica is refilled", refilled},
 		{"of several that create an object, one succeeds", created},
 		{"names that are notes are objects like others", onceNotes},
 		{"a missing object is ErrNotFound", missing},

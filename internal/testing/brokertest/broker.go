@@ -189,3 +189,15 @@ func (b *Broker) Empty(t testing.TB) {
 	}
 	b.start(t)
 }
+
+// Bytes returns how large the files with a stream's messages are.
+func (b *Broker) Bytes(stream string) (n int64) {
+	dir := os.DirFS(b.dir)
+	files, _ := fs.Glob(dir, "jetstream/*/streams/"+stream+"/msgs/*.blk") // the pattern is valid
+	for _, file := range files {
+		if info, err := fs.Stat(dir, file); err == nil {
+			n += info.Size()
+		}
+	}
+	return n
+}

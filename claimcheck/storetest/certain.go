@@ -1,0 +1,177 @@
+package storetest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
+
+// Callers make final answers of what a store lacks: a link is over, a name is free, a payload is lost or may be swept. So
+// a store that cannot be sure has to say ErrUnavailable.
+
+// readers is how many goroutines read beside a disturbance.
+const readers = 4
+
+// readWhile calls look again and again from several goroutines, until work has returned or look reports an error.
+func readWhile(t *testing.T, work func(), look func(round int) error) {
+	t.Helper()
+	var done atomic.Bool
+	var rounds atomic.Int64
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer done.Store(true)
+	for range readers {
+		all.Go(func() {
+			for !done.Load() {
+				if err := look(int(rounds.Add(1))); err != nil && !done.Swap(true) {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	work()
+}
+
+func replacedWhileRead(t *testing.T, h Harness) {
+	for _, c := range []struct {
+		name           string
+		size, versions int
+	}{{"note/ns/x", 100, 100}, {onceNote, 100, 100}, {"large", 2*mib + 1, 6}} {
+		t.Run(c.name, func(t *testing.T) {
+			s := h.open(t)
+			var stored atomic.Int64
+			write := func(version int) {
+				put(t, s, c.name, bytes.Repeat([]byte{byte(version)}, c.size))
+				stored.Store(int64(version))
+			}
+			write(0)
+			readWhile(t, func() {
+				for version := range c.versions {
+					write(version + 1)
+				}
+			}, func(int) error {
+				least := byte(stored.Load())
+				got, err := read(t.Context(), s, c.name, 0, -1)
+				switch {
+				case errors.Is(err, claimcheck.ErrUnavailable) && c.size > mib: // its old bytes may go while they are read
+				case err != nil:
+					return err
+				case len(got) != c.size || bytes.Count(got, got[:1]) != c.size:
+					return fmt.Errorf("got %d bytes that are no version of the object", len(got))
+				case got[0] < least:
+					return fmt.Errorf("got version %d after version %d was stored", got[0], least)
+				}
+				return nil
+			})
+		})
+	}
+}
+
+func refilled(t *testing.T, h Harness) {
+	if h.Replicated == nil {
+		t.Skip("the store has no replicas")
+	}
+	s, refill := h.Replicated(t)
+	t.Cleanup(func() { _ = s.Close() })
+	// Two payloads that are written at once lie among each other, so that a range has to be searched for.
+	large := payloadBytes(t, 1, 12*mib)
+	var both sync.WaitGroup
+	for _, name := range []string{"payload/a", "payload/b"} {
+		both.Go(func() {
+			if err := s.Put(t.Context(), name, bytes.NewReader(large)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	both.Wait()
+	var notes []string
+	for i := range 50 {
+		notes = append(notes, fmt.Sprint("note/ns/x", i), fmt.Sprint(onceNote, i))
+	}
+	for _, name := range notes {
+		put(t, s, name, []byte(name))
+	}
+	var certain atomic.Int64
+	look := func(round int) (err error) {
+		switch ctx := t.Context(); round % 8 {
+		case 0:
+			err = hasObjects(ctx, s, len(notes)+2)
+		case 1:
+			from := int64(round % 11 * mib)
+			err = hasBytes(ctx, s, "payload/b", from, large[from:from+100])
+		case 2:
+			err = readsItsWrites(ctx, s, fmt.Sprint("fresh/", round))
+		default:
+			name := notes[round%len(notes)]
+			err = hasBytes(ctx, s, name, 0, []byte(name))
+		}
+		if errors.Is(err, claimcheck.ErrUnavailable) {
+			return nil
+		}
+		certain.Add(1)
+		return err
+	}
+	readWhile(t, refill, look)
+	round, before := 0, certain.Load()
+	await.For(t, "answers after the refill", func() bool {
+		round++
+		if err := look(round); err != nil {
+			t.Fatal(err)
+		}
+		return certain.Load() >= before+16
+	})
+}
+
+func hasBytes(ctx context.Context, s claimcheck.Store, name string, from int64, want []byte) error {
+	got, err := read(ctx, s, name, from, int64(len(want)))
+	if err == nil && !bytes.Equal(got, want) {
+		err = fmt.Errorf("read %s from %d: got other bytes than were stored last", name, from)
+	}
+	return err
+}
+
+// hasObjects does not count the objects of readsItsWrites.
+func hasObjects(ctx context.Context, s claimcheck.Store, want int) error {
+	got := 0
+	for o, err := range s.List(ctx, "") {
+		if err != nil {
+			return err
+		}
+		if !o.Partial && !strings.HasPrefix(o.Name, "fresh/") {
+			got++
+		}
+	}
+	if got != want {
+		return fmt.Errorf("a list without an error has %d of %d objects", got, want)
+	}
+	return nil
+}
+
+func readsItsWrites(ctx context.Context, s claimcheck.Store, name string) error {
+	for _, text := range []string{"first", "other"} {
+		if err := s.Put(ctx, name, strings.NewReader(text)); err != nil {
+			return err
+		}
+		if err := hasBytes(ctx, s, name, 0, []byte(text)); err != nil {
+			return err
+		}
+	}
+	if err := s.Delete(ctx, name); err != nil {
+		return err
+	}
+	switch _, err := read(ctx, s, name, 0, -1); {
+	case err == nil:
+		return fmt.Errorf("%s can be read after it was deleted", name)
+	case !errors.Is(err, claimcheck.ErrNotFound):
+		return err
+	}
+	return nil
+}

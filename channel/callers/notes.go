@@ -166,10 +166,14 @@ func (s *Notes) Accept(ctx context.Context, c flow.Caller) error {
 // Accepted implements Store.
 func (s *Notes) Accepted(ctx context.Context, c flow.Caller) error {
 	_, err := s.note(ctx, c, acceptedSuffix)
-	if errors.Is(err, ErrUnknown) {
-		if _, first, _ := s.answerNote(ctx, c); first.ID != c.ID {
-			_, err = s.note(ctx, first, acceptedSuffix)
-		}
+	if !errors.Is(err, ErrUnknown) {
+		return err
+	}
+	switch _, first, failed := s.answerNote(ctx, c); {
+	case first.ID != c.ID:
+		_, err = s.note(ctx, first, acceptedSuffix)
+	case failed != nil: // c may follow another caller
+		err = failed
 	}
 	return err
 }

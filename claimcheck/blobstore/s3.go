@@ -68,7 +68,7 @@ func S3(ctx context.Context, c S3Config) (claimcheck.Store, error) {
 	}
 	return &store{
 		bucket: bucket, upload: newUploader(u, part).put, create: u.create, part: part,
-		partials: u.list, discard: u.discard, gone: noBucket,
+		partials: u.list, discard: u.discard, gone: hasCode("NoSuchBucket"), certain: hasCode("NoSuchKey"),
 		closed: transport.CloseIdleConnections,
 	}, nil
 }
@@ -146,9 +146,11 @@ func (c *S3Config) credentials(ctx context.Context) (aws.Credentials, error) {
 	return found, nil
 }
 
-func noBucket(err error) bool {
-	var e smithy.APIError
-	return errors.As(err, &e) && e.ErrorCode() == "NoSuchBucket"
+func hasCode(code string) func(error) bool {
+	return func(err error) bool {
+		var e smithy.APIError
+		return errors.As(err, &e) && e.ErrorCode() == code
+	}
 }
 
 // uploads finds unfinished multipart uploads. The server keeps their parts, and they are in no

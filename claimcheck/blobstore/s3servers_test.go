@@ -1,6 +1,7 @@
 package blobstore_test
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -11,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest/s3server"
 )
@@ -110,5 +112,33 @@ func TestAFolderOfABucket(t *testing.T) {
 	}
 	if want := strings.Join([]string{names[1], names[0], names[2], "report.txt"}, " "); strings.Join(got, " ") != want {
 		t.Errorf("the bucket has %q, want %q", got, want)
+	}
+}
+
+// imitation opens the bucket of a server that answers as handle does.
+func imitation(t *testing.T, handle http.HandlerFunc) claimcheck.Store {
+	t.Helper()
+	server := httptest.NewServer(handle)
+	t.Cleanup(server.Close)
+	file := credentialsFile(t, &s3server.Server{AccessKey: "made-up", SecretKey: "made-up"})
+	s := openS3(t, blobstore.S3Config{Bucket: "claims", Endpoint: server.URL, CredentialsFile: file})
+	t.Cleanup(func() { _ = s.Close() })
+	return s
+}
+
+// A proxy says 404 while it has no route to the server.
+func TestOnlyS3ItselfSaysThatAnObjectIsMissing(t *testing.T) {
+	for body, want := range map[string]error{
+		"<Error><Code>NoSuchKey</Code></Error>": claimcheck.ErrNotFound,
+		"404 page not found":                    claimcheck.ErrUnavailable,
+		"":                                      claimcheck.ErrUnavailable,
+	} {
+		s := imitation(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusNotFound)
+			_, _ = w.Write([]byte(body))
+		})
+		if _, err := s.Open(t.Context(), "x", 0, -1); !errors.Is(err, want) {
+			t.Errorf("for %q: got %v, want %v", body, err, want)
+		}
 	}
 }

@@ -35,6 +35,8 @@ type store struct {
 	// gone reports whether an error is of a bucket that is missing, rather than of
 	// an object in it.
 	gone func(error) bool
+	// certain reports whether the error of a read has come from the bucket's server, and not from a proxy before it.
+	certain func(error) bool
 	// closed frees the resources that closing the bucket does not.
 	closed func()
 }
@@ -137,7 +139,7 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 	}
 	r, err := s.bucket.NewRangeReader(ctx, name, offset, length, nil)
 	if err != nil {
-		if s.missing(err) {
+		if s.missing(err) && (s.certain == nil || length == 0 || s.certain(err)) { // for no bytes it is a HEAD, whose answer has no text
 			return nil, fmt.Errorf("open %q: %w", name, claimcheck.ErrNotFound)
 		}
 		return nil, storeio.Unavailable(ctx, "open", name, err)

@@ -265,3 +265,23 @@ func (u *unsynced) SyncFolder(path string) error {
 	}
 	return u.system.SyncFolder(path)
 }
+
+func TestAnObjectIsNotMissingAfterItsReplacementHasFailed(t *testing.T) {
+	t.Parallel()
+	p := &unsynced{}
+	s, err := syncedFile(t.TempDir(), p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	for _, p.broken = range []bool{false, true} {
+		if err := s.Put(t.Context(), "x", strings.NewReader("x")); (err != nil) != p.broken {
+			t.Fatalf("put: %v", err)
+		}
+	}
+	r, err := s.Open(t.Context(), "x", 0, -1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Close()
+}

@@ -87,13 +87,15 @@ func (s *writer) put(path string, src *storeio.Source) error {
 	if err != nil {
 		return err
 	}
+	_, noFormer := os.Lstat(path)
 	if err := s.disk.Rename(part, path); err != nil {
 		return errors.Join(err, s.remove(part))
 	}
-	if err := s.disk.SyncFolder(filepath.Dir(path)); err != nil {
+	err = s.disk.SyncFolder(filepath.Dir(path))
+	if err != nil && noFormer != nil { // a replaced object must not go missing
 		return errors.Join(err, s.remove(path))
 	}
-	return nil
+	return err
 }
 
 // putNew is put, but fails with fs.ErrExist if the file is there.

@@ -25,6 +25,8 @@ const (
 	sweepMost  = time.Hour
 	// openTimeout bounds the opening of a store.
 	openTimeout = 30 * time.Second
+	// tryAgain is the time after which a store that was away is tried again.
+	tryAgain = 30 * time.Second
 	// keep is how many bytes of payloads are cached in memory.
 	keep = 16 << 20
 )
@@ -70,16 +72,17 @@ type Stores struct {
 	Config
 	room *claimcheck.Checkroom
 
-	mu      sync.Mutex // held while the stores change
-	open    map[string]claimcheck.Store
-	current string     // its id
-	nats    *nats.Conn // of Dial; nil until a store needs it
+	mu         sync.Mutex // held while the stores change
+	open       map[string]claimcheck.Store
+	complained map[string]time.Time // when a former store was last logged as away, by its URL
+	current    string               // its id
+	nats       *nats.Conn           // of Dial; nil until a store needs it
 }
 
 // Open opens the store of a URL, which is written to from then on, and the former stores, as far as
 // they can be reached.
 func Open(ctx context.Context, url string, c Config) (*Stores, error) {
-	s := &Stores{Config: c, open: make(map[string]claimcheck.Store)}
+	s := &Stores{Config: c, open: make(map[string]claimcheck.Store), complained: make(map[string]time.Time)}
 	if s.Logger == nil {
 		s.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -88,7 +91,7 @@ func Open(ctx context.Context, url string, c Config) (*Stores, error) {
 	}
 	var err error
 	s.room, err = claimcheck.New(claimcheck.Config{
-		Stores: s.open, Current: s.current, Keys: c.Keys, TTL: c.TTL, Observer: c.Observer, Keep: keep,
+		Stores: s.withUnopened(s.open), Current: s.current, Keys: c.Keys, TTL: c.TTL, Observer: c.Observer, Keep: keep,
 	})
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -118,8 +121,10 @@ func (s *Stores) load(ctx context.Context, url string) (err error) {
 func (s *Stores) addFormer(ctx context.Context) (added bool) {
 	before := len(s.open)
 	for _, url := range s.Ledger.Stores() {
-		if _, err := s.add(ctx, url); err != nil && ctx.Err() == nil {
-			s.Logger.Error("a store that payloads were in cannot be opened: those that are there have to wait",
+		if _, err := s.add(ctx, url); err != nil && ctx.Err() == nil && time.Since(s.complained[url]) >= sweepMost {
+			s.complained[url] = time.Now()
+			s.Logger.Error("a store that payloads were in cannot be opened: those that are there have to wait, and so may links and names; "+
+				"if it is lost, bring it back empty",
 				"store", url, "error", err)
 		}
 	}
@@ -133,7 +138,7 @@ func (s *Stores) reopen(ctx context.Context) error {
 	if !s.addFormer(ctx) {
 		return nil
 	}
-	return s.room.Use(s.open, s.current)
+	return s.room.Use(s.withUnopened(s.open), s.current)
 }
 
 // add opens the store of a URL unless it is open, and returns its id. A former store is never
@@ -190,7 +195,7 @@ func (s *Stores) Use(ctx context.Context, url string) error {
 		return err
 	}
 	s.current = id
-	return s.room.Use(s.open, id)
+	return s.room.Use(s.withUnopened(s.open), id)
 }
 
 // Follow opens the stores that another process has decided on, by the Ledger, and closes the stores
@@ -208,7 +213,7 @@ func (s *Stores) Follow(ctx context.Context) error {
 	}
 	s.addFormer(ctx)
 	s.current = id
-	if err := s.room.Use(s.open, id); err != nil {
+	if err := s.room.Use(s.withUnopened(s.open), id); err != nil {
 		return err
 	}
 	for id := range maps.Clone(s.open) {
@@ -228,7 +233,13 @@ func (s *Stores) Follow(ctx context.Context) error {
 // Run sweeps, and closes former stores that have become empty, until ctx ends.
 func (s *Stores) Run(ctx context.Context, oldest claimcheck.Oldest) {
 	every := min(max(s.TTL/sweepShare, sweepLeast), sweepMost)
-	for sleep.For(ctx, every) {
+	for next := time.Now().Add(every); sleep.For(ctx, min(time.Until(next), tryAgain)); {
+		if err := s.reopen(ctx); err != nil && ctx.Err() == nil {
+			s.Logger.Warn("cannot use a former store; trying again", "error", err)
+		}
+		if time.Now().Before(next) {
+			continue
+		}
 		swept, err := s.room.Sweep(ctx, oldest)
 		if err != nil && ctx.Err() == nil {
 			s.Logger.Warn("payloads whose time is over could not all be deleted; trying again", "error", err)
@@ -236,12 +247,10 @@ func (s *Stores) Run(ctx context.Context, oldest claimcheck.Oldest) {
 		if swept.Payloads > 0 {
 			s.Logger.Info("deleted payloads whose time was over", "payloads", swept.Payloads, "bytes", swept.Bytes)
 		}
-		if err := s.reopen(ctx); err != nil && ctx.Err() == nil {
-			s.Logger.Warn("cannot use a former store; trying again", "error", err)
-		}
 		if err := s.forget(ctx); err != nil && ctx.Err() == nil {
 			s.Logger.Warn("cannot tell whether a former store is empty; trying again", "error", err)
 		}
+		next = time.Now().Add(every)
 	}
 }
 
@@ -292,7 +301,7 @@ func (s *Stores) empty(ctx context.Context, id string) (bool, error) {
 func (s *Stores) drop(id string) error {
 	left := maps.Clone(s.open)
 	delete(left, id)
-	if err := s.room.Use(left, s.current); err != nil {
+	if err := s.room.Use(s.withUnopened(left), s.current); err != nil {
 		return err
 	}
 	old := s.open[id]

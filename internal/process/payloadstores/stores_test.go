@@ -226,3 +226,28 @@ func TestAStoreThatOthersMayWriteToIsNotForgotten(t *testing.T) {
 	v.must(v.forget(t.Context()))
 	v.wantStores("b")
 }
+
+// The note may be the only sign that a link is open, a name taken, or a run cancelled.
+func TestNothingIsMissingWhileAFormerStoreCannotBeOpened(t *testing.T) {
+	t.Parallel()
+	v := openFolderStores(t, &book{urls: []string{"nats://claims"}}, t.TempDir(), "b")
+	_, note := v.room.Note(t.Context(), "ns", "x")
+	_, name := v.room.FirstNote(t.Context(), "ns", "x", nil, claimcheck.NoteTTL, func([]byte) bool { return true })
+	_, notices := v.room.NoticesVersion(t.Context())
+	for what, err := range map[string]error{"note": note, "name": name, "notices": notices} {
+		if !errors.Is(err, claimcheck.ErrUnavailable) {
+			t.Errorf("%s: got %v, want ErrUnavailable", what, err)
+		}
+	}
+	v.wantPayload(v.put(strings.NewReader("text")), "text")
+}
+
+// The default store of a data folder that was moved is such a one.
+func TestAFormerFolderThatIsGoneHasNoNotes(t *testing.T) {
+	t.Parallel()
+	folders := t.TempDir()
+	v := openFolderStores(t, &book{urls: []string{"file://" + filepath.Join(folders, "a")}}, folders, "b")
+	if _, err := v.room.Note(t.Context(), "ns", "x"); !errors.Is(err, claimcheck.ErrNotFound) {
+		t.Errorf("got %v, want ErrNotFound", err)
+	}
+}

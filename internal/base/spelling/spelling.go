@@ -10,16 +10,32 @@ import (
 // "" if there is none.
 func Nearest(word string, known iter.Seq[string]) (best string) {
 	nearest := 3 // edits, of which one more would be another word
+	singular, plural := strings.CutSuffix(word, "ies")
+	singular += "y"
 	for k := range known {
-		d := Edits(word, k)
-		if stem, plural := strings.CutSuffix(word, "ies"); plural {
-			d = min(d, 1+Edits(stem+"y", k))
+		d := fewEdits(word, k, nearest)
+		if plural {
+			d = min(d, 1+fewEdits(singular, k, nearest))
 		}
 		if d < min(nearest, len(word)) || d == nearest && k < best {
 			nearest, best = d, k
 		}
 	}
 	return best
+}
+
+// fewEdits is Edits if that is most or less, and else more than most. Its time is linear: words may be long, and from outside.
+func fewEdits(a, b string, most int) int {
+	for a != "" && b != "" && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	switch {
+	case a == "" || b == "":
+		return len(a) + len(b)
+	case most == 0 || max(len(a)-len(b), len(b)-len(a)) > most:
+		return most + 1
+	}
+	return 1 + min(fewEdits(a[1:], b[1:], most-1), fewEdits(a[1:], b, most-1), fewEdits(a, b[1:], most-1))
 }
 
 // Edits returns how many letters have to be added, left out or exchanged to make b of a.

@@ -83,7 +83,7 @@ func (t forTask) scopeOf(at *activation, items []any, round *frame) scope {
 func (t forTask) resumeAtOnce(at *activation, items []any) (*value, error) {
 	f := at.frame
 	if f.Outputs == nil {
-		f.Outputs = &value{data: make([]any, len(items)), size: nodeSize * (1 + len(items))}
+		f.Outputs = emptyList(len(items))
 	}
 	outputs, _ := f.Outputs.data.([]any)
 	for i := 0; ; {
@@ -102,7 +102,7 @@ func (t forTask) resumeAtOnce(at *activation, items []any) (*value, error) {
 			return nil, err
 		default:
 			outputs[round.Round], f.Children = output.data, slices.Delete(f.Children, i, i+1)
-			if f.Outputs.size += output.size - nodeSize; f.Outputs.size > MaxData {
+			if !f.Outputs.grow(output) {
 				return nil, TooLarge("the output of the loop")
 			}
 		}

@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -109,6 +110,8 @@ func (m *Message) content(what string) (any, error) {
 	if isJSON || m.ContentType == "" {
 		data, err := decode(text)
 		switch {
+		case errors.Is(err, errTooManyValues):
+			return nil, TooLarge(what)
 		case err == nil || unreadable != nil:
 			return data, unreadable
 		case isJSON:

@@ -27,6 +27,9 @@
 //	newest.go               moves a faulted run to a corrected definition
 //	waits.go, listen.go     answers that come later, and events
 //	expression.go           jq, and values with jq in them
+//	schema.go               compiles a JSON Schema; validation.go checks data against it
+//	loading.go, pattern.go  what compiling may use, and what a regular expression takes of that
+//	memory.go               the memory that data takes
 //	limits.go, jqguard.go   what a run may use, and how jq is held to that
 //
 // docs/workflows.md has the rules that we follow where the specification is unclear.

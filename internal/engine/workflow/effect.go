@@ -85,6 +85,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		if f.Arguments, err = at.keep(arguments, "the call"); err != nil {
 			return nil, err
 		}
+		at.detach(f.Arguments)
 	}
 	if f.effect == nil {
 		e := &Effect{Key: at.scope.key, Task: at.scope.task, Guarded: at.scope.guarded, Once: at.scope.once, frame: f, task: b.task}
@@ -123,6 +124,9 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 		f.Result = f.Input
 	} else if err == nil {
 		f.Result, err = newValue(data, "the answer")
+	}
+	if err == nil {
+		r.entered += f.Result.memory
 	}
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		own := *fault // it gets the task's pointer

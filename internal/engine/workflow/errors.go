@@ -53,7 +53,10 @@ func newError(errorType string, status int, title, format string, args ...any) *
 	return &Error{Type: errorType, Status: status, Title: title, Detail: shorten(fmt.Sprintf(format, args...))}
 }
 
-func shorten(text string) string { return strings.ToValidUTF8(text[:min(len(text), maxDetail)], "") }
+// shorten makes a copy, so that the long text can be freed.
+func shorten(text string) string {
+	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), maxDetail)], ""))
+}
 
 func expressionError(format string, args ...any) *Error {
 	return newError(standardTypes+"expression", 400, "Expression failed", format, args...)

@@ -71,12 +71,13 @@ func (c *compiler) template(n node) template {
 	var t template
 	switch data := n.data.(type) {
 	case string:
-		if isExpression(data) {
+		if c.spend(cost{steps: len(data) / 32}); isExpression(data) {
 			return c.expression(n)
 		}
 		if strings.HasPrefix(data, "${") && !strings.Contains(data, "}") {
 			n.problem("the expression has no closing brace; put quotes around one that has ' #' or a comma in it")
 		} else if innerExpression.MatchString(data) {
+			c.spend(cost{bytes: 128 + len(n.field)})
 			c.program.Literals = append(c.program.Literals, n.place(""))
 		}
 	case []any:
@@ -95,6 +96,7 @@ func (c *compiler) template(n node) template {
 	if n.given && !computed {
 		return literal{n.data}
 	}
+	c.spend(cost{bytes: 96 * (len(items(n.data)) + len(object(n.data)))})
 	return t
 }
 
@@ -115,7 +117,8 @@ func (c *compiler) expression(n node) *expression {
 	}
 	e := new(expression)
 	e.text, _ = unwrap(text)
-	switch err := e.compile(slices.Concat(standardVariables, c.variables)); {
+	c.at = n.place("")
+	switch err := c.compileOnce(e); {
 	case err == nil:
 		e.secrets = c.secretsOf(n, e)
 	case innerExpression.MatchString(e.text):
@@ -126,6 +129,26 @@ func (c *compiler) expression(n node) *expression {
 		n.problem("%v", err)
 	}
 	return e
+}
+
+// compileOnce lets equal expressions share their code.
+func (c *compiler) compileOnce(e *expression) error {
+	const ownBytes = 128
+	name := [2]string{e.text, strings.Join(c.variables, " ")}
+	c.spend(cost{steps: (len(name[0]) + len(name[1])) / 8, bytes: ownBytes})
+	if same := c.expressions[name]; same != nil {
+		e.code, e.variables = same.code, same.variables
+		return nil
+	}
+	if err := e.compile(slices.Concat(standardVariables, c.variables), &c.loading); err != nil {
+		return err
+	}
+	if c.expressions == nil {
+		c.expressions = map[[2]string]*expression{}
+	}
+	c.spend(cost{bytes: len(name[1])})
+	c.expressions[name] = e
+	return nil
 }
 
 func (l literal) fill(*activation, any) (any, error) { return l.data, nil }
@@ -157,6 +180,7 @@ func (e *expression) fill(at *activation, input any) (result any, err error) {
 		values[i] = at.lookUp(name)
 	}
 	results := e.code.RunWithContext(&at.meter, input, values...)
+	at.meter.machine = results
 	for n := 0; ; n++ {
 		next, more := results.Next()
 		failure, failed := next.(error)
@@ -185,7 +209,11 @@ func (at *activation) evaluate(t template, input *value) (*value, error) {
 	if err != nil {
 		return nil, err
 	}
-	return at.keep(data, "the result of an expression")
+	v, err := at.keep(data, "the result of an expression")
+	if err == nil {
+		at.detach(v)
+	}
+	return v, err
 }
 
 // holds evaluates a condition. Without one the result is otherwise. As in jq, only false and null do not hold.
@@ -194,6 +222,7 @@ func (at *activation) holds(e *expression, input *value, otherwise bool) (bool, 
 		return otherwise, nil
 	}
 	data, err := at.fill(e, input)
+	at.meter.made = 0 // nothing of it is kept
 	return data != nil && data != false, err
 }
 

@@ -26,7 +26,7 @@ var builtins = func() map[string]builtin {
 	deep, shallow := chargeCall("deep", "null", "null"), chargeCall("shallow", "null", "null")
 	all := map[string]builtin{}
 	for rule, functions := range map[builtin]string{
-		{}: `empty/0 not/0 type/0 length/0 utf8bytelength/0 select/1 has/1 in/1 path/1 first/0 first/1 last/0 last/1 nth/2 limit/2 skip/2
+		{}: `empty/0 not/0 type/0 length/0 utf8bytelength/0 select/1 has/1 in/1 first/0 first/1 last/0 last/1 nth/2 limit/2 skip/2
 			isempty/1 any/2 all/2 range/1 range/2 range/3 while/2 until/2 repeat/1 recurse/1 recurse/2 arrays/0 objects/0 iterables/0 booleans/0
 			numbers/0 strings/0 nulls/0 values/0 scalars/0 startswith/1 endswith/1 ltrimstr/1 rtrimstr/1 trimstr/1 trim/0 ltrim/0 rtrim/0
 			toboolean/0 abs/0 floor/0 ceil/0 round/0 trunc/0 fabs/0 sqrt/0 pow/2 exp/0 exp2/0 exp10/0 log/0 log2/0 log10/0 sin/0 cos/0 tan/0
@@ -56,7 +56,8 @@ var builtins = func() map[string]builtin {
 		{body: shallow + " | CALL(p0 | " + chargeCall("sortkey", "null", "null") + ")"}:  "sort_by/1 group_by/1 unique_by/1 min_by/1 max_by/1",
 		{body: deep + " | CALL(p0 | " + shallow + ")"}:                                   "walk/1",
 		{body: "CALL(p0 | " + deep + ")"}:                                                "add/1 error/1 IN/1",
-		{body: chargeCall("assign", "[path(p0)]", "null") + " | CALL(p0)"}:               "del/1 pick/1",
+		{body: chargeCall("assign", pathsOf("p0"), "null") + " | CALL(p0)"}:              "del/1 pick/1",
+		{body: "CALL(p0) | " + chargeCall("path", "null", "null")}:                       "path/1",
 		{body: "p0 as $p | " + chargeCall("assign", "[$p]", "null") + " | CALL($p; p1)"}: "setpath/2",
 		{body: nowVariable}: "now/0",
 		// Times of events and runs have fractions of a second, which jq refuses.
@@ -89,11 +90,14 @@ func nearestBuiltin(function string) string {
 	return ""
 }
 
+// patterns are the regular expressions of an expression, by their texts.
+type patterns map[string]pattern
+
 // charge is the jq function _charge(meter; cost; a; b). It returns its input.
-func charge(input any, args []any) any {
+func (ps patterns) charge(input any, args []any) any {
 	m, _ := args[0].(*meter)
 	name, _ := args[1].(string)
-	c, err := costOf(name, input, args[2], args[3])
+	c, err := ps.costOf(name, input, args[2], args[3])
 	if err == nil {
 		err = m.spend(c.steps, c.bytes)
 	}
@@ -170,7 +174,7 @@ func isContainer(data any) bool {
 }
 
 // costOf returns the cost of an operator with the operands a and b, or of a function with its input and the argument a.
-func costOf(name string, input, a, b any) (cost, error) {
+func (ps patterns) costOf(name string, input, a, b any) (cost, error) {
 	text, _ := input.(string)
 	items, _ := input.([]any)
 	switch name {
@@ -195,7 +199,10 @@ func costOf(name string, input, a, b any) (cost, error) {
 	case "strftime": // each field of the format can be padded
 		return shallow(a).times(256), nil
 	case "regexp", "regexps":
-		return matching(text, a, name == "regexps"), nil
+		written, _ := a.(string)
+		return ps[written].matching(text, name == "regexps"), nil
+	case "path":
+		return naming(items), nil
 	case "key":
 		return cost{}, checkKeys(input)
 	case "getpath":
@@ -239,7 +246,7 @@ func parsing(text string) (cost, error) {
 			return cost{}, fmt.Errorf("a number has more than %d digits", maxDigits)
 		}
 	}
-	return cost{len(text) / 4, itemBytes * len(text)}, nil
+	return cost{len(text) / 4, max(itemBytes*len(text), surveyJSON([]byte(text)).memory)}, nil
 }
 
 func splitting(input, separator any) cost {
@@ -266,14 +273,21 @@ func searching(a, b any) cost {
 }
 
 // matching is the cost of a regular expression. Finding all matches may read the rest of the text for each of them.
-func matching(text string, pattern any, all bool) cost {
-	written, _ := pattern.(string)
-	size, _ := patternSize(written)
-	c := cost{steps: (len(text)/8 + 8) * size, bytes: 2 * len(text)}
+func (p pattern) matching(text string, all bool) cost {
+	c := cost{steps: (len(text)/8 + 8) * p.size * (1 + p.groups/64), bytes: 2*len(text) + 512*(p.groups/16*16)}
 	if all {
-		c = c.plus(cost{steps: len(text) / 16 * (len(text) / 64) * (1 + size/16), bytes: 256 * len(text) * (1 + strings.Count(written, "("))})
+		c = c.plus(cost{steps: len(text) / 16 * (len(text) / 64) * (1 + p.size/16), bytes: 256 * len(text) * (1 + p.groups)})
 	}
 	return c
+}
+
+// naming is the cost of a path. No data is as deep as a long one, but path(recurse(.a)) makes ever longer ones of null.
+func naming(path []any) cost {
+	const ownSteps = 6 // of asking for this cost: an ordinary path is free
+	if len(path) <= 2*maxDepth {
+		return cost{steps: -ownSteps}
+	}
+	return shallow(path)
 }
 
 func checkKeys(keys ...any) error {

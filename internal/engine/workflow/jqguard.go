@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
-	"regexp/syntax"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,18 +33,24 @@ type guard struct {
 	variables   map[string]bool   // that it mentions
 	called      map[string]bool   // functions that are not among the builtins
 	defined     map[string]bool   // by the expression itself
+	patterns    patterns
+	loading     *loading
 	err         error
 }
 
-func (e *expression) compile(known []string) error {
+func (e *expression) compile(known []string, l *loading) error {
 	if len(e.text) > maxExpression {
 		return fmt.Errorf("an expression has %d KiB at most", maxExpression>>10)
 	}
+	l.spend(cost{steps: 100 + 4*len(e.text) + len(e.text)*len(e.text)/4096})
 	query, err := gojq.Parse(e.text)
 	if err != nil {
 		return fmt.Errorf("is not jq: %w", err)
 	}
-	g := guard{definitions: map[string]string{}, variables: map[string]bool{}, called: map[string]bool{}, defined: map[string]bool{}}
+	g := guard{
+		definitions: map[string]string{}, variables: map[string]bool{}, called: map[string]bool{}, defined: map[string]bool{},
+		patterns: patterns{}, loading: l,
+	}
 	g.walk(reflect.ValueOf(query))
 	if err := g.prepend(query); err != nil {
 		return err
@@ -55,8 +60,9 @@ func (e *expression) compile(known []string) error {
 			e.variables = append(e.variables, name)
 		}
 	}
-	e.code, err = gojq.Compile(query, gojq.WithVariables(e.variables), gojq.WithFunction("_charge", 4, 4, charge))
+	e.code, err = gojq.Compile(query, gojq.WithVariables(e.variables), gojq.WithFunction("_charge", 4, 4, g.patterns.charge))
 	if err == nil {
+		l.spend(compiling(e.code).plus(cost{bytes: 2 * len(e.text)}))
 		return nil
 	}
 	switch name, unknown := strings.CutPrefix(err.Error(), "variable not defined: "); {
@@ -199,24 +205,21 @@ func (g *guard) checkPattern(f *gojq.Func) {
 			return
 		}
 	}
-	if pattern := f.Args[0].Term.Str; pattern != nil {
-		if _, err := patternSize(pattern.Str); err != nil {
-			g.err = fmt.Errorf("%s: %w", f.Name, err)
-		}
+	written, flags := f.Args[0].Term.Str, ""
+	if written == nil {
+		return
 	}
-}
-
-// patternSize returns how many instructions a regular expression has.
-func patternSize(pattern string) (int, error) {
-	parsed, err := syntax.Parse(pattern, syntax.Perl)
+	if len(constants) > 1 && constants[1].Term.Str != nil && strings.Contains(constants[1].Term.Str.Str, "i") {
+		flags = "(?i)"
+	}
+	p, err := g.loading.pattern(flags, written.Str)
 	if err != nil {
-		return 0, err
+		g.err = fmt.Errorf("%s: %w", f.Name, err)
+		return
 	}
-	compiled, err := syntax.Compile(parsed.Simplify())
-	if err != nil {
-		return 0, err
-	}
-	return len(compiled.Inst), nil
+	// gojq compiles it twice, when it is first used.
+	g.loading.spend(cost{steps: parsingPattern(flags+written.Str).steps + p.size, bytes: p.memory}.times(2))
+	written.Str, g.patterns[p.runnable] = p.runnable, p
 }
 
 // format notes the function that gojq calls for @name, or for \( ) without a format.
@@ -273,9 +276,9 @@ func (g *guard) operator(q *gojq.Query) {
 	case "+", "-", "*", "/", "%", "==", "!=", "<", "<=", ">", ">=":
 		body = "r as $r | l as $l | " + arithmetic(symbol)
 	case "=", "|=", "//=":
-		body = chargeCall("assign", "[path(l)]", "null") + " | l " + symbol + " r"
+		body = chargeCall("assign", pathsOf("l"), "null") + " | l " + symbol + " r"
 	case "+=", "-=", "*=", "/=", "%=":
-		body = "r as $r | " + chargeCall("assign", "[path(l)]", "null") + " | l |= (. as $l | " + arithmetic(symbol[:1]) + ")"
+		body = "r as $r | " + chargeCall("assign", pathsOf("l"), "null") + " | l |= (. as $l | " + arithmetic(symbol[:1]) + ")"
 	default:
 		return
 	}
@@ -290,6 +293,11 @@ func call(name string, args ...*gojq.Query) *gojq.Query {
 
 func chargeCall(cost, a, b string) string {
 	return "_charge(" + meterVariable + `; "` + cost + `"; ` + a + "; " + b + ")"
+}
+
+// pathsOf returns jq for the list of the paths of f.
+func pathsOf(f string) string {
+	return "[path(" + f + ") | " + chargeCall("path", "null", "null") + "]"
 }
 
 func signature(name string, arity int) string { return name + "/" + strconv.Itoa(arity) }

@@ -3,6 +3,8 @@ package workflow
 import (
 	"context"
 	"time"
+
+	"github.com/itchyny/gojq"
 )
 
 // Limits of a definition and of a run.
@@ -35,6 +37,11 @@ const (
 	// longestInterval at most, so that a process that was not scheduled for a while faults no run.
 	clockSteps      = 16
 	longestInterval = 25 * time.Millisecond
+
+	// An expression's first unwatchedSteps cannot fill much memory with variables.
+	unwatchedSteps = 256
+	// stepBytes is about what an instruction allocates that builds a list or an object.
+	stepBytes = 64
 )
 
 // meter counts the work of one Advance. It is also the context of jq, which asks Done before each instruction.
@@ -49,6 +56,8 @@ type meter struct {
 	read      time.Time
 	took      time.Duration
 	exceeded  *Error
+	machine   gojq.Iter // that runs the expression
+	made      int       // bytes that expressions may have allocated since a result was kept
 }
 
 // spend counts work that is about to be done. Once a limit is exceeded, it returns that error for good.
@@ -58,6 +67,9 @@ func (m *meter) spend(steps, bytes int) error {
 		now := m.clock()
 		m.took += min(now.Sub(m.read), longestInterval)
 		m.read, m.readAt = now, m.steps
+		if m.machine != nil && m.steps-(m.stepLimit-expressionSteps) > unwatchedSteps && variablesOf(m.machine) > expressionBytes {
+			m.bytes += expressionBytes + 1
+		}
 	}
 	switch {
 	case m.exceeded != nil:
@@ -76,7 +88,11 @@ func (m *meter) spend(steps, bytes int) error {
 }
 
 func (m *meter) beginExpression() { m.stepLimit, m.bytes = m.steps+expressionSteps, 0 }
-func (m *meter) endExpression()   { m.stepLimit, m.bytes = 0, 0 }
+
+func (m *meter) endExpression() {
+	m.made += m.bytes + stepBytes*(m.steps-(m.stepLimit-expressionSteps))
+	m.stepLimit, m.bytes, m.machine = 0, 0, nil
+}
 
 var closed = func() chan struct{} {
 	c := make(chan struct{})

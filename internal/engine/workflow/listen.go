@@ -23,6 +23,7 @@ type Filter struct {
 
 	conditions map[string]*expression // by attribute, or for the data
 	from       []*expression
+	memory     int
 }
 
 // CompileFilter makes the Filter again that has this Text.
@@ -32,12 +33,16 @@ func CompileFilter(text string) (*Filter, error) {
 		return nil, fmt.Errorf("read filter: %w", err)
 	}
 	c := &compiler{program: new(Program), misspelt: map[string]bool{}}
-	f := c.filter(node{c: c, data: data, given: true})
-	if len(c.problems) > 0 {
+	var f *Filter
+	if c.guarded(func() { f = c.filter(node{c: c, data: data, given: true}) }); len(c.problems) > 0 {
 		return nil, c.problems
 	}
+	f.memory = 4*len(text) + c.spent.bytes
 	return f, nil
 }
+
+// Memory returns about how many bytes a result of CompileFilter takes.
+func (f *Filter) Memory() int { return f.memory }
 
 func (c *compiler) filter(n node) *Filter {
 	f := &Filter{Attributes: map[string]string{}, conditions: map[string]*expression{}}
@@ -208,6 +213,11 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		if err != nil {
 			return nil, err
 		}
+		taken, err := newValue(event, "the event")
+		if err != nil {
+			return nil, err
+		}
+		at.entered += taken.memory
 		slot := 0
 		if t.all {
 			slot = slices.Index(names, any(l.For))
@@ -216,7 +226,9 @@ func (t listenTask) resume(at *activation) (*value, error) {
 			clear(names)
 		}
 		events[slot] = event
-		f.Outputs.size += len(l.Data)
+		if !f.Outputs.grow(taken) {
+			return nil, TooLarge("the data of the events")
+		}
 	}
 }
 
@@ -233,10 +245,10 @@ func (t listenTask) begin(at *activation) error {
 		}
 		names[i] = waitName(f, values)
 	}
-	events := make([]any, 1)
+	events := 1
 	if t.all {
-		events = make([]any, len(names))
+		events = len(names)
 	}
-	at.frame.Items, at.frame.Outputs = &value{data: names, size: 2 * nodeSize * len(names)}, &value{data: events, size: nodeSize}
+	at.frame.Items, at.frame.Outputs = &value{data: names, size: 2 * nodeSize * len(names)}, emptyList(events)
 	return nil
 }

@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -34,6 +35,14 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
+// distinct sorts the problems, and drops repeated ones: an entry of "use" is compiled wherever it is used.
+func (ps Problems) distinct() Problems {
+	slices.SortFunc(ps, func(a, b Problem) int {
+		return cmp.Or(a.Line-b.Line, strings.Compare(a.Field, b.Field), strings.Compare(a.Message, b.Message))
+	})
+	return slices.Compact(ps)
+}
+
 // node is a place in a definition. Its methods report what is wrong there, and then return zero values, so that one pass finds
 // all mistakes. They report nothing about a field that is left out.
 type node struct {
@@ -47,6 +56,14 @@ type node struct {
 
 func (n node) problem(format string, args ...any) {
 	n.c.problems = append(n.c.problems, Problem{Line: n.line, Field: n.field, Message: fmt.Sprintf(format, args...)})
+	if len(n.c.problems) < maxProblems {
+		return
+	}
+	if n.c.problems = n.c.problems.distinct(); len(n.c.problems) >= maxProblems {
+		n.c.at = n.place("")
+		panic(abandoned{"there are too many mistakes; the rest was not checked"})
+	}
+	n.c.spend(cost{steps: 100 * maxProblems})
 }
 
 // refuse reports a field, if it is given, that is valid in the language and that we do not run.
@@ -61,6 +78,10 @@ func (n node) child(data any, given bool, field, segment string) node {
 	if line, known := n.c.lines[field]; known {
 		child.line = line
 	}
+	if given {
+		n.c.at = child.place("")
+	}
+	n.c.spend(cost{steps: 4 + len(field)/64})
 	return child
 }
 
@@ -145,7 +166,7 @@ func (n node) items() []node {
 
 // namedItems reads a list whose items each have one field: the item's name.
 func (n node) namedItems() (names []string, items []node) {
-	all := n.items()
+	all, used := n.items(), map[string]bool{}
 	if _, isList := n.data.([]any); isList && len(all) == 0 {
 		n.problem("is empty")
 	}
@@ -156,9 +177,10 @@ func (n node) namedItems() (names []string, items []node) {
 			continue
 		}
 		for name, member := range item.members() {
-			if slices.Contains(names, name) {
+			if used[name] {
 				member.problem("the name is used twice in this list")
 			}
+			used[name] = true
 			names, items = append(names, name), append(items, member)
 		}
 	}

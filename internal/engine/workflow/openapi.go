@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"net/url"
 	"slices"
@@ -57,23 +58,40 @@ func (t openAPICall) result(_ map[string]any, o *Outcome) (any, error) { return 
 
 // Document is an OpenAPI document of version 2.0 or 3. It does not change.
 type Document struct {
-	root map[string]any
-	from *url.URL
+	root   map[string]any
+	from   *url.URL
+	memory int
 }
+
+// maxDocumentNodes bounds a document in YAML before it is parsed. One of MaxData bytes has about half as many.
+const maxDocumentNodes = 700_000
+
+// MemoryToParse returns about how many bytes ParseDocument needs for a text.
+func MemoryToParse(text []byte) int {
+	return MemoryOf(text) + yamlNodeBytes*min(yamlNodes(text), maxDocumentNodes)
+}
+
+// Memory returns about how many bytes the Document takes.
+func (d *Document) Memory() int { return d.memory }
 
 // ParseDocument reads a document in JSON or YAML that was fetched from a URL. The error is an *Error.
 func ParseDocument(text []byte, from *url.URL) (*Document, error) {
+	const what = "the OpenAPI document"
+	y := yamlReader{room: MaxData, anchored: map[*yaml.Node]any{}}
 	data, err := decode(text)
-	if err != nil {
-		var parsed yaml.Node
-		if yaml.Unmarshal(text, &parsed) == nil {
-			data = (&yamlReader{room: MaxData}).read(&parsed, "", 0)
+	if errors.Is(err, errTooManyValues) || err != nil && yamlNodes(text) > maxDocumentNodes {
+		return nil, TooLarge(what)
+	}
+	if parsed := new(yaml.Node); err != nil && yaml.Unmarshal(text, parsed) == nil {
+		if data = y.read(parsed, "", 0); y.room < 0 {
+			return nil, LimitError("%s is larger than %d MiB, or nested more than %d deep", what, MaxData>>20, maxDepth)
 		}
 	}
-	if _, err := newValue(data, "the OpenAPI document"); err != nil {
+	whole, err := newValue(data, what)
+	if err != nil {
 		return nil, err
 	}
-	d := &Document{object(data), from}
+	d := &Document{root: object(data), from: from, memory: cmp.Or(y.memory, whole.memory)}
 	if d.root["paths"] == nil {
 		return nil, ConfigurationError("%s%s is not an OpenAPI document", from.Host, from.Path)
 	}
@@ -88,8 +106,17 @@ func (d *Document) resolve(data any) map[string]any {
 	return object(data)
 }
 
+// Limits of an operation. By references, a short document can have one long part any number of times.
+const (
+	maxParameters = 4096
+	maxName       = 1024 // bytes
+)
+
 // Request returns the request for an operation. The error is an *Error.
 func (d *Document) Request(o *Operation) (*Request, error) {
+	if len(o.id) > maxName {
+		return nil, LimitError("the operationId is longer than %d bytes", maxName)
+	}
 	var known []string
 	for path, data := range object(d.root["paths"]) {
 		item := d.resolve(data)
@@ -97,7 +124,7 @@ func (d *Document) Request(o *Operation) (*Request, error) {
 			operation := object(item[strings.ToLower(method)])
 			if id, _ := operation["operationId"].(string); id != "" && id == o.id {
 				return d.request(o, method, path, item, operation)
-			} else if id != "" && len(id) < 128 {
+			} else if id != "" && len(id) < 128 && len(known) < maxParameters {
 				known = append(known, id)
 			}
 		}
@@ -109,19 +136,31 @@ func (d *Document) Request(o *Operation) (*Request, error) {
 func (d *Document) request(o *Operation, method, path string, item, operation map[string]any) (*Request, error) {
 	rest := maps.Clone(o.parameters)
 	places := map[string]map[string]any{"path": {}, "query": {}, "header": {}, "body": {}, "formData": {}}
-	for _, declared := range slices.Concat(items(operation["parameters"]), items(item["parameters"])) {
+	parameters := slices.Concat(items(operation["parameters"]), items(item["parameters"]))
+	if len(parameters) > maxParameters || len(path) > maxRequestHead {
+		return nil, LimitError("the operation %s has more than %d parameters, or a path of more than %d KiB", o.id, maxParameters, maxRequestHead>>10)
+	}
+	for _, declared := range parameters {
 		parameter := d.resolve(declared)
 		name, _ := parameter["name"].(string)
 		in, _ := parameter["in"].(string)
+		if len(name)+len(in) > maxName {
+			return nil, LimitError("the operation %s has a parameter whose name is longer than %d bytes", o.id, maxName)
+		}
 		switch data := o.parameters[name]; {
 		case data == nil && parameter["required"] == true:
 			return nil, validationError("the operation %s needs the parameter %s", o.id, name)
 		case data != nil && places[in] == nil:
 			return nil, ConfigurationError("the parameter %s is in %q, which is not supported", name, in)
 		case data != nil:
-			places[in][name] = d.serialized(parameter, data)
+			places[in][name] = parameter
 		}
 		delete(rest, name)
+	}
+	for _, place := range places {
+		for name, parameter := range place {
+			place[name] = d.serialized(object(parameter), o.parameters[name])
+		}
 	}
 	var body any
 	for _, data := range places["body"] {

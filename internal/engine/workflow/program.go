@@ -1,9 +1,7 @@
 package workflow
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -33,6 +31,23 @@ type Program struct {
 	root       *task
 	tasks      []*task // all, as they are written
 	definition any
+	memory     int
+}
+
+// taskBytes is the memory of a compiled task, without its expressions and schemas.
+const taskBytes = 1 << 10
+
+// Memory returns about how many bytes the Program takes.
+func (p *Program) Memory() int { return p.memory }
+
+// Description returns the exported fields of p alone, for those who keep them and start no run.
+func (p *Program) Description() *Program {
+	d := *p
+	d.root, d.tasks, d.definition, d.Filters = nil, nil, nil, nil
+	for _, f := range p.Filters {
+		d.Filters = append(d.Filters, &Filter{Text: f.Text, Attributes: f.Attributes})
+	}
+	return &d
 }
 
 // Place is a field of a definition that refers to something outside of it.
@@ -45,12 +60,15 @@ func (n node) place(name string) Place { return Place{Line: n.line, Field: n.fie
 
 // compiler is the state of one compilation.
 type compiler struct {
+	loading
+	at       Place // that was last looked at
 	program  *Program
 	root     node
 	lines    map[string]int
 	problems Problems
 	misspelt map[string]bool // fields that are missing because of a typo that is reported
 
+	expressions   map[[2]string]*expression // by text and known variables
 	functions     map[string]*function
 	variables     []string // of the loops and catches around the task at hand
 	inCredentials bool     // $secrets is allowed
@@ -60,6 +78,9 @@ type compiler struct {
 
 // Parse compiles a file with one document in YAML or JSON. The error is of type Problems.
 func Parse(text []byte) (*Program, error) {
+	if err := CheckLength(text); err != nil {
+		return nil, Problems{{Message: err.Error()}}
+	}
 	var document yaml.Node
 	if err := yaml.Unmarshal(text, &document); err != nil {
 		return nil, Problems{{Message: err.Error()}}
@@ -92,18 +113,17 @@ func compile(definition any, lines map[string]int) (*Program, error) {
 	c.root = node{c: c, data: definition, given: true, line: lines[""]}
 	if len(p.Text) > MaxDefinition {
 		c.root.problem("is larger than %d KiB", MaxDefinition>>10)
-	} else if _, err := newValue(definition, "it"); err != nil {
+	} else if whole, err := newValue(definition, "it"); err != nil {
 		c.root.problem("%v", err)
 	} else {
-		c.workflow(c.root)
+		c.spent.bytes = len(p.Text) + whole.memory
+		c.guarded(func() { c.workflow(c.root) })
 	}
 	if len(c.problems) == 0 {
+		p.memory = c.spent.bytes + taskBytes*len(p.tasks)
 		return p, nil
 	}
-	slices.SortFunc(c.problems, func(a, b Problem) int {
-		return cmp.Or(a.Line-b.Line, strings.Compare(a.Field, b.Field), strings.Compare(a.Message, b.Message))
-	})
-	return nil, slices.Compact(c.problems) // an entry of "use" is compiled wherever it is used
+	return nil, c.problems.distinct()
 }
 
 func (c *compiler) workflow(n node) {

@@ -19,6 +19,7 @@ type Run struct {
 	program *Program
 	state   state
 	visits  int // walks over the values
+	entered int // bytes of data that the run has read or made, and that its values may still hold: see tidy
 
 	// These are for one Advance.
 	now     time.Time
@@ -63,7 +64,7 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Run{program: p, state: state{ID: id, Context: &value{data: map[string]any{}}, Root: &frame{Raw: raw}}}, nil
+	return &Run{program: p, entered: raw.memory, state: state{ID: id, Context: &value{data: map[string]any{}}, Root: &frame{Raw: raw}}}, nil
 }
 
 // Advance runs tasks until the run has ended, or all its branches wait. clock tells the time.
@@ -82,6 +83,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	r.dropLetters()
 	if errors.Is(err, errWaiting) {
 		if err = r.checkSize(); err == nil {
+			r.tidy()
 			return r.step
 		}
 	}

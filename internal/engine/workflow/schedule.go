@@ -70,7 +70,7 @@ func (c *compiler) cron(n node) cron.Schedule {
 	case err != nil && strings.Contains(err.Error(), "bad location"):
 		n.problem("want a known time zone, such as TZ=Europe/Rome, got %.40s", fields[0])
 	case err != nil:
-		n.problem("want five fields, such as '0 3 * * *': %v", err)
+		n.problem("want five fields, such as '0 3 * * *': %s", shorten(err.Error()))
 	case strings.Contains(spec, "@every"):
 		n.problem("use schedule.every")
 	case s.Next(time.Unix(0, 0)).IsZero():

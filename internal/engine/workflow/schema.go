@@ -1,27 +1,23 @@
 package workflow
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
+	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 )
-
-// schema is a compiled JSON Schema.
-type schema struct {
-	*jsonschema.Schema
-	// weight is how many subschemas may apply to one part of the data. A validation cannot be interrupted, so its cost
-	// has to be known before.
-	weight int
-}
 
 // maxSubschemas bounds a schema with its references written out.
 const maxSubschemas = 10_000
 
-func (c *compiler) schema(n node) *schema {
+func (c *compiler) schema(n node) *jsonschema.Schema {
 	n.only("format", "document", "resource")
 	if format := n.get("format"); !strings.HasPrefix(format.text()+":", "json:") {
 		format.refuse("write a JSON Schema")
@@ -34,81 +30,189 @@ func (c *compiler) schema(n node) *schema {
 	if !document.given {
 		return nil
 	}
-	s, err := compileSchema(document.data)
+	c.at = document.place("")
+	s, err := c.compileSchema(document.data)
 	if err != nil {
 		document.problem("%s", lastCause(err))
 	}
 	return s
 }
 
-func compileSchema(document any) (*schema, error) {
-	w := weigher{root: document}
-	weight := w.weigh(document, 0)
-	if w.err != nil {
-		return nil, w.err
+func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
+	references := referenceCheck{root: document}
+	references.walk(document, 0)
+	l.spend(cost{steps: references.visited})
+	if references.err != nil {
+		return nil, references.err
 	}
+	var size schemaSize
+	if size.add(document, "", "", 0); size.strays > 0 { // a reference can make a subschema of any value
+		size = schemaSize{all: true}
+		size.add(document, "", "", 0)
+	}
+	if size.parts > maxSchemaParts {
+		return nil, errors.New("the schema is too large")
+	}
+	l.spend(size.cost())
+
 	const name = "urn:schema"
+	patterns := l
+	defer func() { patterns = nil }() // a compiled schema may keep the function below, and is not to keep the compiler alive
 	compiler := jsonschema.NewCompiler()
 	compiler.UseLoader(jsonschema.SchemeURLLoader{}) // it loads nothing
+	compiler.UseRegexpEngine(func(text string) (jsonschema.Regexp, error) { return patterns.compilePattern(text) })
 	if err := compiler.AddResource(name, document); err != nil {
 		return nil, err
 	}
-	compiled, err := compiler.Compile(name)
-	return &schema{compiled, weight}, err
+	return compiler.Compile(name)
 }
 
-// lastCause returns the last line of an error of jsonschema, which is the most specific one.
+// compilePattern compiles each regular expression of a definition's schemas once.
+func (l *loading) compilePattern(text string) (jsonschema.Regexp, error) {
+	if known := l.patterns[text]; known != nil {
+		return known, nil
+	}
+	p, err := l.pattern("", text)
+	if err != nil {
+		return nil, err
+	}
+	l.spend(cost{steps: parsingPattern(text).steps + p.size, bytes: p.memory})
+	compiled, err := regexp.Compile(p.runnable)
+	if err != nil {
+		return nil, err
+	}
+	if l.patterns == nil {
+		l.patterns = map[string]*compiledPattern{}
+	}
+	l.patterns[text] = &compiledPattern{compiled, text, p.size}
+	return l.patterns[text], nil
+}
+
+// lastCause returns the most specific part of an error of the library, without making the text of all the others.
 func lastCause(err error) string {
-	text := err.Error()
-	return shorten(strings.TrimLeft(text[strings.LastIndexByte(text, '\n')+1:], " -"))
+	var invalid *jsonschema.SchemaValidationError
+	var cause *jsonschema.ValidationError
+	if errors.As(err, &invalid) && errors.As(invalid.Err, &cause) {
+		for len(cause.Causes) > 0 {
+			cause = cause.Causes[len(cause.Causes)-1]
+		}
+		if format, is := cause.ErrorKind.(*kind.Format); is {
+			format.Got = clip(fmt.Sprint(format.Got))
+		}
+		err = cause
+	}
+	return shorten(err.Error())
 }
 
-type weigher struct {
+// maxSchemaParts bounds the values in a schema that could be subschemas. The library checks each, and keeps several errors
+// for each wrong one.
+const maxSchemaParts = 2 * maxSubschemas
+
+// schemaSize measures what the library does to compile a schema, which cannot be interrupted.
+type schemaSize struct {
+	all bool // enums and examples count as parts too
+
+	parts      int // values that are not within an enum or an example
+	subschemas int
+	paths      int // bytes in the paths of the subschemas
+	strays     int // references to a place that is not known as a subschema: each makes the library copy its tables
+	steps      int // for numbers, and to see that the items of lists are unique
+	bytes      int // for numbers
+}
+
+// add measures data, which is under keyword, and that under parent. It returns the steps of comparing data with something.
+func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing int) {
+	s.parts++
+	switch v := data.(type) {
+	case json.Number: // it is made a fraction for each comparison
+		digits := len(v) + abs(decimalOf(v).exponent)
+		s.steps, s.bytes = s.steps+digits, s.bytes+digits
+		return 10 + digits/4
+	case string:
+		if keyword == "$ref" && !usualReference.MatchString(v) {
+			s.strays++
+		}
+		return len(v) / 1024
+	case bool:
+		s.subschemas, s.paths = s.subschemas+1, s.paths+path
+	case map[string]any:
+		s.subschemas, s.paths = s.subschemas+1, s.paths+path
+		for name, member := range v {
+			comparing += 1 + s.add(member, name, keyword, path+1+len(name))
+		}
+	case []any:
+		before, containers := *s, 0
+		for _, item := range v {
+			if comparing += 1 + s.add(item, "", keyword, path+4); isContainer(item) {
+				containers++
+			}
+		}
+		// The library compares all pairs of a short list. In a long one it goes by hashes, which containers can share.
+		const short = 20
+		if len(v) <= short {
+			containers = len(v)
+		}
+		isName := parent == "dependencies" || parent == "dependentRequired"
+		if isName || !slices.Contains(schemaLists, keyword) {
+			s.steps += (1 + containers/2) * comparing
+		}
+		if (keyword == "enum" || keyword == "examples") && !isName && !s.all {
+			s.parts, s.subschemas, s.paths = before.parts, before.subschemas, before.paths
+		}
+	}
+	return comparing
+}
+
+var (
+	schemaLists    = []string{"allOf", "anyOf", "oneOf", "prefixItems", "items", "examples"}
+	usualReference = regexp.MustCompile(`^#/(\$defs|definitions)/[^/%]*$`)
+)
+
+func abs(n int) int { return max(n, -n) }
+
+// cost has squares, as the library searches a list for each subschema.
+func (s *schemaSize) cost() cost {
+	return cost{
+		steps: s.steps + 100*s.subschemas + s.paths + s.subschemas*s.subschemas/16 + s.strays*s.subschemas,
+		bytes: s.bytes + 1024*s.subschemas + 4*s.paths,
+	}
+}
+
+// referenceCheck refuses references that lead out of a schema or in a circle.
+type referenceCheck struct {
 	root    any
 	visited int
 	err     error
 }
 
-func (w *weigher) weigh(data any, depth int) (weight int) {
-	if w.visited++; w.visited > maxSubschemas || depth > maxDepth {
-		w.err = errors.New("the schema is too large, or refers to itself")
+func (r *referenceCheck) walk(data any, depth int) {
+	if r.visited++; r.visited > maxSubschemas || depth > maxDepth {
+		r.err = errors.New("the schema is too large, or refers to itself")
 	}
-	if w.err != nil {
-		return 0
+	if r.err != nil {
+		return
 	}
-	items, _ := data.([]any)
-	for _, item := range items {
-		weight += w.weigh(item, depth+1)
+	for _, item := range items(data) {
+		r.walk(item, depth+1)
 	}
-	keywords, isObject := data.(map[string]any)
-	for keyword, argument := range keywords {
-		text, isText := argument.(string)
-		switch properties, _ := argument.(map[string]any); {
-		case keyword == "$defs" || keyword == "definitions":
-		case keyword == "properties": // one of them applies to each member
-			most := 0
-			for _, property := range properties {
-				most = max(most, w.weigh(property, depth+1))
+	for keyword, argument := range object(data) {
+		switch text, isText := argument.(string); {
+		case r.err != nil:
+			return
+		case keyword == "$defs" || keyword == "definitions" || keyword == "enum" || isText && keyword == "pattern":
+		case keyword == "properties":
+			for _, property := range object(argument) {
+				r.walk(property, depth+1)
 			}
-			weight += most
 		case isText && keyword == "$ref" && strings.HasPrefix(text+"/", "#/"):
-			weight += w.weigh(follow(w.root, text), depth+1)
+			r.visited += len(text) / 1024
+			r.walk(follow(r.root, text), depth+1)
 		case isText && (keyword == "$ref" || keyword == "$dynamicRef" || keyword == "$recursiveRef" || keyword == "$id" && depth > 0):
-			w.err = fmt.Errorf("%s %.60q is not supported: refer within the schema, as in #/$defs/name", keyword, text)
-		case isText && keyword == "pattern":
-			size, _ := patternSize(text)
-			weight += size / 4
-		case keyword == "enum":
-			e := measure(argument, MaxData)
-			weight += e.nodes / 16
+			r.err = fmt.Errorf("%s %.60q is not supported: refer within the schema, as in #/$defs/name", keyword, text)
 		default:
-			weight += w.weigh(argument, depth+1)
+			r.walk(argument, depth+1)
 		}
 	}
-	if isObject {
-		weight++
-	}
-	return weight
 }
 
 var pointerUnescapes = strings.NewReplacer("~1", "/", "~0", "~")
@@ -118,7 +222,8 @@ func follow(document any, reference string) any {
 	if unescaped, err := url.PathUnescape(reference); err == nil {
 		reference = unescaped
 	}
-	for _, segment := range strings.Split(reference, "/")[1:] {
+	segments := strings.SplitN(reference, "/", maxDepth+3)[1:] // no document is deeper
+	for _, segment := range segments {
 		items, _ := document.([]any)
 		members, _ := document.(map[string]any)
 		document = members[pointerUnescapes.Replace(segment)]
@@ -127,19 +232,4 @@ func follow(document any, reference string) any {
 		}
 	}
 	return document
-}
-
-// validate checks a value against s, which may be nil. what names the value.
-func (at *activation) validate(s *schema, v *value, what string) error {
-	if s == nil {
-		return nil
-	}
-	if err := at.meter.spend(s.weight*(1+v.size/nodeSize), 0); err != nil {
-		return err
-	}
-	data, _ := decode(encode(v.data)) // jsonschema does not know all of jq's kinds of numbers
-	if err := s.Validate(data); err != nil {
-		return validationError("the %s does not match its schema: %s", what, lastCause(err))
-	}
-	return nil
 }

@@ -199,8 +199,10 @@ func Restore(text []byte, program func(text string) (*Program, error)) (*Run, er
 			data = unescape(data)
 		}
 		e := measure(data, MaxSaved)
-		values[i] = &value{data: data, size: e.size()}
+		values[i] = &value{data: data, size: e.size(), memory: e.memory}
 	}
 	s.eachReference(func(field **value) { *field = values[(*field).number] })
-	return &Run{program: p, state: s.state}, nil
+	r := &Run{program: p, state: s.state}
+	r.entered = r.valueMemory()
+	return r, nil
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/santhosh-tekuri/jsonschema/v6"
+
 	"github.com/sidestep-dev/sidestep/internal/base/duration"
 )
 
@@ -33,7 +35,7 @@ type body interface {
 // transform is one of the fields input, output and export. Both parts are optional.
 type transform struct {
 	template template
-	schema   *schema
+	schema   *jsonschema.Schema
 }
 
 // directive says which task is next: one with a name, or as a constant says. "" is continue.
@@ -63,8 +65,9 @@ func (c *compiler) list(n node) list { return c.listWith(n, string(thenExit)) }
 
 func (c *compiler) listWith(n node, directives ...string) (tasks list) {
 	names, items := n.namedItems()
+	others := slices.Concat(names, directives)
 	for i, item := range items {
-		tasks = append(tasks, c.task(names[i], item, slices.Concat(names, directives)))
+		tasks = append(tasks, c.task(names[i], item, others))
 	}
 	return tasks
 }
@@ -201,6 +204,7 @@ func (c *compiler) metadata(t *task, n node) {
 }
 
 func (s siblings) directive(n node) directive {
+	n.c.spend(cost{steps: len(s) / 8})
 	known := append([]string{string(thenContinue), string(thenEnd)}, s...)
 	switch to := n.text(); {
 	case !n.isString() || slices.Contains(known, to):

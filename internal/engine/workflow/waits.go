@@ -191,6 +191,9 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 		f.Result, err = at.keep(data, "the answer")
 		f.Arguments = nil
 	}
+	if err == nil {
+		at.entered += f.Result.memory
+	}
 	return f.Result, err
 }
 

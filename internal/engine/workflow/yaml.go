@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -14,13 +15,62 @@ type yamlReader struct {
 	lines    map[string]int // by field; nil: they are not wanted
 	room     int            // bytes that may still come: aliases can make much of a short text
 	problems Problems
+	// anchored has the data that aliases share. It is nil if each alias is to be read again, for the lines of its fields.
+	anchored map[*yaml.Node]any
+	memory   int // of the data
+}
+
+// yamlNodeBytes is the memory of a parsed node, with its place in the list of its parent.
+const yamlNodeBytes = 192
+
+// yamlNodes returns how many nodes the parser can make of a text at most: [0,0] takes a hundred times its length.
+func yamlNodes(text []byte) int {
+	nodes := 2
+	for i, c := range text {
+		switch c {
+		case ',', ':', '?', '{': // it may stand for a name and its value, both left out
+			nodes += 2
+		case '[':
+			nodes++
+		case '-':
+			if i+1 == len(text) || text[i+1] <= ' ' || text[i+1] >= utf8.RuneSelf {
+				nodes++
+			}
+		}
+	}
+	return nodes
+}
+
+// CheckLength refuses the text of a file that is too large to be parsed. Whatever has MaxDefinition bytes as JSON passes.
+func CheckLength(text []byte) error {
+	if yamlNodes(text) > MaxDefinition+MaxDefinition/4 {
+		return fmt.Errorf("is larger than %d KiB", MaxDefinition>>10)
+	}
+	return nil
 }
 
 func (y *yamlReader) problem(n *yaml.Node, field, format string, args ...any) {
-	y.problems = append(y.problems, Problem{Line: n.Line, Field: field, Message: fmt.Sprintf(format, args...)})
+	if len(y.problems) < maxProblems {
+		y.problems = append(y.problems, Problem{Line: n.Line, Field: field, Message: fmt.Sprintf(format, args...)})
+	}
 }
 
 func (y *yamlReader) read(n *yaml.Node, field string, depth int) any {
+	if y.anchored == nil || n.Anchor == "" {
+		return y.readAnew(n, field, depth)
+	}
+	data, known := y.anchored[n]
+	if !known {
+		data = y.readAnew(n, field, depth)
+		y.anchored[n] = data
+	}
+	return data
+}
+
+func (y *yamlReader) readAnew(n *yaml.Node, field string, depth int) any {
+	if y.lines == nil {
+		field = ""
+	}
 	if y.room < 0 {
 		return nil
 	}
@@ -36,13 +86,18 @@ func (y *yamlReader) read(n *yaml.Node, field string, depth int) any {
 		return y.read(n.Alias, field, depth+1)
 	case yaml.SequenceNode:
 		items := make([]any, len(n.Content))
+		y.memory += listBytes(len(items))
 		for i, item := range n.Content {
+			if y.room < 0 {
+				break
+			}
 			items[i] = y.readAt(item, item, itemField(field, i), depth)
 		}
 		return items
 	case yaml.MappingNode:
 		return y.mapping(n, field, depth)
 	}
+	y.memory += textBytes(len(n.Value))
 	return y.scalar(n, field)
 }
 
@@ -56,9 +111,10 @@ func (y *yamlReader) readAt(at, n *yaml.Node, field string, depth int) any {
 func (y *yamlReader) mapping(n *yaml.Node, field string, depth int) map[string]any {
 	members := make(map[string]any, len(n.Content)/2)
 	var merged []*yaml.Node
-	for i := 0; i < len(n.Content); i += 2 {
+	for i := 0; i < len(n.Content) && y.room >= 0; i += 2 {
 		key, member := n.Content[i], n.Content[i+1]
 		_, twice := members[key.Value]
+		y.memory += keyBytes(len(key.Value))
 		switch y.room -= min(max(y.room, 0), len(key.Value)); {
 		case key.Kind != yaml.ScalarNode:
 			y.problem(key, field, "want a name before the colon; put quotes around a value that begins with a brace")
@@ -75,11 +131,15 @@ func (y *yamlReader) mapping(n *yaml.Node, field string, depth int) map[string]a
 	for _, from := range merged {
 		defaults, _ := y.read(from, field, depth+1).(map[string]any)
 		for key, member := range defaults {
+			if y.anchored != nil { // else it has been charged for being read again
+				y.room -= nodeSize + len(key)
+			}
 			if _, given := members[key]; !given {
 				members[key] = member
 			}
 		}
 	}
+	y.memory += objectBytes(max(len(members), len(n.Content)/2))
 	return members
 }
 

@@ -1,0 +1,47 @@
+package workflow
+
+import "fmt"
+
+// Limits of compiling a definition. Its size does not bound that: an entry of "use" is compiled wherever it is used, and ten
+// bytes of jq or of a regular expression can become thousands. No clock has a say, so all processes agree on what is valid.
+const (
+	// maxProgram bounds the memory of a compiled definition, in bytes.
+	maxProgram  = 48 << 20
+	loadSteps   = 20_000_000
+	maxProblems = 100
+)
+
+// loading counts the work of one compilation, and the memory that its result keeps.
+type loading struct {
+	spent    cost
+	patterns map[string]*compiledPattern // of schemas
+}
+
+// abandoned is the panic that ends a compilation, from however deep within it or within a library. compiler.guarded recovers it.
+type abandoned struct{ why string }
+
+// spend counts work that is about to be done.
+func (l *loading) spend(c cost) {
+	switch l.spent = l.spent.plus(c); {
+	case l.spent.bytes > maxProgram:
+		panic(abandoned{fmt.Sprintf("by here the workflow needs more than %d MiB of memory: "+
+			"use fewer or smaller expressions, schemas and regular expressions, or split it", maxProgram>>20)})
+	case l.spent.steps > loadSteps:
+		panic(abandoned{fmt.Sprintf("by here the workflow needs more than %d steps to be read: "+
+			"use fewer or smaller expressions, schemas and regular expressions, or split it", loadSteps)})
+	}
+}
+
+// guarded calls compile, and reports it as a problem if that is abandoned.
+func (c *compiler) guarded(compile func()) {
+	defer func() {
+		switch end := recover().(type) {
+		case nil:
+		case abandoned:
+			c.problems = append(c.problems, Problem{Line: c.at.Line, Field: c.at.Field, Message: end.why})
+		default:
+			panic(end)
+		}
+	}()
+	compile()
+}

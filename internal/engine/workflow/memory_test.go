@@ -1,0 +1,214 @@
+package workflow
+
+import (
+	"fmt"
+	"net/url"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// The tests of this file are not parallel, as they count the memory of the process.
+
+func allocated(f func()) int {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return int(after.TotalAlloc - before.TotalAlloc)
+}
+
+// kept returns the result of f, and the bytes that it holds.
+func kept[T any](f func() T) (T, int) {
+	heap := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.GC() // the first one leaves what is in pools
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	before := heap()
+	result := f()
+	return result, heap() - before
+}
+
+// noise is what the heap may change by without a cause.
+const noise = 128 << 10
+
+func each(n int, format string) string {
+	parts := make([]string, n)
+	for i := range parts {
+		parts[i] = strings.ReplaceAll(format, "#", strconv.Itoa(i))
+	}
+	return strings.Join(parts, ",")
+}
+
+func advance(r *Run) Step { return r.Advance(func() time.Time { return epoch }) }
+
+func TestARunTellsTheMemoryOfItsData(t *testing.T) {
+	p := mustParse(t, header+"do: [a: {wait: PT1S}]")
+	for _, input := range []string{
+		"[" + each(200, strings.Repeat(`{"":`, 100)+"0"+strings.Repeat("}", 100)) + "]", "[" + each(300, strings.Repeat("[", 100)+strings.Repeat("]", 100)) + "]",
+		"[" + each(70_000, "#") + "]", "[" + each(20_000, "{}") + "]", "[" + each(10_000, "1"+strings.Repeat("0", 120)) + "]", "{" + each(30_000, `"#":null`) + "}",
+		"[" + each(3000, "{"+each(9, `"#":"a\"\\"`)+"}") + "]", "[" + each(3000, "{"+each(15, `"name#":true`)+"}") + "]", "[" + each(100, `"`+strings.Repeat("x", 33_000)+`"`) + "]",
+	} {
+		text := []byte(input)
+		r, takes := kept(func() *Run {
+			r, err := p.Start("run", Message{Data: text})
+			if err != nil {
+				t.Fatal(err)
+			}
+			advance(r)
+			return r
+		})
+		restored, err := Restore(r.Save(), Compile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for what, told := range map[string]int{"text": MemoryOf(text), "saved run": MemoryOf(r.Save()), "run": r.Memory(), "restored run": restored.Memory()} {
+			if told < takes-noise || told > 3*takes {
+				t.Errorf("%.30s: the %s tells %d KiB, and it takes %d", input, what, told>>10, takes>>10)
+			}
+		}
+	}
+}
+
+func TestASmallValueKeepsNoLargeOneInMemory(t *testing.T) {
+	answer := []byte(`"` + strings.Repeat("x", 1<<20) + `"`)
+	for _, round := range []string{
+		`set: '("x" * 1e6)[:1]'`, `set: '[range(5000) | {a: .}][:1]'`, `set: '[range(5000) | 0] | unique'`, `set: '" " * 1e6 + "x" | trim'`,
+		post("/", "1") + ", output: {as: '.[:1]'}", `try: [c: {raise: {error: {type: t, status: 400, title: '${ "x" * 1e6 }'}}}], catch: {do: [d: {set: $error}]}`,
+	} {
+		p := mustParse(t, header+"do: [a: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[range(20)]'}, do: [b: {"+round+"}]}, z: {wait: PT1S}]")
+		r, takes := kept(func() *Run {
+			r, _ := p.Start("run", Message{})
+			step := advance(r)
+			for ; len(step.Effects) > 0; step = advance(r) {
+				r.Deliver(step.Effects[0], Outcome{Status: 200, Message: Message{Data: answer}})
+			}
+			if step.Wake.IsZero() {
+				t.Fatalf("%s: got %s, want a run that waits", round, describe(step))
+			}
+			return r
+		})
+		if takes > noise || r.Memory() > noise {
+			t.Errorf("%s: the run takes %d KiB and tells %d, want next to nothing", round, takes>>10, r.Memory()>>10)
+		}
+	}
+}
+
+func TestTooManyValuesAreRefusedUnread(t *testing.T) {
+	p := mustParse(t, header+"do: [a: {set: '1'}]")
+	for n, want := range map[int]string{MaxData/nodeSize - 1: "", MaxData / nodeSize: "the input is larger than 4 MiB"} {
+		text := []byte("[" + strings.Repeat("0,", n-1) + "0]")
+		var err error
+		took := allocated(func() { _, err = p.Start("run", Message{Data: text}) })
+		if want == "" && err != nil || want != "" && (!strings.Contains(fmt.Sprint(err), want) || took > 1<<20) {
+			t.Errorf("%d numbers: got %v with %d KiB, want %q", n, err, took>>10, want)
+		}
+	}
+}
+
+func TestExpressionsThatFillTheMemoryByInstructionsFaultTheirRun(t *testing.T) {
+	for _, expression := range []string{
+		"def f: [f] | . as [" + each(2000, "$a#") + "] | 1; f", "null | [path(recurse(.a; true))]", "null | recurse(.a; true) |= 1", "null | del(recurse(.a; true))",
+		`"[" + "{\"\":{\"\":{\"\":{\"\":0}}}}," * 60000 + "0]" | fromjson | 1`, `"a" * 2000 | match("` + strings.Repeat("(a?)", 400) + `")`,
+	} {
+		p := setting(t, expression)
+		var step Step
+		if took := allocated(func() { step, _ = new(world).start(p, "") }); step.Fault == nil || step.Fault.Type != limitType || took > 200<<20 {
+			t.Errorf("%.60s: got %.200s with %d MiB, want a limit", expression, describe(step), took>>20)
+		}
+	}
+}
+
+func TestAProgramTellsItsMemory(t *testing.T) {
+	set := func(n int, expression string) string {
+		return header + "do: [a: {set: [" + each(n, "'${ "+expression+" }'") + "]}]"
+	}
+	for _, text := range []string{
+		set(2000, ".a#"), set(1000, ".a + #"), set(300, ".a[#] |= sort_by(.b) | paths"), set(100, `"a" | test("^\\pL{1,400}#$"), test("^[a-z]{1,50}#$"; "i")`),
+		withSchema("{properties: {" + each(2000, "p#: {minimum: #}") + "}}"), withSchema("{properties: {" + each(100, `p#: {pattern: '^\pL{1,400}#$'}`) + "}}"),
+		withSchema("{properties: {" + each(100, `p#: {pattern: '^\w{1,99}#$'}`) + "}}"), withSchema("{properties: {" + each(500, `p#: {pattern: '^#[a-z]+$'}`) + "}}"),
+		header + "do: [a: {set: [" + each(5000, "{a: {b: '${ . }'}}") + "]}]",
+	} {
+		p, takes := kept(func() *Program {
+			p := mustParse(t, text)
+			new(world).start(p, "") // jq compiles regular expressions when it needs them
+			return p
+		})
+		if p.Memory() < takes-noise || p.Memory() > 5*takes {
+			t.Errorf("%.70s: it tells %d KiB, and takes %d", text[len(header):], p.Memory()>>10, takes>>10)
+		}
+	}
+}
+
+func TestDearDefinitionsAreRefusedBeforeTheyAreCompiled(t *testing.T) {
+	const pattern, memory, steps = "the regular expression is too large", "more than 48 MiB", "steps to be read"
+	repeated := "(?:" + strings.Repeat("a", 3000) + "){1000}"
+	for _, c := range [][2]string{
+		{withSchema("{pattern: '" + repeated + "'}"), pattern},
+		{withSchema("{patternProperties: {? '" + repeated + "' : true}}"), pattern},
+		{withSchema("{$defs: {unused: {pattern: '" + repeated + "'}}}"), pattern},
+		{withSchema("{pattern: '" + strings.Repeat(`\pL`, 50_000) + "'}"), pattern},
+		{withSchema("{pattern: '" + strings.Repeat(`(a?)`, 5000) + "'}"), pattern},
+		{withSchema("{pattern: '(?i)" + strings.Repeat(`[B-\x{1E942}]`, 5000) + "'}"), steps},
+		{header + `do: [a: {set: 'test("` + repeated + `")'}]`, pattern},
+		{header + `do: [a: {set: [` + each(100, `'${ test("(?:#`+strings.Repeat("a", 80)+`){1000}") }'`) + `]}]`, memory},
+		{header + `do: [a: {set: [` + each(7000, `'${.[#]|=(paths,tostream)}'`) + `]}]`, memory},
+		{withSchema("{$defs: {a: {allOf: [" + each(30_000, "0") + "]}}}"), "the schema is too large"},
+		{withSchema("{$schema: 'http://json-schema.org/draft-04/schema', enum: [" + signs(10) + "]}"), steps},
+		{withSchema("{$defs: {" + each(200, "a#: {required: ["+each(20, "!!float 1#e9999")+"]}") + "}}"), steps},
+		{header + "do: [" + each(200, "a#: {"+each(50, "b#: 1")+"}") + "]", "too many mistakes"},
+		{header + "do: [a: {set: '1', then: " + strings.Repeat("a", 100_000) + "}, ? " + strings.Repeat("b", 100_000) + " : 1]", "there is no task"},
+		{header + "do: [" + strings.Repeat("0,", 700_000) + "]", "is larger than 256 KiB"},
+	} {
+		var err error
+		if took := allocated(func() { _, err = Parse([]byte(c[0])) }); !strings.Contains(fmt.Sprint(err), c[1]) || took > 400<<20 {
+			t.Errorf("%.90s: got %.300v with %d MiB, want %s", c[0][len(header):], err, took>>20, c[1])
+		}
+	}
+}
+
+func TestALargeOrdinaryDefinitionIsCompiled(t *testing.T) {
+	var tasks []string
+	for i := range maxDefinedTasks {
+		tasks = append(tasks, strings.ReplaceAll("t@: {input: {schema: {document: {properties: {"+each(5, `f#: {type: string, pattern: '^\p{L}{1,64}$'}`)+"}}}}, set: {"+
+			each(12, `f#: '${ .t@.items | map(.price * #) | add }'`)+"}}", "@", strconv.Itoa(i)))
+	}
+	p := mustParse(t, header+"do: ["+strings.Join(tasks, ",")+"]")
+	if len(p.Text) < MaxDefinition*3/4 {
+		t.Errorf("it has %d bytes, want nearly the limit", len(p.Text))
+	}
+}
+
+func TestADocumentTellsItsMemory(t *testing.T) {
+	const head = "paths: {/ping: {get: {operationId: ping}}}\n"
+	aliases := head + "a0: &a0 " + strings.Repeat("{a: ", 60) + "0" + strings.Repeat("}", 60) + "\n"
+	for i := range 3 {
+		aliases += fmt.Sprintf("a%d: &a%[1]d [%s]\n", i+1, each(15, fmt.Sprint("*a", i)))
+	}
+	for text, refusal := range map[string]string{
+		aliases: "", head + "a: [" + each(10_000, "{b: #}") + "]": "", `{"paths": {` + each(10_000, `"/#": {"get": {}}`) + "}}": "",
+		head + "a: &a {" + each(100, "k#: 1") + "}\nb: [" + each(500, "{<<: *a}") + "]":   "",
+		head + "a: &a {" + each(1000, "k#: 1") + "}\nb: [" + each(5000, "{<<: *a}") + "]": "larger than 4 MiB",
+		aliases + "b: [" + each(15, "*a3") + "]":                                          "larger than 4 MiB",
+		head + "a: &a [*a, *a]":                                                           "nested more than",
+		head + "a: [" + strings.Repeat("0,", 2_000_000) + "]":                             "larger than 4 MiB",
+	} {
+		var err error
+		var took int
+		d, takes := kept(func() (d *Document) {
+			took = allocated(func() { d, err = ParseDocument([]byte(text), &url.URL{Scheme: "http", Host: "a"}) })
+			return d
+		})
+		switch {
+		case (err == nil) != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) || took > 100<<20:
+			t.Errorf("%.80s: got %v with %d MiB, want %q", text, err, took>>20, refusal)
+		case err == nil && (d.Memory() < takes-noise || d.Memory() > 3*takes+noise || text == aliases && takes > noise):
+			t.Errorf("%.80s: it tells %d KiB, and takes %d", text, d.Memory()>>10, takes>>10)
+		}
+	}
+}

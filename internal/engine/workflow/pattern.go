@@ -1,0 +1,161 @@
+package workflow
+
+import (
+	"errors"
+	"io"
+	"regexp"
+	"regexp/syntax"
+	"strings"
+	"unicode/utf8"
+)
+
+// maxPattern bounds the instructions of a regular expression.
+const maxPattern = 100_000
+
+// pattern is what a regular expression costs. That is known before it is compiled: (?:text){1000} has 1,000 copies of its text.
+type pattern struct {
+	// runnable is the text to compile.
+	runnable string
+	// size is how many instructions it has, at most, and groups how many parts it captures.
+	size, groups int
+	// memory is what it takes once it is compiled.
+	memory int
+}
+
+// parsingPattern is the cost of parsing a regular expression. A class such as \pL has hundreds of ranges, and where case
+// is ignored each letter of a range is looked up.
+func parsingPattern(text string) cost {
+	const classBytes, rangeSteps = 16 << 10, 50_000
+	classes := strings.Count(text, `\p`) + strings.Count(text, `\P`)
+	c := cost{steps: len(text), bytes: 256 * len(text)}.plus(cost{steps: 200, bytes: classBytes}.times(classes))
+	if !ignoresCase.MatchString(text) {
+		return c
+	}
+	c = c.plus(cost{steps: 2000}.times(classes))
+	for rest := text; ; {
+		var found bool
+		if _, rest, found = strings.Cut(rest, "-"); !found {
+			return c
+		}
+		last, _ := utf8.DecodeRuneInString(rest)
+		if strings.HasPrefix(rest, `\x{`) {
+			c.steps += rangeSteps
+		} else {
+			c.steps += min(int(last)/2, rangeSteps)
+		}
+	}
+}
+
+var ignoresCase = regexp.MustCompile(`\(\?[msU]*i`)
+
+// parsePattern costs parsingPattern.
+func parsePattern(text string) (*syntax.Regexp, error) {
+	parsed, err := syntax.Parse(text, syntax.Perl)
+	if wrong := (*syntax.Error)(nil); errors.As(err, &wrong) {
+		wrong.Expr = clip(wrong.Expr)
+	}
+	return parsed, err
+}
+
+// pattern checks a regular expression, and charges its parsing. flags, such as (?i), are put in front of it when it is compiled.
+func (l *loading) pattern(flags, text string) (pattern, error) {
+	const tooLarge = "the regular expression is too large: make it shorter, or have it repeat less"
+	parsing := parsingPattern(flags + text)
+	if parsing.bytes > maxProgram {
+		return pattern{}, errors.New(tooLarge)
+	}
+	l.spend(cost{steps: parsing.steps})
+	parsed, err := parsePattern(flags + text)
+	if err != nil {
+		return pattern{}, err
+	}
+	size, runes := sizeOfPattern(parsed)
+	p := pattern{runnable: text, size: size + 2, groups: parsed.MaxCap()}
+	if p.size > maxPattern || p.matchingBytes() > expressionBytes {
+		return pattern{}, errors.New(tooLarge)
+	}
+	// For a pattern that begins with ^, Go makes a table of all letters for each instruction: ^\pL{1,400}$ takes megabytes.
+	// An empty group in front means the same, and gets no tables.
+	const mostTables = 16 << 10
+	tables := 16 * p.size * runes
+	if tables > mostTables {
+		p.runnable, tables = "(?:)"+text, 0
+	}
+	p.memory = 1024 + 88*p.size + 8*runes + tables
+	return p, nil
+}
+
+// sizeOfPattern returns how many instructions r becomes at most, and how many letters and ends of ranges are in it.
+func sizeOfPattern(r *syntax.Regexp) (size, runes int) {
+	runes = len(r.Rune)
+	for _, part := range r.Sub {
+		s, n := sizeOfPattern(part)
+		size, runes = size+s, runes+n
+	}
+	switch r.Op {
+	case syntax.OpLiteral:
+		size = len(r.Rune)
+	case syntax.OpConcat:
+	case syntax.OpAlternate:
+		size += len(r.Sub) - 1
+	case syntax.OpCapture:
+		size += 2
+	case syntax.OpRepeat:
+		size = size*max(r.Min, r.Max, 1) + max(r.Max-r.Min, 0)
+		if r.Max < 0 {
+			size++
+		}
+	default:
+		size++
+	}
+	return max(size, 1), runes
+}
+
+// matchingBytes is the memory of one search: each instruction may hold the positions of all groups, twice.
+func (p pattern) matchingBytes() int { return 32 * p.size * (1 + p.groups) }
+
+// compiledPattern is a regular expression of a schema.
+type compiledPattern struct {
+	*regexp.Regexp
+	text string
+	size int
+}
+
+// String returns the regular expression as it was written.
+func (p *compiledPattern) String() string { return p.text }
+
+// matches searches a text under the meter. The result means nothing if that has met a limit.
+func (p *compiledPattern) matches(text string, m *meter) bool {
+	const short = 1 << 16 // instructions times bytes: a millisecond at most
+	if work := p.size * len(text); work <= short {
+		return m.spend(1+work/matchesPerStep, 0) == nil && p.MatchString(text)
+	}
+	return p.MatchReader(&meteredText{rest: text, size: p.size, meter: m})
+}
+
+// matchesPerStep instructions of a regular expression count as a step, for each byte: seldom are all of them at work.
+const matchesPerStep = 64
+
+// meteredText is a text that ends early when the meter has met a limit.
+type meteredText struct {
+	rest       string
+	size, owed int
+	meter      *meter
+}
+
+// ReadRune implements io.RuneReader.
+func (t *meteredText) ReadRune() (rune, int, error) {
+	const batch = 256 * matchesPerStep
+	if t.owed += t.size; t.owed >= batch {
+		if t.meter.spend(t.owed/matchesPerStep, 0) != nil {
+			t.rest = ""
+		}
+		t.owed = 0
+	}
+	if t.rest == "" {
+		return 0, 0, io.EOF
+	}
+	r, width := utf8.DecodeRuneInString(t.rest)
+	t.rest = t.rest[width:]
+	return r, width, nil
+}

@@ -55,6 +55,8 @@ func deadLetter(e *event.Event, f *failure) *event.Event {
 	}
 	if f.task != "" {
 		e = flow.AtTasks(e, f.task)
+	} else if e.Type != flow.StoredRunType || errors.Is(res.Err, foreignRunError{}) {
+		e = flow.AtTasks(e) // the attribute is its sender's
 	}
 	letter := egress.DeadLetter(e, f.dest, res)
 	if lost {

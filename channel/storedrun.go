@@ -22,9 +22,6 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		Run: flow.RecordedRun(rec), Event: e, Step: l.step, Waits: ForTurn, Since: sidelog.SinceOf(rec),
 		Cursor: runCursor{l.key(), rec.Position()}.String(), context: flow.ContextOf(e),
 	}
-	if l.step.Workflow != nil {
-		r.Tasks = flow.TasksOf(e)
-	}
 	steps := flow.RecordedSteps(&entered)
 	part, isPart := join.PartOf(&rec.Record)
 	if part.Role == join.RunRole {
@@ -40,6 +37,11 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	}
 	if p, _ := d.sign.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // the task ignores a forged one, too
 		r.Progress = p
+	}
+	// Any sender can write the attribute. A run in its mailbox may be read without its data, and so without a seal that fits.
+	if l.step.Workflow != nil && (l.Purpose == sidelog.DeadLetters || part.Role == join.RunRole || r.Progress != nil && r.Progress.Leg == ToDeadLetter ||
+		e.Type == flow.StoredRunType && d.sign.IsStoredRun(l.step.Channel, e)) {
+		r.Tasks = flow.TasksOf(e)
 	}
 	switch {
 	case isPart && (part.IsAnswer() || part.Role != "" && part.Role != join.RunRole && part.Role != join.EventRole):

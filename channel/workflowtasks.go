@@ -36,7 +36,7 @@ func (rep *reporter) nameTasks(h *Hop) {
 	if h.Task = rep.emitting; h.Task != "" {
 		return // an emitted event has a way of its own
 	}
-	if h.Began = rep.takeBegan(); h.Leg != ToStep {
+	if h.Began = rep.takeBegan(); h.Leg == ToDeadLetter || h.Leg != ToStep && h.Event.Type == flow.StoredRunType {
 		h.Task = firstTask(flow.TasksOf(h.Event))
 	}
 }

@@ -86,3 +86,24 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 	i.start(t)
 	check()
 }
+
+func TestASenderCannotSayAtWhichTaskItsRunStands(t *testing.T) {
+	t.Parallel()
+	i := install(t, workflowYAML("order", "", "do: [approve: {wait: PT1H}, ship: {wait: PT1H}]"), "")
+	i.start(t)
+	for id, more := range map[string][]string{"delayed": {"Ce-Deliverafter", "PT1H"}, "unreadable": {"Content-Type", "application/json"}} {
+		header := append(more, "Ce-Specversion", "1.0", "Ce-Id", id, "Ce-Source", "/", "Ce-Type", "t", "Ce-Knativeerrorcode", "500", "Ce-Sidesteptask", "ship")
+		if status, text := ask(http.MethodPost, "http://"+i.listen+"/default/order", []byte("{"), header...); status != http.StatusAccepted {
+			t.Fatalf("got %d %s", status, text)
+		}
+	}
+	dead := i.awaitDeadLetters(t, 1)
+	var runs []adminapi.Run
+	await.For(t, "both runs", func() bool {
+		runs, _ = (&adminapi.Client{URL: "http://" + i.admin}).Runs(t.Context(), adminapi.Choice{}, false)
+		return len(runs) == 2
+	})
+	if len(runs[0].Tasks)+len(runs[1].Tasks) > 0 || dead[0].Task != "" {
+		t.Errorf("got the runs %+v, and a dead letter at %q", runs, dead[0].Task)
+	}
+}

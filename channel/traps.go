@@ -19,6 +19,7 @@ type loggedTraps struct {
 type stepTrap struct {
 	uid  string
 	kind trap.Kind
+	task string // of a workflow
 }
 
 // add reports whether a trap is new.
@@ -46,8 +47,19 @@ func (l *loggedTraps) follow(v *View) {
 }
 
 func (d *Dispatcher) logTrap(s *flow.Step, k trap.Kind, e *event.Event) {
-	if d.traps.add(stepTrap{s.UID, k}) {
-		d.Logger.Warn(trap.Text(s, k), "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
+	if d.traps.add(stepTrap{uid: s.UID, kind: k}) {
+		d.warnOfTrap(s, k, trap.Text(s, k), e)
+	}
+}
+
+func (d *Dispatcher) warnOfTrap(s *flow.Step, k trap.Kind, text string, e *event.Event) {
+	d.Logger.Warn(text, "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
+}
+
+// logTrap is for a trap that only the answer of a server shows. It is named once for each task.
+func (c *workflowCall) logTrap(k trap.Kind, text string) {
+	if c.d.traps.add(stepTrap{c.step.UID, k, c.effect.Task}) {
+		c.d.warnOfTrap(c.step, k, text, c.hops.hop.Event)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/engine/trap"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -128,9 +129,22 @@ func (c *workflowCall) callOperation(ctx context.Context) {
 		}
 		c.d.workflows.documents.put(name, document, len(c.outcome.Data))
 	}
-	if request, err := document.Request(c.effect.Operation); err != nil {
-		c.refuse(err)
-	} else {
-		c.callHTTP(ctx, request, c.key)
+	request, err := document.Request(c.effect.Operation)
+	if err == nil {
+		err = c.checkServer(request)
 	}
+	if err != nil {
+		c.refuse(err)
+		return
+	}
+	c.callHTTP(ctx, request, c.key)
+}
+
+// checkServer is checkHost for the request of an operation.
+func (c *workflowCall) checkServer(r *workflow.Request) error {
+	listed, err := workflow.CheckServer(c.step.Workflow.Hosts, c.effect.Request, r)
+	if err == nil && !listed {
+		c.logTrap(trap.UnlistedServer, trap.UnlistedServerText(c.effect.Task, r.URL.Host))
+	}
+	return err
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/engine/trap"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -134,6 +135,9 @@ func (c *workflowCall) fetchToken(ctx context.Context, access *workflow.Access, 
 	defer close(f.done)
 	asked := time.Now()
 	token, err := access.FetchToken(func(r *workflow.Request) (*workflow.Outcome, error) { return c.askAuthority(ctx, access, r) })
+	if issuer, isOther := access.OtherIssuer(); isOther {
+		c.logTrap(trap.OtherIssuer, trap.OtherIssuerText(c.effect.Task, issuer))
+	}
 	if err == nil {
 		f.token, f.renewAt = token.Text, asked.Add(token.UseFor)
 	} else if ctx.Err() == nil {

@@ -59,7 +59,8 @@ const PlaceWait = time.Second
 
 // Call implements Caller.
 func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (response *Response, res Result) {
-	server := Target{URL: call.URL.Scheme + "://" + call.URL.Host + "/" + url.PathEscape(call.Lane), LimitKey: forCalls}
+	origin := url.URL{Scheme: call.URL.Scheme, Host: call.URL.Host} // it escapes the host again, so that the same one is dialled
+	server := Target{URL: origin.String() + "/" + url.PathEscape(call.Lane), LimitKey: forCalls}
 	e, err := c.endpoint(&server)
 	if err == nil && !e.lean { // a proxy may dial in our place
 		if to, notAddress := netip.ParseAddrPort(e.pool.addr); notAddress == nil {

@@ -208,3 +208,35 @@ func TestADeadRunGoesOnByTheNewestDefinitionAndTheCurrentSecrets(t *testing.T) {
 		t.Errorf("got the calls %v, want only one of /first for each run", s.keys)
 	}
 }
+
+func TestServersThatOthersNameAreRefusedOrLogged(t *testing.T) {
+	t.Parallel()
+	other := startPlainServer(t, func(w http.ResponseWriter, r *http.Request, _ int) bool {
+		fmt.Fprint(w, r.Header.Get("Authorization"))
+		return true
+	})
+	s := startPlainServer(t, func(w http.ResponseWriter, r *http.Request, _ int) bool {
+		fmt.Fprintf(w, `{"servers": [{"url": %q}], "paths": {"/pay": {"post": {"operationId": "pay"}}},
+			"issuer": "https://elsewhere.example", "token_endpoint": "http://%s/token", "access_token": "hush"}`, other.url(), r.Host)
+		return true
+	})
+	pay := func(document, login string) string {
+		return "do: [a: {for: {in: [1, 2]}, do: [b: {call: openapi, with: {document: {endpoint: '" + s.url() + document + "'}, operationId: pay, authentication: {" + login + "}}}]}]"
+	}
+	i := install(t, workflowYAML("computed", "", pay("{name}", "bearer: {token: hush}"))+workflowYAML("written", "", pay("api", "bearer: {token: hush}"))+
+		workflowYAML("listed", "sidestep.dev/allow-hosts: ['"+other.address+"']",
+			pay("api", "oidc: {authority: '"+s.url()+"', grant: client_credentials, client: {id: shop, secret: hush}}")), "")
+	i.start(t)
+	for _, c := range [][2]string{
+		{"computed", "502 Not configured: the server " + other.address + " is not allowed"}, {"written", `"***"`}, {"listed", `"Bearer ***"`},
+	} {
+		if i.startRun(t, c[0], c[0], `{"name": "api"}`); !strings.HasPrefix(i.outputOf(c[0]), c[1]) {
+			t.Errorf("%s: got %s, want %s", c[0], i.outputOf(c[0]), c[1])
+		}
+	}
+	i.terminate(t)
+	logged := i.stderr.tail(math.MaxInt)
+	if len(other.keysOf("/pay")) != 4 || strings.Count(logged, "UnlistedServer") != 1 || strings.Count(logged, "OtherIssuer") != 1 {
+		t.Errorf("got the calls %v, want four, and one warning of each kind", other.keys)
+	}
+}

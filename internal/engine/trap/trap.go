@@ -21,6 +21,12 @@ const (
 	ChoiceLost    Kind = "ChoiceLost"
 )
 
+// The kinds that only the answers to a workflow's calls show.
+const (
+	UnlistedServer Kind = "UnlistedServer"
+	OtherIssuer    Kind = "OtherIssuer"
+)
+
 // choiceAttribute is channel.ChoiceAttribute.
 const choiceAttribute = "answer"
 
@@ -75,4 +81,16 @@ func StepsNeverRunText(next string, answers bool) string {
 		remedy = "make it the last step; awaitFlows waits only for a Sequence, a Parallel with a join, or a channel with one subscription"
 	}
 	return fmt.Sprintf("the Sequence ends at this step, which is another flow, so %s and the steps after it never run: %s", next, remedy)
+}
+
+// UnlistedServerText describes UnlistedServer.
+func UnlistedServerText(task, host string) string {
+	return fmt.Sprintf("the OpenAPI document of the task %s names the server %.256s, which is in no list of the workflow, and gets the call with its login: "+
+		"if that is meant, add it to sidestep.dev/allow-hosts in document.metadata", task, host)
+}
+
+// OtherIssuerText describes OtherIssuer.
+func OtherIssuerText(task, issuer string) string {
+	return fmt.Sprintf("the authority of the task %s names the issuer %.256q, and not itself, so the client's secret may go to another provider: "+
+		"if that issuer is meant, make it the authority", task, issuer)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"maps"
-	"net"
 	"net/url"
 	"regexp"
 	"slices"
@@ -19,6 +18,8 @@ type Request struct {
 	Body   []byte
 	// Credentials, unless nil, are to be added when the request is sent.
 	Credentials *Credentials
+
+	computed bool // the run's data has a say in the URL
 }
 
 type httpCall struct {
@@ -36,6 +37,7 @@ type answerOptions struct {
 type endpoint struct {
 	uri         template
 	credentials *credentialsTemplate // nil: none
+	computed    bool                 // the uri is an expression, or has variables
 }
 
 func (c *compiler) httpCall(n node) body {
@@ -63,6 +65,12 @@ func (c *compiler) httpCall(n node) body {
 		return secret
 	}
 	to := c.endpoint(n.need("endpoint"), secretPart("headers"), secretPart("query"))
+	for name, field := range object(n.get("headers").data) {
+		if text, _ := field.(string); strings.EqualFold(name, "authorization") && !isExpression(text) {
+			to.credentials = cmp.Or(to.credentials, new(credentialsTemplate))
+			to.credentials.written = append(to.credentials.written, text)
+		}
+	}
 	return effectBody{httpCall{to, with, c.answerOptions(n)}}
 }
 
@@ -95,7 +103,8 @@ func (c *compiler) endpoint(n node, headers, query template) endpoint {
 		uri, l = n.only("uri", "authentication").need("uri"), c.login(n.get("authentication"))
 	}
 	c.checkURI(uri)
-	return endpoint{c.template(uri), newCredentials(l, headers, query)}
+	text, _ := uri.data.(string)
+	return endpoint{c.template(uri), newCredentials(l, headers, query), isExpression(text) || uriVariable.MatchString(text)}
 }
 
 // checkURI also allows the hosts that the URI spells out.
@@ -140,7 +149,7 @@ func (e endpoint) evaluate(at *activation, arguments map[string]any) error {
 // describe gives an effect its request.
 func (e endpoint) describe(effect *Effect, arguments map[string]any) (err error) {
 	if effect.Request, err = newRequest(arguments); err == nil {
-		effect.Request.Credentials = e.credentials.of(effect, arguments)
+		effect.Request.Credentials, effect.Request.computed = e.credentials.of(effect, arguments), e.computed
 	}
 	return err
 }
@@ -342,27 +351,4 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 		"request":    map[string]any{"method": o.Request.Method, "uri": o.Request.URL.String(), "headers": sent},
 		"statusCode": o.Status, "headers": anyValues(o.Header), "content": content,
 	}, err
-}
-
-// hostOf returns host:port in lower case.
-func hostOf(u *url.URL) string {
-	port := u.Port()
-	if port == "" {
-		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
-	}
-	return net.JoinHostPort(strings.ToLower(u.Hostname()), port)
-}
-
-// Allows reports whether a request's host is among the allowed hosts. Each is a host name or *.domain, with a port or else for
-// the ports 80 and 443.
-func Allows(allowed []string, u *url.URL) bool {
-	host, port, _ := net.SplitHostPort(hostOf(u))
-	return slices.ContainsFunc(allowed, func(pattern string) bool {
-		name, only, err := net.SplitHostPort(pattern)
-		if err != nil {
-			name = strings.Trim(pattern, "[]")
-		}
-		domain, isWildcard := strings.CutPrefix(name, "*.")
-		return (host == name || isWildcard && strings.HasSuffix(host, "."+domain)) && (port == only || only == "" && (port == "80" || port == "443"))
-	})
 }

@@ -77,7 +77,7 @@ func (r *resolution) logIn(l login) error {
 	default:
 		return r.setClient(l, fields)
 	}
-	if l.secret != "" || readsSecrets(l.fields) {
+	if !r.Mask.IsEmpty() || l.secret != "" || readsSecrets(l.fields) {
 		r.Mask.add(r.authorization)
 	}
 	return nil
@@ -102,7 +102,11 @@ func (r *resolution) fieldsOf(l login) (map[string]string, error) {
 	fields := map[string]string{}
 	for _, m := range l.fields {
 		field := object(data)[m.key]
+		_, written := m.template.(literal)
 		if text, _ := scalarText(field); isCredential(m.key, text) {
+			if written {
+				r.Mask.add(text)
+			}
 			if err := r.hide(m.template, field); err != nil {
 				return nil, err
 			}
@@ -119,7 +123,7 @@ func (r *resolution) fieldsOf(l login) (map[string]string, error) {
 			}
 		}
 		fields[m.key] = strings.Join(texts, " ")
-		if _, written := m.template.(literal); written && m.key == "authority" {
+		if written && m.key == "authority" {
 			if fields[m.key], err = expand(fields[m.key], object(r.input.data)); err != nil {
 				return nil, err
 			}

@@ -16,6 +16,7 @@ type client struct {
 	authority string
 	discovers bool              // OpenID Connect: the authority tells its token endpoint
 	fields    map[string]string // of the login
+	issuer    *string           // that the authority has named; nil: it was not asked
 }
 
 const (
@@ -174,6 +175,8 @@ func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, e
 	if err != nil {
 		return "", err
 	}
+	issuer, _ := answer["issuer"].(string)
+	c.issuer = &issuer
 	endpoint, _ := answer["token_endpoint"].(string)
 	switch u, bad := parseURL(endpoint); {
 	case bad != nil:
@@ -182,6 +185,16 @@ func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, e
 		return "", authenticationError("the authority has TLS, and names a token_endpoint without")
 	}
 	return endpoint, nil
+}
+
+// OtherIssuer reports whether FetchToken has found an issuer that is not the authority (OpenID Connect Discovery, 4.3). Some
+// providers answer so by design, as does any that is called by its name within a cluster.
+func (a *Access) OtherIssuer() (issuer string, isOther bool) {
+	c := a.client
+	if c.issuer == nil || strings.TrimSuffix(*c.issuer, "/") == c.authority {
+		return "", false
+	}
+	return a.Mask.Text(*c.issuer), true
 }
 
 // ask returns the object with which the authority answers a request.

@@ -108,6 +108,7 @@ func splitSecret(t template) (open, secret template) {
 type credentialsTemplate struct {
 	login          login
 	headers, query template
+	written        []string // values of the header authorization in the file; the request has them already
 
 	secrets, variables []string // that they read
 }
@@ -204,6 +205,9 @@ func (c *Credentials) Resolve(secrets map[string]map[string]string, clock func()
 		return nil, expressionError("the header content-type cannot come from an expression with $secrets; write it as a field of its own")
 	}
 	r.Mask.add(r.header["authorization"])
+	for _, text := range c.template.written {
+		r.Mask.add(text)
+	}
 	if r.query, err = r.form(c.template.query, "query"); err != nil {
 		return nil, r.Mask.inError(err)
 	}

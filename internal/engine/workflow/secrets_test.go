@@ -58,6 +58,9 @@ func TestSecretsAreSentAndHidden(t *testing.T) {
 		{loggingIn("bearer: {use: shop}"), "/ map[authorization:Bearer orders-s3cr-token]", "/ map[authorization:***]"},
 		{loggingIn("basic: {use: shop}"), "/ map[authorization:" + basic("orders", password) + "]", "/ map[authorization:***]"},
 		{loggingIn("basic: {username: me, password: '${ $secrets.shop.pin }'}"), "/ map[authorization:Basic bWU6NzMxOTU=]", "/ map[authorization:***]"},
+		{loggingIn("basic: {username: orders, password: order-1}") + ", query: {p: order-1}", "/?p=order-1 map[authorization:" + basic("orders", "order-1") + "]", "/?p=*** map[authorization:***]"},
+		{loggingIn("bearer: {token: written}"), "/ map[authorization:Bearer written]", "/ map[authorization:***]"},
+		{"endpoint: 'http://a/', headers: {Authorization: Bearer written, B: written}", "/ map[authorization:Bearer written b:written]", "/ map[authorization:*** b:***]"},
 		{loggingIn("bearer: {token: '${ .id }'}"), "/ map[authorization:Bearer order-1]", "/ map[authorization:Bearer order-1]"},
 		{
 			`endpoint: 'http://a/?x=1', query: {id: '${ .id }', key: '${ $secrets["shop"].password }'}`,
@@ -174,6 +177,19 @@ func TestTokensAreAskedForAsTheLoginSays(t *testing.T) {
 		})
 		if got := fmt.Sprint(token.Text, " ", token.UseFor, " ", err); asked != c.asked || !strings.Contains(got, c.want) {
 			t.Errorf("%s:\n got %s after %s\nwant %s after %s", c.login, got, asked, c.want, c.asked)
+		}
+	}
+}
+
+func TestAnIssuerThatIsNotTheAuthorityIsNoticed(t *testing.T) {
+	t.Parallel()
+	for issuer, want := range map[string]bool{"https://idp/realm": false, "https://idp/realm/": false, "https://idp/other": true, "": true} {
+		_, access := sent(t, firstRequest(t, loggingIn("oidc: {use: my-idp}")), granted)
+		_, err := access.FetchToken(func(*Request) (*Outcome, error) {
+			return &Outcome{Status: 200, Message: Message{Data: []byte(`{"issuer":"` + issuer + `","token_endpoint":"https://idp/t","access_token":"t"}`)}}, nil
+		})
+		if _, isOther := access.OtherIssuer(); err != nil || isOther != want {
+			t.Errorf("%q: got %t, %v", issuer, isOther, err)
 		}
 	}
 }

@@ -1,0 +1,67 @@
+package workflow
+
+import (
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// hostAndPort returns what is dialled for a URL. Only ASCII is put in lower case: İ would become an i, and is dialled as another name.
+func hostAndPort(u *url.URL) (host, port string) {
+	if port = u.Port(); port == "" {
+		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
+	}
+	return strings.Map(func(c rune) rune {
+		if c > unicode.MaxASCII {
+			return c
+		}
+		return unicode.ToLower(c)
+	}, u.Hostname()), port
+}
+
+// hostOf returns host:port.
+func hostOf(u *url.URL) string { return net.JoinHostPort(hostAndPort(u)) }
+
+// Allows reports whether a request's host is among the allowed hosts. Each is a host name, an address or *.domain, with a port or
+// else for the ports 80 and 443.
+func Allows(allowed []string, u *url.URL) bool {
+	host, port := hostAndPort(u)
+	return slices.ContainsFunc(allowed, func(pattern string) bool {
+		name, only, err := net.SplitHostPort(pattern)
+		if err != nil {
+			name = strings.Trim(pattern, "[]")
+		}
+		domain, isWildcard := strings.CutPrefix(name, "*")
+		return (port == only || only == "" && (port == "80" || port == "443")) &&
+			(!isWildcard && host == name || isWildcard && strings.HasSuffix(host, domain) && isName(host))
+	})
+}
+
+// isName reports whether a host is looked up in the DNS. An address may end like a name, as the zone of IPv6 is any text.
+func isName(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err != nil && !strings.ContainsFunc(host, func(c rune) bool {
+		return !unicode.In(c, unicode.Letter, unicode.Digit, unicode.Mark) && !strings.ContainsRune("-_.", c)
+	})
+}
+
+// CheckServer decides whether an operation's request may go to the server that its document names. It may, although that is
+// not among the allowed hosts, if the workflow's author has chosen the document. The error is an *Error.
+func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
+	listed = Allows(allowed, r.URL)
+	switch losesTLS := document.URL.Scheme == "https" && r.URL.Scheme == "http"; {
+	case losesTLS && r.Credentials != nil:
+		return listed, ConfigurationError("the OpenAPI document has TLS, and names the server %s without, which gets no login: "+
+			"have it name an https server, or use call: http", r.URL.Host)
+	case losesTLS && !listed:
+		return false, ConfigurationError("the OpenAPI document has TLS, and names the server %s without: "+
+			"if that is meant, add it to sidestep.dev/allow-hosts in document.metadata", r.URL.Host)
+	case document.computed && !listed:
+		return false, ConfigurationError("the server %s is not allowed, as the URL of its OpenAPI document is computed: "+
+			"add it to sidestep.dev/allow-hosts in document.metadata", r.URL.Host)
+	}
+	return listed, nil
+}

@@ -3,6 +3,7 @@ package channel
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -247,6 +248,9 @@ func (snd *sender) send(s *flow.Step, leg Leg, target *egress.Target, e *event.E
 	case res.Again, errors.Is(res.Err, errPaused):
 	case storeDown(res):
 		o.verdict = storeAway
+	case res.Status == http.StatusConflict && !target.NoKey:
+		o = snd.at.afterConflict(s, res, snd.out.in.rec.Redelivered)
+		h.Pause, h.Final = o.retry.pause, o.retry.final
 	default:
 		o = snd.at.afterAttempt(s, res)
 		h.Pause, h.Final = o.retry.pause, o.retry.final

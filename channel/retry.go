@@ -1,21 +1,26 @@
 package channel
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // Whether there is another attempt with an event, when, and if not why, is decided here alone:
 //
 //	beforeAttempt  make it, wait for it, or give up
 //	afterAttempt   count a failed one, unless the target was busy, and set when the next may be made
+//	afterConflict  wait, without counting, while an earlier attempt is still at work
 //	maxAttempts    how many there are at most: every limit on them goes there
 //
 // The delivery spec is read here, and in egress/backoff.go: how long pauses are, and which answers
@@ -101,6 +106,48 @@ func (at *legState) afterAttempt(s *flow.Step, res egress.Result) outcome {
 	}
 	tried.NotBefore = time.Now().Add(r.pause)
 	return outcome{verdict: attemptFailed, retry: r}
+}
+
+// errStillAtWork marks the 409 that follows an attempt with an unknown outcome. A stored error keeps only its text.
+var errStillAtWork = fmt.Errorf("%w: status 409, as an earlier attempt may still be at work", egress.ErrStatus)
+
+// afterConflict is afterAttempt for a 409 to a request with an Idempotency-Key. If an earlier attempt has an unknown outcome, that
+// is how the target says that it still works on the key. again: another process may have made such an attempt.
+func (at *legState) afterConflict(s *flow.Step, res egress.Result, again bool) outcome {
+	tried := at.tried
+	switch last := tried.Last; {
+	case last.Err != nil && last.Err.Error() == errStillAtWork.Error():
+	case again || res.Resent || outcomeUnknown(last):
+		tried.UncountedSince = time.Now()
+	default:
+		return at.afterAttempt(s, res)
+	}
+	if res.Err = errStillAtWork; time.Since(tried.UncountedSince) >= workflow.Patience {
+		return at.afterAttempt(s, res)
+	}
+	tried.Last = res
+	return whileAtWork(s, &retry{tried: tried, pauses: at.pauses}, tried.UncountedSince)
+}
+
+// whileAtWork completes r as an attempt that does not count, as the target has said since some time that it works on the key.
+func whileAtWork(s *flow.Step, r *retry, since time.Time) outcome {
+	r.pause, r.reason = min(pauseUncounted(&s.Policy, time.Since(since), 0), workflow.Patience-time.Since(since)), Failed
+	r.tried.NotBefore, r.tried.UncountedSince = time.Now().Add(r.pause), cmp.Or(r.tried.UncountedSince, since)
+	return outcome{verdict: attemptFailed, retry: r}
+}
+
+// outcomeUnknown reports whether the target may be working on a request that has failed: the connection broke or the time ran out,
+// here or at a proxy.
+func outcomeUnknown(res egress.Result) bool {
+	switch res.Status {
+	case 0:
+		fault := (*workflow.Error)(nil)
+		return res.Err != nil && !notSent(res) && !errors.Is(res.Err, egress.ErrNoPlace) && !errors.As(res.Err, &fault) &&
+			!strings.Contains(res.Err.Error(), egress.ErrDial.Error()) // after it was stored
+	case http.StatusServiceUnavailable: // mostly the target's own refusal; these are the words of Envoy
+		return bytes.Contains(res.Body, []byte("reset before headers"))
+	}
+	return mayBeFromProxy(res)
 }
 
 // reasonOf returns the spill reason for a failed attempt.

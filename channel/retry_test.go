@@ -216,3 +216,64 @@ func TestAStepThatMustNotRunTwiceIsWaitedForWhileItIsAway(t *testing.T) {
 		})
 	}
 }
+
+// atWork is a step that ends its first call with first, and then says 409 for a while, as it still works on the key.
+func atWork(first func(*egress.Request) egress.Result, takes time.Duration) func(*egress.Request) egress.Result {
+	var done atomic.Pointer[time.Time]
+	return func(q *egress.Request) egress.Result {
+		switch {
+		case done.CompareAndSwap(nil, new(time.Now().Add(takes))):
+			return first(q)
+		case time.Now().Before(*done.Load()):
+			return status(409, "")(q)
+		}
+		return accept(q)
+	}
+}
+
+func hangsUp(*egress.Request) egress.Result { return egress.Result{Err: egress.ErrHungUp} }
+
+func isAway(*egress.Request) egress.Result { return egress.Result{Err: egress.ErrDial} }
+
+func conflictAfterResending(q *egress.Request) egress.Result {
+	r := status(409, "")(q)
+	r.Resent = true
+	return r
+}
+
+func TestA409UsesUpNoAttemptWhileAnEarlierOneMayBeAtWork(t *testing.T) {
+	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
+		for name, tt := range map[string]struct {
+			first func(*egress.Request) egress.Result
+			takes time.Duration
+			noKey bool
+			dead  int
+		}{
+			"a broken connection":     {hangsUp, 50 * time.Second, false, 0},
+			"a kept one":              {conflictAfterResending, 50 * time.Second, false, 0},
+			"a proxy's timeout":       {status(504, ""), 50 * time.Second, false, 0},
+			"for more than a minute":  {hangsUp, 70 * time.Second, false, 1},
+			"without a key":           {hangsUp, 50 * time.Second, true, 1},
+			"after a refusal":         {status(503, ""), 50 * time.Second, false, 1},
+			"after no connection":     {isAway, 50 * time.Second, false, 1},
+			"from the very beginning": {status(409, ""), 50 * time.Second, false, 1},
+		} {
+			bubble(t, fmt.Sprint(name, ", ", mode), func(t *testing.T) {
+				w := newWorld(t)
+				defer w.stop()
+				w.step("http://s0", passOn(0))
+				w.step("http://s1", atWork(tt.first, tt.takes))
+				w.step("http://dls", accept)
+				w.apply(sequence(2, mode, func(_ int, s *channel.Subscription) {
+					toSink(s)
+					s.Policy.Retry, s.Subscriber.NoKey = 1, tt.noKey
+				})...)
+				w.publish("c0", ev("1"))
+				time.Sleep(time.Hour)
+				if dead, calls := len(w.called("http://dls")), len(w.called("http://s1")); dead != tt.dead || calls > 25 {
+					t.Errorf("%d dead letters after %d calls, want %d", dead, calls, tt.dead)
+				}
+			})
+		}
+	}
+}

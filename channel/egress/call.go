@@ -9,10 +9,12 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -112,10 +114,11 @@ type callExchange struct {
 	*Call
 	Response Response
 	status   int
+	resent   bool
 }
 
 func (x *callExchange) result() Result {
-	r, body := Result{Status: x.status}, x.Response.Body
+	r, body := Result{Status: x.status, Resent: x.resent}, x.Response.Body
 	if x.status >= http.StatusBadRequest {
 		r.Body = bytes.Clone(body[:min(len(body), MaxErrorBody)])
 		r.RetryAfter = retryAfter(x.status, x.Response.Header["retry-after"], time.Now())
@@ -195,7 +198,9 @@ func (c *Client) callLean(ctx context.Context, e *endpoint, call *callExchange, 
 	in := c.buffers.inbox()
 	defer c.buffers.inboxes.Put(in)
 	x := exchange{Client: c, ctx: ctx, endpoint: e, request: &call.Request, call: call, in: in, clock: t}
-	return x.runOrRepeat()
+	err := x.runOrRepeat()
+	call.resent = x.resent
+	return err
 }
 
 func (x *exchange) writeCall(cn *conn) error {
@@ -236,6 +241,8 @@ func (x *exchange) receiveCall(br *bufio.Reader) (complete bool, err error) {
 func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error {
 	ctx, cancel := context.WithDeadline(ctx, t.deadline())
 	defer cancel()
+	var sent atomic.Int64 // net/http repeats a request that has an Idempotency-Key
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Add(1) }})
 	req, err := http.NewRequestWithContext(ctx, x.Method, x.URL.String(), bytes.NewReader(x.Body))
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrTarget, errors.Unwrap(err))
@@ -255,7 +262,7 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 		return err
 	}
 	defer resp.Body.Close()
-	x.status = resp.StatusCode
+	x.status, x.resent = resp.StatusCode, sent.Load() > 1
 	for _, field := range fullHeader(resp.Header) {
 		x.addField(field.Name, field.Value)
 	}

@@ -87,6 +87,8 @@ type Result struct {
 	// Again: the attempt began with a Stream, has failed, and does not count. The step is to get the event
 	// again, once that is whole.
 	Again bool
+	// Resent: a kept connection has broken, and the request was sent again within the attempt. The target may have got both.
+	Resent bool
 	// Discarded: the attempt has succeeded with a status that may carry a reply, and with a body that is no event.
 	Discarded bool
 	// Waited is the time until there was a place at the target, before the attempt began.

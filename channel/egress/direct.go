@@ -32,15 +32,19 @@ const (
 
 // reach makes an attempt at the server that Config.Direct chooses. It makes it at the URL if there
 // is none, or none that can be connected to: then nothing was sent, and the whole timeout is left.
-func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, f Format, timeout time.Duration) Result {
+func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, f Format, timeout time.Duration) (res Result) {
+	resent := false
+	defer func() { res.Resent = res.Resent || resent }()
 	for range mostLost {
 		s := c.Direct(e.host, r.Event)
 		if s == nil {
 			break
 		}
-		if res, sent := c.attemptAt(ctx, e, s, r, f, timeout); sent {
-			return res
+		there, sent := c.attemptAt(ctx, e, s, r, f, timeout)
+		if sent {
+			return there
 		}
+		resent = resent || errors.Is(there.Err, errStale)
 	}
 	return c.attempt(ctx, e, r, f, clock{began: time.Now(), timeout: timeout})
 }

@@ -112,8 +112,9 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		req.SetBasicAuth(u.Username(), password)
 	}
 	var kept atomic.Bool
+	var sendings atomic.Int64
 	sent := newUpload()
-	req = req.WithContext(whileUnanswered(ctx, &kept, sent, most, end))
+	req = req.WithContext(whileUnanswered(ctx, &kept, &sendings, sent, most, end))
 	// RoundTrip and not Client.Do: redirects are not followed.
 	resp, err := transport.RoundTrip(req)
 	if kept.Load() && r.Quiet <= 0 && brokeOff(err) && m.broken() == nil && ctx.Err() == nil {
@@ -146,7 +147,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		return sendFailed(r.Target, err)
 	}
 	res, read := c.fullResult(ctx, e, r, t, resp)
-	res.Moved += t.sending
+	res.Moved, res.Resent = res.Moved+t.sending, sendings.Load() > 1
 	if res.Err == nil && res.Reply == nil && read && !resp.Close && resp.TLS == nil {
 		// The step may have accepted the event before it has read the data: see lingeringConn.
 		ended := sent.await(ctx)
@@ -175,8 +176,7 @@ const mostSendings = 8
 // whileUnanswered returns a context with which kept is true while a request is on a kept connection, and
 // nothing has come back. It calls end if the request was sent most times, and is to be sent again. body measures
 // the last time.
-func whileUnanswered(ctx context.Context, kept *atomic.Bool, body *upload, most int, end context.CancelCauseFunc) context.Context {
-	var sent atomic.Int64
+func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, most int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {
 			if sent.Load() >= int64(most) {

@@ -28,13 +28,15 @@ func (c *Client) sendLean(ctx context.Context, e *endpoint, r *Request, f Format
 	if err := x.runOrRepeat(); err != nil {
 		return sendFailed(r.Target, err)
 	}
-	return x.result()
+	res := x.result()
+	res.Resent = x.resent
+	return res
 }
 
 // runOrRepeat runs the exchange, and once more on a new connection if a kept one was stale.
 func (x *exchange) runOrRepeat() error {
 	err := x.run(x.request.Once)
-	if errors.Is(err, errStale) {
+	if x.resent = errors.Is(err, errStale); x.resent {
 		if err = x.run(true); errors.Is(err, ErrDial) {
 			// The first connection may have delivered the event, so this is not ErrDial.
 			err = fmt.Errorf("%w, then: %v", errStale, err)
@@ -62,6 +64,7 @@ type exchange struct {
 	fields   []string
 	before   []byte
 	moved    time.Duration // of the body
+	resent   bool
 }
 
 // errStale means that a kept connection turned out to be closed before any byte of a response

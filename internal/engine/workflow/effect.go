@@ -97,7 +97,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		if err := b.task.describe(e, object(f.Arguments.data)); err != nil {
 			return nil, err
 		}
-		f.effect = e
+		f.effect, f.Unsure = e, f.Unsure || momentOf(at.now) < at.state.UnsureUntil
 	}
 	at.step.Effects = append(at.step.Effects, f.effect)
 	return nil, at.wait()

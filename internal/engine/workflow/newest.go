@@ -51,7 +51,7 @@ func moveTask(f *frame, from, to *task, path string) error {
 		if sameKind && bytes.Equal(encode(from.definition), encode(to.definition)) {
 			f.Arguments, f.effect = nil, nil // they may come of an entry of "use", which may have changed
 		} else {
-			*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, Raw: f.Raw, Asked: f.Asked}
+			*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, Raw: f.Raw, Asked: f.Asked, Unsure: f.Unsure}
 		}
 		return nil
 	}

@@ -98,6 +98,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
 			f.forgetEffect()
 		}
+		f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // the calls of other branches are cut off
 	})
 	if fault.task == "" {
 		return Step{Fault: fault}

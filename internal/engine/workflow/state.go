@@ -17,6 +17,8 @@ type state struct {
 	// Letters wait for a task to take them, and Heard are hashes of the last events that were taken.
 	Letters []*keptLetter `json:"letters,omitempty"`
 	Heard   []string      `json:"heard,omitempty"`
+	// UnsureUntil: the run is unsure of the calls that it begins before then. See unsure.go.
+	UnsureUntil moment `json:"unsureUntil,omitempty"`
 }
 
 // frame is a position in a list of tasks, and the progress of the task there.
@@ -56,6 +58,9 @@ type frame struct {
 	// Its call may end with a Promise. Asked counts the broken promises: their links are spent, so the next call has a new key.
 	Promise *promise `json:"promise,omitempty"`
 	Asked   int      `json:"asked,omitempty"`
+	// Unsure: an attempt under the call's key may still be at work. Conflict is when the server has first said so.
+	Unsure   bool   `json:"unsure,omitempty"`
+	Conflict moment `json:"conflict,omitempty"`
 }
 
 // moment is a time in Unix milliseconds; 0 is none.
@@ -74,8 +79,9 @@ func (f *frame) only(input *value) *frame {
 
 func (f *frame) forgetEffect() {
 	if f.Promise != nil && f.Promise.Until != 0 {
-		f.Asked++
+		f.Asked, f.Unsure = f.Asked+1, false
 	}
+	f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // a call that is under way is cut off
 	f.Arguments, f.Result, f.Failure, f.effect, f.Promise = nil, nil, nil, nil, nil
 }
 

@@ -195,7 +195,7 @@ func New(c Config) (*Dispatcher, error) {
 		full:    make(map[string]error),
 	}
 	d.nonces.start()
-	d.workflows.start()
+	d.workflows.start(&d.Config)
 	d.panics.paused, d.panics.restarts = make(map[string]error), make(map[string][]time.Time)
 	d.fetching, d.stopFetching = context.WithCancelCause(context.Background())
 	d.working, d.stopWorking = context.WithCancelCause(context.Background())

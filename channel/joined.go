@@ -57,6 +57,7 @@ type JoinObserver interface {
 func (t *task) makeJoined(s *flow.Step) outcome {
 	c := t.in.wait
 	if s.Workflow != nil {
+		t.releaseRun() // it is one of the parts now
 		t.awaitEarlierLetters()
 	}
 	whole, err := t.in.readWhole(s, t.sender.replies.Held())

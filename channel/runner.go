@@ -12,6 +12,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/growth"
 	"github.com/sidestep-dev/sidestep/channel/internal/keyqueue"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -282,9 +283,6 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 	return nil
 }
 
-// freeShare is how much of the budget a subscription may hold however little is free.
-const freeShare = 4 << 20
-
 // sharePause is how long a subscription that holds its share waits before it looks again.
 const sharePause = 10 * time.Millisecond
 
@@ -293,7 +291,7 @@ const sharePause = 10 * time.Millisecond
 // read on, one record at a time, because the records that have used up the budget may be waiting for it.
 func (r *runner) charge(n int64) error {
 	if !r.ordered() {
-		for held := r.held.Load(); held > freeShare && held > r.d.Budget.Free(); held = r.held.Load() {
+		for r.holdsItsShare() {
 			if !sleep.For(r.session, sharePause) {
 				return context.Cause(r.session)
 			}
@@ -310,6 +308,12 @@ func (r *runner) charge(n int64) error {
 		}
 	}
 	return nil
+}
+
+// holdsItsShare counts the data of a workflow's runs too.
+func (r *runner) holdsItsShare() bool {
+	held := r.held.Load()
+	return held > growth.FreeShare && held+r.d.workflows.shares.Held(r.namespace, r.uid) > r.d.Budget.Free()
 }
 
 // errNotDue: the next record is due so late that no goroutine waits for it.

@@ -55,6 +55,7 @@ type task struct {
 	caller answerer
 	sender sender
 	queue  queueEntry
+	memory *runMemory // nil until it works on the run of a workflow
 
 	received    time.Time
 	stepsAtHead flow.Steps // the flow's steps when the first step was called
@@ -212,6 +213,7 @@ func (t *task) work() Ending {
 // proceed goes from leg to leg until the task ends.
 func (t *task) proceed() Ending {
 	defer t.sender.relay.abort(&t.out.stored)
+	defer t.releaseRun()
 	for {
 		a := t.advanceContained()
 		if a.do == end {

@@ -2,6 +2,7 @@ package channel
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
@@ -57,10 +59,10 @@ func (d *Dispatcher) isOrphanedRun(s *flow.Step, e *event.Event) bool {
 // stint is the time that a workflow's run spends in the memory of a task.
 type stint struct {
 	*task
-	step   *flow.Step
-	run    *workflow.Run
-	memory runMemory
-	tasks  []string // at which the run stands
+	computer
+	step  *flow.Step
+	run   *workflow.Run
+	tasks []string // at which the run stands
 
 	calls   map[*workflow.Effect]*workflowCall // under way
 	results chan *workflowCall
@@ -76,7 +78,7 @@ type stint struct {
 }
 
 // runWorkflow is the work of a step that is a workflow.
-func (t *task) runWorkflow(s *flow.Step) outcome {
+func (t *task) runWorkflow(s *flow.Step) (o outcome) {
 	if o := t.at.beforeAttempt(s); o.verdict != undecided {
 		return o
 	}
@@ -88,10 +90,11 @@ func (t *task) runWorkflow(s *flow.Step) outcome {
 	if !w.unsaved {
 		t.chain.started = time.Now()
 	}
-	w.memory.begin(t.r.d.Budget, t.in.charged)
-	defer w.memory.fit(0)
+	w.computer = t.r.d.workflows.computerOf(s)
+	memory := t.memoryAt(s)
+	defer func() { memory.keep(o.answer, o.place.event) }()
 	defer w.endCalls()
-	o := w.open()
+	o = w.open()
 	for o.verdict == undecided {
 		o = w.turn()
 	}
@@ -104,7 +107,7 @@ func (t *task) runWorkflow(s *flow.Step) outcome {
 
 // open starts the run of the event at hand, or restores it.
 func (w *stint) open() outcome {
-	reserved := reservation{of: &w.memory}
+	reserved := reservation{of: w.memory}
 	defer reserved.release()
 	switch err := w.load(w.at.event, &reserved); {
 	case w.r.work.Err() != nil:
@@ -137,7 +140,9 @@ func (w *stint) load(e *event.Event, memory *reservation) error {
 	case isStored && !w.r.d.sign.IsStoredRun(w.step.Channel, e):
 		return foreignRunError{}
 	}
-	w.r.d.workflows.compute(func() { w.run, err = w.runOf(e, data) })
+	if !w.grow(func() { w.run, err = w.runOf(e, data) }) {
+		return context.Cause(w.r.work)
+	}
 	return err
 }
 
@@ -175,7 +180,10 @@ func (w *stint) turn() outcome {
 	if w.r.d.marks.now.Load() != nil && w.r.d.isCancelled(w.step, w.at.event) {
 		return outcome{verdict: cancelled}
 	}
-	step := w.advance()
+	step, advanced := w.advance()
+	if !advanced {
+		return endAs(GivenBack)
+	}
 	if w.links != "" {
 		w.closeEndedLinks(step)
 	}
@@ -198,12 +206,11 @@ func (w *stint) turn() outcome {
 	return w.perform(ready, step.Wake)
 }
 
-func (w *stint) advance() (step workflow.Step) {
+func (w *stint) advance() (step workflow.Step, advanced bool) {
 	w.run.Draining = len(w.calls) > 0 && (len(w.putOff) > 0 || w.atRisk(drainAfter))
-	w.r.d.workflows.compute(func() { step = w.run.Advance(time.Now) })
-	w.memory.fit(w.run.Size())
+	advanced = w.grow(func() { step = w.run.Advance(time.Now) })
 	w.tasks = step.Tasks
-	return step
+	return step, advanced
 }
 
 func (w *stint) stopping() bool { return w.r.fetch.Err() != nil }
@@ -302,7 +309,7 @@ func (w *stint) stored() *event.Event {
 	if w.links != "" {
 		e = e.With(event.Attribute{Name: linksAttribute, Value: string(w.links)})
 	}
-	w.r.d.workflows.compute(func() { e = w.r.d.sign.StoreRun(w.step.Channel, flow.AtTasks(e, w.tasks...), w.run.Save()) })
+	w.compute(func() { e = w.r.d.sign.StoreRun(w.step.Channel, flow.AtTasks(e, w.tasks...), w.run.Save()) })
 	return e
 }
 
@@ -358,6 +365,18 @@ func (w *stint) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	if w.chain.repliesLeft <= 1 {
 		return nil, workflow.LimitError("events have started each other %d times: is there a circle?", maxReplies)
 	}
+	if !w.mayStart(effect) {
+		return nil, workflow.LimitError("runs of this workflow have started each other with more than %d events: does it start itself twice?", breadth.Most)
+	}
 	e.Continue(w.at.event)
 	return flow.RunOf(w.at.event).Within(w.step.Identity(), effect.Key).On(e), nil
+}
+
+// mayStart counts an effect that may start further runs.
+func (w *stint) mayStart(effect *workflow.Effect) bool {
+	depth := maxReplies - w.chain.repliesLeft
+	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {
+		return true
+	}
+	return w.r.d.workflows.breadth.Start(breadth.Family{Entry: flow.RunOf(w.at.event).Entry, Workflow: w.step.UID}, w.key(""), depth)
 }

@@ -17,8 +17,9 @@ import (
 )
 
 // workflowCall is one attempt at an effect of a workflow. Beside other calls it has a goroutine, which touches nothing of
-// the stint but its step and its memory.
+// the stint but its step, its computer and its memory.
 type workflowCall struct {
+	*computer
 	d       *Dispatcher
 	step    *flow.Step
 	effect  *workflow.Effect
@@ -109,7 +110,9 @@ func (w *stint) endCalls() {
 
 // newCall checks that an effect is allowed, and begins its hop.
 func (w *stint) newCall(e *workflow.Effect) (c *workflowCall, err error) {
-	c = &workflowCall{d: w.r.d, step: w.step, effect: e, key: w.key(e.Key), replies: w.chain.repliesLeft, memory: reservation{of: &w.memory}}
+	c = &workflowCall{
+		computer: &w.computer, d: w.r.d, step: w.step, effect: e, key: w.key(e.Key), replies: w.chain.repliesLeft, memory: reservation{of: w.memory},
+	}
 	var dest string
 	switch to, known := w.step.Workflow.Targets[e.Target]; {
 	case e.Request != nil:
@@ -201,7 +204,7 @@ func (w *stint) tryAgain(e *workflow.Effect, o outcome) {
 }
 
 func (w *stint) deliver(e *workflow.Effect, o workflow.Outcome) {
-	w.r.d.workflows.compute(func() { w.run.Deliver(e, o) })
+	w.grow(func() { w.run.Deliver(e, o) }) // else the next turn gives the record back
 	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 

@@ -93,9 +93,7 @@ func (t *task) partsOfEvent(s *flow.Step, heard *pendingPart) (parts []join.Part
 	if s.Workflow == nil {
 		return nil, nil // another object has taken its name
 	}
-	var memory runMemory
-	memory.begin(t.r.d.Budget, t.in.charged)
-	reserved := reservation{of: &memory}
+	c, reserved := t.r.d.workflows.computerOf(s), reservation{of: t.memoryAt(s)}
 	defer reserved.release()
 	e := heard.event
 	data, err := readData(t.r.work, e, workflow.MaxData, &reserved)
@@ -107,12 +105,16 @@ func (t *task) partsOfEvent(s *flow.Step, heard *pendingPart) (parts []join.Part
 	}
 	message := messageOf(e, data)
 	for _, l := range s.Workflow.Listens {
-		f, err := t.r.d.workflows.filter(l.Filter)
+		var f *workflow.Filter
+		var name string
+		c.compute(func() {
+			if f, err = t.r.d.workflows.filter(l.Filter); err == nil {
+				name = f.Name(message, time.Now)
+			}
+		})
 		if err != nil {
 			return nil, err
 		}
-		var name string
-		t.r.d.workflows.compute(func() { name = f.Name(message, time.Now) })
 		if key, wanted := join.ParseKey(name); wanted {
 			until := time.Now()
 			if f.Correlates() {

@@ -6,17 +6,21 @@ import (
 	"io"
 	"runtime"
 	"sync"
-	"sync/atomic"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
+	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // workflows is what the runs of all workflows share.
 type workflows struct {
-	computing chan struct{} // an element for each run that the interpreter works on
+	turns     *turns.Queue
+	shares    *growth.Shares
+	breadth   breadth.Counter
 	programs  cache[string, workflow.Program]
 	filters   cache[string, workflow.Filter]
 	documents cache[documentName, workflow.Document]
@@ -31,19 +35,11 @@ type documentName struct {
 	login                [sha256.Size]byte
 }
 
-// mostComputing bounds the memory that expressions use while they run, which the budget does not count.
-const mostComputing = 8
-
-func (ws *workflows) start() {
-	ws.computing = make(chan struct{}, min(2*runtime.GOMAXPROCS(0), mostComputing))
+func (ws *workflows) start(c *Config) {
+	ws.turns, ws.shares = turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing)), growth.NewShares(c.Budget)
 }
 
-// compute runs f, which must not wait for anything, once few enough others compute.
-func (ws *workflows) compute(f func()) {
-	ws.computing <- struct{}{}
-	defer func() { <-ws.computing }()
-	f()
-}
+func (ws *workflows) compute(f func()) { ws.turns.Do(turns.Owner{}, f) }
 
 func (ws *workflows) program(definition string) (p *workflow.Program, err error) {
 	if p = ws.programs.get(definition); p == nil {
@@ -91,11 +87,10 @@ func (c *cache[K, V]) put(key K, v *V, bytes int) {
 	c.entries[key], c.bytes = v, c.bytes+bytes
 }
 
-// runMemory charges the data of one run to the budget.
+// runMemory charges the data of a task's run to the workflow's share of the budget: see package growth.
 type runMemory struct {
-	budget *budget.Budget
-	record int64        // that the run's task holds anyway
-	held   atomic.Int64 // for the run's own data
+	growth.Holder
+	data int64 // for the run's own data
 	// turn has an element from when a large input or answer is about to be read, until the run has taken it. So 64 calls at
 	// once do not hold 64 such answers. reserved belongs to the holder of the turn.
 	turn     chan struct{}
@@ -109,18 +104,39 @@ const (
 	unchargedData = 16 << 10
 )
 
-func (m *runMemory) begin(b *budget.Budget, record int64) {
-	m.budget, m.record, m.turn = b, record, make(chan struct{}, 1)
+// memoryAt returns the memory of the task's run at the workflow s.
+func (t *task) memoryAt(s *flow.Step) *runMemory {
+	if t.memory == nil || t.memory.Step != s.UID {
+		t.releaseRun()
+		t.memory = &runMemory{turn: make(chan struct{}, 1)}
+		t.memory.Holder = growth.Holder{Shares: t.r.d.workflows.shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.r.held}
+	}
+	return t.memory
 }
 
-// fit sets the charge to the run's size. That data is in memory already, so there is no waiting.
-func (m *runMemory) fit(size int) {
-	want := decodedSize * int64(size/unchargedData*unchargedData)
-	if change := want - m.held.Swap(want); change > 0 {
-		m.budget.Force(change)
-	} else if change < 0 {
-		m.budget.Release(-change)
+// releaseRun gives back the budget that the task holds for a run.
+func (t *task) releaseRun() {
+	if t.memory != nil {
+		t.memory.fit(0, 0)
 	}
+}
+
+// fit sets the charge to so many times a size. That data is in memory already, so there is no waiting.
+func (m *runMemory) fit(times int64, size int) {
+	want := times * int64(size/unchargedData*unchargedData)
+	m.Grown(want - m.data)
+	m.data = want
+}
+
+// keep sets the charge to the events that are left of the run, which may be nil. They stay in memory until they are stored.
+func (m *runMemory) keep(events ...*event.Event) {
+	size := 0
+	for _, e := range events {
+		if e != nil {
+			size += len(e.Data)
+		}
+	}
+	m.fit(1, size)
 }
 
 // reservation is the memory for one large input or answer.
@@ -140,7 +156,7 @@ func (r *reservation) take(ctx context.Context, n int) error {
 			return context.Cause(ctx)
 		}
 	}
-	err := m.budget.Grow(ctx, m.record+m.held.Load()+m.reserved, decodedSize*int64(n))
+	err := m.Grow(ctx, decodedSize*int64(n))
 	if err == nil {
 		m.reserved += decodedSize * int64(n)
 	}
@@ -149,7 +165,7 @@ func (r *reservation) take(ctx context.Context, n int) error {
 
 func (r *reservation) release() {
 	if m := r.of; r.hasTurn {
-		m.budget.Release(m.reserved)
+		m.Grown(-m.reserved)
 		m.reserved, r.hasTurn = 0, false
 		<-m.turn
 	}

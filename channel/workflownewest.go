@@ -32,7 +32,8 @@ func (e lettersEngine) WithNewest(ctx context.Context, s *flow.Step, run *event.
 			return nil, err
 		}
 	}
-	d.workflows.compute(func() { data, err = d.workflows.move(data, s.Workflow.Definition) })
+	c := d.workflows.computerOf(s)
+	c.compute(func() { data, err = d.workflows.move(data, s.Workflow.Definition) })
 	if err != nil {
 		return nil, err
 	}

@@ -161,11 +161,10 @@ func (t *task) endWorkflowWait(s *flow.Step, whole *join.Whole) outcome {
 }
 
 // wake returns the stored run e with the letters of its mailbox.
-func (t *task) wake(s *flow.Step, e *event.Event, whole *join.Whole) (*event.Event, error) {
-	w := &stint{task: t, step: s}
-	w.memory.begin(t.r.d.Budget, t.in.charged)
-	defer w.memory.fit(0)
-	reserved := reservation{of: &w.memory}
+func (t *task) wake(s *flow.Step, e *event.Event, whole *join.Whole) (woken *event.Event, _ error) {
+	w := &stint{task: t, step: s, computer: t.r.d.workflows.computerOf(s)}
+	reserved := reservation{of: t.memoryAt(s)}
+	defer func() { t.memory.keep(woken) }()
 	defer reserved.release()
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
@@ -186,7 +185,7 @@ func (t *task) wake(s *flow.Step, e *event.Event, whole *join.Whole) (*event.Eve
 		}
 		return until
 	})
-	t.r.d.workflows.compute(func() { e = t.r.d.sign.StoreRun(s.Channel, e, w.run.Save()) })
+	w.compute(func() { e = t.r.d.sign.StoreRun(s.Channel, e, w.run.Save()) })
 	return e, err
 }
 

@@ -1,0 +1,73 @@
+// Package breadth bounds the runs of a workflow that starts itself more than once.
+//
+// An event carries its depth, which ends a row of runs. It cannot carry their number: a run knows nothing of its siblings,
+// nor whether an event that it emits leads back to its own workflow. So each process counts, for each accepted event and
+// workflow, what the runs start that are deeper than the first one it has seen. A wide loop that starts other workflows is
+// not counted, and neither is a plain row.
+package breadth
+
+import (
+	"hash/maphash"
+	"slices"
+	"sync"
+)
+
+const (
+	// Most is how many events those runs may start, beyond the first Row runs.
+	Most = 10_000
+	// Row is as many runs as may start each other in a row.
+	Row = 255
+
+	// alwaysCounted is the depth from which the first runs that are seen count, too. Otherwise runs that sleep between
+	// their starts could double again after each restart, and each time that they are forgotten.
+	alwaysCounted = 16
+	// generation is how many families are remembered at least, and half as many as at most.
+	generation = 4096
+)
+
+// Family names the runs of one workflow that follow from one accepted event.
+type Family struct{ Entry, Workflow string }
+
+// Counter counts starts. Its zero value is ready for use, by any goroutine.
+type Counter struct {
+	mu           sync.Mutex
+	recent, past map[Family]*count
+}
+
+type count struct {
+	top    int      // the least depth
+	row    []uint32 // hashes of the first deeper runs
+	starts int      // of all further ones
+}
+
+var seed = maphash.MakeSeed()
+
+// Start counts an event that a run at a depth wants to start other runs with, and reports whether it may.
+func (c *Counter) Start(f Family, run string, depth int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n, id := c.of(f), uint32(maphash.String(seed, run))
+	switch n.top = min(n.top, depth); {
+	case depth == n.top && depth < alwaysCounted, slices.Contains(n.row, id):
+	case len(n.row) < Row:
+		n.row = append(n.row, id)
+	default:
+		n.starts++
+	}
+	return n.starts <= Most
+}
+
+func (c *Counter) of(f Family) *count {
+	n := c.recent[f]
+	if n != nil {
+		return n
+	}
+	if n = c.past[f]; n == nil {
+		n = &count{top: alwaysCounted}
+	}
+	if c.recent == nil || len(c.recent) >= generation {
+		c.recent, c.past = make(map[Family]*count), c.recent
+	}
+	c.recent[f] = n
+	return n
+}

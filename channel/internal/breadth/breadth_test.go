@@ -1,0 +1,68 @@
+package breadth
+
+import (
+	"strconv"
+	"testing"
+)
+
+// spread has each run start its own workflow so many times, level by level, and returns the number of runs.
+func spread(t *testing.T, starts int, counter func() *Counter) (runs int) {
+	for depth, level := 0, 1; level > 0 && depth < Row; depth++ {
+		c, next := counter(), 0
+		for range level {
+			runs++
+			for n := 0; n < starts && c.Start(Family{"e", "w"}, strconv.Itoa(runs), depth); n++ {
+				next++
+			}
+		}
+		if level = next; level > 10*Most {
+			t.Fatalf("%d runs at depth %d", level, depth)
+		}
+	}
+	return runs
+}
+
+func TestAWorkflowThatStartsItselfSeveralTimesComesToAnEnd(t *testing.T) {
+	for _, starts := range []int{2, 3, 50} {
+		c := new(Counter)
+		if runs := spread(t, starts, func() *Counter { return c }); runs < Most || runs > 3*Most {
+			t.Errorf("with %d starts each there were %d runs", starts, runs)
+		}
+		if !c.Start(Family{"other", "w"}, "r", 3) || !c.Start(Family{"e", "other"}, "r", 3) {
+			t.Error("another event or workflow is refused, too")
+		}
+	}
+}
+
+func TestRunsStopDoublingEvenIfEachLevelMeetsANewProcess(t *testing.T) {
+	spread(t, 2, func() *Counter { return new(Counter) })
+}
+
+func TestRowsAndWideLoopsAreNotLimited(t *testing.T) {
+	var c Counter
+	for depth := range Row {
+		for range 200 {
+			if !c.Start(Family{"e", "pages"}, strconv.Itoa(depth), depth) {
+				t.Fatalf("run %d of a row is refused", depth)
+			}
+		}
+	}
+	for run := range 3 * Most {
+		if !c.Start(Family{"e", "item"}, strconv.Itoa(run), 2) {
+			t.Fatalf("run %d of a loop is refused", run)
+		}
+	}
+}
+
+func TestABusyFamilyOutlastsManyOthersWhichAreForgotten(t *testing.T) {
+	var c Counter
+	spread(t, 2, func() *Counter { return &c })
+	for n := range 10 * generation {
+		if c.Start(Family{strconv.Itoa(n), "w"}, "r", 1); n%1000 == 0 && c.Start(Family{"e", "w"}, "r", 5) {
+			t.Fatalf("it is forgotten after %d others", n)
+		}
+	}
+	if n := len(c.recent) + len(c.past); n > 2*generation {
+		t.Errorf("%d families are remembered", n)
+	}
+}

@@ -1,0 +1,49 @@
+package channel
+
+import (
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/turns"
+)
+
+// All that works on a run's data is computing, and is done in a turn: see package turns.
+
+// mostComputing bounds the memory that expressions use while they run, which the budget does not count.
+const mostComputing = 8
+
+// computer computes for one run. Any goroutine may use it.
+type computer struct {
+	turns *turns.Queue
+	owner turns.Owner
+}
+
+func (ws *workflows) computerOf(s *flow.Step) computer {
+	return computer{turns: ws.turns, owner: turns.Owner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}}
+}
+
+// compute runs f, which must not wait for anything, when it is the run's turn.
+func (c *computer) compute(f func()) { c.turns.Do(c.owner, f) }
+
+// grow is compute for work after which the run may be larger. It waits until the workflow's share of the budget has room,
+// and returns false if the task is to end first. Room is checked within the turn: all runs that wait for theirs would
+// find the same room.
+func (w *stint) grow(f func()) (done bool) {
+	patience := w.r.work
+	if w.ranOnce { // a stop has to store that, whatever it costs
+		patience = w.r.fetch
+	}
+	for {
+		w.compute(func() {
+			if done = w.memory.MayGrow() || w.ranOnce && w.stopping(); !done {
+				return
+			}
+			size := 0
+			if f(); w.run != nil {
+				size = w.run.Size()
+			}
+			w.memory.fit(decodedSize, size)
+		})
+		if done || w.memory.Grow(patience, 0) != nil && w.r.work.Err() != nil {
+			return done
+		}
+	}
+}

@@ -364,6 +364,7 @@ func (d *Dispatcher) Close(ctx context.Context) error {
 	}
 	d.stopWorking(ErrStopped)
 	<-done
+	d.workflows.stop()
 	d.shadows.Wait()
 	d.cleaning.Wait()
 	d.discards.Finish(ctx)

@@ -30,6 +30,8 @@ type heldWait struct {
 	term *joinTerm
 	// due: the task was started for the wait, and has no record.
 	due bool
+	// dueSince is when the wait of a workflow's run was over.
+	dueSince time.Time
 	// id is the id of the joined event.
 	id string
 	// from is where the task stood with its part.

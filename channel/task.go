@@ -55,7 +55,10 @@ type task struct {
 	caller answerer
 	sender sender
 	queue  queueEntry
-	memory *runMemory // nil until it works on the run of a workflow
+
+	// These are nil until it works on the run of a workflow, and outlast the run's short waits.
+	memory *runMemory
+	forRun *computer
 
 	received    time.Time
 	stepsAtHead flow.Steps // the flow's steps when the first step was called

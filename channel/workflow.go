@@ -90,7 +90,14 @@ func (t *task) runWorkflow(s *flow.Step) (o outcome) {
 	if !w.unsaved {
 		t.chain.started = time.Now()
 	}
-	w.computer = t.r.d.workflows.computerOf(s)
+	if t.forRun == nil || t.forRun.owner != ownerOf(s) {
+		c, err := t.computerFor(toRun, s, t.at.event)
+		if err != nil {
+			return w.fail(err)
+		}
+		t.forRun = &c
+	}
+	w.computer = *t.forRun
 	memory := t.memoryAt(s)
 	defer func() { memory.keep(o.answer, o.place.event) }()
 	defer w.endCalls()

@@ -93,7 +93,11 @@ func (t *task) partsOfEvent(s *flow.Step, heard *pendingPart) (parts []join.Part
 	if s.Workflow == nil {
 		return nil, nil // another object has taken its name
 	}
-	c, reserved := t.r.d.workflows.computerOf(s), reservation{of: t.memoryAt(s)}
+	c, err := t.computerFor(toHear, s, heard.event)
+	if err != nil {
+		return nil, err
+	}
+	reserved := reservation{of: t.memoryAt(s)}
 	defer reserved.release()
 	e := heard.event
 	data, err := readData(t.r.work, e, workflow.MaxData, &reserved)

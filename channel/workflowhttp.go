@@ -122,7 +122,7 @@ func (c *workflowCall) callOperation(ctx context.Context) {
 		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil {
 			return
 		}
-		c.d.workflows.compute(func() { document, err = workflow.ParseDocument(c.outcome.UTF8(), fetch.URL) })
+		c.compute(func() { document, err = workflow.ParseDocument(c.outcome.UTF8(), fetch.URL) })
 		if err != nil {
 			c.refuse(err)
 			return

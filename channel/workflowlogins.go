@@ -42,7 +42,7 @@ func (c *workflowCall) resolve(ctx context.Context, credentials *workflow.Creden
 			return nil, err
 		}
 	}
-	c.d.workflows.compute(func() { access, err = credentials.Resolve(secrets, time.Now) })
+	c.compute(func() { access, err = credentials.Resolve(secrets, time.Now) })
 	return access, err
 }
 
@@ -193,7 +193,7 @@ func (c *workflowCall) hide(mask *workflow.Mask) {
 	if mask.IsEmpty() {
 		return
 	}
-	c.d.workflows.compute(func() { mask.Answer(&o.Message) })
+	c.compute(func() { mask.Answer(&o.Message) })
 	header := make(map[string]string, len(o.Header))
 	for name, value := range o.Header {
 		header[mask.Text(name)] = mask.Text(value)

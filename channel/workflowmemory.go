@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
+	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
 	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
@@ -21,6 +22,7 @@ type workflows struct {
 	turns     *turns.Queue
 	shares    *growth.Shares
 	breadth   breadth.Counter
+	deaths    *deaths.Watch // nil without Claims
 	programs  cache[string, workflow.Program]
 	filters   cache[string, workflow.Filter]
 	documents cache[documentName, workflow.Document]
@@ -37,9 +39,17 @@ type documentName struct {
 
 func (ws *workflows) start(c *Config) {
 	ws.turns, ws.shares = turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing)), growth.NewShares(c.Budget)
+	if c.Claims != nil {
+		ws.deaths = deaths.New(c.Claims.Room(), ws.turns, c.Logger)
+	}
 }
 
-func (ws *workflows) compute(f func()) { ws.turns.Do(turns.Owner{}, f) }
+// stop is called when nothing computes any more.
+func (ws *workflows) stop() {
+	if ws.deaths != nil {
+		ws.deaths.Stop()
+	}
+}
 
 func (ws *workflows) program(definition string) (p *workflow.Program, err error) {
 	if p = ws.programs.get(definition); p == nil {

@@ -1,7 +1,10 @@
 package channel
 
 import (
+	"time"
+
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
 	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 )
 
@@ -10,18 +13,42 @@ import (
 // mostComputing bounds the memory that expressions use while they run, which the budget does not count.
 const mostComputing = 8
 
+// stalledAfter is how long computing may stand still. A run computes for a second at a time, unless a library does not return.
+const stalledAfter = time.Minute
+
+// Stalled returns an error while a workflow's run has been computing for a minute, and others have waited as long for their
+// turn. Nothing but the end of the process ends that computing.
+func (d *Dispatcher) Stalled() error { return d.workflows.turns.Stalled(stalledAfter) }
+
+// RunsHeldUp returns how many runs of workflows wait for their turn to compute, and how many for their share of the budget.
+func (d *Dispatcher) RunsHeldUp() (forTurn, forMemory int) {
+	forTurn, _ = d.workflows.turns.Waiting()
+	return forTurn, d.workflows.shares.Waiting()
+}
+
 // computer computes for one run. Any goroutine may use it.
 type computer struct {
-	turns *turns.Queue
-	owner turns.Owner
+	turns   *turns.Queue
+	owner   turns.Owner
+	suspect *deaths.Suspect // nil unless a process may have died with the run
 }
 
 func (ws *workflows) computerOf(s *flow.Step) computer {
-	return computer{turns: ws.turns, owner: turns.Owner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}}
+	return computer{turns: ws.turns, owner: ownerOf(s)}
+}
+
+func ownerOf(s *flow.Step) turns.Owner {
+	return turns.Owner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}
 }
 
 // compute runs f, which must not wait for anything, when it is the run's turn.
-func (c *computer) compute(f func()) { c.turns.Do(c.owner, f) }
+func (c *computer) compute(f func()) {
+	if c.suspect != nil {
+		c.suspect.Compute(f)
+	} else {
+		c.turns.Do(c.owner, f)
+	}
+}
 
 // grow is compute for work after which the run may be larger. It waits until the workflow's share of the budget has room,
 // and returns false if the task is to end first. Room is checked within the turn: all runs that wait for theirs would

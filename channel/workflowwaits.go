@@ -132,7 +132,7 @@ func (t *task) endWorkflowWait(s *flow.Step, whole *join.Whole) outcome {
 		return endAs(Completed) // the run has ended without them
 	}
 	e := run.Event.With(event.Attribute{Name: wakesAttribute, Value: strconv.Itoa(wakesOf(run.Event) + 1)})
-	c.id, t.chain.started = e.ID, time.Now()
+	c.id, c.dueSince, t.chain.started = e.ID, dueSince(c.Reason, run, whole), time.Now()
 	t.chain.repliesLeft, _ = strconv.Atoi(run.Reason)
 	var o outcome
 	switch c.Reason {
@@ -161,8 +161,11 @@ func (t *task) endWorkflowWait(s *flow.Step, whole *join.Whole) outcome {
 }
 
 // wake returns the stored run e with the letters of its mailbox.
-func (t *task) wake(s *flow.Step, e *event.Event, whole *join.Whole) (woken *event.Event, _ error) {
-	w := &stint{task: t, step: s, computer: t.r.d.workflows.computerOf(s)}
+func (t *task) wake(s *flow.Step, e *event.Event, whole *join.Whole) (woken *event.Event, err error) {
+	w := &stint{task: t, step: s}
+	if w.computer, err = t.computerFor(toWake, s, e); err != nil {
+		return nil, err
+	}
 	reserved := reservation{of: t.memoryAt(s)}
 	defer func() { t.memory.keep(woken) }()
 	defer reserved.release()
@@ -178,7 +181,6 @@ func (t *task) wake(s *flow.Step, e *event.Event, whole *join.Whole) (woken *eve
 			w.run.Post(l)
 		}
 	}
-	var err error
 	w.run.Extend(time.Now(), func(wait workflow.Wait) (until time.Time) {
 		if err == nil {
 			until, err = t.r.d.latestDeadline(t.r.work, s, wait.Name)

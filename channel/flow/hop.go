@@ -1,6 +1,7 @@
 package flow
 
 import (
+	"errors"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
@@ -231,8 +232,12 @@ const (
 	NotJoined     Cause = "not-joined"     // parts are missing, or it came too late for its join
 	OtherKey      Cause = "other-key"      // its Context cannot be verified
 	InternalError Cause = "internal-error" // a bug in Sidestep
+	EndsProcess   Cause = "ends-process"   // dispatchers have died while they computed its workflow's run
 	OtherCause    Cause = "other"
 )
+
+// ErrEndsProcess is the error of the cause EndsProcess.
+var ErrEndsProcess = errors.New("the dispatcher has died")
 
 // End is the end of a record's time with this process.
 type End struct {

@@ -22,6 +22,8 @@ func CauseOf(r *egress.Result) flow.Cause {
 		return flow.OtherKey
 	case errors.Is(r.Err, panics.ErrInternal):
 		return flow.InternalError
+	case errors.Is(r.Err, flow.ErrEndsProcess):
+		return flow.EndsProcess
 	case errors.As(r.Err, &incomplete), errors.Is(r.Err, join.ErrNotJoinable):
 		return flow.NotJoined
 	case errors.Is(r.Err, event.ErrPayloadGone):

@@ -144,7 +144,7 @@ const (
 func Causes() []string {
 	return []string{
 		"refused", "timeout", "answered-4xx", "answered-5xx", "too-large", "payload-lost", "step-removed", "not-joined",
-		"other-key", "internal-error", "other",
+		"other-key", "internal-error", "ends-process", "other",
 	}
 }
 

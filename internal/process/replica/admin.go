@@ -38,7 +38,14 @@ func (r *readiness) check(further func() error) error {
 // Life.Handlers.
 func (r *Replica) adminHandler(life *Life) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := r.Dispatcher.Stalled(); err != nil {
+			r.Logger.Error("/healthz fails until the process is restarted", "error", err)
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if err := r.ready.check(life.Ready); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

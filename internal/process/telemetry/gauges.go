@@ -23,6 +23,14 @@ func Gauges(reg prometheus.Registerer, d *channel.Dispatcher, b *budget.Budget) 
 			_, n := d.Totals()
 			return float64(n)
 		})
+	gauge("sidestep_runs_waiting_to_compute", "Runs of workflows that wait for their turn to compute.", func() float64 {
+		n, _ := d.RunsHeldUp()
+		return float64(n)
+	})
+	gauge("sidestep_runs_waiting_for_memory", "Runs of workflows that wait for room in their share of the budget.", func() float64 {
+		_, n := d.RunsHeldUp()
+		return float64(n)
+	})
 	gauge("sidestep_budget_used_bytes", "Bytes of events in memory that are charged to the budget.",
 		func() float64 { return float64(b.Used()) })
 	gauge("sidestep_budget_bytes", "The byte budget.",

@@ -1,0 +1,73 @@
+package deaths
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/internal/turns"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// Suspect is work that a process may have died with. Its methods may be called from any goroutine.
+type Suspect struct {
+	watch *Watch
+	life  context.Context
+	owner turns.Owner
+	name  string
+
+	busy     chan struct{} // has an element during Compute; guards the fields below
+	computed int           // times, in this process
+	deaths   int           // while it was alone
+	diedAt   int           // the furthest computing that has left a note; 0: none has, or it is passed
+}
+
+// Deaths returns how many count so far.
+func (s *Suspect) Deaths() int {
+	s.busy <- struct{}{}
+	defer func() { <-s.busy }()
+	return s.deaths
+}
+
+// Compute runs f in a turn, with a note that only a death leaves behind.
+func (s *Suspect) Compute(f func()) {
+	s.busy <- struct{}{}
+	defer func() { <-s.busy }()
+	w, left := s.watch, false
+	defer func() { // a call must not begin while a death would count
+		for backoff := (sleep.Backoff{First: 100 * time.Millisecond, Max: storeAway}); left && backoff.Wait(s.life); {
+			left = s.takeBack() != nil
+		}
+	}()
+	noted := func(deaths int, f func()) {
+		if w.isAway() {
+			f()
+			return
+		}
+		err := w.write(s.name, fmt.Appendf(nil, noteFormat, deaths, max(s.diedAt, s.computed)))
+		if err != nil {
+			w.failed(err)
+		}
+		defer func() { left = s.takeBack() != nil && err == nil }() // also after an error, as the note may be there
+		f()
+	}
+	if s.computed++; !w.isAway() && (s.diedAt > 0 || w.mayBeAlone()) {
+		w.turns.Alone(s.owner, func() { noted(s.deaths+1, f) })
+	} else {
+		noted(s.deaths, func() { w.turns.Do(s.owner, f) })
+	}
+}
+
+// takeBack keeps the earlier deaths until the work has got past them.
+func (s *Suspect) takeBack() (err error) {
+	var text []byte
+	if s.computed < s.diedAt {
+		text = fmt.Appendf(nil, noteFormat, s.deaths, s.diedAt)
+	} else {
+		s.deaths, s.diedAt = 0, 0
+	}
+	if err = s.watch.write(s.name, text); err != nil {
+		s.watch.failed(err)
+	}
+	return err
+}

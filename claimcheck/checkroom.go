@@ -55,6 +55,7 @@ type Checkroom struct {
 	rooms  atomic.Pointer[storeSet]
 	linked recent
 	late   lateNotes
+	naming turns
 	macs   *macStore
 	cache  *cache
 	usage  usage

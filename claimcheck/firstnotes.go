@@ -7,23 +7,29 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // Creator is a Store that can decide between processes which want the same name.
 type Creator interface {
 	// Create is Put for a few bytes, unless there is an object of that name: then it returns ErrExists. Of several calls
-	// at once one succeeds. After any other error the object may be there or not.
+	// at once one succeeds; the others may return before its object can be read. errors.ErrUnsupported: the store's server
+	// or file system has no such condition. After any other error the object may be there or not.
 	Create(ctx context.Context, name string, data []byte) error
 }
 
 // ErrExists is returned by a Creator, and wrapped.
 var ErrExists = errors.New("object exists")
 
-// Create calls the Create of s. If s is no Creator, it overwrites.
+// Create calls the Create of s. If s is no Creator, or does not support that, it overwrites.
 func Create(ctx context.Context, s Store, name string, data []byte) error {
 	if c, ok := s.(Creator); ok {
-		return c.Create(ctx, name, data)
+		if err := c.Create(ctx, name, data); !errors.Is(err, errors.ErrUnsupported) {
+			return err
+		}
 	}
 	return s.Put(ctx, name, bytes.NewReader(data))
 }
@@ -43,11 +49,15 @@ func ListsOnceNotes(prefix string) bool {
 	return strings.HasPrefix(notes, prefix) || strings.HasPrefix(prefix, notes)
 }
 
-// maxSuccessions bounds how often FirstNote looks again. Each time another process has been faster.
-const maxSuccessions = 16
+const (
+	// maxSuccessions bounds how many notes FirstNote follows. Each time another process has been faster.
+	maxSuccessions = 16
+	// takingTime is how long FirstNote waits for the note of a name that another process is taking.
+	takingTime = 10 * time.Second
+)
 
 // FirstNote stores text for ttl, unless the name has a note that holds says still counts. It returns the text that has
-// the name then. All processes get the same text, provided that the store is a Creator.
+// the name then. All calls in one process get the same text, and so do all processes if the store honours a Create.
 //
 // A store can create an object atomically, but cannot replace one on a condition. So the successor of a note that no
 // longer counts is created under a name made of that note, and is then copied over it.
@@ -56,6 +66,11 @@ func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text 
 	if err != nil {
 		return nil, err
 	}
+	done, err := r.naming.enter(ctx, object)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	rooms, end := r.begin()
 	defer end()
 	for id, former := range rooms.stores {
@@ -70,14 +85,9 @@ func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text 
 	}
 	s, at := rooms.stores[rooms.current], object
 	for range maxSuccessions {
-		signed, err := readSigned(ctx, s, at) // first, as some servers ignore the condition of a Create
-		if errors.Is(err, ErrNotFound) {
-			signed = r.signNote(object, text, ttl)
-			if err = Create(ctx, s, at, signed); err == nil {
-				r.usage.add(namespace, int64(len(signed)))
-			} else if errors.Is(err, ErrExists) {
-				continue
-			}
+		signed, created, err := readOrCreate(ctx, s, at, r.signNote(object, text, ttl))
+		if created {
+			r.usage.add(namespace, int64(len(signed)))
 		}
 		if err != nil {
 			r.notify.Failed(OpStore, err)
@@ -94,4 +104,43 @@ func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text 
 		return held, err
 	}
 	return nil, fmt.Errorf("store note %s: %w: it changes all the time", object, ErrUnavailable)
+}
+
+// readOrCreate returns the bytes of an object, which are data if there was none.
+func readOrCreate(ctx context.Context, s Store, object string, data []byte) (_ []byte, created bool, _ error) {
+	backoff := sleep.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
+	for end := time.Now().Add(takingTime); ; {
+		there, err := readSigned(ctx, s, object) // first, as some servers ignore the condition of a Create
+		if !errors.Is(err, ErrNotFound) {
+			return there, false, err
+		}
+		if err = Create(ctx, s, object, data); !errors.Is(err, ErrExists) {
+			return data, err == nil, err
+		}
+		if time.Now().After(end) || !backoff.Wait(ctx) {
+			return nil, false, fmt.Errorf("%w: another request is still taking the name %s", ErrUnavailable, object)
+		}
+	}
+}
+
+// turns lets one goroutine at a time work on a name.
+type turns struct{ busy sync.Map } // has a channel for a name, which is closed when the turn is over
+
+func (t *turns) enter(ctx context.Context, name string) (done func(), _ error) {
+	over := make(chan struct{})
+	for {
+		other, busy := t.busy.LoadOrStore(name, over)
+		if !busy {
+			return func() {
+				t.busy.Delete(name)
+				close(over)
+			}, nil
+		}
+		wait, _ := other.(chan struct{})
+		select {
+		case <-wait:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
 }

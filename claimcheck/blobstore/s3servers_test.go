@@ -142,3 +142,15 @@ func TestOnlyS3ItselfSaysThatAnObjectIsMissing(t *testing.T) {
 		}
 	}
 }
+
+// Backblaze B2 answers so.
+func TestAServerThatRefusesTheConditionOfACreateSaysSo(t *testing.T) {
+	s := imitation(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("If-None-Match") != "" {
+			w.WriteHeader(http.StatusNotImplemented)
+		}
+	})
+	if err := s.(claimcheck.Creator).Create(t.Context(), "x", nil); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("got %v, want ErrUnsupported", err)
+	}
+}

@@ -75,8 +75,14 @@ func (u *uploads) create(ctx context.Context, name string, data []byte) error {
 		Bucket: &u.bucket, Key: aws.String(u.folder + name), ContentType: aws.String(contentType), Body: bytes.NewReader(data), IfNoneMatch: aws.String("*"),
 	})
 	var answer interface{ HTTPStatusCode() int }
-	if errors.As(err, &answer) && (answer.HTTPStatusCode() == http.StatusPreconditionFailed || answer.HTTPStatusCode() == http.StatusConflict) {
+	if !errors.As(err, &answer) {
+		return err
+	}
+	switch status := answer.HTTPStatusCode(); {
+	case status == http.StatusPreconditionFailed, status == http.StatusConflict:
 		return claimcheck.ErrExists
+	case status == http.StatusNotImplemented, hasCode("NotImplemented")(err):
+		return fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	}
 	return err
 }

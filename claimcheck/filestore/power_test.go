@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
@@ -284,4 +285,22 @@ func TestAnObjectIsNotMissingAfterItsReplacementHasFailed(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.Close()
+}
+
+// withoutLinks is a file system such as exFAT.
+type withoutLinks struct{ system }
+
+func (withoutLinks) Link(from, to string) error {
+	return &os.LinkError{Op: "link", Old: from, New: to, Err: syscall.EPERM}
+}
+
+func TestAFolderWithoutHardLinksSaysThatItCannotCreate(t *testing.T) {
+	t.Parallel()
+	s, err := openFolder(t.TempDir(), withoutLinks{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Create(t.Context(), "x", nil); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("got %v, want ErrUnsupported", err)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"syscall"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/internal/storeio"
@@ -104,7 +105,10 @@ func (s *writer) putNew(path string, src *storeio.Source) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.disk.Link(part, path), s.remove(part)); err != nil {
+	if err = s.disk.Link(part, path); errors.Is(err, syscall.EPERM) { // so Linux says that a file system has no hard links
+		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
+	}
+	if err := errors.Join(err, s.remove(part)); err != nil {
 		return err
 	}
 	return s.disk.SyncFolder(filepath.Dir(path)) // after an error the file stays: others may have read it

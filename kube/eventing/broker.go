@@ -90,11 +90,7 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	}
 	// A subscription of the channel hands on the events that several Triggers want.
 	follow(manage, eventingv1.BrokerConditionFilter, subscribed(c))
-	if circle := is.GetCondition(v1alpha1.ConditionCircleFree); circle != nil {
-		follow(manage, circle.Type, circle)
-	} else {
-		_ = manage.ClearCondition(v1alpha1.ConditionCircleFree) // fails only for a part of Ready
-	}
+	followWarnings(manage, is, v1alpha1.ConditionCircleFree, v1alpha1.ConditionRunsOnce)
 	b.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
 	b.Status.AppliedEventPoliciesStatus = *c.Status.AppliedEventPoliciesStatus.DeepCopy()
 	return nil
@@ -113,5 +109,16 @@ func follow(manage apis.ConditionManager, t apis.ConditionType, of *apis.Conditi
 		manage.MarkFalse(t, of.Reason, "%s", of.Message)
 	default:
 		manage.MarkUnknown(t, of.Reason, "%s", of.Message)
+	}
+}
+
+// followWarnings copies those conditions of a channel that are there only while something is wrong.
+func followWarnings(manage, channel apis.ConditionManager, types ...apis.ConditionType) {
+	for _, t := range types {
+		if warning := channel.GetCondition(t); warning != nil {
+			follow(manage, t, warning)
+		} else {
+			_ = manage.ClearCondition(t) // fails only for a part of Ready
+		}
 	}
 }

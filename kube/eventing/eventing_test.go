@@ -390,3 +390,20 @@ func TestWhoNamesAnObjectHearsOfItsChanges(t *testing.T) {
 		t.Errorf("%s/%s is told", told.Namespace, told.Name)
 	}
 }
+
+func TestABrokerAndAWorkflowSayThatTheirRunsMayNotBeOnce(t *testing.T) {
+	c, b := ready(t, broker(Class), wanting("b")), new(eventingv1.Broker)
+	is := c.channel("b-kn-broker")
+	is.Conditions().MarkFalse(v1alpha1.ConditionRunsOnce, "StoreLacksCondition", "why")
+	if err := c.api.Status().Update(t.Context(), is); err != nil {
+		t.Fatal(err)
+	}
+	c.run(c.brokers, "b")
+	if c.get(b, "b"); !b.IsReady() || !b.Status.GetCondition(v1alpha1.ConditionRunsOnce).IsFalse() {
+		t.Errorf("the Broker's status is %+v", b.Status)
+	}
+	w := &workflow{SidestepWorkflow: new(v1alpha1.SidestepWorkflow)}
+	if w.followChannel(is); !w.Conditions().GetCondition(v1alpha1.ConditionRunsOnce).IsFalse() {
+		t.Errorf("the workflow's status is %+v", w.Status)
+	}
+}

@@ -131,7 +131,7 @@ func (w *workflow) notices() {
 	w.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, "Notice", "%v", w.file.Notices)
 }
 
-// followChannel copies address and policies from the workflow's channel, which may be nil.
+// followChannel copies address, policies and warnings from the workflow's channel, which may be nil.
 func (w *workflow) followChannel(c *v1alpha1.SidestepChannel) {
 	if c == nil {
 		c = new(v1alpha1.SidestepChannel)
@@ -139,6 +139,7 @@ func (w *workflow) followChannel(c *v1alpha1.SidestepChannel) {
 	for _, t := range []apis.ConditionType{v1alpha1.ConditionAddressable, v1alpha1.ConditionEventPoliciesReady} {
 		follow(w.Conditions(), t, c.Conditions().GetCondition(t))
 	}
+	followWarnings(w.Conditions(), c.Conditions(), v1alpha1.ConditionRunsOnce)
 	w.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
 	w.Status.AppliedEventPoliciesStatus = *c.Status.AppliedEventPoliciesStatus.DeepCopy()
 }

@@ -73,6 +73,7 @@ func (s *System) setSecret(ctx context.Context, url, secret string) error {
 func (s *System) openStores(ctx context.Context, url string, c *manifest.ClaimCheck) error {
 	stores, err := payloadstores.Open(ctx, url, payloadstores.Config{
 		Ledger: ledger{s}, Keys: s.Keys, TTL: c.TTL, Dial: s.Servers.Dial, Logger: s.Logger, Sync: true, Buckets: s3.Open,
+		NamesFlawed: s.namesFlawed,
 		Complete: func(ctx context.Context, url string) (string, error) {
 			s.mu.Lock()
 			secret := s.state.ClaimSecrets[url]

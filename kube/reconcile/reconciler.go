@@ -205,6 +205,7 @@ func (w *work) keep(ctx context.Context) error {
 	w.configured()
 	w.quota()
 	w.circle()
+	w.runsOnce()
 	var err error
 	if !w.isAway() {
 		err = w.store(ctx)

@@ -35,6 +35,7 @@ type Settings struct {
 	Spent map[string]spent
 
 	dropNotice func(context.Context) (channel.DropNotice, error) // may be nil
+	namesFlaw  string
 }
 
 // Settings returns the settings in effect. A config-sidestep that is invalid, or names an
@@ -56,6 +57,7 @@ func (s *System) Settings(ctx context.Context) (Settings, error) {
 	defer s.mu.Unlock()
 	return Settings{
 		Starting: !s.started, State: s.state, Problem: s.problem, Features: flags, Away: s.away(), Spent: s.spent, dropNotice: s.dropNotice,
+		namesFlaw: s.namesFlaw,
 	}, nil
 }
 

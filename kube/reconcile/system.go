@@ -108,6 +108,8 @@ type System struct {
 	state   *clusterbackends.State
 	problem error
 	spent   map[string]spent // by namespace; replaced as a whole
+	// namesFlaw is why the payload store cannot decide on names, or "".
+	namesFlaw string
 }
 
 // Prepare makes s ready for use, once its fields are set.

@@ -60,7 +60,9 @@ type Config struct {
 	// Unused, if set, reports whether no other process writes to a former store any more. Only
 	// then may it be forgotten.
 	Unused func(ctx context.Context, id string) (bool, error)
-	Logger *slog.Logger
+	// NamesFlawed, if set, is told why the current store cannot decide which process takes a name, and "" once it can.
+	NamesFlawed func(flaw string)
+	Logger      *slog.Logger
 }
 
 // Stores are the stores that payloads are in: the current store, and former stores until nothing is
@@ -74,6 +76,8 @@ type Stores struct {
 
 	mu         sync.Mutex // held while the stores change
 	open       map[string]claimcheck.Store
+	tried      string               // the id of the store whose flaw is certain
+	flaw       string               // see NamesFlawed
 	complained map[string]time.Time // when a former store was last logged as away, by its URL
 	current    string               // its id
 	nats       *nats.Conn           // of Dial; nil until a store needs it
@@ -96,6 +100,7 @@ func Open(ctx context.Context, url string, c Config) (*Stores, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+	s.tryNames(ctx)
 	return s, nil
 }
 
@@ -131,10 +136,11 @@ func (s *Stores) addFormer(ctx context.Context) (added bool) {
 	return len(s.open) > before
 }
 
-// reopen tries again to open the stores that could not be opened before.
+// reopen tries again the stores that could not be opened or tried before.
 func (s *Stores) reopen(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.tryNames(ctx)
 	if !s.addFormer(ctx) {
 		return nil
 	}
@@ -195,6 +201,7 @@ func (s *Stores) Use(ctx context.Context, url string) error {
 		return err
 	}
 	s.current = id
+	defer s.tryNames(ctx)
 	return s.room.Use(s.withUnopened(s.open), id)
 }
 
@@ -213,6 +220,7 @@ func (s *Stores) Follow(ctx context.Context) error {
 	}
 	s.addFormer(ctx)
 	s.current = id
+	defer s.tryNames(ctx)
 	if err := s.room.Use(s.withUnopened(s.open), id); err != nil {
 		return err
 	}

@@ -48,6 +48,9 @@ const (
 	// ConditionTrapFree is False while a step of the channel most likely does not do what its author
 	// meant. It is not part of Ready.
 	ConditionTrapFree apis.ConditionType = "TrapFree"
+	// ConditionRunsOnce is False, on a channel with deduplicate or a schedule and on its Broker or workflow, while the payload
+	// store cannot decide which dispatcher begins a run. It is not part of Ready.
+	ConditionRunsOnce apis.ConditionType = "RunsOnce"
 	// ConditionWithinQuota is False while the channel's namespace has used up a quota, and
 	// the channel so takes no new events, or no large ones. It is not part of Ready.
 	ConditionWithinQuota apis.ConditionType = "WithinQuota"

@@ -1,0 +1,91 @@
+package claimcheck_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+)
+
+// creator is a store with another Create.
+type creator struct {
+	claimcheck.Store
+	create func(ctx context.Context, name string, data []byte) error
+}
+
+func (c creator) Create(ctx context.Context, name string, data []byte) error {
+	return c.create(ctx, name, data)
+}
+
+// wantOneFirst has each room ask for the same name at once.
+func wantOneFirst(t *testing.T, rooms ...*claimcheck.Checkroom) {
+	t.Helper()
+	got := make([]string, len(rooms))
+	var all sync.WaitGroup
+	for i, r := range rooms {
+		all.Go(func() {
+			text, err := r.FirstNote(t.Context(), "ns", "once-x", fmt.Append(nil, i), time.Hour, func([]byte) bool { return true })
+			if got[i] = string(text); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	if len(slices.Compact(slices.Clone(got))) != 1 {
+		t.Errorf("the first notes are %q, want the same for all", got)
+	}
+}
+
+// S3 and a NATS cluster refuse a name while another request is taking it, and its note cannot be read yet.
+func TestANameThatIsBeingTakenIsAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inner := blobstore.Memory()
+		defer inner.Close()
+		var taking sync.Map
+		stores := map[string]claimcheck.Store{"a": creator{inner, func(ctx context.Context, name string, data []byte) error {
+			if _, taken := taking.LoadOrStore(name, true); taken {
+				return claimcheck.ErrExists
+			}
+			time.Sleep(2 * time.Second)
+			return inner.Put(ctx, name, bytes.NewReader(data))
+		}}}
+		wantOneFirst(t, roomOf(t, stores, "a"), roomOf(t, stores, "a"))
+	})
+}
+
+func TestANameThatIsNeverFreeNorThereIsUnavailable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inner := blobstore.Memory()
+		defer inner.Close()
+		r := roomOf(t, map[string]claimcheck.Store{"a": creator{inner, func(context.Context, string, []byte) error { return claimcheck.ErrExists }}}, "a")
+		if _, err := r.FirstNote(t.Context(), "ns", "once-x", nil, time.Hour, nil); !errors.Is(err, claimcheck.ErrUnavailable) {
+			t.Errorf("got %v, want ErrUnavailable", err)
+		}
+	})
+}
+
+func TestOneProcessGivesANameOnceOnAStoreWithoutConditions(t *testing.T) {
+	for name, refuses := range map[string]bool{"it ignores them": false, "it refuses them": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				inner := blobstore.Memory()
+				defer inner.Close()
+				r := roomOf(t, map[string]claimcheck.Store{"a": creator{inner, func(ctx context.Context, name string, data []byte) error {
+					if time.Sleep(time.Second); refuses {
+						return errors.ErrUnsupported
+					}
+					return inner.Put(ctx, name, bytes.NewReader(data))
+				}}}, "a")
+				wantOneFirst(t, r, r, r)
+			})
+		})
+	}
+}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/antlr/antlr4/runtime/Go/antlr"
 	"github.com/cloudevents/sdk-go/sql/v2/gen"
-	"github.com/cloudevents/sdk-go/sql/v2/parser"
 	"github.com/cloudevents/sdk-go/sql/v2/runtime"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -62,14 +61,10 @@ func noAttribute(name string) string {
 // doubtsOfSQL reports the unknown functions and impossible attribute names in an expression.
 // Compiling does not find them: functions are looked up only on evaluation.
 func doubtsOfSQL(text string, keys *ReplyKeys) (doubts []string) {
-	defer func() {
-		if recover() != nil {
-			doubts = nil // the parser may panic on an invalid expression; New reports that
-		}
-	}()
-	input := parser.NewCaseChangingStream(antlr.NewInputStream(text), true)
-	p := gen.NewCESQLParserParser(antlr.NewCommonTokenStream(gen.NewCESQLParserLexer(input), antlr.TokenDefaultChannel))
-	p.RemoveErrorListeners()
+	tree, err := syntaxTree(text)
+	if err != nil {
+		return nil // New reports that
+	}
 	var walk func(antlr.Tree)
 	walk = func(t antlr.Tree) {
 		switch t := t.(type) {
@@ -89,6 +84,6 @@ func doubtsOfSQL(text string, keys *ReplyKeys) (doubts []string) {
 			walk(child)
 		}
 	}
-	walk(p.Cesql())
+	walk(tree)
 	return doubts
 }

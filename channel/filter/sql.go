@@ -20,23 +20,32 @@ type sqlEvent = cloudevents.Event
 type query struct {
 	expression cesql.Expression
 	keys       *ReplyKeys // nil unless the expression may need them
+	longest    int        // an event with a longer attribute would take more than maxWork
 }
 
 func parseSQL(text string, keys *ReplyKeys) (q *query, err error) {
 	// Users write expressions, and the parser may panic over one.
 	defer func() {
 		if recover() != nil {
-			err = fmt.Errorf("%q is no expression in CloudEvents SQL", text)
+			err = fmt.Errorf("%.200q is no expression in CloudEvents SQL", text)
 		}
 	}()
-	expression, err := parser.Parse(text)
+	var expression cesql.Expression
+	tree, err := syntaxTree(text)
+	if err == nil {
+		expression, err = parser.Parse(text)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("%q is no expression in CloudEvents SQL: %w", text, err)
+		return nil, fmt.Errorf("%.200q is no expression in CloudEvents SQL: %.300v", text, err)
+	}
+	longest, err := longestFor(tree)
+	if err != nil {
+		return nil, fmt.Errorf("cesql: %w", err)
 	}
 	if !strings.Contains(strings.ToUpper(text), verifyFunction) {
 		keys = nil // passing them costs an allocation for each event
 	}
-	return &query{expression, keys}, nil
+	return &query{expression, keys, longest}, nil
 }
 
 // match reports whether the expression is true. An error, or a value that is no boolean, counts as false.
@@ -46,6 +55,9 @@ func (q *query) match(s *subject) (matches bool) {
 			matches = false
 		}
 	}()
+	if longestAttribute(s.Event) > q.longest {
+		return false
+	}
 	if s.sql == nil {
 		s.sql = toSQL(s.Event)
 	}

@@ -446,7 +446,9 @@ func (v value) embedded(decode func(value)) {
 		inner.problem("%s", p.Message)
 		return
 	}
-	if node.Kind == yaml.DocumentNode && len(node.Content) > 0 {
+	if _, wrong, why := new(aliases).size(&node); wrong != nil {
+		inner.of(wrong).problem("%s", why)
+	} else if node.Kind == yaml.DocumentNode && len(node.Content) > 0 {
 		decode(inner.of(node.Content[0]))
 	}
 }

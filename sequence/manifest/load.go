@@ -92,7 +92,20 @@ func newLoading() *loading {
 	}
 }
 
-func (l *loading) add(p *Problem) { l.problems = append(l.problems, p) }
+// Limits of what is kept of a file's problems. Aliases repeat them, and each has the names of all fields around it.
+const (
+	maxProblems = 10_000
+	maxField    = 1 << 10
+)
+
+func (l *loading) add(p *Problem) {
+	if len(p.Field) > maxField {
+		p.Field = strings.ToValidUTF8(p.Field[:maxField], "") + "..."
+	}
+	if len(l.problems) < maxProblems {
+		l.problems = append(l.problems, p)
+	}
+}
 
 // list expands a path to files.
 func (l *loading) list(path string) []string {
@@ -255,6 +268,7 @@ func jsonObjects(data []byte) (parts [][]byte) {
 // yamlDocuments reads the YAML documents in a part of a file that begins after the first before lines.
 func (l *loading) yamlDocuments(file string, data []byte, before int) {
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
+	var aliased aliases
 	for {
 		var node yaml.Node
 		err := decoder.Decode(&node)
@@ -269,6 +283,10 @@ func (l *loading) yamlDocuments(file string, data []byte, before int) {
 		}
 		if node.Kind != yaml.DocumentNode || len(node.Content) == 0 {
 			continue
+		}
+		if _, wrong, why := aliased.size(&node); wrong != nil {
+			l.add(&Problem{File: file, Line: wrong.Line + before, Message: why})
+			return
 		}
 		d := &document{load: l, file: file}
 		root := value{doc: d, offset: before}.of(node.Content[0])

@@ -66,6 +66,7 @@ func (d *document) decodeWorkflow(root value) {
 		}
 		return
 	}
+	p = p.Description() // a Set lasts as long as its files, and compiled workflows are kept only while they run
 	w := &workflowFile{Program: p, targets: map[string]*sequence.Destination{}}
 	noticed := len(d.load.set.Notices)
 	root.within("document", func(header value) {

@@ -6,6 +6,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -22,6 +23,10 @@ func (d *document) decodeWorkflowObject(root value) {
 // decodeDefinition reads a workflow file within a string.
 func (d *document) decodeDefinition(text value) {
 	if isString(text.node) {
+		if err := workflow.CheckLength([]byte(text.node.Value)); err != nil {
+			text.problem("%v", err)
+			return
+		}
 		plain := *text.node
 		plain.Value = string(jsonAsYAML([]byte(plain.Value)))
 		text.node = &plain

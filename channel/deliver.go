@@ -1,6 +1,7 @@
 package channel
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // toStep makes one attempt to have the step process the event.
@@ -249,7 +251,7 @@ func (snd *sender) send(s *flow.Step, leg Leg, target *egress.Target, e *event.E
 	case storeDown(res):
 		o.verdict = storeAway
 	case res.Status == http.StatusConflict && !target.NoKey:
-		o = snd.at.afterConflict(s, res, snd.out.in.rec.Redelivered)
+		o = snd.at.afterConflict(s, res, snd.othersMayBeAtWork())
 		h.Pause, h.Final = o.retry.pause, o.retry.final
 	default:
 		o = snd.at.afterAttempt(s, res)
@@ -260,6 +262,15 @@ func (snd *sender) send(s *flow.Step, leg Leg, target *egress.Target, e *event.E
 	d.end(h, span)
 	snd.hops.spilled = NoSpill
 	return o, &res
+}
+
+// othersMayBeAtWork reports whether another process may have made the attempt that has just ended, a short time ago.
+func (snd *sender) othersMayBeAtWork() bool {
+	in, began := snd.out.in, cmp.Or(snd.chain.started, snd.hops.hop.Start)
+	if snd.at.tried.NotBefore.After(in.origin().Due.Add(time.Millisecond)) {
+		return false // this task has made the attempt before
+	}
+	return began.Sub(in.othersUntil(began)) < workflow.Patience
 }
 
 // attempt sends e, or a reference to its data.

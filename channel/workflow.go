@@ -124,6 +124,11 @@ func (w *stint) open() outcome {
 	case err != nil:
 		return w.fail(err)
 	}
+	if w.at.event.Get(unsureAttribute) != "" {
+		w.run.DoubtAll(w.received)
+	} else if until := w.in.othersUntil(w.received); !until.IsZero() {
+		w.run.DoubtAll(until)
+	}
 	if w.run.Began = w.hops.taskBegins; w.at.event.Type == flow.StoredRunType {
 		if w.links = linksOf(w.at.event); w.tried.None() {
 			w.tried = triedBefore(w.at.event)
@@ -171,7 +176,7 @@ func (w *stint) runOf(e *event.Event, data []byte) (*workflow.Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.Start(w.key(""), messageOf(e.Drop(flow.TaskAttribute), data))
+	return p.Start(w.key(""), messageOf(e.Drop(flow.TaskAttribute).Drop(unsureAttribute), data))
 }
 
 // key returns the Idempotency-Key of an effect. With "" it is the run's id.
@@ -309,7 +314,7 @@ func (w *stint) suspend(o outcome, attributes ...event.Attribute) outcome {
 const deliverAtAttribute = "deliverat"
 
 func (w *stint) stored() *event.Event {
-	e := w.at.event.Without(deliverAtAttribute, linksAttribute, triedAttribute)
+	e := w.at.event.Without(deliverAtAttribute, linksAttribute, triedAttribute, unsureAttribute)
 	if e.Type != flow.StoredRunType {
 		e = e.Without(wakesAttribute) // it is the sender's
 	}
@@ -339,10 +344,20 @@ func (w *stint) faulted(fault *workflow.Error) outcome {
 	}
 	o := w.fail(fault)
 	if !w.succeeded && w.at.event.Type != flow.StoredRunType {
-		return o // nothing has happened yet, so a redrive may as well begin anew, with a corrected definition
+		// Nothing has happened yet, so a redrive may as well begin anew, with a corrected definition.
+		if !w.run.IsUnsure() {
+			return o
+		}
+		letter := w.at.place
+		letter.event = letter.event.With(event.Attribute{Name: unsureAttribute, Value: "true"})
+		return o.at(w.step, letter)
 	}
 	return o.at(w.step, place{event: w.stored(), steps: w.at.steps, travel: Stored})
 }
+
+// unsureAttribute is on a dead letter that begins anew, while one of its calls may still be at work. A sender that sets it only
+// has its own run wait after a 409.
+const unsureAttribute = "sidestepunsure"
 
 // problemOf returns the language's error in a result as JSON, "" if it has none.
 func problemOf(res egress.Result) string {

@@ -153,9 +153,11 @@ func (w *stint) settle(c *workflowCall) {
 	if c.noted {
 		w.links = w.links.With(c.linkKey)
 	}
-	var later outcome
-	if c.mayTryAgain() {
+	later := w.afterConflict(c)
+	if later.retry == nil && c.mayTryAgain() {
 		later = w.afterAttempt(*res)
+	}
+	if later.retry != nil {
 		h.Pause = later.retry.pause
 	}
 	switch {
@@ -189,6 +191,23 @@ func (c *workflowCall) mayTryAgain() bool {
 	default: // the server may have done the work, also if a proxy answers 503
 		return !c.effect.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable)
 	}
+}
+
+// afterConflict notes a call with an unknown outcome. It is undecided unless the server says that it still works on such a call.
+// The workflow must not hear of that, whatever it deals with itself: a retry of its own would have a new key.
+func (w *stint) afterConflict(c *workflowCall) outcome {
+	if c.result.Err == nil || c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
+		return outcome{}
+	}
+	if c.result.Resent || outcomeUnknown(c.result) {
+		w.run.Doubt(c.effect)
+	}
+	if c.result.Status == http.StatusConflict {
+		if since, again := w.run.Conflict(c.effect, time.Now()); again {
+			return whileAtWork(w.step, &retry{tried: w.tried, pauses: w.pauses}, since)
+		}
+	}
+	return outcome{}
 }
 
 // afterAttempt counts a failed call as a step's is counted. All calls share the count, which begins anew when any of them ends.

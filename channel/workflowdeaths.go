@@ -56,6 +56,19 @@ func (in *input) origin() deaths.Origin {
 	return o
 }
 
+// othersUntil returns until when another process may have made the calls of a record that has come at some time, or else zero.
+func (in *input) othersUntil(received time.Time) time.Time {
+	switch o := in.origin(); {
+	case o.Again, in.rec.Redelivered && received.Sub(o.Due) > shortWait: // a runner that sleeps is back in time
+		return received
+	case in.wait != nil && o.Due.Before(in.wait.term.Opened()):
+		return in.wait.term.Opened()
+	case in.r.d.workflows.deaths != nil:
+		return in.r.d.workflows.deaths.LastDeathAfter(o.Due)
+	}
+	return time.Time{}
+}
+
 // dueSince returns when the wait of a run was over.
 func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Time) {
 	if why == join.TimedOut {

@@ -81,6 +81,9 @@ func Open(ctx context.Context, c Config) (*Journal, error) {
 	return j, nil
 }
 
+// Opened returns when this process had read the journal.
+func (j *Journal) Opened() time.Time { return j.opened }
+
 // Close takes the journal's parts out of the Room's count.
 func (j *Journal) Close() {
 	j.mu.Lock()

@@ -93,14 +93,7 @@ type Origin struct {
 
 // Suspects reports whether a process may have died with the work. It is asked once, before the work first computes.
 func (w *Watch) Suspects(o Origin) bool {
-	if !w.asked.Load() && !w.asked.Swap(true) {
-		go w.askHowTheLastEnded()
-	}
-	if o.Due.Before(w.began) {
-		if <-w.told; w.orderly {
-			return false
-		}
-	} else if !o.Again {
+	if w.LastDeathAfter(o.Due).IsZero() && (o.Due.Before(w.began) || !o.Again) {
 		return false
 	}
 	now := time.Now()
@@ -114,6 +107,20 @@ func (w *Watch) Suspects(o Origin) bool {
 	}
 	s.add(now)
 	return s.n <= o.Window || now.Sub(s.first) < firstSeconds
+}
+
+// LastDeathAfter returns the latest time at which the process before this one may have died. It is zero if that is before t, or
+// if the process has stopped in order.
+func (w *Watch) LastDeathAfter(t time.Time) time.Time {
+	if !w.asked.Load() && !w.asked.Swap(true) {
+		go w.askHowTheLastEnded()
+	}
+	if t.Before(w.began) {
+		if <-w.told; !w.orderly {
+			return w.began
+		}
+	}
+	return time.Time{}
 }
 
 // askHowTheLastEnded uses up the note of an orderly stop, so that it says nothing about the end of this process.

@@ -22,6 +22,8 @@
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go
 //	content.go              the form and the charset of a body
+//	hosts.go                where a request may go
+//	unsure.go               the calls that may still be at work
 //	outline.go              the paths of tasks, and the shape of a definition for people
 //	secrets.go              what a request gets only when it is sent: login.go, oauth.go; mask.go hides it in the answer
 //	newest.go               moves a faulted run to a corrected definition

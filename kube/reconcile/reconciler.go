@@ -219,6 +219,7 @@ func (w *work) keep(ctx context.Context) error {
 	w.attend(ctx)
 	w.template(ctx)
 	w.join(ctx)
+	w.branch(ctx)
 	w.traps()
 	if err = errors.Join(err, w.save(ctx)); err != nil {
 		return err

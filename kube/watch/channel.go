@@ -91,7 +91,7 @@ func Known(c *v1alpha1.SidestepChannel) bool { return c.Status.Backend != "" && 
 func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map[string]dispatcherstatus.Entry, []Problem) {
 	b := builder{
 		Options: o, byHost: make(map[string]*v1alpha1.SidestepChannel), byKey: make(map[string]*v1alpha1.SidestepChannel),
-		byUID: make(map[types.UID]*v1alpha1.SidestepChannel, len(channels)),
+		byUID: make(map[types.UID]*v1alpha1.SidestepChannel, len(channels)), branches: branchesOf(channels),
 	}
 	for _, c := range channels {
 		if Known(c) {
@@ -123,6 +123,7 @@ type builder struct {
 	byKey  map[string]*v1alpha1.SidestepChannel
 	// byUID has the channel that delivers to a subscription, by the subscription's UID.
 	byUID    map[types.UID]*v1alpha1.SidestepChannel
+	branches map[string][]int // see branchesOf
 	problems []Problem
 }
 
@@ -189,6 +190,8 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	}
 	if lacksGroup(c) {
 		out.Refuses = "its Subscription is missing or not ready"
+	} else if name := b.lackingFilter(c); name != "" {
+		out.Refuses = "its Subscription " + name + " is missing or not ready"
 	}
 	out.Broker = c.Spec.Broker != nil
 	if t := c.Spec.Trigger; t != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"log/slog"
 	"slices"
+	"strconv"
 
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
@@ -27,6 +28,40 @@ func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 		return true
 	}
 	return slices.ContainsFunc(c.Spec.Consumers(), func(s eventingduckv1.SubscriberSpec) bool { return CheckSubscriber(c, &s) == nil })
+}
+
+// branchesOf returns the numbers of the branches of each Parallel, by the key of its first channel. Knative makes the
+// channels of all branches before it subscribes any filter.
+func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
+	all := make(map[string][]int)
+	for _, c := range channels {
+		part := sequence.PartOf(c.Name, c.Name)
+		if part.Parallel && c.DeletionTimestamp.IsZero() && !isClosed(c) && !c.Status.GetCondition(v1alpha1.ConditionBranchSubscribed).IsFalse() {
+			key := Key(c.Namespace, part.Flow)
+			all[key] = append(all[key], part.Number)
+		}
+	}
+	return all
+}
+
+// lackingFilter returns the name of a filter's Subscription that has no group in the first channel of a Parallel, or "". Its
+// branch would miss the events that the channel takes now.
+func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
+	lacking := slices.Clone(b.branches[Key(c.Namespace, c.Name)])
+	for i := 0; i < len(c.Status.Positions) && len(lacking) > 0; i++ {
+		p := &c.Status.Positions[i]
+		name := Current(c, p).Name
+		if name == nil {
+			return "" // nothing says which branch it is
+		}
+		if part := sequence.PartOf(c.Name, *name); part.Filter && p.Delivered() {
+			lacking = slices.DeleteFunc(lacking, func(number int) bool { return number == part.Number })
+		}
+	}
+	if len(lacking) == 0 {
+		return ""
+	}
+	return c.Name + "-filter-" + strconv.Itoa(slices.Min(lacking))
 }
 
 // channelOrStandIn is channel, but after a panic it returns a channel that refuses events and delivers none: its stored

@@ -3,8 +3,11 @@ package watch
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
@@ -47,6 +50,38 @@ func TestAChannelRefusesEventsWhileItsSubscriptionHasNoGroup(t *testing.T) {
 	} {
 		table, _, _ := Table([]*v1alpha1.SidestepChannel{tt.c}, Options{})
 		if why := table.Channels[0].Refuses; (why != "") != tt.refuses {
+			t.Errorf("%s: refuses: %q", name, why)
+		}
+	}
+}
+
+func TestAParallelRefusesEventsUntilEachBranchHasItsFilter(t *testing.T) {
+	for name, tt := range map[string]struct {
+		edit    func(front, second *v1alpha1.SidestepChannel)
+		refuses bool
+	}{
+		"both filters are there": {func(_, _ *v1alpha1.SidestepChannel) {}, false},
+		"one is not subscribed":  {func(front, _ *v1alpha1.SidestepChannel) { front.Status.Positions = front.Status.Positions[:1] }, true},
+		"one has no group yet":   {func(front, _ *v1alpha1.SidestepChannel) { front.Status.Positions[1].State = v1alpha1.Pending }, true},
+		"its channel is new": {func(front, second *v1alpha1.SidestepChannel) {
+			front.Status.Positions, second.Status = front.Status.Positions[:1], v1alpha1.SidestepChannelStatus{}
+		}, true},
+		"its branch is being removed": {func(front, second *v1alpha1.SidestepChannel) {
+			front.Status.Positions, second.DeletionTimestamp = front.Status.Positions[:1], &metav1.Time{Time: time.Now()}
+		}, false},
+		"Knative will not subscribe it": {func(front, second *v1alpha1.SidestepChannel) {
+			front.Status.Positions = front.Status.Positions[:1]
+			second.Conditions().MarkFalse(v1alpha1.ConditionBranchSubscribed, "ParallelNotUpdated", "")
+		}, false},
+	} {
+		var filters []eventingduckv1.SubscriberSpec
+		for _, name := range []string{"p-kn-parallel-filter-0", "p-kn-parallel-filter-1"} {
+			filters = append(filters, eventingduckv1.SubscriberSpec{UID: types.UID(name), Name: &name, SubscriberURI: parsed(t, "http://a")})
+		}
+		front, second := made("p-kn-parallel", filters...), made("p-kn-parallel-1")
+		tt.edit(front, second)
+		table, _, _ := Table([]*v1alpha1.SidestepChannel{front, made("p-kn-parallel-0"), second, made("other-kn-parallel-2")}, Options{})
+		if why := table.Channels[0].Refuses; (why != "") != tt.refuses || tt.refuses && !strings.Contains(why, "p-kn-parallel-filter-1") {
 			t.Errorf("%s: refuses: %q", name, why)
 		}
 	}

@@ -45,6 +45,9 @@ const (
 	// ConditionJoinFollowed is False while spec.join has no effect, or not the effect that its
 	// Parallel asks for. It is not part of Ready.
 	ConditionJoinFollowed apis.ConditionType = "JoinFollowed"
+	// ConditionBranchSubscribed is False on the channel of a branch that Knative has left without Subscriptions, although it
+	// calls the Parallel ready. The Parallel takes events without that branch. It is not part of Ready.
+	ConditionBranchSubscribed apis.ConditionType = "BranchSubscribed"
 	// ConditionTrapFree is False while a step of the channel most likely does not do what its author
 	// meant. It is not part of Ready.
 	ConditionTrapFree apis.ConditionType = "TrapFree"

@@ -1,0 +1,55 @@
+package reconcile
+
+import (
+	"context"
+	"time"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"knative.dev/pkg/apis"
+	duckv1 "knative.dev/pkg/apis/duck/v1"
+	"sigs.k8s.io/controller-runtime/pkg/log"
+
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// branchAgain is how often the Parallel of a branch without a Subscription is looked at.
+const branchAgain = 15 * time.Second
+
+// branch says in a condition that Knative has made the channel of a new branch, and will not subscribe it: it cannot update
+// the Subscriptions before it, and leaves the Parallel ready. Else the Parallel would wait for that branch for ever.
+func (w *work) branch(ctx context.Context) {
+	manage := w.c.Conditions()
+	name, kind := sequence.OwnerOf(w.c.Name)
+	if kind != sequence.ParallelKind || !sequence.IsInner(w.c.Name) || len(w.c.Spec.Subscribers) > 0 || isHeld(w.c) {
+		_ = manage.ClearCondition(v1alpha1.ConditionBranchSubscribed) // fails only for a part of Ready
+		return
+	}
+	w.soon(branchAgain)
+	switch ready, err := w.parallelIsReady(ctx, name); {
+	case err != nil:
+		log.FromContext(ctx).V(1).Info("the Parallel of a channel cannot be looked at", "error", err.Error())
+	case ready:
+		manage.MarkFalse(v1alpha1.ConditionBranchSubscribed, "ParallelNotUpdated",
+			"this branch gets no events, as Knative cannot change the Subscriptions of Parallel %s: undo the edit, and add branches only at the end", name)
+	default:
+		_ = manage.ClearCondition(v1alpha1.ConditionBranchSubscribed)
+	}
+}
+
+// parallelIsReady reports whether Knative calls the present version of a Parallel ready.
+func (w *work) parallelIsReady(ctx context.Context, name string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, templateTimeout)
+	defer cancel()
+	whole := new(unstructured.Unstructured)
+	whole.SetAPIVersion(sequence.FlowsVersion)
+	whole.SetKind(sequence.ParallelKind)
+	if err := w.Direct.Get(ctx, types.NamespacedName{Namespace: w.c.Namespace, Name: name}, whole); err != nil {
+		return false, err
+	}
+	var p duckv1.KResource
+	err := runtime.DefaultUnstructuredConverter.FromUnstructured(whole.Object, &p)
+	return p.Status.ObservedGeneration == p.Generation && p.Status.GetCondition(apis.ConditionReady).IsTrue(), err
+}

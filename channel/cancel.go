@@ -24,7 +24,7 @@ import (
 //	                  +--> the leader of a join -------------------------> the run's parts are withdrawn
 //	                  '--> notes for the run's links and its caller -----> 410
 //
-// A record that waits stays in its log until it is due.
+// A record that waits stays in its log until it is due, unless it holds up others of its key.
 
 // Errors of Cancel.
 var (
@@ -146,6 +146,7 @@ func (d *Dispatcher) putMark(ctx context.Context, namespace string, places []Sto
 		return nil, fmt.Errorf("the payload store does not confirm the cancellation, so the run may go on: cancel it again: %w", err)
 	}
 	d.marks.change(func(all map[string]*Cancellation) { all[c.name()] = c })
+	d.hurryOrders()
 	d.Logger.Info("a run is cancelled", "id", c.ID, "source", c.Source, "entry", c.Entry, "subscription", c.Subscription)
 	return c, nil
 }

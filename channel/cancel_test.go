@@ -388,3 +388,60 @@ func TestAnOldCancellationStaysWhileItsRunHasARecord(t *testing.T) {
 		w.wantCalls("http://s0", 0)
 	})
 }
+
+func TestACancelledEventHoldsUpItsKeyNoLonger(t *testing.T) {
+	for name, cancel := range map[string]func(*payloadWorld, []*channel.Channel){
+		"here": func(w *payloadWorld, _ []*channel.Channel) { w.cancelRun("stuck") },
+		"after a start": func(w *payloadWorld, table []*channel.Channel) {
+			w.startAnew(table)
+			w.sleep(time.Minute)
+			w.cancelRun("stuck")
+		},
+		"at another dispatcher": func(w *payloadWorld, table []*channel.Channel) {
+			other := w.beside(table)
+			defer other.Close(w.world.t.Context())
+			c, err := other.Cancel(w.world.t.Context(), channel.RunChoice{Namespace: "ns", ID: "stuck"})
+			if err = errors.Join(err, w.d.LearnCancellation(w.world.t.Context(), "ns", c.Entry)); err != nil {
+				w.world.t.Fatal(err)
+			}
+		},
+	} {
+		for _, reason := range []string{"retry", "delay"} {
+			bubble(t, name+", "+reason, func(t *testing.T) {
+				w := newPayloadWorld(t)
+				defer w.stop()
+				table := sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Policy = egress.Policy{Retry: 3, Delay: 4 * time.Hour} })
+				table[0].Ordered = true
+				var done []string
+				w.world.step("http://s0", func(r *egress.Request) egress.Result {
+					if strings.HasSuffix(r.Event.ID, "stuck") {
+						return status(500, "")(r)
+					}
+					w.mu.Lock()
+					defer w.mu.Unlock()
+					done = append(done, r.Event.ID)
+					return accept(r)
+				})
+				w.apply(table...)
+				stuck := keyed("stuck", "a")
+				if reason == "delay" {
+					stuck = stuck.With(event.Attribute{Name: "deliverat", Value: time.Now().Add(4 * time.Hour).Format(time.RFC3339)})
+				}
+				for _, e := range []*event.Event{stuck, keyed("also stuck", "b"), keyed("a1", "a"), keyed("b1", "b"), keyed("a2", "a")} {
+					w.publish("c0", e)
+				}
+				w.sleep(time.Minute)
+				calls := len(w.called("http://s0"))
+				cancel(w, table)
+				w.sleep(time.Minute)
+				w.wantCalls("http://s0", calls+2)
+				w.mu.Lock()
+				got := slices.Clone(done)
+				w.mu.Unlock()
+				if left := w.lag("c0", "u0"); !slices.Equal(got, []string{"a1", "a2"}) || left != 2 {
+					t.Errorf("%q are delivered and %d wait, want those of the key a, and the two of b", got, left)
+				}
+			})
+		}
+	}
+}

@@ -207,6 +207,9 @@ func (d *Dispatcher) learn(ctx context.Context, notices map[string][]byte) (err 
 		}
 	}
 	d.marks.change(func(all map[string]*Cancellation) { maps.Copy(all, found) })
+	if len(found) > 0 {
+		d.hurryOrders()
+	}
 	for _, c := range found {
 		err = errors.Join(err, d.endWaits(ctx, c.Waits))
 	}

@@ -269,6 +269,30 @@ func (o *order) wake() {
 	}
 }
 
+// hurryOrders has each side log with queues be read once more, so that cancelled events leave it, and their keys go on.
+// A cancellation does not say where its run is by now.
+func (d *Dispatcher) hurryOrders() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, first := range d.runners {
+		for _, r := range append([]*runner{first}, first.partitions...) {
+			if r.order != nil {
+				r.order.hurry()
+			}
+		}
+	}
+}
+
+func (o *order) hurry() {
+	o.mu.Lock()
+	l := o.keyQueues
+	o.mu.Unlock()
+	if l != nil { // else the side log is yet to be read
+		l.Hurry()
+		o.wake()
+	}
+}
+
 // keyTasks runs the tasks of one key one after the other, in the order in which they entered, and
 // tasks of different keys side by side. Events that wait for long are not here: see order.
 type keyTasks struct {
@@ -314,6 +338,8 @@ func (t *task) enterKeyQueue() (e Ending, ended bool) {
 		return GivenBack, true // as the previous event of its key may have been given back
 	case !r.sideLog && (!r.order.able() || r.d.sides.IsShut()):
 		return 0, false
+	case r.sideLog && t.queue.isCancelled(t.in.head):
+		return 0, false // it need not wait for its turn, as no step gets it
 	}
 	for pauses := 1; ; pauses++ {
 		l := r.order.await(r)
@@ -346,6 +372,16 @@ type queueEntry struct {
 	number   uint64 // of the event in the queue, if it has one: see order
 	queued   bool   // it is in the side log now
 	requeued bool   // the record was appended to the same side log again
+}
+
+// isCancelled reports whether the run of an event in the queue is cancelled.
+func (q *queueEntry) isCancelled(e *event.Event) bool {
+	d := q.r.d
+	if d.marks.now.Load() == nil {
+		return false
+	}
+	s := d.tables.Current().Step(q.r.uid)
+	return s != nil && d.isCancelled(s, e)
 }
 
 // enter stores the event behind the others of its key, unless it is the first. It ends the hold on l.
@@ -401,6 +437,8 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	q.number = l.Put(q.in.rec.Key, q.number, p.Tried.NotBefore)
 	err := q.storeInQueue(s, l, e, answer, p)
 	switch {
+	case err == nil && q.isCancelled(e): // just now: the reading for that may have missed it
+		o.hurry()
 	case err == nil:
 		o.wake()
 	case q.r.sideLog:

@@ -157,7 +157,7 @@ func (o *order) awaitDue(side *runner, last *reading) error {
 			return errNotOurs
 		case events > 0 && pause <= 0:
 			*last = reading{began: time.Now(), of: events, left: events}
-			l.Moved.Store(0)
+			l.BeginReading()
 			return nil
 		case pause > holdMost && side.inFlight.Load() == 0 && time.Since(began) >= linger:
 			side.due = time.Now().Add(min(pause, lookAgain))

@@ -30,6 +30,7 @@ type Queues struct {
 	keys     map[uint64]queue // by the hash of the key: two with the same hash wait for each other
 	last     uint64           // no number is higher
 	events   int
+	hurried  bool  // see Hurry
 	earliest int64 // no first event is due before; Unix nanoseconds
 }
 
@@ -127,6 +128,22 @@ func (l *Queues) expect(due int64) {
 	case l.Sooner <- struct{}{}:
 	default:
 	}
+}
+
+// Hurry has the side log be read once more, although no event may be due: some may not have to wait for their time.
+func (l *Queues) Hurry() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.hurried = true
+	l.expect(0)
+}
+
+// BeginReading is called when a reading of the whole side log begins.
+func (l *Queues) BeginReading() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.hurried = false
+	l.Moved.Store(0)
 }
 
 // Follow appends a new event to its key's queue, and returns its number. It returns 0 if the key
@@ -250,7 +267,10 @@ func (l *Queues) Left() (events int, due int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.events == 0 {
-		l.earliest = Never
+		l.earliest, l.hurried = Never, false
+	}
+	if l.hurried {
+		return l.events, 0
 	}
 	return l.events, l.earliest
 }

@@ -3,6 +3,7 @@ package egress
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ type Call struct {
 	// Request has the options Once, Called, Extra and IdempotencyKey. Its other fields are not used.
 	Request
 	// MaxAnswer bounds the body of the response, in bytes. Reserve, unless nil, is asked before a body of more than
-	// 64 KiB is read, with its length or else MaxAnswer. It may wait for memory.
+	// 64 KiB is read, with its length or else MaxAnswer. It may wait for memory, which does not count towards the timeout.
 	MaxAnswer int
 	Reserve   func(bytes int) error
 }
@@ -160,8 +161,9 @@ func (x *callExchange) addField(name, value string) {
 // smallAnswer is the most that is read without Call.Reserve.
 const smallAnswer = 64 << 10
 
-// readBody reads the response's body, whose length is negative if it is not known.
-func (x *callExchange) readBody(from io.Reader, length int64) (err error) {
+// readBody reads the response's body, whose length is negative if it is not known. reserve calls Reserve, and stops the clock
+// meanwhile.
+func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes int) error) (err error) {
 	if length > int64(x.MaxAnswer) {
 		return ErrAnswerTooLarge
 	}
@@ -177,7 +179,7 @@ func (x *callExchange) readBody(from io.Reader, length int64) (err error) {
 		most = x.MaxAnswer
 	}
 	if x.Reserve != nil && most > smallAnswer {
-		if err := x.Reserve(most); err != nil {
+		if err := reserve(most); err != nil {
 			return err
 		}
 	}
@@ -222,7 +224,7 @@ func (x *exchange) writeCall(cn *conn) error {
 }
 
 // receiveCall reads the rest of a response whose header is read.
-func (x *exchange) receiveCall(br *bufio.Reader) (complete bool, err error) {
+func (x *exchange) receiveCall(cn *conn, br *bufio.Reader) (complete bool, err error) {
 	h, call := &x.in.header, x.call
 	call.status = h.StatusCode()
 	for _, field := range x.in.fields {
@@ -232,15 +234,26 @@ func (x *exchange) receiveCall(br *bufio.Reader) (complete bool, err error) {
 		return s >= 200, nil
 	}
 	length := h.ContentLength()
-	if err := call.readBody(body(br, length), int64(length)); err != nil || length != chunked {
+	reserve := func(bytes int) error {
+		left := time.Until(x.clock.deadline())
+		if err := call.Reserve(bytes); err != nil {
+			return err
+		}
+		cn.deadline.Forget()
+		err := cn.SetDeadline(time.Now().Add(left))
+		return cmp.Or(context.Cause(x.ctx), err) // an abort may have come before the new deadline
+	}
+	if err := call.readBody(body(br, length), int64(length), reserve); err != nil || length != chunked {
 		return err == nil && length >= 0, err
 	}
 	return true, unexpected(h.ReadTrailer(br))
 }
 
 func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error {
-	ctx, cancel := context.WithDeadline(ctx, t.deadline())
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(time.Until(t.deadline()), func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
 	var sent atomic.Int64 // net/http repeats a request that has an Idempotency-Key
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Add(1) }})
 	req, err := http.NewRequestWithContext(ctx, x.Method, x.URL.String(), bytes.NewReader(x.Body))
@@ -269,5 +282,9 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	if x.Method == http.MethodHead {
 		return nil
 	}
-	return x.readBody(resp.Body, resp.ContentLength)
+	return x.readBody(resp.Body, resp.ContentLength, func(bytes int) error {
+		timeout.Stop()
+		defer timeout.Reset(time.Until(t.deadline()))
+		return x.Reserve(bytes)
+	})
 }

@@ -16,6 +16,55 @@ import (
 	"time"
 )
 
+func clientOf(server *httptest.Server) *Client {
+	return New(Config{TLS: func(string) (*tls.Config, error) {
+		if server.TLS == nil {
+			return nil, nil
+		}
+		return systemTLS(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	}})
+}
+
+func TestTheTimeoutOfACallStandsStillWhileItWaitsForMemory(t *testing.T) {
+	t.Parallel()
+	const size = 1 << 20
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/silent" {
+			_, _ = w.Write(make([]byte, size))
+		}
+		if r.URL.Path != "/whole" {
+			<-r.Context().Done()
+		}
+	})
+	for name, start := range map[string]func(http.Handler) *httptest.Server{"lean": httptest.NewServer, "full": httptest.NewTLSServer} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := start(handler)
+			defer server.Close()
+			client := clientOf(server)
+			defer client.Close()
+			call := func(path string, timeout time.Duration) Result {
+				u, _ := url.Parse(server.URL + path)
+				_, res := client.Call(t.Context(), &Call{
+					Method: http.MethodGet, URL: u, MaxAnswer: 2 * size, Reserve: func(int) error { time.Sleep(timeout); return nil },
+				}, timeout)
+				return res
+			}
+			timeout := 100 * time.Millisecond
+			for res := call("/whole", timeout); res.Err != nil; res = call("/whole", timeout) { // a slow machine needs more time
+				if timeout *= 2; timeout > 20*time.Second {
+					t.Fatal(res.Err)
+				}
+			}
+			for _, path := range []string{"/endless", "/silent"} {
+				if res := call(path, timeout); !isTimeout(res.Err) {
+					t.Errorf("%s: got %v, want a timeout", path, res.Err)
+				}
+			}
+		})
+	}
+}
+
 func TestCallsAreAlikeOnBothWays(t *testing.T) {
 	t.Parallel()
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -38,12 +87,7 @@ func TestCallsAreAlikeOnBothWays(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			server := start(handler)
 			defer server.Close()
-			client := New(Config{TLS: func(string) (*tls.Config, error) {
-				if server.TLS == nil {
-					return nil, nil
-				}
-				return systemTLS(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
-			}})
+			client := clientOf(server)
 			defer client.Close()
 			for _, c := range []struct {
 				request                string

@@ -155,7 +155,7 @@ func (x *exchange) receive(cn *conn, br *bufio.Reader) (complete bool, err error
 		return false, err
 	}
 	if x.call != nil {
-		return x.receiveCall(br)
+		return x.receiveCall(cn, br)
 	}
 	length := h.ContentLength()
 	switch s := h.StatusCode(); {

@@ -31,7 +31,7 @@ func (t *task) computerFor(purpose string, s *flow.Step, e *event.Event) (c comp
 	if t.in.wait != nil { // next time another record, or none, may end the wait
 		names = []string{t.in.wait.Key.String(), strconv.Itoa(wakesOf(e))}
 	}
-	c.suspect, err = d.workflows.deaths.Suspect(t.r.work, c.owner, scope.Within(purpose, append(names, s.UID)...))
+	c.suspect, err = d.workflows.deaths.Suspect(t.r.work, c.owner, scope.Key(purpose, append(names, s.UID)...))
 	switch about := []any{"subscription", s.FullName(), "event", e.ID, "source", e.Source}; {
 	case err != nil:
 		d.Logger.Error("a run ends the process, and is given up", append(about, "error", err)...)

@@ -152,7 +152,7 @@ func (w *stint) load(e *event.Event, memory *reservation) error {
 	case isStored && !w.r.d.sign.IsStoredRun(w.step.Channel, e):
 		return foreignRunError{}
 	}
-	if !w.grow(func() { w.run, err = w.runOf(e, data) }) {
+	if !w.grow(data, func() { w.run, err = w.runOf(e, data) }) {
 		return context.Cause(w.r.work)
 	}
 	return err
@@ -220,7 +220,7 @@ func (w *stint) turn() outcome {
 
 func (w *stint) advance() (step workflow.Step, advanced bool) {
 	w.run.Draining = len(w.calls) > 0 && (len(w.putOff) > 0 || w.atRisk(drainAfter))
-	advanced = w.grow(func() { step = w.run.Advance(time.Now) })
+	advanced = w.grow(nil, func() { step = w.run.Advance(time.Now) })
 	w.tasks = step.Tasks
 	return step, advanced
 }

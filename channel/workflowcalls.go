@@ -223,7 +223,7 @@ func (w *stint) tryAgain(e *workflow.Effect, o outcome) {
 }
 
 func (w *stint) deliver(e *workflow.Effect, o workflow.Outcome) {
-	w.grow(func() { w.run.Deliver(e, o) }) // else the next turn gives the record back
+	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // else the next turn gives the record back
 	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 

@@ -104,6 +104,10 @@ func (t *task) partsOfEvent(s *flow.Step, heard *pendingPart) (parts []join.Part
 	if errors.Is(err, egress.ErrAnswerTooLarge) {
 		return nil, workflow.TooLarge("the event")
 	}
+	if err == nil {
+		defer t.releaseRun()
+		_, err = t.memory.expect(t.r.work, data)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -122,12 +122,16 @@ func (c *workflowCall) callOperation(ctx context.Context) {
 		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil {
 			return
 		}
+		if err := c.memory.take(ctx, workflow.MemoryOf(c.outcome.Data)/textCopies); err != nil {
+			c.failBefore(err)
+			return
+		}
 		c.compute(func() { document, err = workflow.ParseDocument(c.outcome.UTF8(), fetch.URL) })
-		if err != nil {
+		if c.memory.release(); err != nil {
 			c.refuse(err)
 			return
 		}
-		c.d.workflows.documents.put(name, document, len(c.outcome.Data))
+		c.d.workflows.documents.put(name, document, document.Memory())
 	}
 	request, err := document.Request(c.effect.Operation)
 	if err == nil {

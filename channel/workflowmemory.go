@@ -54,7 +54,7 @@ func (ws *workflows) stop() {
 func (ws *workflows) program(definition string) (p *workflow.Program, err error) {
 	if p = ws.programs.get(definition); p == nil {
 		if p, err = workflow.Compile(definition); err == nil {
-			ws.programs.put(definition, p, len(definition))
+			ws.programs.put(definition, p, len(definition)+p.Memory())
 		}
 	}
 	return p, err
@@ -63,7 +63,7 @@ func (ws *workflows) program(definition string) (p *workflow.Program, err error)
 func (ws *workflows) filter(text string) (f *workflow.Filter, err error) {
 	if f = ws.filters.get(text); f == nil {
 		if f, err = workflow.CompileFilter(text); err == nil {
-			ws.filters.put(text, f, len(text))
+			ws.filters.put(text, f, len(text)+f.Memory())
 		}
 	}
 	return f, err
@@ -76,9 +76,9 @@ type cache[K comparable, V any] struct {
 	bytes   int
 }
 
-// cacheBytes bounds the texts that the entries of a cache were made of. Each counts as cacheEntry at least.
+// cacheBytes bounds the memory of the entries of a cache. Each counts as cacheEntry at least.
 const (
-	cacheBytes = 8 << 20
+	cacheBytes = 48 << 20
 	cacheEntry = 1 << 10
 )
 
@@ -108,10 +108,12 @@ type runMemory struct {
 }
 
 const (
-	// decodedSize times the size of JSON is about the memory that it takes while it is worked on.
-	decodedSize = 5
+	// textCopies of a large input or answer are in memory while it is read.
+	textCopies = 2
 	// unchargedData is not worth the budget's lock.
-	unchargedData = 16 << 10
+	unchargedData = 32 << 10
+	// shortText is too short to become much more than that.
+	shortText = 1 << 10
 )
 
 // memoryAt returns the memory of the task's run at the workflow s.
@@ -127,13 +129,30 @@ func (t *task) memoryAt(s *flow.Step) *runMemory {
 // releaseRun gives back the budget that the task holds for a run.
 func (t *task) releaseRun() {
 	if t.memory != nil {
-		t.memory.fit(0, 0)
+		t.memory.fit(0)
 	}
 }
 
-// fit sets the charge to so many times a size. That data is in memory already, so there is no waiting.
-func (m *runMemory) fit(times int64, size int) {
-	want := times * int64(size/unchargedData*unchargedData)
+// expect waits for the memory of the data that a text is about to become, which may be a hundred times as large. It reports
+// whether that was worth a charge. The next fit corrects it.
+func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ error) {
+	if len(text) <= shortText {
+		return false, nil
+	}
+	n := int64(workflow.MemoryOf(text))
+	if n < unchargedData {
+		return false, nil
+	}
+	if err := m.Grow(ctx, n); err != nil {
+		return false, err
+	}
+	m.data += n
+	return true, nil
+}
+
+// fit sets the charge. That data is in memory already, so there is no waiting.
+func (m *runMemory) fit(bytes int) {
+	want := int64(bytes / unchargedData * unchargedData)
 	m.Grown(want - m.data)
 	m.data = want
 }
@@ -146,7 +165,7 @@ func (m *runMemory) keep(events ...*event.Event) {
 			size += len(e.Data)
 		}
 	}
-	m.fit(1, size)
+	m.fit(size)
 }
 
 // reservation is the memory for one large input or answer.
@@ -155,7 +174,7 @@ type reservation struct {
 	hasTurn bool
 }
 
-// take waits for the turn, and for the memory for n more bytes of JSON.
+// take waits for the turn, and for the memory for a text of n more bytes.
 func (r *reservation) take(ctx context.Context, n int) error {
 	m := r.of
 	if !r.hasTurn {
@@ -166,9 +185,9 @@ func (r *reservation) take(ctx context.Context, n int) error {
 			return context.Cause(ctx)
 		}
 	}
-	err := m.Grow(ctx, decodedSize*int64(n))
+	err := m.Grow(ctx, textCopies*int64(n))
 	if err == nil {
-		m.reserved += decodedSize * int64(n)
+		m.reserved += textCopies * int64(n)
 	}
 	return err
 }

@@ -50,27 +50,29 @@ func (c *computer) compute(f func()) {
 	}
 }
 
-// grow is compute for work after which the run may be larger. It waits until the workflow's share of the budget has room,
-// and returns false if the task is to end first. Room is checked within the turn: all runs that wait for theirs would
-// find the same room.
-func (w *stint) grow(f func()) (done bool) {
+// grow is compute for work after which the run may be larger; text is what that decodes, or nil. It waits until the
+// workflow's share of the budget has room, and returns false if the task is to end first.
+func (w *stint) grow(text []byte, f func()) (done bool) {
 	patience := w.r.work
 	if w.ranOnce { // a stop has to store that, whatever it costs
 		patience = w.r.fetch
 	}
-	for {
-		w.compute(func() {
-			if done = w.memory.MayGrow() || w.ranOnce && w.stopping(); !done {
+	hasRoom, err := w.memory.expect(patience, text)
+	for err == nil || w.r.work.Err() == nil {
+		w.compute(func() { // room is checked within the turn: all runs that wait for theirs would find the same room
+			if done = hasRoom || err != nil || w.memory.MayGrow(); !done {
 				return
 			}
-			size := 0
 			if f(); w.run != nil {
-				size = w.run.Size()
+				w.memory.fit(w.run.Memory())
+			} else {
+				w.memory.fit(0)
 			}
-			w.memory.fit(decodedSize, size)
 		})
-		if done || w.memory.Grow(patience, 0) != nil && w.r.work.Err() != nil {
-			return done
+		if done {
+			break
 		}
+		err = w.memory.Grow(patience, 0)
 	}
+	return done
 }

@@ -252,12 +252,12 @@ func (s *Shares) grant() {
 func (s *Shares) admit(w *waiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		if !of.blocked && w.fits(of, w.n, free) {
+		if inLine := of.blocked && of == w.in[0]; !inLine && w.fits(of, w.n, free) { // only its own step waits behind a large one
 			continue
 		}
 		beyond = true
 		if atWork := of.held - of.waiting; of.blocked || s.passing != nil || atWork > max(FreeShare, of.times*free/2) {
-			of.blocked, waits = true, true
+			w.in[0].blocked, of.blocked, waits = true, true, true
 			break // a step that is at its own limit holds up nobody else
 		}
 	}

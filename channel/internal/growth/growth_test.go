@@ -133,3 +133,19 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 		})
 	}
 }
+
+func TestALargeWaiterHoldsUpOnlyItsOwnStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewShares(budget.New(256 * mib))
+		holderOf(s, "c", "1").Grown(100 * mib)
+		go func() { _ = holderOf(s, "a", "1").Grow(t.Context(), 200*mib) }()
+		synctest.Wait()
+		for _, c := range [][2]string{{"a", "1"}, {"a", "2"}, {"b", "1"}} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			if err := holderOf(s, c[0], c[1]).Grow(ctx, 5*mib); (err != nil) != (c == [2]string{"a", "1"}) {
+				t.Errorf("%v has got %v", c, err)
+			}
+			cancel()
+		}
+	})
+}

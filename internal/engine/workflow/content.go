@@ -72,7 +72,7 @@ func (m *Message) UTF8() []byte {
 	// Many servers declare a charset and send UTF-8, which is hardly ever valid by chance. But UTF-16 and ISO 2022 often are,
 	// and in JSON their control characters give them away.
 	valid := utf8.Valid(m.Data)
-	if isJSON && valid && !bytes.ContainsAny(m.Data, "\x00\x1b") {
+	if isJSON && valid && bytes.IndexByte(m.Data, 0) < 0 && bytes.IndexByte(m.Data, 0x1b) < 0 {
 		return m.Data
 	}
 	charset := charsetOf(m.ContentType)

@@ -128,7 +128,8 @@ func (g *Groups) All() []Group {
 // left as it is, and deleting a missing one is no error.
 type Admin interface {
 	// EnsureLog makes the log unless it exists and returns its incarnation.
-	// A sealed log stays sealed. An existing log gets l's Retention, and the Groups that it lacks.
+	// A sealed log stays sealed, but a fence is lifted: see Remover. An existing log gets l's Retention, and the
+	// Groups that it lacks.
 	EnsureLog(ctx context.Context, l Log) (Incarnation, error)
 	// DeleteLog removes the log, its groups and its records. It never removes anything that EnsureLog
 	// did not make. Side logs go with it: see SideKeeper.

@@ -18,7 +18,7 @@ func together() []property {
 	return slices.Concat(
 		byteProperties, dedupProperties, publishProperties, groupProperties, settleProperties,
 		receiveProperties, restProperties, giveProperties, orderProperties, termProperties, adminProperties, nameProperties, sideProperties, sealProperties,
-		closeProperties, connectionProperties, modelProperties,
+		removerProperties, closeProperties, connectionProperties, modelProperties,
 	)
 }
 

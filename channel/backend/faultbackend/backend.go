@@ -53,6 +53,15 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	return errors.ErrUnsupported
 }
 
+// DeleteIf implements backend.Remover, as far as the backend beneath does. It meets the faults of DeleteLog.
+func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drained) (gone bool, err error) {
+	err = b.call(ctx, DeleteLog, log, "", func() (err error) {
+		gone, err = backend.DeleteIf(ctx, b.inner, log, drained)
+		return err
+	}, nil)
+	return gone && err == nil, err
+}
+
 // SetPlan replaces the plan. Counting goes on.
 func (b *Backend) SetPlan(plan Plan) {
 	b.mu.Lock()

@@ -40,6 +40,11 @@ func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 
 func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, error) {
 	e, err := b.catalog.find(ctx, l.Name)
+	if err == nil && e.Fence != "" && e.Owner == nil {
+		if err = b.lift(ctx, e); err == nil {
+			e, err = b.catalog.find(ctx, l.Name)
+		}
+	}
 	if err != nil && !errors.Is(err, backend.ErrNotFound) {
 		return nil, err
 	}
@@ -183,6 +188,14 @@ func (b *Backend) DeleteLog(ctx context.Context, log string) error {
 
 // deleteLog marks the log as deleted in the catalog, and then deletes its topic and groups.
 func (b *Backend) deleteLog(ctx context.Context, e *logEntry) error {
+	if err := b.catalog.write(ctx, key(kindLogDeleted, e.Name), b.markerOf(e)); err != nil {
+		return err
+	}
+	return b.finishDeletion(ctx, string(e.Name))
+}
+
+// markerOf returns the deletion of a log.
+func (b *Backend) markerOf(e *logEntry) *marker {
 	m := &marker{Deleted: time.Now().UTC(), Topics: []string{e.Topic}, Keys: [][]byte{e.key()}}
 	if b.catalog.hasOwn(e.Incarnation) {
 		m.Keys = append(m.Keys, e.ownKey())
@@ -191,10 +204,7 @@ func (b *Backend) deleteLog(ctx context.Context, e *logEntry) error {
 		m.Groups = append(m.Groups, b.groupOf(g))
 		m.Keys = append(m.Keys, g.key(), g.positionKey())
 	}
-	if err := b.catalog.write(ctx, key(kindLogDeleted, e.Name), m); err != nil {
-		return err
-	}
-	return b.finishDeletion(ctx, string(e.Name))
+	return m
 }
 
 // finishDeletion deletes the topics and groups of a deleted log, also when the process that

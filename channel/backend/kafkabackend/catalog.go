@@ -82,6 +82,12 @@ type logEntry struct {
 	Owner       *owner `json:"owner,omitempty"`  // of a side log
 	Remove      bool   `json:"remove,omitempty"` // remove records that all groups have settled
 
+	// Fence is the id of the fence that has the log Sealed; "": it has none. StaysSealed: Seal was called, too.
+	Fence       string `json:"fence,omitempty"`
+	StaysSealed bool   `json:"staysSealed,omitempty"`
+	// Reopened is when a fence was last lifted.
+	Reopened time.Time `json:"reopened,omitzero"`
+
 	birth  int64
 	offset int64 // of the record that has this claim
 }
@@ -374,7 +380,7 @@ func (k *catalog) open(name string) (*logEntry, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	e, ok := k.holds(name)
-	return e, ok && e.Made && !e.Sealed && !k.lost[name]
+	return e, ok && e.Made && !e.Sealed && !k.isFenced(e) && !k.lost[name]
 }
 
 // find finds a log as it is now.

@@ -28,7 +28,7 @@
 //   - acks and positions: tracker.go, commit.go, position.go, savedposition.go
 //   - leadership of a group: membership.go and role.go, two state machines without I/O; peers.go
 //     and localgroup.go carry out their decisions
-//   - which logs and groups exist: catalog.go, admin.go; how a log is sealed: seal.go
+//   - which logs and groups exist: catalog.go, admin.go; how a log is sealed: seal.go; fences: remover.go
 //   - how long topics keep records: topicrules.go, retention.go, removal.go
 //
 // Goroutines, all of which end with the Backend, besides the transport's:
@@ -62,5 +62,7 @@
 //     read during an upgrade.
 //   - Requests have up to 1,000,000 bytes, as Event Hubs closes connections beyond 1,046,528. A connection is
 //     replaced after four fifths of its login's lifetime.
+//   - The catalog has no compare-and-set, so a remover checks its fence just before it writes the deletion. If it is
+//     suspended in between, for as long as another process takes to lift the fence and publish, that record is lost.
 //   - A topic counts as deleted only after 3 s of being unknown: a broker that starts knows nothing for a while.
 package kafkabackend

@@ -37,6 +37,9 @@ func (b *Backend) publishAnew(ctx context.Context, log string, r *backend.Record
 		if err != nil {
 			return err
 		}
+		if e.Incarnation == by && b.stillRefuses(ctx, e) {
+			return fmt.Errorf("log %q does not take records again yet: %w", log, backend.ErrUnavailable)
+		}
 		if e.Incarnation == by {
 			return refused // the record is too large indeed
 		}
@@ -58,7 +61,7 @@ func (b *Backend) openLog(ctx context.Context, log string) (*logEntry, error) {
 	if err == nil && !e.Made { // the process that began to make it died, or is still at it
 		e, err = b.makeLog(ctx, e)
 	}
-	if err == nil && e.Sealed {
+	if err == nil && b.catalog.isSealed(e) {
 		err = fmt.Errorf("log %q: %w", log, backend.ErrSealed)
 	}
 	return e, err

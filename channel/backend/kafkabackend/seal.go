@@ -37,8 +37,9 @@ func (b *Backend) seal(ctx context.Context, log string) error {
 			return err
 		}
 	}
-	if !e.Sealed {
+	if !e.Sealed || e.Fence != "" {
 		sealed := *e
+		sealed.StaysSealed = e.Fence != ""
 		sealed.Sealed, sealed.Birth, sealed.By = true, &e.birth, b.id
 		if err := b.catalog.write(ctx, sealed.key(), &sealed); err != nil {
 			return err
@@ -52,10 +53,19 @@ func (b *Backend) seal(ctx context.Context, log string) error {
 
 // refuse changes a topic so that its leaders refuse all records.
 func (b *Backend) refuse(ctx context.Context, topic string) error {
+	return b.limitBatches(ctx, topic, sealedBytes)
+}
+
+// admit undoes refuse.
+func (b *Backend) admit(ctx context.Context, topic string) error {
+	return b.limitBatches(ctx, topic, b.largestBatch())
+}
+
+func (b *Backend) limitBatches(ctx context.Context, topic string, bytes int) error {
 	return b.alter(ctx, &incrementalalterconfigs.Request{
 		Resources: []incrementalalterconfigs.RequestResource{{
 			ResourceType: topicResource, ResourceName: topic,
-			Configs: []incrementalalterconfigs.RequestConfig{{Name: maxBatchSetting, ConfigOperation: configSet, Value: strconv.Itoa(sealedBytes)}},
+			Configs: []incrementalalterconfigs.RequestConfig{{Name: maxBatchSetting, ConfigOperation: configSet, Value: strconv.Itoa(bytes)}},
 		}},
 	})
 }

@@ -32,8 +32,12 @@ type setting struct{ name, value string }
 // record's, and lengths beyond the 4 bytes that Record.Size allows for a header.
 const batchSlack = 16 << 10
 
+func (b *Backend) largestBatch() int {
+	return max(b.config.MaxRecordBytes, transport.MaxBatchBytes) + batchSlack
+}
+
 func (b *Backend) logConfig(e *logEntry) []setting {
-	largest := max(b.config.MaxRecordBytes, transport.MaxBatchBytes) + batchSlack
+	largest := b.largestBatch()
 	if e.Sealed {
 		largest = sealedBytes
 	}

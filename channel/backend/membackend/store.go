@@ -43,6 +43,9 @@ type Store struct {
 }
 
 type log struct {
+	// fence is the number of the fence that stands, or 0. fences counts them.
+	fence, fences int
+
 	name        string
 	incarnation backend.Incarnation
 	ordered     bool
@@ -117,6 +120,7 @@ func (s *Store) wake() {
 
 func (s *Store) ensureLog(l backend.Log) (backend.Incarnation, error) {
 	if old := s.logs[l.Name]; old != nil {
+		old.fence = 0
 		old.ensureGroups(l.Groups.All())
 		return old.incarnation, nil
 	}
@@ -219,7 +223,7 @@ func (s *Store) publish(name string, r *backend.Record) error {
 	if err != nil {
 		return err
 	}
-	if l.sealed {
+	if l.sealed || s.isFenced(name) {
 		return fmt.Errorf("log %s: %w", name, backend.ErrSealed)
 	}
 	if l.duplicate(r.Dedup) {

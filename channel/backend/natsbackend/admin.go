@@ -60,13 +60,17 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 		if _, err = b.finishDelete(ctx, e); err == nil {
 			err = errConflict
 		}
+	case e.isFenced():
+		if _, err = b.lift(ctx, e); err == nil {
+			err = errConflict
+		}
 	case b.late.takes(&e):
 		if e.State == live {
 			b.late.note(e.Incarnation, l.Quiet)
 		}
 	case l.Quiet: // publishAnew adds its subject
 	case made, unsure && e.State == live:
-		err = b.shards[e.shard].add(ctx, e.subject)
+		err = b.addSubject(ctx, e)
 	}
 	if !made {
 		for i, groups := 0, l.Groups.All(); i < len(groups) && err == nil; i++ {
@@ -77,6 +81,22 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 		b.catalog.found(e)
 	}
 	return e.Incarnation, err
+}
+
+// addSubject has a log that was just made take records. Another process may be removing the log of a side log, or
+// a name that was deleted lately: only these are checked, as a start makes thousands of other logs.
+func (b *Backend) addSubject(ctx context.Context, e entry) error {
+	if e.Of == "" && !e.reused {
+		return b.shards[e.shard].add(ctx, e.subject)
+	}
+	err := b.shards[e.shard].addIfLive(ctx, e)
+	if e.Of == "" && (errors.Is(err, backend.ErrSealed) || errors.Is(err, backend.ErrNotFound) && !errors.Is(err, backend.ErrLost)) {
+		return errConflict
+	}
+	if errors.Is(err, backend.ErrLost) {
+		return nil // publishAnew adds it, once the log counts as found
+	}
+	return err
 }
 
 // ensureEntry adds the log to the catalog if it is not there, unless it is being deleted.
@@ -99,6 +119,7 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 		}
 	}
 	e.Incarnation, e.Ordered, e.State, e.Of = newIncarnation(), l.Ordered, live, of
+	e.Unfenced, e.reused = "", e.revision != 0
 	e.complete(b.names)
 	if err := b.makeFirstGroups(ctx, e, l.Groups.All()); err != nil {
 		return e, false, err
@@ -114,9 +135,15 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 }
 
 // DeleteLog implements backend.Admin.
-func (b *Backend) DeleteLog(ctx context.Context, log string) error {
+func (b *Backend) DeleteLog(ctx context.Context, log string) error { return b.deleteLog(ctx, log, "") }
+
+// deleteLog is DeleteLog. If of is not "", it leaves a side log alone that belongs to another life of its log.
+func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnation) error {
 	for {
 		e, err := b.catalog.read(ctx, log)
+		if err == nil && of != "" && e.Of != of {
+			return nil
+		}
 		if err == nil {
 			e, err = b.condemn(ctx, e)
 		}
@@ -179,22 +206,27 @@ func (b *Backend) deleteGroups(ctx context.Context, e *entry) error {
 	return nil
 }
 
-func (b *Backend) empty(ctx context.Context, stream jetstream.Stream, subject string) error {
+// consumersOf returns the consumers of a log's subject.
+func consumersOf(ctx context.Context, stream jetstream.Stream, subject string) (all []*jetstream.ConsumerInfo, _ error) {
 	list := stream.ListConsumers(ctx)
-	var names []string
 	for i := range list.Info() {
 		if i.Config.FilterSubject == subject {
-			names = append(names, i.Name)
+			all = append(all, i)
 		}
 	}
-	if err := list.Err(); err != nil {
+	return all, list.Err()
+}
+
+func (b *Backend) empty(ctx context.Context, stream jetstream.Stream, subject string) error {
+	consumers, err := consumersOf(ctx, stream, subject)
+	if err != nil {
 		return err
 	}
-	for _, n := range names {
-		if err := stream.DeleteConsumer(ctx, n); err != nil && !errors.Is(err, jetstream.ErrConsumerNotFound) {
+	for _, c := range consumers {
+		if err := stream.DeleteConsumer(ctx, c.Name); err != nil && !errors.Is(err, jetstream.ErrConsumerNotFound) {
 			return err
 		}
-		b.forgetConsumer(n)
+		b.forgetConsumer(c.Name)
 	}
 	return stream.Purge(ctx, jetstream.WithPurgeSubject(subject))
 }
@@ -206,8 +238,8 @@ func (b *Backend) Seal(ctx context.Context, log string) error {
 		if err != nil {
 			return fmt.Errorf("seal: %w", err)
 		}
-		if e.State == live {
-			e.State = sealed
+		if e.State == live || e.isFenced() && e.Unfenced == live {
+			e.State, e.Unfenced = sealed, ""
 			if e, err = b.catalog.write(ctx, e); errors.Is(err, errConflict) {
 				continue
 			}
@@ -269,7 +301,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		if err = b.shards[e.shard].add(ctx, e.subject); err == nil {
+		// This makes the stream. The log's subject comes with its first record, unless the log is fenced.
+		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}
 	}

@@ -47,12 +47,15 @@ type entry struct {
 	Incarnation backend.Incarnation `json:"incarnation"`
 	Ordered     bool                `json:"ordered,omitempty"`
 	State       state               `json:"state"`
+	// Unfenced is the state that a log has once its fence is lifted; "": it has none.
+	Unfenced state `json:"unfenced,omitempty"`
 	// Of a side log: which life of the log it belongs to.
 	Of backend.Incarnation `json:"of,omitempty"`
 	// Bytes are the name where it is not UTF-8, which JSON cannot hold.
 	Bytes []byte `json:"bytes,omitempty"`
 
 	grouped  bool // this process knows that the group of a side log has its consumer
+	reused   bool // this process has made the log under a name that was deleted lately
 	revision uint64
 	shard    int    // follows from the name
 	subject  string // follows from the incarnation

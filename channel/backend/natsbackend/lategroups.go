@@ -135,14 +135,19 @@ func (l *lateLogs) add(e entry, consumer, group string) {
 }
 
 // seal is called when a log is to take no more records. It does nothing on a nil receiver.
-func (l *lateLogs) seal(log backend.Incarnation) {
+func (l *lateLogs) seal(log backend.Incarnation) { l.setSealed(log, true) }
+
+// unseal undoes seal, when a fence is lifted.
+func (l *lateLogs) unseal(log backend.Incarnation) { l.setSealed(log, false) }
+
+func (l *lateLogs) setSealed(log backend.Incarnation, sealed bool) {
 	if l == nil {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if late := l.logs[log]; late != nil {
-		late.sealed = true
+		late.sealed = sealed
 	}
 }
 

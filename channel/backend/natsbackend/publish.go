@@ -98,7 +98,7 @@ func (b *Backend) publishAnew(ctx context.Context, log string, r *backend.Record
 	return err
 }
 
-// lives returns an error if the log was sealed or deleted since e was read.
+// lives returns an error if the log was sealed, fenced or deleted since e was read.
 func (b *Backend) lives(ctx context.Context, e entry) error {
 	now, err := b.catalog.fetch(ctx, e.Name)
 	switch {
@@ -107,6 +107,16 @@ func (b *Backend) lives(ctx context.Context, e entry) error {
 	case now.Incarnation != e.Incarnation:
 		return backend.ErrUnavailable // it was made anew: the next try finds it
 	case now.State == sealed:
+		return backend.ErrSealed
+	case e.Of == "":
+		return nil
+	}
+	switch main, err := b.catalog.fetch(ctx, backend.MainLog(e.Name)); {
+	case err != nil:
+		return err
+	case main.Incarnation != e.Of:
+		return backend.ErrNotFound
+	case main.isFenced():
 		return backend.ErrSealed
 	}
 	return nil

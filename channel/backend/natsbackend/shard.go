@@ -52,8 +52,9 @@ type change struct {
 	subject string
 	add     bool
 	// still, if set, is called once the list is locked. If it returns an error, the change fails with
-	// that error. It is set for a log that gets its subject with its first record.
+	// that error.
 	still func(context.Context) error
+	late  bool // the log gets its subject with its first record
 	quiet bool // the log is Quiet
 	done  chan error
 
@@ -69,7 +70,13 @@ func (s *shard) add(ctx context.Context, subject string) error {
 // the time that only this process can change the list.
 func (s *shard) addLate(ctx context.Context, e entry) error {
 	still := func(ctx context.Context) error { return s.b.lives(ctx, e) }
-	return s.change(ctx, &change{subject: e.subject, add: true, still: still, quiet: s.b.late.isQuiet(e.Incarnation), done: make(chan error, 1)})
+	return s.change(ctx, &change{subject: e.subject, add: true, still: still, late: true, quiet: s.b.late.isQuiet(e.Incarnation), done: make(chan error, 1)})
+}
+
+// addIfLive adds the subject of a new log, with the check of addLate.
+func (s *shard) addIfLive(ctx context.Context, e entry) error {
+	still := func(ctx context.Context) error { return s.b.lives(ctx, e) }
+	return s.change(ctx, &change{subject: e.subject, add: true, still: still, done: make(chan error, 1)})
 }
 
 // remove makes publishes to subject fail. Stored records stay.
@@ -229,7 +236,7 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	}
 	next := map[string]bool{s.b.names.anchorSubject(s.number): true}
 	maps.Copy(next, was)
-	late := slices.DeleteFunc(slices.Clone(batch), func(c *change) bool { return c.still == nil || was[c.subject] })
+	late := slices.DeleteFunc(slices.Clone(batch), func(c *change) bool { return !c.late || was[c.subject] })
 	if len(late) > 0 {
 		s.addOthers(ctx, next, slices.ContainsFunc(late, func(c *change) bool { return c.quiet }))
 	}

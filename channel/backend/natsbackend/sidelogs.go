@@ -75,7 +75,7 @@ func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 		return true, nil // it is being deleted, and this one with it
 	}
 	b.config.Logger.Info("removing a side log whose log is gone", "log", e.Name)
-	return false, b.DeleteLog(ctx, e.Name)
+	return false, b.deleteLog(ctx, e.Name, e.Of)
 }
 
 // mainLife returns the incarnation of the log that a side log belongs to, "" for any other log.
@@ -130,18 +130,23 @@ func (b *Backend) deleteSideLogs(ctx context.Context, of entry, group string) er
 	if backend.MainLog(of.Name) != of.Name {
 		return nil
 	}
-	var names []string
+	sides, err := b.sideLogsOf(ctx, of, group)
+	for _, e := range sides {
+		err = errors.Join(err, b.deleteLog(ctx, e.Name, e.Of))
+	}
+	return err
+}
+
+// sideLogsOf returns the side logs of a group, or of all the log's groups if group is "".
+func (b *Backend) sideLogsOf(ctx context.Context, of entry, group string) (sides []entry, _ error) {
 	err := b.catalog.since(ctx, b.names.sideEntriesOf(of.Name), 0, func(e entry) error {
 		_, g, _, _ := backend.ParseSideLog(e.Name)
 		if e.State != deleted && e.Of == of.Incarnation && (group == "" || group == g) {
-			names = append(names, e.Name)
+			sides = append(sides, e)
 		}
 		return nil
 	})
-	for _, name := range names {
-		err = errors.Join(err, b.DeleteLog(ctx, name))
-	}
-	return err
+	return sides, err
 }
 
 // since calls f with the entries on a subject with wildcards that were written after a revision, in

@@ -88,6 +88,12 @@ func (b *Backend) DeleteLog(ctx context.Context, log string) error {
 			return err
 		}
 	}
+	b.deleted(log)
+	return nil
+}
+
+// deleted forgets a log that is gone on all its members, and ends its subscriptions.
+func (b *Backend) deleted(log string) {
 	main := backend.MainLog(log)
 	b.mu.Lock()
 	if log == main {
@@ -105,7 +111,6 @@ func (b *Backend) DeleteLog(ctx context.Context, log string) error {
 	for _, s := range over {
 		s.finish()
 	}
-	return nil
 }
 
 // DeleteGroup implements backend.Admin.

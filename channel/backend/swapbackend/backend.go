@@ -17,6 +17,8 @@ import (
 type Config struct {
 	// Home returns the member on which a log is made if Set was not called for it.
 	Home func(log string) string
+	// Refused is called when a Publish fails as its log is missing or sealed. It must not block, and may be nil.
+	Refused func(log string)
 	// Logger gets failures that are retried. nil: nothing is logged.
 	Logger *slog.Logger
 }
@@ -24,8 +26,9 @@ type Config struct {
 // Backend is a backend.Backend over its members. Each log has a Place, which its side logs share:
 // so the maps below have main logs alone as their keys.
 type Backend struct {
-	home   func(string) string
-	logger *slog.Logger
+	home    func(string) string
+	refused func(string)
+	logger  *slog.Logger
 
 	mu      sync.RWMutex
 	members map[string]backend.Backend
@@ -48,7 +51,7 @@ func New(c Config) *Backend {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Backend{
-		home: c.Home, logger: c.Logger,
+		home: c.Home, refused: c.Refused, logger: c.Logger,
 		members: make(map[string]backend.Backend),
 		places:  make(map[string]*placed),
 		former:  make(map[string][]*placed),
@@ -259,10 +262,17 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 			err = b.publish(ctx, p.place.Next, to, r)
 		}
 		p.publishers.Add(-1)
-		// It may have moved since it was looked up.
-		if !left(err) || b.Place(backend.MainLog(log)).Equal(p.place) {
+		if !left(err) {
 			return err
 		}
+		if !b.Place(backend.MainLog(log)).Equal(p.place) {
+			continue // it has moved since it was looked up
+		}
+		// A side log is missing until its first record.
+		if b.refused != nil && (backend.MainLog(log) == log || errors.Is(err, backend.ErrSealed)) {
+			b.refused(backend.MainLog(log))
+		}
+		return err
 	}
 }
 

@@ -1,0 +1,225 @@
+package kafkabackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// A fence seals a log and each of its side logs as Seal does, and puts an id into their claims. A side log that is
+// claimed later takes no record either: whoever reads that claim has read the fence before it.
+//
+// Whoever lifts a fence first gives it a new id, so that its maker no longer deletes the log. The claim is opened last,
+// so a lift that breaks off is begun again by the next EnsureLog.
+
+var _ backend.Remover = (*Backend)(nil)
+
+const (
+	// refusalLimit is how long the brokers may take to refuse the records of a fenced log.
+	refusalLimit = 10 * time.Second
+	// catalogLag is how long publishers get to read a fence where the brokers do not enforce it.
+	catalogLag = 2 * time.Second
+	// reopenLag is how long brokers may go on refusing records after a lift.
+	reopenLag = time.Minute
+	// liftLimit bounds a lift after the caller's context has ended.
+	liftLimit = 10 * time.Second
+)
+
+// DeleteIf implements backend.Remover.
+func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drained) (gone bool, err error) {
+	what := fmt.Sprintf("delete log %q", log)
+	if err := b.check(ctx); err != nil {
+		return false, failure(what, err)
+	}
+	e, err := b.catalog.find(ctx, log)
+	if errors.Is(err, backend.ErrNotFound) {
+		b.catalog.deleted(log)
+		err = b.finishDeletion(ctx, log)
+		return err == nil, failure(what, err)
+	}
+	if err != nil {
+		return false, failure(what, err)
+	}
+	fence := newID()
+	if gone, err = b.deleteIf(ctx, e, fence, drained); gone {
+		b.catalog.deleted(log)
+		err = errors.Join(b.finishDeletion(ctx, log), b.removeOrphans(ctx, e.Incarnation))
+		return err == nil, failure(what, err)
+	}
+	if b.catalog.hasFence(e, fence) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), liftLimit)
+		defer cancel()
+		err = errors.Join(err, b.lift(ctx, e))
+	}
+	return false, failure(what, err)
+}
+
+// deleteIf fences a log, and marks it as deleted in the catalog if it is drained and the fence still stands.
+func (b *Backend) deleteIf(ctx context.Context, e *logEntry, fence string, drained backend.Drained) (bool, error) {
+	if err := b.setFence(ctx, e, fence); err != nil {
+		return false, err
+	}
+	if err := b.refuseRecords(ctx, e, fence); err != nil {
+		return false, err
+	}
+	var groups []string
+	for _, g := range b.catalog.groupsOf(e.Incarnation) {
+		groups = append(groups, g.Group)
+	}
+	slices.Sort(groups)
+	if empty, err := drained(groups); err != nil || !empty {
+		return false, err
+	}
+	if err := b.catalog.reader.Sync(ctx); err != nil {
+		return false, err
+	}
+	return b.catalog.claim(ctx, key(kindLogDeleted, e.Name), b.markerOf(e), func() bool { return !b.catalog.hasFence(e, fence) })
+}
+
+func (k *catalog) hasFence(e *logEntry, fence string) bool {
+	now, err := k.sameLog(e)
+	return err == nil && now.Fence == fence
+}
+
+// isFenced reports whether a log, or the log that it belongs to, has a fence. k.mu is held.
+func (k *catalog) isFenced(e *logEntry) bool {
+	if e.Owner == nil {
+		return e.Fence != ""
+	}
+	main, ok := k.holds(backend.MainLog(string(e.Name)))
+	return ok && main.Fence != ""
+}
+
+// isSealed reports whether a log takes no records, by a seal or a fence.
+func (k *catalog) isSealed(e *logEntry) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return e.Sealed || k.isFenced(e)
+}
+
+// rewrite changes the claim of a log, unless the log is gone or change returns false.
+func (b *Backend) rewrite(ctx context.Context, e *logEntry, change func(*logEntry) bool) error {
+	for {
+		now, err := b.catalog.sameLog(e)
+		if err != nil {
+			return nil // it is gone
+		}
+		next := *now
+		if next.Birth, next.By = &now.birth, b.id; !change(&next) {
+			return nil
+		}
+		written, err := b.catalog.claim(ctx, next.key(), &next, func() bool {
+			latest, _ := b.catalog.sameLog(e)
+			return latest != now
+		})
+		if written || err != nil {
+			return err
+		}
+	}
+}
+
+func (b *Backend) setFence(ctx context.Context, e *logEntry, fence string) error {
+	return b.rewrite(ctx, e, func(e *logEntry) bool {
+		if e.Fence == "" {
+			e.StaysSealed = e.Sealed
+		}
+		e.Sealed, e.Fence = true, fence
+		return true
+	})
+}
+
+// eachOf calls f for a log and each of its side logs, all at once.
+func (b *Backend) eachOf(e *logEntry, f func(*logEntry) error) error {
+	now, err := b.catalog.sameLog(e)
+	if err != nil {
+		return nil // it is gone
+	}
+	var all errgroup.Group
+	for _, l := range append(b.catalog.sidesHeld(e.Incarnation), now) {
+		all.Go(func() error { return f(l) })
+	}
+	return all.Wait()
+}
+
+// refuseRecords has the brokers refuse the records of a fenced log and its side logs. Some services, and logins
+// without the right, cannot change a topic: there the catalog alone stops the publishers.
+func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) error {
+	return b.eachOf(e, func(l *logEntry) error {
+		if l.Owner != nil {
+			if err := b.setFence(ctx, l, fence); err != nil {
+				return err
+			}
+		}
+		if !l.Made {
+			return nil // whoever reads that it is made has read the fence
+		}
+		limited, cancel := context.WithTimeout(ctx, refusalLimit)
+		defer cancel()
+		err := b.refuse(limited, l.Topic)
+		if err == nil {
+			err = b.awaitRefusal(limited, l)
+		}
+		if err == nil || errors.Is(err, backend.ErrNotFound) {
+			return nil
+		}
+		b.config.Logger.Warn("kafka: cannot seal a topic before it is deleted; relying on publishers to read the catalog", "topic", l.Topic, "error", err)
+		if !sleep.For(ctx, catalogLag) {
+			return transport.ContextError(ctx)
+		}
+		return nil
+	})
+}
+
+// lift ends the fence of a log, unless another process puts up a new one meanwhile.
+func (b *Backend) lift(ctx context.Context, e *logEntry) error {
+	fence := newID()
+	if err := b.setFence(ctx, e, fence); err != nil {
+		return err
+	}
+	reopen := func(l *logEntry) bool {
+		if l.Fence == "" || !b.catalog.hasFence(e, fence) {
+			return false
+		}
+		l.Sealed, l.StaysSealed, l.Fence, l.Reopened = l.StaysSealed, false, "", time.Now().UTC()
+		return true
+	}
+	err := b.eachOf(e, func(l *logEntry) error {
+		if l.Fence != "" && l.Made && !l.StaysSealed {
+			_ = b.admit(ctx, l.Topic) // after a failure the next publisher does it: see stillRefuses
+		}
+		if l.Owner == nil {
+			return nil
+		}
+		return b.rewrite(ctx, l, reopen)
+	})
+	if err != nil {
+		return err
+	}
+	return b.rewrite(ctx, e, reopen)
+}
+
+// stillRefuses is called when the brokers call a record for an open log too large. It reports whether that is left over
+// from a fence, and has the topic take records again.
+func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
+	if e.Reopened.IsZero() {
+		return false
+	}
+	if !b.leaderSeals(ctx, transport.Partition{Topic: e.Topic}) {
+		return time.Since(e.Reopened) < reopenLag
+	}
+	if !b.catalog.hasFence(e, "") {
+		return true // it has a new fence
+	}
+	if err := b.admit(ctx, e.Topic); err != nil {
+		b.config.Logger.Warn("kafka: a topic still refuses records, although its log is to stay", "topic", e.Topic, "error", err)
+	}
+	return true
+}

@@ -1,0 +1,143 @@
+package natsbackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+)
+
+// A fence is a sealed catalog entry that names the state to return to. The subjects of the log and its side logs are
+// taken away, and none is added while the entry says so (see lives). Deleting the log and lifting the fence both write
+// the entry from the fence's revision, so only one of them succeeds. After a lift, each subject comes back with its
+// next record.
+
+var _ backend.Remover = (*Backend)(nil)
+
+// DeleteIf implements backend.Remover.
+func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drained) (gone bool, err error) {
+	e, err := b.fence(ctx, log)
+	if err == nil && e.isFenced() {
+		e, err = b.condemnIf(ctx, e, drained)
+	}
+	if errors.Is(err, errConflict) { // another process has lifted the fence, or deletes the log
+		e, err = b.catalog.read(ctx, log)
+	}
+	if err == nil && e.State == deleting {
+		if e, err = b.finishDelete(ctx, e); errors.Is(err, errConflict) {
+			return true, nil // another process has finished
+		}
+	}
+	if err != nil {
+		return false, fmt.Errorf("delete log %q: %w", log, err)
+	}
+	return e.State == deleted, nil
+}
+
+func (e *entry) isFenced() bool { return e.State == sealed && e.Unfenced != "" }
+
+// fence writes the fence of a log into the catalog, unless the log has one or is gone, and returns its entry.
+func (b *Backend) fence(ctx context.Context, log string) (entry, error) {
+	for {
+		e, err := b.catalog.read(ctx, log)
+		if err != nil || e.isFenced() || e.State != live && e.State != sealed {
+			return e, err
+		}
+		e.State, e.Unfenced = sealed, e.State
+		if e, err = b.catalog.write(ctx, e); !errors.Is(err, errConflict) {
+			return e, err
+		}
+	}
+}
+
+// condemnIf marks a fenced log as being deleted if it is drained, and else lifts the fence.
+func (b *Backend) condemnIf(ctx context.Context, e entry, drained backend.Drained) (entry, error) {
+	var groups []string
+	var empty bool
+	err := b.refuseRecords(ctx, e)
+	if err == nil {
+		groups, err = b.groupsOf(ctx, e)
+	}
+	if err == nil {
+		empty, err = drained(groups)
+	}
+	if err == nil && empty {
+		return b.condemn(ctx, e)
+	}
+	lifted, failed := b.lift(context.WithoutCancel(ctx), e)
+	if err != nil {
+		return e, err
+	}
+	return lifted, failed
+}
+
+// lift ends the fence of a log. errConflict: the entry has changed since it was read.
+func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
+	e.State, e.Unfenced = e.Unfenced, ""
+	e, err := b.catalog.write(ctx, e)
+	if err == nil && e.State == live {
+		b.late.unseal(e.Incarnation)
+	}
+	return e, err
+}
+
+// refuseRecords takes away the subjects of a fenced log and of its side logs.
+func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
+	b.late.seal(e.Incarnation)
+	sides, err := b.sideLogsOf(ctx, e, "")
+	if err != nil {
+		return err
+	}
+	var all errgroup.Group
+	for _, l := range append(sides, e) {
+		all.Go(func() error {
+			s := &b.shards[l.shard]
+			if err := s.remove(ctx, l.subject); err != nil {
+				return err
+			}
+			return s.flush(ctx)
+		})
+	}
+	return all.Wait()
+}
+
+// flush returns once the stream has stored the records that it has taken so far: the server queues them, and a count
+// would miss them. It sends an anchor through the same queue.
+func (s *shard) flush(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
+	defer cancel()
+	m := nats.NewMsg(s.b.names.anchorSubject(s.number))
+	if s.b.catalog.forgets.Load() {
+		m.Header.Set(ttlHeader, anchorLife)
+	}
+	if _, err := s.b.nc.RequestMsgWithContext(ctx, m); err != nil && !errors.Is(err, nats.ErrNoResponders) {
+		return adminError("wait for records in flight", err)
+	}
+	return nil
+}
+
+// groupsOf returns the names of a log's groups.
+func (b *Backend) groupsOf(ctx context.Context, e entry) (groups []string, _ error) {
+	for _, g := range b.late.of(e.Incarnation) {
+		groups = append(groups, g.name)
+	}
+	var consumers []*jetstream.ConsumerInfo
+	stream, err := b.js.Stream(ctx, b.names.shardStream(e.shard))
+	if err == nil {
+		consumers, err = consumersOf(ctx, stream, e.subject)
+	}
+	if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+		return nil, adminError("list groups", err)
+	}
+	for _, c := range consumers {
+		groups = append(groups, c.Config.Description)
+	}
+	slices.Sort(groups)
+	return slices.Compact(groups), nil
+}

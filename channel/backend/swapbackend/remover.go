@@ -1,0 +1,47 @@
+package swapbackend
+
+import (
+	"context"
+	"slices"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+)
+
+var _ backend.Remover = (*Backend)(nil)
+
+// DeleteIf implements backend.Remover. The log is fenced on all its members when drained is called.
+func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drained) (gone bool, err error) {
+	var members []backend.Backend
+	for _, name := range b.Place(log).All() {
+		m, err := b.open(name)
+		if err != nil {
+			return false, err
+		}
+		members = append(members, m)
+	}
+	if gone, err = deleteOnAll(ctx, members, log, nil, false, drained); gone {
+		b.deleted(log)
+	}
+	return gone, err
+}
+
+// deleteOnAll fences a log on the first member, and goes on with the others while that fence stands. groups are those
+// on the members before, and found says whether any of them has the log.
+func deleteOnAll(ctx context.Context, members []backend.Backend, log string, groups []string, found bool, drained backend.Drained) (bool, error) {
+	if len(members) == 0 {
+		if !found {
+			return true, nil
+		}
+		slices.Sort(groups)
+		return drained(slices.Compact(groups))
+	}
+	elsewhere := false
+	gone, err := backend.DeleteIf(ctx, members[0], log, func(more []string) (gone bool, err error) {
+		elsewhere, err = deleteOnAll(ctx, members[1:], log, append(groups, more...), true, drained)
+		return elsewhere, err
+	})
+	if gone && !elsewhere { // this member lacks the log
+		return deleteOnAll(ctx, members[1:], log, groups, found, drained)
+	}
+	return gone, err
+}

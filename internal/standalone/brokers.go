@@ -71,7 +71,14 @@ type brokers struct {
 
 func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *slog.Logger) *brokers {
 	b := &brokers{state: s, logger: logger, wake: make(chan struct{}, 1)}
-	b.swap = swapbackend.New(swapbackend.Config{Home: func(log string) string { return b.homes.Load().OfLog(log) }, Logger: logger})
+	b.swap = swapbackend.New(swapbackend.Config{
+		Home: func(log string) string { return b.homes.Load().OfLog(log) }, Logger: logger,
+		Refused: func(log string) {
+			if b.reconciler != nil {
+				b.reconciler.refused.note(log)
+			}
+		},
+	})
 	b.pool = backends.NewPool(b.swap, backends.Connect(embedded, kafka, b.instance), logger)
 	return b
 }

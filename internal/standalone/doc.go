@@ -20,10 +20,11 @@
 //
 // # Removal
 //
-// An object that was removed from the files drains first: a flow from its beginning to its end,
-// each channel once nothing leads to it any more. Events that are left after dispatch.drainOnDelete
-// are held until the files name it again, or a start with Config.DiscardRemoved. internal/process/lifecycle
-// decides, removal.go does it, and the deadlines in state.json say which state each removal has.
+// An object that was removed from the files drains first. A channel stays for as long as an event may need it, so a
+// deleted flow goes as a whole. If events are left after dispatch.drainOnDelete, it is held until the files name it
+// again, somebody decides (held.go), or a start with Config.DiscardRemoved. A position that a living flow has lost
+// drains until it is empty. internal/process/lifecycle decides, removal.go does it with internal/process/remover, and
+// the deadlines in state.json say which state each removal has.
 // Where only a subscription was removed, and its channel stays, its events are moved to a log of
 // their own: leftovers.go.
 //
@@ -41,8 +42,9 @@
 //   - The state has a copy beside the embedded server's log, which is of no use without it. On an external broker a
 //     copy without keys is in an ordered log, whose single reader shows whether the writer has ended. Others can
 //     write there, so only the sound entries of a copy are used.
-//   - Processes with a common key derive the same UIDs, and know nothing else of each other. So only one may run
-//     during a removal or a move.
+//   - Processes with a common key derive the same UIDs, and know nothing else of each other. Each removes what
+//     its own files have lost, behind a fence, and makes again what they still name (repair.go). Only one may run
+//     during a move between backends.
 //   - An empty file changes nothing, because the shell empties it first in "kustomize build > flow.yaml". Paths are
 //     followed anew after each change: a mounted ConfigMap is a link to a link.
 //   - A start with another spec.ordering goes on with the old one, since a process that does not start delivers

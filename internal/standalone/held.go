@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
 )
 
 // Events that could not be delivered to a removed channel or subscription, within
@@ -107,6 +108,8 @@ type counted struct {
 	state  lifecycle.State // of the removal at that time
 	next   time.Time       // when they are to be counted anew
 	told   bool
+	// foreign are groups of other processes in its log, whose events count too. A deletion that they stop finds them.
+	foreign []string
 }
 
 func newTally() *tally {
@@ -127,10 +130,26 @@ func (t *tally) due(r removal) bool {
 func (t *tally) count(r removal, events int64) {
 	known := t.of[r.key()]
 	if known == nil || known.state != r.state() {
-		known = &counted{state: r.state()}
+		known = &counted{state: r.state(), foreign: t.foreign(r)}
 		t.of[r.key()] = known
 	}
 	known.events, known.next = events, time.Now().Add(heldPoll)
+}
+
+// recount has the events of a removal counted at the next look, with those of further groups.
+func (t *tally) recount(r removal, foreign []string) {
+	if known := t.of[r.key()]; known != nil {
+		known.next, known.foreign = time.Time{}, append(known.foreign, slices.DeleteFunc(foreign, func(uid string) bool {
+			return slices.Contains(known.foreign, uid)
+		})...)
+	}
+}
+
+func (t *tally) foreign(r removal) []string {
+	if known := t.of[r.key()]; known != nil {
+		return known.foreign
+	}
+	return nil
 }
 
 func (t *tally) events(r removal) int64 {
@@ -153,10 +172,12 @@ func (t *tally) report(removals []removal, logger *slog.Logger) {
 	still := make(map[string]*counted, len(removals))
 	for _, r := range removals {
 		known := t.of[r.key()]
-		if known == nil || known.state != r.state() {
+		if known == nil {
 			continue
 		}
-		still[r.key()] = known
+		if still[r.key()] = known; known.state != r.state() {
+			continue
+		}
 		l := line{r.flow(), known.state == lifecycle.Held}
 		if l.held {
 			sums[r.reason()] += known.events
@@ -232,8 +253,14 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 	case len(held) == 0:
 		return &adminapi.Error{Status: http.StatusNotFound, Text: fmt.Sprintf("no events wait for a removed flow %.80q: GET %s lists those that do", flow, adminapi.RemovedPath)}
 	case !deliver:
-		return l.remove(ctx, held)
+		return l.drop(ctx, flow, held)
+	case slices.ContainsFunc(held, func(r removal) bool { return r.sub != nil }):
+		return &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf("the events of %s are still being set aside: try again in a moment", flow)}
 	}
+	needed := remover.FlowsOf(&l.state.Table).Needed(logsOf(held)...)
+	held = slices.DeleteFunc(l.state.removals(), func(r removal) bool {
+		return r.state() != lifecycle.Held || r.sub != nil || !needed[r.channel.LogName()]
+	})
 	for _, r := range held {
 		for _, sub := range r.groups() {
 			if l.state.isAdopted(r.channel, sub) {
@@ -246,5 +273,14 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 			}
 		}
 	}
-	return l.setDeadlines(held, untilDelivered)
+	return l.setDeadlines(ctx, held, untilDelivered)
+}
+
+// drop deletes the held removals of a flow with their events.
+func (l *reconciler) drop(ctx context.Context, flow string, held []removal) error {
+	stay, err := l.remove(ctx, held, func(removal) bool { return true })
+	if err != nil {
+		return fmt.Errorf("drop the events of %s: %d of its %d channels and subscriptions are still there: %w", flow, stay, len(held), err)
+	}
+	return nil
 }

@@ -79,8 +79,8 @@ func TestWhatCannotBeDeliveredToARemovedFlowIsKeptUntilItIsNamedAgain(t *testing
 				if _, served := w.d.State("u0"); served {
 					t.Error("the engine still has what is kept in its table")
 				}
-				if w.exists("ns/greet-kn-sequence-1", "u1") {
-					t.Error("a channel that was empty is still there")
+				if w.l.state.channel("ns/greet-kn-sequence-1") == nil {
+					t.Error("the empty channel that the events have yet to pass is gone")
 				}
 				asked, called := w.backend.Calls(faultbackend.Lag), w.called("http://s0")
 				after(10 * time.Minute)
@@ -340,6 +340,7 @@ func TestSomebodyDecidesAboutEventsOfARemovedFlow(t *testing.T) {
 	}{
 		{"delivered", 1, true, 1, ""},
 		{"dropped", 1, false, 0, ""},
+		{"delivered through a channel that was empty", 2, true, 1, ""},
 		{"answers have nowhere to go", 2, true, 0, "ns/c1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -359,6 +360,11 @@ func TestSomebodyDecidesAboutEventsOfARemovedFlow(t *testing.T) {
 				if err := w.l.Decide(t.Context(), "ns/other", tt.deliver); err == nil || !strings.Contains(err.Error(), "ns/other") {
 					t.Errorf("for a flow that is not there: %v", err)
 				}
+				if tt.refused != "" {
+					if err := w.l.Decide(t.Context(), tt.refused, false); err != nil {
+						t.Fatal(err)
+					}
+				}
 				w.step("http://s0", nil)
 				before := w.called("http://s0")
 				err := w.l.Decide(t.Context(), "ns/c0", tt.deliver)
@@ -371,6 +377,9 @@ func TestSomebodyDecidesAboutEventsOfARemovedFlow(t *testing.T) {
 				after(time.Minute)
 				if n := w.called("http://s0") - before; err != nil || n != tt.called || w.exists("ns/c0", "u0") {
 					t.Errorf("%v, %d calls, want %d; the log is there: %v", err, n, tt.called, w.exists("ns/c0", "u0"))
+				}
+				if n := w.called("http://s1"); n != tt.steps-1 {
+					t.Errorf("the second step was called %d times", n)
 				}
 				if n := counter(t, w.l.discarded); int(n) != 1-tt.called {
 					t.Errorf("%v records were counted as dropped", n)

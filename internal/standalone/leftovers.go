@@ -22,7 +22,8 @@ import (
 //
 // In the table such a log is a channel with a slash in its name, which no object has.
 
-// untilEmpty is the deadline of the leftovers of a subscription that is back.
+// untilEmpty is the deadline of the leftovers of a subscription that is back, and of a channel that a living flow
+// has lost.
 var untilEmpty = forever.AddDate(-1, 0, 0)
 
 // leftoversOf returns the channel for the leftovers of a subscription of c. The subscription keeps

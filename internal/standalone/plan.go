@@ -7,11 +7,12 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
 )
 
 // plan joins the table that the files describe with the previous table. A channel or subscription
 // that is no longer described stays in it, draining until its deadline, and is held from then on if
-// anything is left. It changes neither argument but state's deadlines.
+// anything is left. A channel that a living flow has lost has no deadline. It changes neither argument but state's deadlines.
 func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*channel.Table, error) {
 	if err := s.checkMoves(want); err != nil {
 		return nil, err
@@ -29,6 +30,7 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 		}
 		next.Channels = append(next.Channels, s.joined(c, old, now, drain))
 	}
+	flows := remover.FlowsOf(want)
 	for _, old := range s.Table.Channels {
 		log := old.Log().Name
 		if wanted[log] != nil {
@@ -43,11 +45,21 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 			delete(s.Deadlines, log)
 		}
 		s.setDeadline(log, now, drain)
+		if flows.Lives(log) && !s.lacksAddresses(old) {
+			s.Deadlines[log] = untilEmpty
+		}
 		gone := clone(old)
 		gone.Draining = true
 		next.Channels = append(next.Channels, gone)
 	}
 	return next, nil
+}
+
+// lacksAddresses reports whether a channel is held, and only a copy of the state tells of its subscriptions.
+func (s *state) lacksAddresses(c *channel.Channel) bool {
+	return s.isHeld(c.Log().Name) && slices.ContainsFunc(c.Subscriptions, func(sub *channel.Subscription) bool {
+		return s.isHeld(sub.UID) && s.isAdopted(c, sub)
+	})
 }
 
 // sharing returns last, the table being worked from, with Shared set on each channel that has one
@@ -218,27 +230,6 @@ func (s *state) without(removals ...removal) *channel.Table {
 		next.Channels = append(next.Channels, c)
 	}
 	return next
-}
-
-// fed returns the channels to which a step of another channel in the table hands its answers, or its dead
-// letters. Such a channel is not drained, however empty it is: a flow is drained from its beginning. A
-// held channel leads nowhere. (Flows in a circle are removed once their deadline has come.)
-func (s *state) fed() map[string]bool {
-	fed := make(map[string]bool)
-	for _, c := range s.Table.Channels {
-		log := c.Log().Name
-		if s.isHeld(log) {
-			continue
-		}
-		for _, sub := range c.Subscriptions {
-			for _, d := range []*channel.Destination{sub.Reply, sub.DeadLetter} {
-				if d != nil && d.Channel != "" && d.Channel != log {
-					fed[d.Channel] = true
-				}
-			}
-		}
-	}
-	return fed
 }
 
 // done forgets removals.

@@ -2,6 +2,7 @@ package standalone
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -35,7 +37,7 @@ type reconciler struct {
 	logger     *slog.Logger
 
 	// ensured counts the channels that have their logs and groups, since it was begun to see to
-	// that, and ensuring is told; nil: nobody is.
+	// that, and ensuring is told of those of a new table; nil: nobody is.
 	ensured  atomic.Int64
 	ensuring func(done, of int64)
 
@@ -46,10 +48,11 @@ type reconciler struct {
 	mu         sync.Mutex // held while the table changes
 	state      *state
 	tally      *tally
-	misordered map[string]bool          // logs whose spec.ordering was not obeyed at the start
-	moves      map[string]chan bool     // by the UID of the subscription
-	running    sync.WaitGroup           // moves
-	sides      func() ([]string, error) // the names of all side logs, of one look at removals
+	misordered map[string]bool      // logs whose spec.ordering was not obeyed at the start
+	moves      map[string]chan bool // by the UID of the subscription
+	running    sync.WaitGroup       // moves
+
+	refused refusals
 }
 
 // apply brings the logs, groups and the dispatcher's table in line with the table that build makes with
@@ -104,7 +107,7 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 			return err
 		}
 	}
-	if err := l.ensure(ctx, next); err != nil {
+	if err := l.ensure(ctx, next.Channels, l.ensuring); err != nil {
 		return passingError{err}
 	}
 	epoch, err := l.dispatcher.Apply(l.state.served(next))
@@ -116,19 +119,19 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 
 // ensure makes the missing logs and groups. A subscription is part of the table only when its group
 // has a position: an event published from then on reaches it. Held logs and groups exist, or were
-// lost, and are not made.
-func (l *reconciler) ensure(ctx context.Context, t *channel.Table) error {
+// lost, and are not made. progress may be nil.
+func (l *reconciler) ensure(ctx context.Context, channels []*channel.Channel, progress func(done, of int64)) error {
 	all, ctx := errgroup.WithContext(ctx)
 	var quiet, others errgroup.Group
 	quiet.SetLimit(quietLimit)
 	others.SetLimit(ensureLimit)
 	l.ensured.Store(0)
 	// In any order: processes that start together then make most logs once.
-	order := rand.Perm(len(t.Channels))
+	order := rand.Perm(len(channels))
 	for g, wanted := range map[*errgroup.Group]bool{&quiet: true, &others: false} {
 		all.Go(func() error {
 			for _, i := range order {
-				c := t.Channels[i]
+				c := channels[i]
 				if isQuiet(c) != wanted || l.state.isHeld(c.Log().Name) {
 					continue
 				}
@@ -136,8 +139,8 @@ func (l *reconciler) ensure(ctx context.Context, t *channel.Table) error {
 					if err := l.ensureChannel(ctx, c); err != nil {
 						return err
 					}
-					if done := l.ensured.Add(1); l.ensuring != nil {
-						l.ensuring(done, int64(len(t.Channels)))
+					if done := l.ensured.Add(1); progress != nil {
+						progress(done, int64(len(channels)))
 					}
 					return nil
 				})
@@ -153,22 +156,30 @@ func isQuiet(c *channel.Channel) bool {
 	return c.ShortCircuit == channel.Always && !c.Ordered && sequence.IsInner(c.Name)
 }
 
+// ensureTries is how often a log is made that other processes remove meanwhile. Each of them does so once.
+const ensureTries = 10
+
+// ensureChannel makes a log together with its groups: another process may publish to it as soon as it exists.
 func (l *reconciler) ensureChannel(ctx context.Context, c *channel.Channel) error {
 	log := c.Log()
-	log.Quiet = isQuiet(c)
-	if _, err := l.backend.EnsureLog(ctx, log); err != nil {
-		return fmt.Errorf("make log of channel %s: %w", log.Name, err)
-	}
+	log.Quiet, log.Groups = isQuiet(c), new(backend.Groups)
 	_, leftovers := leftoversFrom(c)
 	for _, s := range c.Subscriptions {
-		if !leftovers && l.state.isHeld(s.UID) {
-			continue
-		}
-		if err := l.backend.EnsureGroup(ctx, log.Name, backend.Group{Name: s.UID}); err != nil {
-			return fmt.Errorf("make group of subscription %s/%s: %w", s.Namespace, s.Name, err)
+		if leftovers || !l.state.isHeld(s.UID) {
+			*log.Groups = append(*log.Groups, backend.Group{Name: s.UID})
 		}
 	}
-	return nil
+	pauses := sleep.Backoff{First: 20 * time.Millisecond, Max: time.Second}
+	for try := 1; ; try++ {
+		_, err := l.backend.EnsureLog(ctx, log)
+		if err == nil {
+			return nil
+		}
+		removed := errors.Is(err, backend.ErrNotFound) || errors.Is(err, backend.ErrSealed)
+		if !removed || try == ensureTries || !pauses.Wait(ctx) {
+			return fmt.Errorf("make the log and groups of channel %s: %w", log.Name, err)
+		}
+	}
 }
 
 // oldest returns when the oldest record of a namespace that some group has yet to settle was

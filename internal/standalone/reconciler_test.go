@@ -274,10 +274,10 @@ func TestEditThatTheBackendCannotFollowLeavesTheTable(t *testing.T) {
 		w.mustApply(line(1, channel.Never)...)
 		epoch := w.d.Epoch()
 		w.backend.SetPlan(faultbackend.Script(faultbackend.Rule{
-			Op: faultbackend.EnsureGroup, First: 1, Last: -1, Fault: faultbackend.Fault{Do: faultbackend.Fail},
+			Op: faultbackend.EnsureLog, First: 1, Last: -1, Fault: faultbackend.Fault{Do: faultbackend.Fail},
 		}))
-		if err := w.apply(line(2, channel.Never)...); err == nil || !strings.Contains(err.Error(), "ns/s") {
-			t.Errorf("got %v, want an error that names the subscription", err)
+		if err := w.apply(line(2, channel.Never)...); err == nil || !strings.Contains(err.Error(), "ns/c") {
+			t.Errorf("got %v, want an error that names the channel", err)
 		}
 		if w.d.Epoch() != epoch || len(w.deadlines()) != 0 {
 			t.Error("an edit that failed has changed something")
@@ -299,17 +299,17 @@ func TestGroupIsWrittenDownBeforeItIsMade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.backend.SetPlan(func(c faultbackend.Call) faultbackend.Fault {
-			if c.Op != faultbackend.EnsureGroup {
+			if c.Op != faultbackend.EnsureLog {
 				return faultbackend.Fault{}
 			}
-			if _, known := groupsOnDisk(t, w.dir)[c.Group]; !known {
-				t.Errorf("group %s is made and not in the file", c.Group)
+			if group := strings.Replace(c.Log, "ns/c", "u", 1); !groupsOnDisk(t, w.dir)[group] {
+				t.Errorf("group %s is made with its log, and not in the file", group)
 			}
 			return faultbackend.Fault{}
 		})
 		w.mustApply(line(2, channel.Never)...)
-		if n := w.backend.Calls(faultbackend.EnsureGroup); n != 2 {
-			t.Errorf("%d groups were made, want 2", n)
+		if n := w.backend.Calls(faultbackend.EnsureLog); n != 2 {
+			t.Errorf("%d logs were made, want 2", n)
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
 )
 
 // drainPoll is how often removals are looked at.
@@ -47,66 +48,99 @@ func (l *reconciler) run(ctx context.Context) {
 	}
 }
 
-// look decides about each removal once. Drained removals are deleted together: a file that is
-// deleted may have named thousands, and each change of the table takes as long as that is large. A
-// failed removal holds up no other.
+// look decides about each removal once, and repairs what other processes have removed.
 func (l *reconciler) look(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Listed once for this round, when first needed.
-	l.sides = sync.OnceValues(func() ([]string, error) { return sideLogs(ctx, l.backend) })
-	removals := l.state.removals()
-	logs := make([]string, len(removals))
-	for i, r := range removals {
-		logs[i] = r.channel.Log().Name
+	var err error
+	if removals := l.state.removals(); len(removals) > 0 {
+		err = l.advance(ctx, removals)
 	}
-	// Before the events are counted: else one may come, and its sender end, in between.
-	fed, observed, epoch := l.state.fed(), l.dispatcher.ObservedOf(logs...), l.dispatcher.Epoch()
-	var errs []error
-	next := make(map[lifecycle.State][]removal)
-	for i, r := range removals {
-		growing := observed[logs[i]] < epoch || r.sub == nil && (fed[logs[i]] || l.state.getsLeftovers(&l.state.Table, r.channel))
-		s, err := l.next(ctx, r, growing)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("remove %s: %w", r, err))
-			continue
-		}
-		next[s] = append(next[s], r)
-	}
-	errs = append(errs, l.hold(ctx, append(next[lifecycle.Held], next[lifecycle.Moving]...)), l.remove(ctx, next[lifecycle.Leaving]))
 	l.tally.report(l.state.removals(), l.logger)
-	return errors.Join(errs...)
+	return errors.Join(err, l.repair(ctx))
 }
 
-// next returns the state that a removal comes to. growing: it may soon have more events.
-func (l *reconciler) next(ctx context.Context, r removal, growing bool) (lifecycle.State, error) {
-	is := r.state()
-	f := lifecycle.Facts{
-		Growing: growing, Late: !time.Now().Before(r.until), Shared: r.sub != nil, Dropped: l.discard,
+// advance takes removals to their next states. Drained removals are deleted together: a file that is deleted may have
+// named thousands, and each change of the table takes as long as that is large. A failed removal holds up no other flow.
+func (l *reconciler) advance(ctx context.Context, removals []removal) error {
+	// Listed once for this round, when first needed.
+	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(ctx, l.backend) })
+	// Before the events are counted: else one may come, and its sender end, in between.
+	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
+	flows := remover.FlowsOf(&l.state.Table)
+	facts, errs := make([]lifecycle.Facts, len(removals)), make([]error, len(removals))
+	var busy []string // channels that have events, or may get some
+	for _, c := range l.state.Table.Channels {
+		if !c.Draining {
+			busy = append(busy, c.LogName())
+		}
 	}
+	for i, r := range removals {
+		f, log := &facts[i], r.channel.LogName()
+		*f = lifecycle.Facts{Growing: observed[log] < epoch, Late: !time.Now().Before(r.until), Shared: r.sub != nil, Dropped: l.discard}
+		if r.sub != nil && r.sub.Part.Parallel && flows.Lives(log) {
+			// A group cannot be fenced, so processes that share it get the time to read the edit.
+			f.Growing, f.Late = f.Growing || !f.Late && l.state.shared != nil, false
+		}
+		if err := l.count(ctx, r, sides, f); err != nil {
+			errs[i] = fmt.Errorf("remove %s: %w", r, err)
+		}
+		dropped := f.Dropped && (f.Late || r.state() == lifecycle.Held)
+		if r.sub == nil && (errs[i] != nil || f.Growing || f.Left && !dropped) {
+			busy = append(busy, log)
+		}
+	}
+	needed := flows.Needed(busy...)
+	next := make(map[lifecycle.State][]removal)
+	for i, r := range removals {
+		if errs[i] == nil {
+			facts[i].Growing = facts[i].Growing || r.sub == nil && needed[r.channel.LogName()]
+			s := r.state().Next(facts[i])
+			next[s] = append(next[s], r)
+		}
+	}
+	errs = append(errs, l.hold(ctx, append(next[lifecycle.Held], next[lifecycle.Moving]...)))
+	_, err := l.remove(ctx, next[lifecycle.Leaving], func(r removal) bool { return l.discard && l.tally.events(r) > 0 })
+	return errors.Join(append(errs, err)...)
+}
+
+func logsOf(removals []removal) []string {
+	logs := make([]string, len(removals))
+	for i, r := range removals {
+		logs[i] = r.channel.LogName()
+	}
+	return logs
+}
+
+// count finds out whether a removal has events left, or gets more from a Broker or as leftovers.
+func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]string, error), f *lifecycle.Facts) (err error) {
+	held := r.state() == lifecycle.Held
 	switch {
-	case is == lifecycle.Held && r.sub != nil:
+	case held && r.sub != nil:
 		if err := l.makeLeftovers(ctx, r); err != nil { // an adopted subscription is held without them
-			return is, err
+			return err
 		}
 		f.Left = !l.moved(ctx, r)
-		return is.Next(f), nil
-	case is == lifecycle.Held && (growing || !l.tally.due(r)):
-		return is, nil
-	case !f.Late && !growing && r.channel.Trigger != nil:
+		return nil
+	case r.sub == nil && l.state.getsLeftovers(&l.state.Table, r.channel):
+		if f.Growing = true; held {
+			return nil // they are counted once all are there
+		}
+	case !f.Late && !held && !f.Growing && r.channel.Trigger != nil:
 		// Before its events are counted: one may go from the Broker's log to the Trigger's.
-		var err error
 		if f.Growing, err = l.handsOut(ctx, r.channel.Trigger.Broker); err != nil {
-			return is, err
+			return err
 		}
 	}
-	left, err := l.left(ctx, r)
-	if err != nil {
-		return is, err
+	if !held || l.tally.due(r) {
+		left, err := l.left(ctx, r, l.tally.foreign(r), sides)
+		if err != nil {
+			return err
+		}
+		l.tally.count(r, left)
 	}
-	l.tally.count(r, left)
-	f.Left = left > 0
-	return is.Next(f), nil
+	f.Left = l.tally.events(r) > 0
+	return nil
 }
 
 // handsOut reports whether a Broker has records that may be for a Trigger which was removed.
@@ -134,15 +168,21 @@ func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 	if len(removals) == 0 {
 		return errors.Join(errs...)
 	}
-	return errors.Join(append(errs, l.setDeadlines(removals, forever))...)
+	return errors.Join(append(errs, l.setDeadlines(ctx, removals, forever))...)
 }
 
 // setDeadlines has removals drain until a time, and serves the table that follows from it.
-func (l *reconciler) setDeadlines(removals []removal, until time.Time) error {
+func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until time.Time) error {
+	var revived []*channel.Channel // a held channel that never had a record may lack its groups
 	for _, r := range removals {
-		l.state.Deadlines[r.key()] = until
+		if l.state.Deadlines[r.key()] = until; r.state() == lifecycle.Held {
+			revived = append(revived, r.channel)
+		}
 	}
-	_, err := l.dispatcher.Apply(l.state.served(&l.state.Table))
+	err := l.restore(ctx, revived)
+	if err == nil {
+		_, err = l.dispatcher.Apply(l.state.served(&l.state.Table))
+	}
 	if err == nil {
 		err = l.state.save()
 	}
@@ -154,13 +194,16 @@ func (l *reconciler) setDeadlines(removals []removal, until time.Time) error {
 	return err
 }
 
-// left counts the unsettled records, including side logs. The list of side logs from the start of
-// this round is enough to show that records are left. That none are, only the engine can tell, as
-// it knows how events move between side logs. Nobody trims the journal of a held join, so there
-// only the parts that wait are counted.
-func (l *reconciler) left(ctx context.Context, r removal) (left int64, err error) {
+// left counts the unsettled records of a removal, and of other processes' groups in its log. Side logs count. Their
+// list from the start of this round is enough to show that records are left. That none are, only the engine can
+// tell, as it knows how events move between side logs. Nobody trims the journal of a held join, so there only the parts
+// that wait are counted.
+func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
 	groups := groupsOf(r.channel.Log().Name, r.groups())
-	sides, err := l.sides()
+	for _, uid := range foreign {
+		groups = append(groups, channel.Group{Log: r.channel.Log().Name, UID: uid})
+	}
+	sides, err := list()
 	if err != nil {
 		return 0, err
 	}
@@ -193,45 +236,81 @@ func (l *reconciler) left(ctx context.Context, r removal) (left int64, err error
 	return all.Unsettled.Records - min(all.Journaled, journaled) + all.Kept.Records, err
 }
 
-// remove takes removals out of the table, waits a while until the old table is out of use, and then
-// deletes them in the backend, unless they drain again.
-func (l *reconciler) remove(ctx context.Context, removals []removal) error {
+// remove takes removals out of the table and deletes them, those for which drop is true with their events. It puts
+// back each flow that cannot go whole, and returns how many removals stay.
+func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(removal) bool) (stay int, _ error) {
 	if len(removals) == 0 {
-		return nil
+		return 0, nil
 	}
 	epoch, err := l.dispatcher.Apply(l.state.served(l.state.without(removals...)))
 	if err != nil {
-		return err
+		return len(removals), err
 	}
+	// This only saves work: an event that meets the fence starts again where it was last stored.
 	reached, err := l.awaitObserved(ctx, removals, epoch)
 	if err != nil {
-		return err
+		return len(removals), err
 	}
-	leaving, err := l.drainAgain(ctx, removals, reached)
-	if err != nil {
-		return err
+	gone, errs := make([]bool, len(removals)), make([]error, len(removals))
+	foreign := make([][]string, len(removals))
+	var g errgroup.Group
+	g.SetLimit(ensureLimit)
+	for i, r := range removals {
+		dropped := drop(r)
+		if _, is := reached[r.channel.LogName()]; is && r.sub == nil && !dropped {
+			continue
+		}
+		g.Go(func() error {
+			if gone[i], foreign[i], errs[i] = l.delete(ctx, r, dropped); errs[i] != nil {
+				errs[i] = fmt.Errorf("remove %s: %w", r, errs[i])
+			}
+			return nil
+		})
 	}
-	deleted, err := l.deleteAll(ctx, leaving) // a failed removal stays in the state, and its turn comes again
-	l.state.done(deleted...)
-	for _, r := range deleted {
-		switch n := l.tally.events(r); {
-		case n > 0:
-			l.discarded.Add(float64(n))
-			l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
-		case r.sub == nil || r.state() != lifecycle.Held: // else its events have moved
-			l.logger.Info("removed", "what", r.String())
+	_ = g.Wait() // errs has the failures
+	var there []string
+	for i, r := range removals {
+		if gone[i] {
+			l.noteDeleted(r, drop(r))
+		} else if r.sub == nil {
+			there = append(there, r.channel.LogName())
+			l.tally.recount(r, foreign[i])
 		}
 	}
-	return errors.Join(err, l.state.save())
+	needed := remover.FlowsOf(&l.state.Table).Needed(there...)
+	var done []removal
+	var back []*channel.Channel
+	for i, r := range removals {
+		if gone[i] && (r.sub != nil || !needed[r.channel.LogName()]) {
+			done = append(done, r)
+		} else if r.sub == nil {
+			back = append(back, r.channel)
+			l.tally.recount(r, nil)
+		}
+	}
+	l.state.done(done...)
+	if stay = len(removals) - len(done); stay > 0 {
+		errs = append(errs, l.restore(ctx, back))
+		_, err = l.dispatcher.Apply(l.state.served(&l.state.Table))
+	}
+	return stay, errors.Join(append(errs, err, l.state.save())...)
+}
+
+// noteDeleted logs and counts a removal that is gone from the backend.
+func (l *reconciler) noteDeleted(r removal, dropped bool) {
+	switch n := l.tally.events(r); {
+	case dropped && n > 0:
+		l.discarded.Add(float64(n))
+		l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
+	case r.sub == nil || r.state() != lifecycle.Held: // else its events have moved
+		l.logger.Info("removed", "what", r.String())
+	}
 }
 
 // awaitObserved waits a while until nobody works from a table older than epoch. It returns the logs that somebody
 // may still reach by one.
 func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoch uint64) (reached map[string]uint64, _ error) {
-	logs := make([]string, len(removals))
-	for i, r := range removals {
-		logs[i] = r.channel.Log().Name
-	}
+	logs := logsOf(removals)
 	for try := 0; ; try++ {
 		reached = l.dispatcher.ObservedOf(logs...)
 		maps.DeleteFunc(reached, func(_ string, observed uint64) bool { return observed >= epoch })
@@ -244,58 +323,27 @@ func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoc
 	}
 }
 
-// drainAgain puts drained channels back into the table if an event has come while they left it, or still may, and
-// returns the other removals. An event that pauses in memory is not counted, and goes on by the current table.
-func (l *reconciler) drainAgain(ctx context.Context, removals []removal, reached map[string]uint64) (leaving []removal, _ error) {
-	for _, r := range removals {
-		// The count of a subscription would include the events that its channel goes on taking.
-		if r.sub == nil && r.state() == lifecycle.Draining && l.tally.events(r) == 0 {
-			if _, is := reached[r.channel.Log().Name]; is {
-				continue
-			}
-			if left, err := l.left(ctx, r); err != nil || left > 0 {
-				continue // the next look counts again, and reports a backend that fails
-			}
-		}
-		leaving = append(leaving, r)
+// delete takes r out of the backend, unless it is a channel that has got events meanwhile. foreign are the groups
+// that only other processes have in its log.
+func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone bool, foreign []string, err error) {
+	if r.sub != nil {
+		err := l.backend.DeleteGroup(ctx, r.channel.LogName(), r.sub.UID)
+		return err == nil, nil, err
 	}
-	if len(leaving) == len(removals) {
-		return leaving, nil
-	}
-	_, err := l.dispatcher.Apply(l.state.served(l.state.without(leaving...)))
-	return leaving, err
-}
-
-// deleteAll deletes removals, and returns the successful ones.
-func (l *reconciler) deleteAll(ctx context.Context, removals []removal) (deleted []removal, err error) {
-	errs := make([]error, len(removals))
-	var g errgroup.Group
-	g.SetLimit(ensureLimit)
-	for i, r := range removals {
-		g.Go(func() error {
-			errs[i] = l.delete(ctx, r)
-			return nil
+	log := remover.Log{Name: r.channel.LogName(), Left: func(groups []string) (int64, error) {
+		foreign = slices.DeleteFunc(groups, func(uid string) bool { return has(r.channel, uid) })
+		return l.left(ctx, r, foreign, func() ([]string, error) {
+			if r.state() != lifecycle.Held {
+				return nil, nil // the engine's count lists them
+			}
+			return sideLogs(ctx, l.backend)
 		})
+	}}
+	if drop {
+		log.Drop = func() { l.tellDropped(ctx, r) }
 	}
-	_ = g.Wait() // errs has the failures
-	for i, r := range removals {
-		if errs[i] == nil {
-			deleted = append(deleted, r)
-		} else {
-			errs[i] = fmt.Errorf("remove %s: %w", r, errs[i])
-		}
-	}
-	return deleted, errors.Join(errs...)
-}
-
-// delete takes r out of the backend.
-func (l *reconciler) delete(ctx context.Context, r removal) error {
-	log := r.channel.Log().Name
-	if r.sub == nil {
-		l.tellDropped(ctx, r)
-		return l.backend.DeleteLog(ctx, log)
-	}
-	return l.backend.DeleteGroup(ctx, log, r.sub.UID)
+	gone, err = remover.Delete(ctx, l.backend, log)
+	return gone, foreign, err
 }
 
 // tellDropped tells the callers and links of the events that a removed channel has left. A failure does not hold up the

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
@@ -45,7 +46,13 @@ func newWorld(t *testing.T) *world { return newWorldWith(t, nil) }
 // newWorldWith is newWorld with a payload store, unless that is nil.
 func newWorldWith(t *testing.T, claims *channel.Claims) *world {
 	t.Helper()
-	late := newLateGroups(t)
+	return newWorldOn(t, membackend.NewStore(membackend.Options{}), claims)
+}
+
+// newWorldOn is one of the processes that share a broker.
+func newWorldOn(t *testing.T, store *membackend.Store, claims *channel.Claims) *world {
+	t.Helper()
+	late := newLateGroups(t, store)
 	w := &world{
 		t: t, dir: t.TempDir(), logs: new(logbook), late: late,
 		backend: faultbackend.New(late, nil),
@@ -56,7 +63,13 @@ func newWorldWith(t *testing.T, claims *channel.Claims) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.d, err = channel.New(channel.Config{Backend: w.backend, Sender: w, Key: st.Key, Claims: claims})
+	swap := swapbackend.New(swapbackend.Config{
+		Home: func(string) string { return "memory" }, Refused: func(log string) { w.l.refused.note(log) },
+	})
+	if err := swap.Add("memory", w.backend); err != nil {
+		t.Fatal(err)
+	}
+	w.d, err = channel.New(channel.Config{Backend: swap, Sender: w, Key: []byte("the key that all processes of a test share"), Claims: claims})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,21 +102,35 @@ type lateGroups struct {
 	unused, gone map[channel.Group]bool
 }
 
-func newLateGroups(t *testing.T) *lateGroups {
+func newLateGroups(t *testing.T, store *membackend.Store) *lateGroups {
 	return &lateGroups{
-		Backend: membackend.New(membackend.Options{}), t: t, unused: make(map[channel.Group]bool), gone: make(map[channel.Group]bool),
+		Backend: store.Connect(), t: t, unused: make(map[channel.Group]bool), gone: make(map[channel.Group]bool),
 	}
 }
 
-func (l *lateGroups) EnsureGroup(ctx context.Context, log string, group backend.Group) error {
-	g := channel.Group{Log: log, UID: group.Name}
+func (l *lateGroups) EnsureLog(ctx context.Context, log backend.Log) (backend.Incarnation, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	for _, group := range log.Groups.All() {
+		l.note(ctx, log.Name, group)
+	}
+	return l.Backend.EnsureLog(ctx, log)
+}
+
+func (l *lateGroups) EnsureGroup(ctx context.Context, log string, group backend.Group) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.note(ctx, log, group)
+	return l.Backend.EnsureGroup(ctx, log, group)
+}
+
+// note is called before a group is made.
+func (l *lateGroups) note(ctx context.Context, log string, group backend.Group) {
+	g := channel.Group{Log: log, UID: group.Name}
 	if _, err := l.Backend.Lag(ctx, log, group.Name); l.gone[g] || errors.Is(err, backend.ErrNotFound) && backend.MainLog(log) == log {
 		l.unused[g] = true
 	}
 	delete(l.gone, g)
-	return l.Backend.EnsureGroup(ctx, log, group)
 }
 
 func (l *lateGroups) Publish(ctx context.Context, log string, r *backend.Record) error {

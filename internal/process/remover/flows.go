@@ -1,0 +1,82 @@
+package remover
+
+import (
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// Flows tells how the removed channels of a table, those that are Draining, depend on other channels. Channels are
+// named by their logs.
+type Flows struct {
+	living map[flow]bool
+	needs  map[string][]string
+}
+
+// flow names a Sequence or Parallel. The zero value is for a channel that is part of neither.
+type flow struct{ name, kind string }
+
+func flowOf(log string) flow {
+	if name, kind := sequence.OwnerOf(log); kind == sequence.SequenceKind || kind == sequence.ParallelKind {
+		return flow{name, kind}
+	}
+	return flow{}
+}
+
+// FlowsOf returns the Flows of a table.
+func FlowsOf(t *channel.Table) *Flows {
+	f := &Flows{living: make(map[flow]bool), needs: make(map[string][]string)}
+	removed := make(map[string]bool)
+	for _, c := range t.Channels {
+		if log := c.LogName(); c.Draining {
+			removed[log] = true
+		} else if of := flowOf(log); of != (flow{}) && sequence.IsEntrance(log) {
+			f.living[of] = true
+		}
+	}
+	first := make(map[flow]string) // a channel of each deleted flow
+	for _, c := range t.Channels {
+		log := c.LogName()
+		if of := flowOf(log); c.Draining && of != (flow{}) && !f.living[of] {
+			if first[of] == "" {
+				first[of] = log
+			}
+			f.join(log, first[of])
+		}
+		for _, s := range c.Subscriptions {
+			for _, to := range []*channel.Destination{s.Reply, s.DeadLetter} {
+				if to != nil && removed[to.Channel] {
+					f.needs[log] = append(f.needs[log], to.Channel)
+				}
+			}
+			if c.Draining && removed[s.Calls] { // the inner flow's answer returns to the outer one
+				f.join(log, s.Calls)
+			}
+		}
+	}
+	return f
+}
+
+func (f *Flows) join(a, b string) {
+	f.needs[a], f.needs[b] = append(f.needs[a], b), append(f.needs[b], a)
+}
+
+// Lives reports whether a channel is part of a Sequence or Parallel that still exists. If the channel was removed, the
+// flow was shortened: its events may be for steps that remain, so it drains until it is empty, and is never held.
+func (f *Flows) Lives(log string) bool { return f.living[flowOf(log)] }
+
+// Needed returns the given channels, and all removed channels that their events need to come to their end: those
+// that they lead to, and every channel of the same deleted flow.
+func (f *Flows) Needed(by ...string) map[string]bool {
+	needed := make(map[string]bool, len(by))
+	var add func(logs []string)
+	add = func(logs []string) {
+		for _, log := range logs {
+			if !needed[log] {
+				needed[log] = true
+				add(f.needs[log])
+			}
+		}
+	}
+	add(by)
+	return needed
+}

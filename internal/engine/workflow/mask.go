@@ -83,42 +83,39 @@ func (m *Mask) Body(body []byte) []byte {
 	if !utf8.Valid(body) { // decoding would replace its letters, so that is left for a secret that nothing else finds
 		body = []byte(m.Text(string(body)))
 	}
-	data, err := decode(body)
-	if err != nil {
+	if !json.Valid(bytes.TrimPrefix(body, []byte("\ufeff"))) {
 		return []byte(m.Text(string(body)))
 	}
-	found := false
-	if data = m.inData(data, &found); found {
-		return encode(data)
+	// It goes token by token, as the data may take a hundred times the memory of its text.
+	var masked []byte
+	copied := 0
+	for i := 0; i < len(body); i++ {
+		if c := body[i]; c != '"' && c != '-' && (c < '0' || c > '9') {
+			continue
+		}
+		end := i + tokenLength(body[i:])
+		if without, found := m.inToken(body[i:end]); found {
+			masked, copied = append(append(masked, body[copied:i]...), encode(without)...), end
+		}
+		i = end - 1
 	}
-	return body
+	if masked == nil {
+		return body
+	}
+	return append(masked, body[copied:]...)
 }
 
-func (m *Mask) inData(data any, found *bool) any {
-	inText := func(text string) string {
-		without := m.Text(text)
-		*found = *found || without != text
-		return without
+// inToken returns the text that a string or number of JSON becomes without the secrets, and whether it has any.
+func (m *Mask) inToken(token []byte) (without string, found bool) {
+	if token[0] != '"' {
+		return hidden, slices.Contains(m.texts, string(token))
 	}
-	switch v := data.(type) {
-	case string:
-		return inText(v)
-	case json.Number:
-		if slices.Contains(m.texts, string(v)) {
-			return inText(string(v))
-		}
-	case []any:
-		for i, item := range v {
-			v[i] = m.inData(item, found)
-		}
-	case map[string]any:
-		members := make(map[string]any, len(v))
-		for key, member := range v {
-			members[inText(key)] = m.inData(member, found)
-		}
-		return members
+	text := string(token[1 : len(token)-1])
+	if strings.Contains(text, `\`) {
+		_ = json.Unmarshal(token, &text) // all of the body is valid
 	}
-	return data
+	without = m.Text(text)
+	return without, without != text
 }
 
 // inError returns an *Error without the secrets.

@@ -111,6 +111,16 @@ func TestTooManyValuesAreRefusedUnread(t *testing.T) {
 	}
 }
 
+func TestASecretIsHiddenAmongTooManyValues(t *testing.T) {
+	var m Mask
+	m.add("hush")
+	objects := strings.Repeat(`{"":{"":{}}},`, 250_000)
+	body, want := []byte("["+objects+`"a\u0068ush"]`), "["+objects+`"a***"]`
+	if took := allocated(func() { body = m.Body(body) }); string(body) != want || took > 32<<20 {
+		t.Errorf("got ...%s with %d MiB", body[len(body)-20:], took>>20)
+	}
+}
+
 func TestExpressionsThatFillTheMemoryByInstructionsFaultTheirRun(t *testing.T) {
 	for _, expression := range []string{
 		"def f: [f] | . as [" + each(2000, "$a#") + "] | 1; f", "null | [path(recurse(.a; true))]", "null | recurse(.a; true) |= 1", "null | del(recurse(.a; true))",

@@ -122,7 +122,7 @@ func (c *workflowCall) callOperation(ctx context.Context) {
 		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil {
 			return
 		}
-		if err := c.memory.take(ctx, workflow.MemoryOf(c.outcome.Data)/textCopies); err != nil {
+		if err := c.memory.take(ctx, workflow.MemoryToParse(c.outcome.Data)/textCopies); err != nil {
 			c.failBefore(err)
 			return
 		}
@@ -131,10 +131,10 @@ func (c *workflowCall) callOperation(ctx context.Context) {
 			c.refuse(err)
 			return
 		}
-		c.d.workflows.documents.put(name, document, document.Memory())
+		c.d.workflows.documents.put(name, document, len(name.url)+document.Memory())
 	}
-	request, err := document.Request(c.effect.Operation)
-	if err == nil {
+	var request *workflow.Request
+	if c.compute(func() { request, err = document.Request(c.effect.Operation) }); err == nil {
 		err = c.checkServer(request)
 	}
 	if err != nil {

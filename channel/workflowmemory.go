@@ -39,6 +39,7 @@ type documentName struct {
 
 func (ws *workflows) start(c *Config) {
 	ws.turns, ws.shares = turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing)), growth.NewShares(c.Budget)
+	ws.programs.most, ws.documents.most, ws.filters.most, ws.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
 	if c.Claims != nil {
 		ws.deaths = deaths.New(c.Claims.Room(), ws.turns, c.Logger)
 	}
@@ -67,34 +68,6 @@ func (ws *workflows) filter(text string) (f *workflow.Filter, err error) {
 		}
 	}
 	return f, err
-}
-
-// cache forgets everything when it is full. Entries that are still in use come back.
-type cache[K comparable, V any] struct {
-	mu      sync.Mutex
-	entries map[K]*V
-	bytes   int
-}
-
-// cacheBytes bounds the memory of the entries of a cache. Each counts as cacheEntry at least.
-const (
-	cacheBytes = 48 << 20
-	cacheEntry = 1 << 10
-)
-
-func (c *cache[K, V]) get(key K) *V {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.entries[key]
-}
-
-func (c *cache[K, V]) put(key K, v *V, bytes int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if bytes = max(bytes, cacheEntry); c.entries == nil || c.bytes+bytes > cacheBytes {
-		c.entries, c.bytes = map[K]*V{}, 0
-	}
-	c.entries[key], c.bytes = v, c.bytes+bytes
 }
 
 // runMemory charges the data of a task's run to the workflow's share of the budget: see package growth.

@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"maps"
 	"net/url"
@@ -68,7 +69,11 @@ const maxDocumentNodes = 700_000
 
 // MemoryToParse returns about how many bytes ParseDocument needs for a text.
 func MemoryToParse(text []byte) int {
-	return MemoryOf(text) + yamlNodeBytes*min(yamlNodes(text), maxDocumentNodes)
+	if json.Valid(text) {
+		return MemoryOf(text)
+	}
+	// Its nodes are in memory together with the data, in which an object of three nodes is the largest.
+	return 2*len(text) + (yamlNodeBytes+objectBytes(1)/3)*min(yamlNodes(text), maxDocumentNodes)
 }
 
 // Memory returns about how many bytes the Document takes.

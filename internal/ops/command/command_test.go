@@ -198,7 +198,7 @@ func TestAnotherDispatcherGoesOnWithARedrive(t *testing.T) {
 	})
 	f := &Fleet{Namespace: "shop", Dispatchers: []Dispatcher{stopped, killed, last}}
 	out, notes, status := run(t, "kubectl-sidestep", f, "dead", "redrive", "--all", "--limit", "10")
-	if status != 0 || out != "at least 9 events sent again\n1 stays as before: x\n" {
+	if status != exitError || out != "at least 9 events sent again\n1 stays as before: x\n" {
 		t.Errorf("%d: %s%s", status, out, notes)
 	}
 	want := []string{"one limit 10 old false", "one limit 7 old true", "two limit 7 old true", "one limit 5 old true", "two limit 5 old true", "three limit 5 old true"}

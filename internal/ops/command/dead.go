@@ -353,10 +353,7 @@ func (a *app) work(ctx context.Context, f *Fleet, c adminapi.Choice, done string
 		return err
 	}
 	if a.asJSON() {
-		if printed := printJSON(a, all); printed != nil {
-			return printed
-		}
-		return err
+		return cmp.Or(printJSON(a, all), err, notDone(all, done))
 	}
 	if err != nil && all == (adminapi.Progress{}) {
 		return err
@@ -372,7 +369,15 @@ func (a *app) work(ctx context.Context, f *Fleet, c adminapi.Choice, done string
 	if all.OrderLost {
 		a.screen.Printf("Their channels keep the order of each key: these came after later ones of their key.\n")
 	}
-	return err
+	return cmp.Or(err, notDone(all, done))
+}
+
+// notDone returns an error if an operation has failed for some of the chosen events, so that a script can tell.
+func notDone(p adminapi.Progress, done string) error {
+	if p.Failed == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s could not be %s", plural(p.Failed, "event", "events"), done)
 }
 
 // runToEnd has a dispatcher do something. If that one ends meanwhile, another goes on with the

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
@@ -22,5 +23,28 @@ func TestNewestIsPassedOnAndChoosesNothing(t *testing.T) {
 	}
 	if out, notes, status := run(t, "sidestep", nil, at, "dead", "redrive", "--newest"); status == 0 || !strings.Contains(notes, "say which") {
 		t.Errorf("alone: %d: %s%s", status, out, notes)
+	}
+}
+
+func TestACommandFailsIfItCannotDoSomethingThatItHasChosen(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"dead redrive --all", "dead drop --all --yes", "replay photos --yes"} {
+		for _, output := range []string{"text", "json"} {
+			for p, want := range map[adminapi.Progress]int{
+				{Over: true}:                 exitOK,
+				{Of: 2, Done: 2, Over: true}: exitOK,
+				{Of: 2, Done: 1, Failed: 1, Why: "x", Over: true}: exitError,
+			} {
+				d := served(t, "", map[string][]any{
+					adminapi.RedrivePath: {p}, adminapi.DropPath: {p}, adminapi.ReplayPath: {p},
+					adminapi.DeliveredPath: {adminapi.Delivered{Channel: "shop/photos", Events: 2, First: new(time.Time), Last: new(time.Time)}},
+					adminapi.FlowsPath:     {adminapi.Step{Flow: "shop/photos", Channel: "shop/photos", Subscription: "shop/resize"}},
+				})
+				f := &Fleet{Namespace: "shop", Dispatchers: []Dispatcher{d}}
+				if out, notes, status := run(t, "kubectl-sidestep", f, append(strings.Fields(line), "-o", output)...); status != want {
+					t.Errorf("%s -o %s with %+v ends with %d, want %d: %s%s", line, output, p, status, want, out, notes)
+				}
+			}
+		}
 	}
 }

@@ -187,10 +187,7 @@ func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate fl
 		err = errors.New("the dispatcher ended before all were sent; the same command begins anew")
 	}
 	if a.asJSON() {
-		if printed := printJSON(a, last); printed != nil {
-			return printed
-		}
-		return err
+		return cmp.Or(printJSON(a, last), err, notDone(last, "sent again"))
 	}
 	if ctx.Err() != nil {
 		a.screen.Printf("Stopped: ")
@@ -204,7 +201,7 @@ func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate fl
 	if last.OrderLost {
 		a.screen.Printf("Their channels keep the order of each key: these came after later ones of their key.\n")
 	}
-	return err
+	return cmp.Or(err, notDone(last, "sent again"))
 }
 
 // nothingRetained explains how to retain events, and estimates the cost.

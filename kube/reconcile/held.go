@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
@@ -97,18 +98,28 @@ func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1a
 	return true, nil
 }
 
-// holdAll calls hold for all remaining events of a deleted channel.
-func (w *work) holdAll(ctx context.Context) (done bool, err error) {
-	if ends, err := w.ending(ctx); err != nil || ends || w.holdTime() == 0 {
-		return err == nil, err
+// holdAll calls hold for the remaining events of a deleted channel: if it is not late, only for those of subscriptions
+// that had their own time before.
+func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
+	if w.holdTime() == 0 {
+		return true, nil
+	}
+	whole := false
+	if late {
+		if whole, err = w.flowIsHeld(ctx); err != nil {
+			return false, err
+		}
 	}
 	done = true
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
-		if !p.Delivered() && p.State != v1alpha1.Moving {
+		if p.State != v1alpha1.Moving && !(late && p.Delivered()) {
 			continue // its records came after its subscription had left
 		}
 		there, err := w.hold(ctx, p)
+		if err == nil && there && whole {
+			err = client.IgnoreAlreadyExists(w.Client.Create(ctx, w.heldChannel(p, time.Time{})))
+		}
 		if err != nil {
 			return false, err
 		}
@@ -144,7 +155,7 @@ func (w *work) moveEvents(ctx context.Context, m *records.Move, to *v1alpha1.Sid
 }
 
 // heldChannel returns the channel that holds the events of a position. oldest is when the oldest of
-// them was stored.
+// them was stored; zero if there is none.
 func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.SidestepChannel {
 	key := string(w.c.UID) + string(p.Subscriber.UID)
 	if p.Since != nil { // it may be removed again
@@ -155,7 +166,10 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	c.Namespace, c.Name = w.c.Namespace, "removed-"+hex.EncodeToString(sum[:8])
 	c.Annotations = map[string]string{
 		adminapi.RemovedAnnotation: w.c.Name, adminapi.UntilAnnotation: w.now.Add(w.holdTime()).UTC().Format(time.RFC3339),
-		adminapi.PausedAnnotation: "true", oldestAnnotation: oldest.UTC().Format(time.RFC3339Nano),
+		adminapi.PausedAnnotation: "true",
+	}
+	if !oldest.IsZero() {
+		c.Annotations[oldestAnnotation] = oldest.UTC().Format(time.RFC3339Nano)
 	}
 	c.Spec = *w.c.Spec.DeepCopy()
 	c.Spec.Broker, c.Spec.Trigger, c.Spec.Partitions, c.Spec.MaxBacklog = nil, nil, 0, 0
@@ -189,14 +203,31 @@ func (w *work) decided(ctx context.Context) error {
 	}
 	until, err := time.Parse(time.RFC3339, w.c.Annotations[adminapi.UntilAnnotation])
 	switch {
-	case left == 0 && w.now.Sub(w.c.CreationTimestamp.Time) < returnedStays, left > 0 && !isHeld(w.c):
-		return nil
-	case left > 0 && (err != nil || w.now.Before(until)) && w.holdTime() > 0:
-		if done, err := w.giveBack(ctx, &ps[0]); err != nil || !done {
+	case left == 0:
+		if stays, err := w.staysEmpty(ctx); err != nil || stays {
 			return err
+		}
+	case !isHeld(w.c):
+		return nil
+	case (err != nil || w.now.Before(until)) && w.holdTime() > 0:
+		if done, err := w.giveBack(ctx, &ps[0]); err != nil || !done {
+			return errors.Join(err, w.adoptLost(ctx))
 		}
 	}
 	return client.IgnoreNotFound(w.Client.Delete(ctx, w.c, client.Preconditions{UID: &w.c.UID}))
+}
+
+// staysEmpty reports whether an empty channel that was made for events may still get some.
+func (w *work) staysEmpty(ctx context.Context) (bool, error) {
+	young := w.now.Sub(w.c.CreationTimestamp.Time) < returnedStays
+	switch {
+	case !isHeld(w.c) || remover.FlowOf(origin(w.c)) == (remover.Flow{}):
+		return young, nil
+	case young:
+		back, err := w.giveBack(ctx, &w.c.Status.Positions[0])
+		return !back, err
+	}
+	return w.isNeeded(ctx)
 }
 
 // giveBack moves held events to their subscription if that is there again, and reports whether all are there.

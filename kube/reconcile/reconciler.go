@@ -390,8 +390,12 @@ func (w *work) retire(ctx context.Context) error {
 				return err
 			}
 		}
+		growing, late, err := w.keepsDraining(ctx, p, gone < grace, gone >= w.settings.State.Config.Dispatch.DrainOnDelete)
+		if err != nil {
+			return err
+		}
 		changed = advance(p, lifecycle.Facts{
-			Left: left > 0, Recent: gone < grace, Late: gone >= w.settings.State.Config.Dispatch.DrainOnDelete,
+			Left: left > 0, Growing: growing, Recent: gone < grace, Late: late,
 			Shared: true, Dropped: w.holdTime() == 0,
 		}, w.now) || changed
 		if left > 0 && p.State == v1alpha1.Leaving {

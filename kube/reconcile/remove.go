@@ -14,8 +14,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // remove drains a channel that was deleted, and then removes its log. Dispatchers
@@ -51,14 +53,7 @@ func (w *work) remove(ctx context.Context) error {
 		w.soon(time.Second)
 		return nil // Dispatchers has it looked at again
 	}
-	if again, err := w.drainAgain(ctx); err != nil || again {
-		return err
-	}
-	if done, err := w.holdAll(ctx); err != nil || !done {
-		return err
-	}
-	w.tellDropped(ctx)
-	if err := w.admin.DeleteLog(ctx, w.log()); err != nil {
+	if gone, err := w.deleteLog(ctx); err != nil || !gone {
 		return err
 	}
 	controllerutil.RemoveFinalizer(w.c, Finalizer)
@@ -123,17 +118,27 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	growing := fed != "" || open || broker.Records > 0
-	late := isHeld(w.c) || !w.now.Before(w.drainsUntil())
+	late, err := w.isLate(ctx)
+	if err != nil {
+		return false, err
+	}
+	growing, together := fed != "" || open || broker.Records > 0, false
+	if !growing && !late && !ends && left == 0 {
+		if together, err = w.flowDrains(ctx); err != nil {
+			return false, err
+		}
+	}
 	// Steps are deleted with their namespace: more attempts to deliver events to them would be in vain.
 	late = late || ends && w.stuck(left+broker.Records) && fed == "" && !open
 	next := lifecycle.Draining.Next(lifecycle.Facts{
-		Left: left > 0, Growing: growing && !late, Late: late, Shared: true, Dropped: ends || w.holdTime() == 0,
+		Left: left > 0, Growing: (growing || together) && !late, Late: late, Shared: true, Dropped: ends || w.holdTime() == 0,
 	})
 	if next == lifecycle.Draining {
 		switch {
 		case left > 0:
 			w.noteEventsLeft()
+		case together:
+			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "other channels of its flow have events left")
 		case fed != "":
 			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "channel %s still leads here", fed)
 		case open && f != nil:
@@ -141,7 +146,10 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 		case !open:
 			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "channel %s has events that may be for this Trigger", w.c.Spec.Trigger.Broker)
 		}
-		w.soon(drainPoll)
+		if w.now.Before(w.drainsUntil()) {
+			w.soon(drainPoll)
+		}
+		w.soon(lostPoll)
 		return false, nil
 	}
 	if next != lifecycle.Leaving {
@@ -164,20 +172,40 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// drainAgain puts a channel back into the tables if events came while it left them and there is time to deliver these,
-// and reports whether it did. drain cannot count an event that waits in a dispatcher's memory, or that a dispatcher
-// with an older table is about to store.
-func (w *work) drainAgain(ctx context.Context) (bool, error) {
-	if ends, err := w.ending(ctx); err != nil || ends || isHeld(w.c) || !w.now.Before(w.drainsUntil()) {
+// deleteLog deletes the log of a channel that has left the tables, and reports whether it is gone. Events that are left
+// are held or dropped if its time is over. Otherwise it drains on: they came after drain had counted.
+func (w *work) deleteLog(ctx context.Context) (bool, error) {
+	ends, err := w.ending(ctx)
+	if err != nil {
 		return false, err
 	}
-	if left, err := w.leftToDeliver(ctx); err != nil || left == 0 {
+	late, err := w.isLate(ctx)
+	if err != nil {
 		return false, err
 	}
-	w.setPlace(w.place())
-	w.noteEventsLeft()
-	w.soon(drainPoll)
-	return true, w.save(ctx)
+	log := remover.Log{Name: w.log(), Left: func([]string) (int64, error) { return w.leftToDeliver(ctx) }}
+	if ends || late && w.holdTime() == 0 {
+		log.Drop = func() { w.tellDropped(ctx) }
+	} else if done, err := w.holdAll(ctx, late); err != nil || !done {
+		return false, err
+	}
+	if gone, err := remover.Delete(ctx, w.admin, log); err != nil || gone {
+		return gone, err
+	}
+	if w.soon(drainPoll); !late {
+		w.setPlace(w.place())
+		w.noteEventsLeft()
+	}
+	return false, w.save(ctx)
+}
+
+// isLate reports whether a deleted channel has had its time. A position that a living flow has lost never has.
+func (w *work) isLate(ctx context.Context) (bool, error) {
+	if isHeld(w.c) || w.now.Before(w.drainsUntil()) {
+		return isHeld(w.c), nil
+	}
+	lost, err := w.isLost(ctx, w.c.Name, sequence.PartOf(w.c.Name, w.c.Name))
+	return !lost, err
 }
 
 // drainsUntil returns when a deleted channel has had its time.
@@ -186,6 +214,10 @@ func (w *work) drainsUntil() time.Time {
 }
 
 func (w *work) noteEventsLeft() {
+	if !w.now.Before(w.drainsUntil()) {
+		w.c.Conditions().MarkFalse(v1alpha1.ConditionDrained, "Draining", "events are left; its flow goes on without it, and they are delivered")
+		return
+	}
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionDrained, "Draining", "events are left; they are delivered until %s",
 		w.drainsUntil().UTC().Format(time.RFC3339))
 }

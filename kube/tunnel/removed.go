@@ -60,7 +60,8 @@ func (r *removed) Removed(ctx context.Context) (all []adminapi.Removed, err erro
 			all[at].Events += one.Events
 		}
 	}
-	return all, err
+	// Channels stay for a while when their events are delivered.
+	return slices.DeleteFunc(all, func(r adminapi.Removed) bool { return r.Events == 0 }), err
 }
 
 // Decide implements adminapi.Holder.
@@ -73,7 +74,7 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 	held = slices.DeleteFunc(held, func(c channel) bool { _, name := c.flow(); return name != flow })
 	if deliver {
 		for i := range held {
-			if err := r.answers(ctx, &held[i]); err != nil {
+			if err := r.answers(ctx, &held[i], held); err != nil {
 				return err
 			}
 		}
@@ -98,8 +99,9 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 	return nil
 }
 
-// answers fails if the channel is gone that gets the answers of a step.
-func (r *removed) answers(ctx context.Context, c *channel) error {
+// answers fails if the channel is gone that gets the answers of a step, unless it is held with the step's flow.
+func (r *removed) answers(ctx context.Context, c *channel, flow []channel) error {
+	next := adminapi.NextChannel(c.Annotations[adminapi.RemovedAnnotation], c.subscribers()[0].Name)
 	to, err := url.Parse(c.subscribers()[0].ReplyURI)
 	if err != nil {
 		return err
@@ -110,6 +112,10 @@ func (r *removed) answers(ctx context.Context, c *channel) error {
 		return nil
 	}
 	namespace, _, _ := strings.Cut(rest, ".")
+	if namespace == c.Namespace && service == sequence.ServiceName(next) &&
+		slices.ContainsFunc(flow, func(held channel) bool { return held.Annotations[adminapi.RemovedAnnotation] == next }) {
+		return nil
+	}
 	err = r.call(ctx, http.MethodGet, channelsPath(namespace)+"/"+url.PathEscape(name), nil, new(channel))
 	if isStatus(err, http.StatusNotFound) {
 		return fmt.Errorf("step %s answers to channel %s/%s, which was removed, too: make the flow again, and its events are delivered",

@@ -101,6 +101,7 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map
 	edited := b.edited(channels)
 	t := &channel.Table{Channels: make([]*channel.Channel, 0, len(channels))}
 	status := make(map[string]dispatcherstatus.Entry, len(channels))
+	held := make(map[*v1alpha1.SidestepChannel]*channel.Channel)
 	for _, c := range channels {
 		if !Known(c) {
 			continue
@@ -112,7 +113,11 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map
 		}
 		t.Channels = append(t.Channels, out)
 		status[Key(c.Namespace, c.Name)] = entry
+		if isHeld(c) && len(out.Subscriptions) == 1 {
+			held[c] = out
+		}
 	}
+	b.replaceDeleted(held)
 	return t, status, b.problems
 }
 

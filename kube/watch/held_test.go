@@ -1,8 +1,10 @@
 package watch
 
 import (
+	"fmt"
 	"testing"
 
+	"k8s.io/apimachinery/pkg/types"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
@@ -46,5 +48,39 @@ func wantClosed(t *testing.T, annotations, labels map[string]string) {
 	}
 	if _, ok := d.State("t"); !ok {
 		t.Error("its events are not delivered")
+	}
+}
+
+func TestTheHeldChannelsOfAFlowLeadToEachOther(t *testing.T) {
+	step := func(namespace, name string, n int, held bool) *v1alpha1.SidestepChannel {
+		from := fmt.Sprint("greet-kn-sequence-", n)
+		c := inNamespace(namespace, name, 1, eventingduckv1.SubscriberSpec{
+			UID: types.UID(namespace + name), Name: &from, SubscriberURI: parsed(t, fmt.Sprint("http://s", n)),
+			ReplyURI: parsed(t, "http://"+hostOf("a", fmt.Sprint("greet-kn-sequence-", n+1))),
+		})
+		if held {
+			c.Annotations = map[string]string{adminapi.RemovedAnnotation: from}
+		}
+		return c
+	}
+	first, second := step("a", "removed-0", 0, true), step("a", "removed-1", 1, true)
+	for name, tt := range map[string]struct {
+		channels []*v1alpha1.SidestepChannel
+		next     string
+	}{
+		"all are held":           {[]*v1alpha1.SidestepChannel{first, second}, "a/removed-1"},
+		"the next one is back":   {[]*v1alpha1.SidestepChannel{first, second, step("a", "greet-kn-sequence-1", 1, false)}, "a/greet-kn-sequence-1"},
+		"from a living channel":  {[]*v1alpha1.SidestepChannel{step("a", "greet-kn-sequence-0", 0, false), second}, ""},
+		"from another namespace": {[]*v1alpha1.SidestepChannel{step("b", "removed-0", 0, true), second}, ""},
+		"into another namespace": {[]*v1alpha1.SidestepChannel{first, step("b", "removed-1", 1, true)}, ""},
+	} {
+		table, _, problems := Table(tt.channels, Options{})
+		s := table.Channels[0].Subscriptions[0]
+		if len(problems) > 0 || s.Reply.Channel != tt.next || s.Part.Flow != "greet-kn-sequence" {
+			t.Errorf("%s: the step of flow %q answers to %+v, want channel %q: %v", name, s.Part.Flow, s.Reply, tt.next, problems)
+		}
+		if _, err := engine(t).Apply(table); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }

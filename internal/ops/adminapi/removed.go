@@ -93,3 +93,19 @@ func (c *Client) Decide(ctx context.Context, name string, deliver bool) error {
 	}
 	return err
 }
+
+// NextChannel returns the name of the channel behind a subscription of a flow's channel: that of a Sequence's next
+// step, or of the branch behind a filter. It is "" for any other subscription. The last step of a Sequence answers to
+// the flow's reply instead.
+func NextChannel(channel, subscription string) string {
+	name, _ := sequence.OwnerOf(channel)
+	switch part := sequence.PartOf(channel, subscription); {
+	case part.Filter:
+		p := sequence.Parallel{Name: name}
+		return p.BranchName(part.Number)
+	case part.Flow != "" && !part.Parallel:
+		s := sequence.Sequence{Name: name}
+		return s.ChannelName(part.Number + 1)
+	}
+	return ""
+}

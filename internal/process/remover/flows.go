@@ -8,35 +8,36 @@ import (
 // Flows tells how the removed channels of a table, those that are Draining, depend on other channels. Channels are
 // named by their logs.
 type Flows struct {
-	living map[flow]bool
+	living map[Flow]bool
 	needs  map[string][]string
 }
 
-// flow names a Sequence or Parallel. The zero value is for a channel that is part of neither.
-type flow struct{ name, kind string }
+// Flow names a Sequence or Parallel. The zero value is for a channel that is part of neither.
+type Flow struct{ Name, Kind string }
 
-func flowOf(log string) flow {
+// FlowOf returns the flow that a channel was made for, judging by its name. A "namespace/" before the name is kept.
+func FlowOf(log string) Flow {
 	if name, kind := sequence.OwnerOf(log); kind == sequence.SequenceKind || kind == sequence.ParallelKind {
-		return flow{name, kind}
+		return Flow{name, kind}
 	}
-	return flow{}
+	return Flow{}
 }
 
 // FlowsOf returns the Flows of a table.
 func FlowsOf(t *channel.Table) *Flows {
-	f := &Flows{living: make(map[flow]bool), needs: make(map[string][]string)}
+	f := &Flows{living: make(map[Flow]bool), needs: make(map[string][]string)}
 	removed := make(map[string]bool)
 	for _, c := range t.Channels {
 		if log := c.LogName(); c.Draining {
 			removed[log] = true
-		} else if of := flowOf(log); of != (flow{}) && sequence.IsEntrance(log) {
+		} else if of := FlowOf(log); of != (Flow{}) && sequence.IsEntrance(log) {
 			f.living[of] = true
 		}
 	}
-	first := make(map[flow]string) // a channel of each deleted flow
+	first := make(map[Flow]string) // a channel of each deleted flow
 	for _, c := range t.Channels {
 		log := c.LogName()
-		if of := flowOf(log); c.Draining && of != (flow{}) && !f.living[of] {
+		if of := FlowOf(log); c.Draining && of != (Flow{}) && !f.living[of] {
 			if first[of] == "" {
 				first[of] = log
 			}
@@ -62,7 +63,7 @@ func (f *Flows) join(a, b string) {
 
 // Lives reports whether a channel is part of a Sequence or Parallel that still exists. If the channel was removed, the
 // flow was shortened: its events may be for steps that remain, so it drains until it is empty, and is never held.
-func (f *Flows) Lives(log string) bool { return f.living[flowOf(log)] }
+func (f *Flows) Lives(log string) bool { return f.living[FlowOf(log)] }
 
 // Needed returns the given channels, and all removed channels that their events need to come to their end: those
 // that they lead to, and every channel of the same deleted flow.

@@ -1,0 +1,171 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/watch"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// The channels of a deleted Sequence or Parallel drain together. If any has events left, each of its positions gets a
+// channel of held events, also an empty one: dispatchers put these in the place of the deleted channels, so the events
+// can go to their end.
+//
+// A flow that was shortened lives on. Its lost positions drain until they are empty, unless it is lengthened again:
+// Knative cannot use a name that is terminating, so then the events are held, and return to the new channel.
+
+// lostPoll is how often a lost position is looked at that has outlasted dispatch.drainOnDelete.
+const lostPoll = 2 * time.Second
+
+// origin returns the name of the channel that c has the held events of, or else its own.
+func origin(c *v1alpha1.SidestepChannel) string {
+	if isHeld(c) {
+		return c.Annotations[adminapi.RemovedAnnotation]
+	}
+	return c.Name
+}
+
+// flowChannels are the channels of a Sequence or Parallel.
+type flowChannels struct {
+	entrance      *v1alpha1.SidestepChannel // nil: the flow was deleted
+	deleted, held []*v1alpha1.SidestepChannel
+}
+
+// flow returns the other channels of the flow that the channel is part of, or has held events of.
+func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
+	of := remover.FlowOf(origin(w.c))
+	if of == (remover.Flow{}) {
+		return f, nil
+	}
+	var all v1alpha1.SidestepChannelList
+	if err := w.Client.List(ctx, &all, client.InNamespace(w.c.Namespace), client.UnsafeDisableDeepCopy); err != nil {
+		return f, err
+	}
+	for i := range all.Items {
+		switch c := &all.Items[i]; {
+		case c.Name == w.c.Name || remover.FlowOf(origin(c)) != of:
+		case isHeld(c):
+			if c.DeletionTimestamp.IsZero() {
+				f.held = append(f.held, c)
+			}
+		case !c.DeletionTimestamp.IsZero():
+			f.deleted = append(f.deleted, c)
+		case sequence.IsEntrance(c.Name):
+			f.entrance = c
+		}
+	}
+	return f, nil
+}
+
+// haveEvents reports whether any of the channels has events that it is to deliver, or dead letters.
+func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChannel) (bool, error) {
+	for _, c := range channels {
+		var groups []channel.Group
+		for i := range c.Status.Positions {
+			if p := &c.Status.Positions[i]; p.Delivered() || p.State == v1alpha1.Moving {
+				groups = append(groups, partitionsOf(c, string(p.Subscriber.UID))...)
+			}
+		}
+		if c.Status.Place == nil || len(groups) == 0 {
+			continue
+		}
+		for _, id := range placeOf(c.Status.Place, false).All() {
+			if left, err := backlogOn(ctx, w.admin, id, groups); err != nil || left.Unsettled.Records+left.Kept.Records > 0 {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// flowDrains reports whether the channel is part of a deleted flow whose other channels have events.
+func (w *work) flowDrains(ctx context.Context) (bool, error) {
+	f, err := w.flow(ctx)
+	if err != nil || f.entrance != nil || isHeld(w.c) {
+		return false, err
+	}
+	return w.haveEvents(ctx, slices.Concat(f.deleted, f.held))
+}
+
+// flowIsHeld reports whether the channel is part of a deleted flow that has held events, or is about to.
+func (w *work) flowIsHeld(ctx context.Context) (bool, error) {
+	if drains, err := w.flowDrains(ctx); err != nil || drains {
+		return drains, err
+	}
+	f, err := w.flow(ctx) // after the count: a channel for events is there before they move
+	return f.entrance == nil && len(f.held) > 0, err
+}
+
+// isNeeded reports whether an empty channel of held events has to stay for the events of its flow.
+func (w *work) isNeeded(ctx context.Context) (bool, error) {
+	f, err := w.flow(ctx)
+	if err != nil || f.entrance != nil {
+		return false, err
+	}
+	others := slices.Concat(f.deleted, f.held)
+	// Twice, and this one last: events may be moving from one to another.
+	return w.haveEvents(ctx, append(slices.Concat(others, others), w.c))
+}
+
+// isLost reports whether a position is beyond the last step or branch of a flow that still exists.
+func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (bool, error) {
+	if part.Flow == "" {
+		return false, nil
+	}
+	owner, kind := sequence.OwnerOf(channel)
+	field := "steps"
+	if part.Parallel {
+		field = "branches"
+	}
+	flow, err := w.read(ctx, sequenceKind.GroupVersion().WithKind(kind), owner)
+	if flow == nil || flow.GetDeletionTimestamp() != nil {
+		return false, err
+	}
+	parts, _, err := unstructured.NestedSlice(flow.Object, "spec", field)
+	return err == nil && part.Number >= len(parts), err
+}
+
+// adoptLost resumes held events whose flow is back without their position: dispatchers then take them to the steps
+// that remain. Knative gets some time to make the whole flow.
+func (w *work) adoptLost(ctx context.Context) error {
+	if w.c.Annotations[adminapi.PausedAnnotation] == "" {
+		return nil
+	}
+	f, err := w.flow(ctx)
+	if err != nil || f.entrance == nil || w.now.Sub(f.entrance.CreationTimestamp.Time) < watch.EditMost {
+		return err
+	}
+	from := origin(w.c)
+	if lost, err := w.isLost(ctx, from, sequence.PartOf(from, nameOf(&w.c.Status.Positions[0].Subscriber))); err != nil || !lost {
+		return err
+	}
+	delete(w.c.Annotations, adminapi.PausedAnnotation)
+	return w.patch(ctx)
+}
+
+// keepsDraining returns how a position of a flow drains that has left spec.subscribers. It stays for its time of grace,
+// empty or not, as other steps may still answer to it; a lost one has no deadline.
+func (w *work) keepsDraining(ctx context.Context, p *v1alpha1.Position, recent, late bool) (growing, stillLate bool, _ error) {
+	name := nameOf(&p.Subscriber)
+	part := sequence.PartOf(w.c.Name, name)
+	replaced := slices.ContainsFunc(w.c.Status.Positions, func(other v1alpha1.Position) bool {
+		return other.Since == nil && nameOf(&other.Subscriber) == name
+	})
+	switch {
+	case part.Flow == "" || replaced || p.State != v1alpha1.Draining:
+		return false, late, nil
+	case recent || !late:
+		return recent, late, nil
+	}
+	lost, err := w.isLost(ctx, w.c.Name, part)
+	return false, !lost, err
+}

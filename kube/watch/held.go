@@ -1,0 +1,60 @@
+package watch
+
+import (
+	"net/url"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// The controller holds the events of a deleted Sequence or Parallel in a channel for each of its positions. In a table
+// these take the place of the deleted channels, so that their events can go to the end of the flow:
+//
+//	removed-1f (from greet-kn-sequence-0)  --reply to greet-kn-sequence-1-->  removed-a4 (from greet-kn-sequence-1)
+
+// heldPosition names a subscription of a flow, which has the same name each time that the flow is made.
+type heldPosition struct{ namespace, subscription string }
+
+// replaceDeleted puts the channels of held events in the place of their flow's deleted channels. built has the table's
+// channel for each of them, with its one subscription.
+func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Channel) {
+	newest := make(map[heldPosition]*v1alpha1.SidestepChannel)
+	for c, out := range built {
+		if !c.DeletionTimestamp.IsZero() || b.byKey[Key(c.Namespace, heldFrom(c))] != nil {
+			continue
+		}
+		if name := out.Subscriptions[0].Name; sequence.PartOf(heldFrom(c), name).Flow != "" {
+			at := heldPosition{c.Namespace, name}
+			if other := newest[at]; other == nil || older(other, c) == other {
+				newest[at] = c
+			}
+		}
+	}
+	for _, c := range newest {
+		built[c].Draining = true
+		s := built[c].Subscriptions[0]
+		s.Part = channel.Part(sequence.PartOf(heldFrom(c), s.Name))
+	}
+	for c, out := range built {
+		s := out.Subscriptions[0]
+		if s.Reply == nil {
+			continue
+		}
+		// Behind the entrance of a flow each channel has one subscription, of its own name.
+		next := adminapi.NextChannel(heldFrom(c), s.Name)
+		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
+			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}
+		}
+	}
+}
+
+func heldFrom(c *v1alpha1.SidestepChannel) string { return c.Annotations[adminapi.RemovedAnnotation] }
+
+// isAddressOf reports whether an address is one that a channel has while it exists.
+func (b *builder) isAddressOf(address, namespace, name string) bool {
+	u, err := url.Parse(address)
+	return err == nil && (u.Hostname() == sequence.Host(namespace, name, b.ClusterDomain) ||
+		u.Hostname() == b.Dispatcher && u.Path == "/"+Key(namespace, name))
+}

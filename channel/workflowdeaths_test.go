@@ -1,0 +1,158 @@
+package channel_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+)
+
+// mortalWorld is a world whose process dies: it loses its backend and its payload store at once.
+type mortalWorld struct {
+	*world
+	payloads *memoryPayloads
+	channels []*channel.Channel
+	dead     atomic.Bool
+	noted    atomic.Int64 // computings, in this life
+	diesIn   atomic.Int64 // the computing that it does not survive; 0: none
+}
+
+func newMortalWorld(t *testing.T, channels ...*channel.Channel) *mortalWorld {
+	p := newPayloadWorld(t)
+	w := &mortalWorld{world: p.world, payloads: p.memoryPayloads, channels: channels}
+	var open sync.Map // the notes that are written, and not taken back
+	p.vault.SetPlan(func(op faultstore.Op, name string) error {
+		if strings.Contains(name, "/computing-") && !strings.HasSuffix(name, "stopped") && (op == faultstore.Put || op == faultstore.Delete) {
+			if _, ends := open.LoadAndDelete(name); !ends && !w.dead.Load() {
+				open.Store(name, nil)
+			} else if ends && w.noted.Add(1) == w.diesIn.Load() {
+				w.die()
+			}
+		}
+		if w.dead.Load() {
+			return claimcheck.ErrUnavailable
+		}
+		return nil
+	})
+	w.apply(channels...)
+	return w
+}
+
+func (w *mortalWorld) die() {
+	w.dead.Store(true)
+	w.backend.(*membackend.Backend).Kill()
+}
+
+// again starts the next process a minute later, and lets it work for a while.
+func (w *mortalWorld) again(works time.Duration) {
+	ended, end := context.WithCancel(context.Background())
+	end()
+	_ = w.d.Close(ended)
+	time.Sleep(time.Minute)
+	w.dead.Store(false)
+	w.noted.Store(0)
+	w.backend = w.store.Connect()
+	w.start(func(c *channel.Config) { c.Claims = w.payloads.claims })
+	w.apply(w.channels...)
+	time.Sleep(works)
+}
+
+func TestARunThatEndsThreeProcessesBecomesADeadLetterAndIsRedriven(t *testing.T) {
+	listen := "a: {listen: {to: {one: {with: {type: never}}}}, timeout: {after: PT30S}}"
+	for name, c := range map[string]struct {
+		before    string // the tasks before the first death
+		computing int64
+	}{
+		"while it is loaded":      {"a: " + callOf("dies"), 1},
+		"after a call":            {"a: " + callOf("dies"), 4},
+		"after a sleep":           {"a: {wait: PT30S}", 2},
+		"while it wakes":          {"t: {try: [" + listen + "], catch: {}}", 1},
+		"after it left a mailbox": {"t: {try: [" + listen + "], catch: {}}", 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newMortalWorld(t, append(broker(t, channel.Always), workflowChannel(t, "ns", "w", c.before+", z: "+callOf("last"), "dies", "last"))...)
+				defer func() { w.stop() }()
+				first := sync.OnceFunc(w.die)
+				w.step("http://dies", func(r *egress.Request) egress.Result { first(); return accept(r) })
+				w.step("http://last", accept)
+				w.publish("w", inputOf("a", "{}"))
+				time.Sleep(5 * time.Second)
+				first()
+				w.diesIn.Store(c.computing)
+				for n := range deaths.Most {
+					if w.again(time.Minute); !w.dead.Load() {
+						t.Fatalf("the process lives after %d deaths", n)
+					}
+				}
+				w.again(time.Minute)
+				letters := w.letters(channel.DeadLetterQuery{Limit: 10})
+				if len(letters) != 1 || !strings.Contains(letters[0].Reason, "has died 3 times") {
+					t.Fatalf("got the dead letters %+v", letters)
+				}
+				w.diesIn.Store(0)
+				before := len(w.called("http://last")) // a dead process could still call
+				w.redriveAll()
+				time.Sleep(time.Minute)
+				if w.wantLetters(); len(w.called("http://last")) != before+1 {
+					t.Errorf("the last task has run %d times since the redrive", len(w.called("http://last"))-before)
+				}
+			})
+		})
+	}
+}
+
+func TestNoNumberOfDeathsDuringCallsCondemnsARun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const runs, kills = 20, 10
+		w := newMortalWorld(t, workflowChannel(t, "ns", "w", "a: "+callOf("quick")+", b: "+callOf("slow"), "quick", "slow"))
+		defer func() { w.stop() }()
+		w.step("http://quick", accept)
+		w.step("http://slow", func(r *egress.Request) egress.Result { time.Sleep(5 * time.Second); return accept(r) })
+		for n := range runs {
+			w.publish("w", inputOf(fmt.Sprint(n), "{}"))
+		}
+		if time.Sleep(time.Second); w.noted.Load() > 0 {
+			t.Errorf("%d computings are noted before any death", w.noted.Load())
+		}
+		for range kills {
+			w.die()
+			if w.again(time.Second); w.noted.Load() < runs {
+				t.Errorf("only %d computings are noted after a death", w.noted.Load())
+			}
+		}
+		time.Sleep(time.Minute)
+		if w.wantLetters(); w.lag("w", "ns-w") != 0 {
+			t.Errorf("%d runs are left", w.lag("w", "ns-w"))
+		}
+		for note := range w.payloads.vault.List(t.Context(), "global-note/") {
+			t.Errorf("the note %s is left", note.Name)
+		}
+	})
+}
+
+func TestNothingIsNotedAfterAnOrderlyStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newMortalWorld(t, workflowChannel(t, "ns", "w", "a: {for: {in: [1, 2]}, do: [b: {wait: PT30S}, c: {wait: PT10M}]}, z: "+callOf("last"), "last"))
+		defer func() { w.stop() }()
+		w.step("http://last", accept)
+		for n := range 5 {
+			w.publish("w", inputOf(fmt.Sprint(n), "{}"))
+		}
+		time.Sleep(time.Second)
+		if w.again(time.Hour); w.noted.Load() > 0 || len(w.called("http://last")) != 5 {
+			t.Errorf("%d computings are noted, and %d runs have ended", w.noted.Load(), len(w.called("http://last")))
+		}
+	})
+}

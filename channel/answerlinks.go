@@ -92,8 +92,14 @@ func (d *Dispatcher) linkOf(ctx context.Context, token string) (l *Link, err err
 		l.host = v.Step(token[keyLength:])
 	}
 	switch {
-	case l.host == nil && (over || l.wait == nil):
+	case l.host == nil && l.wait == nil:
 		return nil, ErrLinkGone
+	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
+		verdict, err := d.linkNotes().verdictIn(ctx, l.wait.namespace(), l.key)
+		if err == nil && verdict.state == LinkAnswered {
+			return nil, ErrLinkAnswered
+		}
+		return nil, cmp.Or(err, ErrLinkGone)
 	case l.host == nil:
 		return nil, ErrLinkAway
 	}
@@ -107,19 +113,17 @@ func (d *Dispatcher) linkOf(ctx context.Context, token string) (l *Link, err err
 	if l.State = verdict.state; l.State == linkUnused || l.State == LinkOpen && over {
 		l.State = LinkOver
 	}
-	step := l.host
-	if l.State == LinkOpen && l.wait != nil {
-		switch step, _ = l.host.For(l.wait.Steps); {
-		case step == nil && l.host.Editing: // the table has only a part of the flow
-			return nil, ErrLinkAway
-		case step == nil:
-			return nil, ErrLinkGone
-		}
+	l.Channel, l.Step, l.within = l.host.Channel, l.host.StepName(), l.host.AnswersWithin
+	if l.wait == nil {
+		return l, nil
+	}
+	if l.State == LinkOpen {
 		l.Text, l.choices = l.wait.Text, strings.Join(l.wait.Choices, ",")
 	}
-	l.Channel, l.Step, l.within = l.host.Channel, step.StepName(), step.AnswersWithin
-	if l.wait != nil && l.wait.Mailbox != "" {
-		l.Step, l.within = l.wait.Task, l.wait.Within
+	if step, _ := l.host.For(l.wait.Steps); step != nil && !l.wait.Displaced && l.wait.Mailbox == "" {
+		l.Step, l.within = step.StepName(), step.AnswersWithin
+	} else { // a workflow's task, or a step that was removed: its wait goes on
+		l.Step, l.within = cmp.Or(l.wait.Task, removedBranch), l.wait.Within
 	}
 	return l, nil
 }

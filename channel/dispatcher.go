@@ -248,7 +248,8 @@ func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 
 // apply is called with d.mu held.
 func (d *Dispatcher) apply(t *Table) (uint64, error) {
-	v, err := flow.NewView(d.Epoch()+1, t, d.panics.with(d.full))
+	former := d.tables.Current()
+	v, err := former.Next(t, d.panics.with(d.full))
 	if err != nil {
 		return 0, fmt.Errorf("apply table: %w", err)
 	}
@@ -261,6 +262,7 @@ func (d *Dispatcher) apply(t *Table) (uint64, error) {
 	d.panics.follow(v)
 	d.traps.follow(v)
 	d.tables.Replace(v)
+	d.noteVersions(former, v)
 	for uid, r := range d.runners {
 		switch s := v.Step(uid); {
 		case s == nil || s.Channel.LogName() != r.log:
@@ -301,7 +303,7 @@ func (d *Dispatcher) add(s *flow.Step) {
 	r.spread(s)
 	d.sides.Find()
 	if s.Removed() {
-		d.loop("letters of a removed step", func(context.Context) { d.letters.Move(s) })
+		d.loop("letters of a removed step", func(context.Context) { d.moveLetters(r) })
 	}
 }
 

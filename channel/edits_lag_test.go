@@ -26,13 +26,13 @@ func TestAnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 			if err := w.backend.Publish(t.Context(), "ns/c1", &r); err != nil {
 				t.Fatal(err)
 			}
-			if time.Sleep(9 * time.Second); arrives { // by then the event waits in a side log
+			if time.Sleep(9 * time.Second); arrives {
 				w.apply(steps("axb", egress.Policy{})...)
 			}
 			time.Sleep(time.Minute)
-			letters, calls := len(w.letters(channel.DeadLetterQuery{})), len(w.called("http://x"))
-			if calls+letters != 1 || (calls == 1) != arrives {
-				t.Errorf("the new step has %d calls, and there are %d dead letters", calls, letters)
+			x, b := len(w.called("http://x")), len(w.called("http://b"))
+			if letters := len(w.letters(channel.DeadLetterQuery{})); (x == 1) != arrives || x > 1 || b != 1 || letters > 0 {
+				t.Errorf("the new step has %d calls, the next one %d, and there are %d dead letters", x, b, letters)
 			}
 		})
 	}

@@ -2,13 +2,14 @@ package channel_test
 
 import (
 	"fmt"
-	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
 // steps is a Sequence of steps at http://<letter>.
@@ -49,37 +50,163 @@ func TestAnEventKeepsItsAttemptsWhenItsStepMoves(t *testing.T) {
 	}
 }
 
-func TestAnEventOfARemovedStepIsADeadLetterThatSaysSo(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
-		w := newWorld(t)
-		defer w.stop()
-		for _, up := range []string{"a", "c"} {
-			w.step("http://"+up, passOn(0))
+// wayWorld has the steps a to e, x and y, which add their letter to an event's type. The step b fails with a status until
+// heal is called. ways returns the types of the events that have reached the reply.
+type wayWorld struct{ *world }
+
+func newWayWorld(t *testing.T, failure int) wayWorld {
+	w := wayWorld{newWorld(t)}
+	w.heal("abcdexy")
+	w.step("http://b", status(failure, "no"))
+	w.step("http://end", accept)
+	return w
+}
+
+func (w wayWorld) heal(letters string) {
+	for _, letter := range letters {
+		w.step("http://"+string(letter), reply(func(in *event.Event) *event.Event {
+			out := *in
+			out.Type += string(letter)
+			return &out
+		}))
+	}
+}
+
+// edit applies versions one after the other. Positions that the flow has lost stay in the table.
+func (w wayWorld) edit(versions ...string) {
+	for _, letters := range versions {
+		table := steps(letters, egress.Policy{Retry: 100, Delay: time.Minute, Backoff: egress.Linear})
+		table[len(table)-1].Subscriptions[0].Reply = toURL("end")
+		v := w.d.Hold()
+		former := v.Table().Channels
+		v.Release()
+		for _, c := range former[min(len(table), len(former)):] {
+			lost := *c
+			lost.Draining, table = true, append(table, &lost)
 		}
-		w.step("http://b", status(500, "no"))
-		p := egress.Policy{Retry: 100, Delay: time.Minute, Backoff: egress.Linear}
-		w.apply(steps("abc", p)...)
+		w.apply(table...)
+	}
+}
+
+func (w wayWorld) ways() string {
+	time.Sleep(time.Hour)
+	synctest.Wait()
+	var all []string
+	for _, c := range w.called("http://end") {
+		all = append(all, c.event.Type[1:])
+	}
+	return strings.Join(all, " ")
+}
+
+// The event waits for another attempt at b, or is a dead letter there and is redriven, when the flow is edited.
+func TestAnEventKeepsItsWay(t *testing.T) {
+	for _, tt := range []struct{ name, versions, want string }{
+		{"its step is removed", "abc ac", "ac"},
+		{"its step and all behind it are removed", "abc a", "a"},
+		{"its step is removed with its position", "acb ac", "ac"},
+		{"its step is removed, and others are appended", "acb ac acd", "acd"},
+		{"the first step is removed", "bac ac", "ac"},
+		{"a later step is put in front of it", "abcd acbd", "abcd"},
+		{"a step that it has passed is put behind it", "abc bac", "abc"},
+		{"the order is reversed", "abcd dcba", "abcd"},
+		{"steps behind it are swapped", "abcd abdc", "abdc"},
+		{"a step is inserted behind it", "abc abxc", "abxc"},
+		{"a step is inserted before it", "abc axbc", "abc"},
+		{"its step gets another address, and a new neighbour", "abc ayc axyc", "ayc"},
+		{"its step is removed, and another takes the place", "abc ac axc", "axc"},
+		{"its step is removed and put back elsewhere", "abc ac bac", "abc"},
+		{"its address is there twice", "abca abc", "abc"},
+		{"it has passed an address that is there twice", "abca bca", "abca"},
+	} {
+		for _, failure := range []int{500, 400} {
+			bubble(t, fmt.Sprint(tt.name, ", after ", failure), func(t *testing.T) {
+				w, versions := newWayWorld(t, failure), strings.Fields(tt.versions)
+				defer w.stop()
+				w.edit(versions[0])
+				w.publish("c0", ev("1"))
+				time.Sleep(time.Second)
+				w.edit(versions[1:]...)
+				w.heal("b")
+				time.Sleep(time.Second)
+				w.redrive(channel.LetterChoice{}, 0)
+				if got := w.ways(); got != tt.want {
+					t.Errorf("%s: the event has gone %q, want %q", tt.versions, got, tt.want)
+				}
+			})
+		}
+	}
+}
+
+func TestAnEventIsADeadLetterIfOneEditLeavesOpenWhichStepItIsAt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWayWorld(t, 500)
+		defer w.stop()
+		w.edit("abc")
+		w.publish("c0", ev("called"))
+		time.Sleep(time.Second)
+		w.edit("axyc")
+		if got, letters := w.ways(), w.allLetters(); got != "" || len(letters) != 1 || !strings.Contains(letters[0].Reason, "redrive") {
+			t.Fatalf("the event has gone %q, and the dead letters are %+v", got, letters)
+		}
+		w.redrive(channel.LetterChoice{}, 0)
+		if got := w.ways(); got != "axyc" {
+			t.Errorf("the redriven event has gone %q", got)
+		}
+	})
+}
+
+func TestACallThatOutlastsAnEditGoesOnByTheNewVersion(t *testing.T) {
+	for name, tt := range map[string]struct {
+		status     int
+		edit, want string
+	}{
+		"the next step is removed":             {200, "abd", "abd"},
+		"its step is removed":                  {200, "acd", "abcd"},
+		"its step is removed, and refuses":     {400, "acd", "acd"},
+		"its step is the last one now":         {200, "acdb", "abcd"},
+		"all steps behind it are removed":      {200, "a", "ab"},
+		"its position is gone, its step stays": {200, "b", "ab"},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			w := newWayWorld(t, 500)
+			defer w.stop()
+			w.step("http://b", after(10*time.Minute-time.Second, func(q *egress.Request) egress.Result {
+				if tt.status != 200 {
+					return status(tt.status, "no")(q)
+				}
+				out := *q.Event
+				out.Type += "b"
+				return egress.Result{Status: 200, Reply: &out}
+			}))
+			w.edit("abcd")
+			w.publish("c0", ev("1"))
+			time.Sleep(time.Second)
+			w.edit(tt.edit)
+			if got, calls := w.ways(), len(w.called("http://b")); got != tt.want || calls != 1 {
+				t.Errorf("the event has gone %q with %d calls of b, want %q with one", got, calls, tt.want)
+			}
+		})
+	}
+}
+
+// On a cluster the channels of a Sequence come and go one by one.
+func TestAHalfAppliedVersionRemovesNoStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWayWorld(t, 500)
+		defer w.stop()
+		w.edit("abc")
 		w.publish("c0", ev("1"))
 		time.Sleep(time.Second)
-		w.apply(steps("ac", p)...)
-		time.Sleep(time.Hour)
-		synctest.Wait()
-		letters := w.letters(channel.DeadLetterQuery{})
-		if len(letters) != 1 || letters[0].Reason != "step removed" || letters[0].Subscription != "ns/seq-1" {
-			t.Errorf("there are %+v, want one that says why", letters)
+		w.heal("b")
+		half := steps("bac", egress.Policy{})[:2]
+		half[1].Subscriptions[0].Reply.Channel = "ns/s-2"
+		w.apply(half...)
+		if got := w.ways(); got != "" {
+			t.Fatalf("the event has gone %q", got)
 		}
-		if want := []string{"ns/seq-1: step-removed"}; !slices.Equal(w.failed, want) || len(w.called("http://c")) != 0 {
-			t.Errorf("%v failed, and the step behind it got %v", w.failed, w.called("http://c"))
-		}
-		// The edit is undone.
-		w.step("http://b", passOn(0))
-		w.apply(steps("abc", p)...)
-		if p := w.redrive(channel.LetterChoice{}, 0); p.Done != 1 {
-			t.Errorf("%+v were redriven", p)
-		}
-		time.Sleep(time.Second)
-		if n := len(w.called("http://c")); n != 1 {
-			t.Errorf("the event got through the step %d times, want once", n)
+		w.edit("bac")
+		if got := w.ways(); got != "abc" {
+			t.Errorf("the event has gone %q", got)
 		}
 	})
 }

@@ -33,10 +33,12 @@ func TestNoAnswerIsStoredByHalfOfAnEdit(t *testing.T) {
 		halfWay[1].Subscriptions = nil
 		w.apply(halfWay...)
 		time.Sleep(5 * time.Second)
-		w.apply(steps("az", egress.Policy{})...)
+		whole := steps("az", egress.Policy{})
+		whole[1].Subscriptions[0].Reply = toURL("end")
+		w.apply(whole...)
 		time.Sleep(time.Minute)
-		if a, z := len(w.called("http://a")), len(w.called("http://z")); a != 1 || z != 1 {
-			t.Errorf("the steps were called %d and %d times, want once each", a, z)
+		if a, end := len(w.called("http://a")), len(w.called("http://end")); a != 1 || end != 1 {
+			t.Errorf("the step and the reply were called %d and %d times, want once each", a, end)
 		}
 	})
 }

@@ -19,7 +19,7 @@ import (
 // Two edits leave parts where nothing meets them any more. The leader hands such parts in anew, and then marks them as
 // gone on. After a crash in between they are handed in twice, which is once.
 //
-//	a flow is shortened, and the host is removed  --> waits for late answers go to the subscription that has their step now
+//	a flow is shortened, and the host is removed  --> waits for late answers go to their flow.Step.Home
 //	the types or the key of a Trigger are edited  --> parts get the key and slot that they have now
 //
 // Other edits move nothing: a wait stays with its host, and finds its step when it ends.
@@ -148,7 +148,7 @@ func (j *joinTerm) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID,
 	return moved, nil
 }
 
-// moveLateWait hands the event or the early answer of a link to the subscription that has its step now. The first to move
+// moveLateWait hands the event or the early answer of a link to its new home. The first to move
 // writes that into the wait note, and the other follows the note. Hosts are removed from the end of a flow, so a wait
 // never returns to a journal that has marked it.
 func (j *joinTerm) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
@@ -157,9 +157,9 @@ func (j *joinTerm) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID
 		return nil, nil // it is complete
 	}
 	run := flow.ContextOf(p.Event)
-	to, _ := host.For(flow.Steps(run.Late.Steps))
-	if !p.IsAnswer() && (to == nil || to == host) {
-		return nil, nil // its step was removed
+	to, steps, way := host.Home(flow.Steps(run.Late.Steps), run.Run.Way)
+	if !p.IsAnswer() && to == host {
+		return nil, nil // it is the wait of a removed branch
 	}
 	n, err := notes.wait(j.ctx, p.Key)
 	if err != nil {
@@ -171,21 +171,21 @@ func (j *joinTerm) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID
 	case p.IsAnswer() && noted == nil:
 		return nil, nil // no event is to come
 	case p.IsAnswer(): // its event may wait for another attempt for longer than the host drains
-		if to, _ = host.For(n.Steps); to == nil || to == host {
+		if to, steps, _ = host.Home(n.Steps, flow.Way{}); to == host {
 			return nil, nil
 		}
-		n.placeAt(to)
+		n.moveTo(to, steps)
 		err = notes.putWait(j.ctx, p.Key, n, max(time.Until(n.Until), to.AnswersWithin))
 	default:
 		n = cmp.Or(n, new(waitNote))
-		n.placeAt(to)
+		n.moveTo(to, steps)
 	}
 	if !p.IsAnswer() {
 		if n.Until.IsZero() {
 			n.Until = p.Deadline
 		}
 		err = notes.putWait(j.ctx, p.Key, n, time.Until(n.Until))
-		run.Late.Steps = string(n.Steps)
+		run.Late.Steps, run.Run.Way = string(n.Steps), way
 		p.Event = run.On(p.Event)
 	}
 	if err != nil {

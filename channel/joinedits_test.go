@@ -64,7 +64,7 @@ func TestAPartHasTheNameOfTheStepThatMadeItAfterAnEdit(t *testing.T) {
 		{name: "a replaced flow answers", before: "aN", edited: "ax", want: "a=arrived n=arrived"},
 		{name: "a moved flow fails", before: "abN", edited: "anb", innerFails: true, want: "a=arrived b=arrived n=failed"},
 		{name: "a new step takes a stored event", before: "aB", edited: "ax", want: "a=arrived x=arrived"},
-		{name: "a stored event has lost its step", before: "aXb", edited: "ab", want: "a=arrived (removed)=failed b=arrived"},
+		{name: "a stored event has lost its step", before: "aXb", edited: "ab", want: "a=arrived (removed)=unwanted b=arrived"},
 		{name: "a step that passes on has the place of a stored event", before: "aB", edited: "apb", want: "a=arrived b=arrived"},
 		{name: "a new step takes a redriven event", before: "Aw", edited: "Ax", want: "a=arrived x=arrived", then: func(w *payloadWorld) {
 			w.sleep(15 * time.Minute)

@@ -79,7 +79,7 @@ func (t *task) enterJoin(s *flow.Step) outcome {
 	case !has && t.in.isJoined(s, e):
 		return answeredWith(e) // a joined event that was a dead letter, and is redriven
 	case has && s.PassesOn(): // its subscriber is a channel, which answers nothing
-		if to, _ := s.For(t.at.steps); to != s {
+		if to, _ := s.StepFor(t.at.steps, flow.WayOf(e)); to != s {
 			break // the event is for a step that an edit has moved or removed
 		}
 		p := branchPart(s, ticket, join.Empty, payload.With(e, nil))
@@ -337,8 +337,6 @@ func (out *writer) storePart(host *flow.Step, p *pendingPart) (*heldWait, error)
 		}
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
 			j.misplaced.Store(true) // it was made from an older table
-		} else if now != nil && lacksStep(now, &p.Part, p.event) {
-			j.stepLacks.Store(true)
 		}
 		// A process that has taken over may have read the journal before the part was in it.
 		if err != nil || j.holds() {

@@ -49,7 +49,6 @@ type joinTerm struct {
 	firstAnswers sync.Map    // see queueAnswer
 	unsorted     sync.Map    // see awaitEarlierLetters
 	misplaced    atomic.Bool // a part has come that followEdits has to move
-	stepLacks    atomic.Bool // a part has come that endRemovedWaits has to look at
 }
 
 // inboxPosition says how far the leader has read the inbox.
@@ -181,7 +180,6 @@ func (r *runner) leadJoin() (err error) {
 	all.Go(func() { end(r.contained(j.watch)) })
 	all.Go(func() { end(r.contained(j.trim)) })
 	all.Go(func() { end(r.contained(j.followEdits)) })
-	all.Go(func() { end(r.contained(j.endRemovedWaits)) })
 	all.Go(func() { end(r.contained(j.endCancelledWaits)) })
 	end(r.contained(func() error { return j.receive(first) }))
 	all.Wait()

@@ -70,7 +70,7 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 // StepOf returns the step whose late answer w waits for. After an edit of the flow that need not be the Host. It is nil
 // if the step was removed.
 func (s *JoinStatus) StepOf(w *join.Whole) *flow.Step {
-	step, _ := s.Host.For(flow.Steps(flow.ContextOf(w.First.Event).Late.Steps))
+	step, _ := s.Host.StepFor(flow.Steps(flow.ContextOf(w.First.Event).Late.Steps), flow.WayOf(w.First.Event))
 	return step
 }
 

@@ -19,9 +19,9 @@ func idempotencyKey(s *flow.Step, leg Leg, target *egress.Target, e *event.Event
 	case target.NoKey:
 		return ""
 	case leg == ToStep:
-		return run.Key(s.Identity())
+		return run.Key(s.IdentityFor(run.Way))
 	case leg == ToDeadLetter:
-		return run.Key(s.Identity(), "dead letter")
+		return run.Key(s.IdentityFor(run.Way), "dead letter")
 	default: // the answer has left its flow, and so has a scope of its own
 		return run.Key("reply")
 	}
@@ -34,7 +34,7 @@ func (in *input) linkKey(s *flow.Step, e *event.Event) join.Key {
 		return join.KeyOf(append(in.position(), s.UID)...) // an older release may have handed out this link already
 	}
 	run := flow.RunOf(e)
-	return run.WaitKey(run.Key(s.Identity()))
+	return run.WaitKey(run.Key(s.IdentityFor(run.Way)))
 }
 
 // position tells the record from all others.

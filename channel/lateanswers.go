@@ -64,6 +64,7 @@ func (t *task) offerLink(s *flow.Step) *offeredLink {
 	if l.key, known = join.ParseKey(run.Late.Key); !known {
 		l.key = t.in.linkKey(s, t.at.event)
 	}
+	l.wait.Task, l.wait.Within = s.StepName(), s.AnswersWithin
 	l.wait.placeAt(s)
 	err := t.r.d.noteOffer(t.r.work, t.view, s, l, s.AnswersWithin)
 	if !known {
@@ -270,8 +271,6 @@ func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) o
 		return refusedAt("", 0, &join.IncompleteError{Reason: why, Whole: w})
 	case posted.Outcome == join.Missing && why == join.Released:
 		return answeredWith(e.Drop(ChoiceAttribute))
-	case posted.Outcome == join.Missing && why == join.Edited:
-		return refusedAt("", 0, flow.ErrStepRemoved)
 	case posted.Outcome == join.Missing:
 		return refusedAt("", 0, noAnswerError(accepted.Deadline.Sub(accepted.Since)))
 	case posted.IsFailure():

@@ -280,8 +280,8 @@ func TestALateAnswerGoesOnBehindItsStepAfterAnEdit(t *testing.T) {
 		}
 
 		w.apply(longer[0])
-		if _, err := w.d.OpenLink(t.Context(), strings.TrimPrefix(link, linkBase)); !errors.Is(err, channel.ErrLinkGone) {
-			t.Errorf("the link of a step that is gone: %v", err)
+		if _, err := w.d.OpenLink(t.Context(), strings.TrimPrefix(link, linkBase)); !errors.Is(err, channel.ErrLinkAnswered) {
+			t.Errorf("the answered link of a step that is gone: %v", err)
 		}
 	})
 }

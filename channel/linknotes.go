@@ -36,19 +36,27 @@ type waitNote struct {
 	Name string `json:"name,omitempty"`
 	// Steps are the flow's steps at a time when that subscription called the step.
 	Steps flow.Steps `json:"steps,omitempty"`
+	// Displaced: the step was removed, and the subscription has only taken the wait in: see flow.Step.Home.
+	Displaced bool `json:"displaced,omitempty"`
 	// Until is when the wait ends; zero until the step has said 202.
 	Until   time.Time `json:"until,omitzero"`
 	Choices []string  `json:"choices,omitempty"`
 	Text    string    `json:"text,omitempty"`
-	// The wait of a workflow's run has the key of its Mailbox, and the name and the AnswersWithin of its Task.
-	Mailbox string        `json:"mailbox,omitempty"`
-	Task    string        `json:"task,omitempty"`
-	Within  time.Duration `json:"within,omitempty"`
+	// Mailbox is the key of the mailbox, if a workflow's run waits.
+	Mailbox string `json:"mailbox,omitempty"`
+	// Task and Within are the name and the AnswersWithin of the task or step, which an edit may remove.
+	Task   string        `json:"task,omitempty"`
+	Within time.Duration `json:"within,omitempty"`
 }
 
 // placeAt makes s the host of the wait.
 func (n *waitNote) placeAt(s *flow.Step) {
-	n.UID, n.Log, n.Name, n.Steps = s.UID, s.Channel.LogName(), s.Name, s.Steps()
+	n.moveTo(s, s.Steps())
+}
+
+// moveTo makes host the host of the wait, at which steps lead to its step.
+func (n *waitNote) moveTo(host *flow.Step, steps flow.Steps) {
+	n.UID, n.Log, n.Name, n.Steps, n.Displaced = host.UID, host.Channel.LogName(), host.Name, steps, steps != host.Steps()
 }
 
 // host returns the step whose journal has the wait, or is about to get it back. It is nil while the flow is away.
@@ -68,6 +76,12 @@ func (n *waitNote) host(v *View) *flow.Step {
 		}
 	}
 	return nil
+}
+
+// namespace returns that of the wait's host.
+func (n *waitNote) namespace() string {
+	namespace, _, _ := strings.Cut(n.Log, "/")
+	return namespace
 }
 
 // isOver reports whether the wait's time is up.
@@ -109,7 +123,7 @@ func (l linkNotes) wait(ctx context.Context, key join.Key) (*waitNote, error) {
 func (l linkNotes) followMove(ctx context.Context, key join.Key, n *waitNote, v *View) {
 	// Without the store the event goes to the former host, whose leader hands it on.
 	if now, err := l.wait(ctx, key); err == nil && now.host(v) != nil && now.UID != n.UID && !now.host(v).Removed() {
-		n.UID, n.Log, n.Name, n.Steps = now.UID, now.Log, now.Name, now.Steps
+		n.UID, n.Log, n.Name, n.Steps, n.Displaced = now.UID, now.Log, now.Name, now.Steps, now.Displaced
 	}
 }
 
@@ -131,9 +145,13 @@ func (l linkNotes) deleteWait(ctx context.Context, key join.Key) error {
 }
 
 func (l linkNotes) verdict(ctx context.Context, host *flow.Step, key join.Key) (linkVerdict, error) {
+	return l.verdictIn(ctx, host.Channel.Namespace, key)
+}
+
+func (l linkNotes) verdictIn(ctx context.Context, namespace string, key join.Key) (linkVerdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, publishHorizon)
 	defer cancel()
-	text, err := l.room.Note(ctx, host.Channel.Namespace, linkNoteName(key))
+	text, err := l.room.Note(ctx, namespace, linkNoteName(key))
 	if errors.Is(err, claimcheck.ErrNotFound) {
 		err = nil
 	}

@@ -29,9 +29,9 @@ func (t *task) callFlow(s *flow.Step) outcome {
 	carried := new(event.Event).Inherit(t.at.event, s.Channel.Carry).Attributes
 	run.Returns = run.Returns.Push(flow.Return{
 		UID: s.UID, Steps: s.Steps(), Namespace: s.Namespace, Flow: s.Part.Flow, Number: s.Part.Number, Carried: carried,
-		Scope: run.Run.Scope, Call: scope.Of(t.in.dedup(s, ToReply, nil)),
+		Scope: run.Run.Scope, Way: run.Run.Way, Call: scope.Of(t.in.dedup(s, ToReply, nil)),
 	})
-	run.Run = run.Run.Within(s.Identity())
+	run.Run = run.Run.Within(s.IdentityFor(run.Run.Way))
 	err := t.out.publish(s, ToReply, inner, run.On(t.at.event), repliesLeftHeader(t.chain.repliesLeft)...)
 	if err == nil {
 		t.chain.ran = append(t.chain.ran, s.UID)

@@ -96,10 +96,15 @@ func (d *Dispatcher) acceptIn(
 			d.Discard(e)
 		}
 	}
+	e = c.Enter(e)
+	steps := c.Steps()
+	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
+		steps = order // the dispatcher that has sent the event has chosen the channel by these
+	}
 	entering, err := payload.EnterFlow(c, e)
 	var r backend.Record
 	if err == nil {
-		r, err = d.codec.Encode(ctx, c, entering, c.Steps().AppendTo(headers)...)
+		r, err = d.codec.Encode(ctx, c, entering, steps.AppendTo(headers)...)
 	}
 	if err != nil {
 		giveUp()
@@ -356,7 +361,7 @@ func (out *writer) store(s *flow.Step, leg Leg, c *Channel, e *event.Event, extr
 	if leg == ToDeadLetter {
 		run := flow.ContextOf(e) // the sink's flow answers neither the caller nor an outer flow
 		run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil
-		run.Run = run.Run.Within(s.Identity(), "dead letter")
+		run.Run = run.Run.Within(s.IdentityFor(run.Run.Way), "dead letter")
 		e = run.On(e)
 	}
 	if !s.Channel.CarriesData() {
@@ -365,7 +370,7 @@ func (out *writer) store(s *flow.Step, leg Leg, c *Channel, e *event.Event, extr
 		}
 	}
 	if leg != ToSpill { // a spill has its steps header already
-		extra = c.Steps().AppendTo(extra)
+		e, extra = c.Enter(e), c.Steps().AppendTo(extra)
 	}
 	rec, err := d.codec.Encode(out.r.work, c, e, out.chain.returned.AppendTo(extra)...)
 	if err != nil {

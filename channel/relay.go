@@ -110,8 +110,8 @@ func (l *relay) leadsTo(s *flow.Step, at *legState) bool {
 	if !l.began(s) || at.leg != ToStep || !s.Can(flow.ReadEarly) || *s.Subscriber != *l.early.step.Subscriber {
 		return false
 	}
-	to, _ := s.For(at.steps)
-	return to == s
+	way := flow.WayOf(at.event)
+	return s.Unedited(at.steps, way) && s.IdentityFor(way) == l.early.step.IdentityFor(way)
 }
 
 // needsPassedData reports whether the leg needs data that was not kept.

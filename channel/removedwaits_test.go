@@ -7,45 +7,47 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-func TestAWaitEndsSoonAfterItsStepIsRemoved(t *testing.T) {
-	for name, edit := range map[string]func(w *payloadWorld, post func()){
-		"while it waits": func(w *payloadWorld, post func()) {
-			post()
-			w.apply(lettered("z")...)
-		},
-		"while no process runs": func(w *payloadWorld, post func()) {
-			post()
-			w.afterDays(0, lettered("z"))
-		},
-		"while the step is called": func(w *payloadWorld, post func()) {
-			w.publish("c0", ev("earlier"))
-			w.sleep(time.Second)
-			w.step("http://w", after(20*time.Second, accept))
-			post()
-			w.apply(lettered("z")...)
+func TestAWaitGoesOnWhenItsStepIsRemoved(t *testing.T) {
+	// The flow loses the position of w, whose wait has to move.
+	without := func() []*channel.Channel {
+		lost := lettered("awz")[2]
+		lost.Draining, lost.Subscriptions[0].Subscriber.URL, lost.Subscriptions[0].AnswersWithin = true, "http://w", 10*time.Minute
+		return append(lettered("bz"), lost)
+	}
+	for name, edit := range map[string]func(w *payloadWorld){
+		"while it waits":           func(w *payloadWorld) { w.apply(lettered("abz")...) },
+		"while no process runs":    func(w *payloadWorld) { w.afterDays(0, lettered("abz")) },
+		"while the step is called": func(w *payloadWorld) { w.apply(lettered("abz")...) },
+		"with its position": func(w *payloadWorld) {
+			w.apply(lettered("abz")...)
+			w.apply(without()...)
+			w.sleep(time.Minute)
+			w.apply(lettered("bz")...)
 		},
 	} {
 		bubble(t, name, func(t *testing.T) {
 			w := newPayloadWorld(t)
 			defer func() { w.stop() }()
+			w.step("http://a", passOn(0))
+			w.step("http://b", passOn(1))
 			w.step("http://w", accept)
-			w.apply(lettered("wz")...)
-			var answer func() string
-			edit(w, func() {
-				answer = w.ask(ev("1"))
-				w.sleep(time.Second)
-			})
-			if got := answer(); got != "(removed) step removed" {
-				t.Errorf("the caller has %q", got)
+			if name == "while the step is called" {
+				w.step("http://w", after(20*time.Second, accept))
 			}
-			var want []string
-			for _, link := range w.links("http://w") {
-				want = append(want, "step removed")
-				if state := w.open(link).State; state != channel.LinkOver {
-					t.Errorf("the link is %q", state)
-				}
+			w.step("http://z", accept)
+			w.apply(lettered("abwz")...)
+			w.publish("c0", ev("1"))
+			w.sleep(time.Second)
+			edit(w)
+			w.wantAt("http://z")
+			link := w.links("http://w")[0]
+			if l := w.open(link); l.Step != "w" {
+				t.Errorf("the link is said to be of %s", l.Step)
 			}
-			w.wantLetters(want...)
+			w.answer(link, ev("late"))
+			w.wantAt("http://z", "late[]")
+			w.wantAt("http://b", "1[]")
+			w.wantLetters()
 		})
 	}
 }

@@ -70,6 +70,7 @@ func (d *Dispatcher) beginRun(c *Channel, e *event.Event, sender string) (*event
 		return e, nil // another dispatcher has passed it on
 	}
 	run.Run = flow.NewRun(e, d.nonces.next())
+	run.Run.Way = c.Way()
 	var claim *once.Claim
 	switch {
 	case d.Claims == nil: // see Room

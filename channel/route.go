@@ -65,7 +65,7 @@ func (t *task) route(s *flow.Step, o outcome) action {
 	switch o.verdict {
 	case undecided, delayed:
 	case answered:
-		return t.afterAnswer(s, o.answer)
+		return t.afterAnswer(s, o.answer, o.earlier)
 	case attemptFailed:
 		if midChain { // only the first step of a chain is retried by this task
 			at.leg, t.hops.spilled = ToSpill, cmp.Or(t.hops.spilled, o.retry.reason)
@@ -89,11 +89,7 @@ func (t *task) route(s *flow.Step, o outcome) action {
 	case stepGone: // the record is still in its log, and runs again by the current table
 		t.begin()
 		return action{do: wait, stays: true}
-	case channelMissing:
-		if pauses := at.pauses; !s.Unrepeatable { // else the task keeps its answer, and waits with that
-			t.begin()
-			at.pauses = pauses
-		}
+	case channelMissing: // the task keeps its event: the next table, or another process, may have a place for it
 		return at.pause(false)
 	case storeAway:
 		if !midChain {
@@ -149,10 +145,15 @@ func (t *task) begin() {
 
 // followEdit returns the step that an earlier outcome at s belongs to now, and the outcome there.
 func (t *task) followEdit(s *flow.Step, o outcome) (*flow.Step, outcome) {
-	now, err := s.For(t.at.steps)
+	way := t.noteWay(s)
+	t.recallVersions(s, way) // an answer waits for the store later, and a failure need not
+	if o.verdict == answered && o.answer != nil && t.meetsEdit(s, true) {
+		return s, o // the answer finds its own way
+	}
+	now, err := s.StepFor(t.at.steps, way)
 	switch {
 	case err != nil:
-		return s, failedAt(s.Channel.URL, egress.Result{Err: err})
+		return s, atRemovedStep(s, o)
 	case now == nil:
 		return s, endAs(Completed)
 	}
@@ -176,9 +177,15 @@ func (t *task) followEdit(s *flow.Step, o outcome) (*flow.Step, outcome) {
 }
 
 // afterAnswer sends the answer of s, which may be nil, to its join, its outer flow, its caller or its reply.
-func (t *task) afterAnswer(s *flow.Step, answer *event.Event) action {
+// earlier is as in outcome.
+func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
-	t.chain.ran, at.event = append(t.chain.ran, s.UID), t.closeLink(s)
+	if t.chain.ran, at.event = append(t.chain.ran, s.UID), t.closeLink(s); !earlier {
+		at.steps = s.Steps()
+	}
+	if answer != nil && t.meetsEdit(s, earlier) {
+		return t.seekWay(s, answer)
+	}
 	if answer != nil {
 		answer = inherit(s, at.event, answer)
 	}
@@ -201,6 +208,24 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event) action {
 		return endAs(Completed).action
 	}
 	return t.handOn(s, answer)
+}
+
+// seekWay sends the answer of s on by the event's way, in the newest table.
+func (t *task) seekWay(s *flow.Step, answer *event.Event) action {
+	at := &t.at
+	t.noteWay(s)
+	if s.Channel.Carry != "" {
+		answer = answer.Inherit(at.event, s.Channel.Carry)
+	}
+	if t.in.replay != "" {
+		answer = answer.With(event.Attribute{Name: ReplayAttribute, Value: t.in.replay})
+	}
+	at.leg, at.reply, at.tried, at.pauses = ToReply, flow.PassInside(at.event, answer), flow.Tried{}, 0
+	t.holders.Release()
+	if t.hold(); t.in.ahead != nil || t.sender.relay.early != nil || !t.recallVersions(s, flow.WayOf(at.event)) {
+		return action{} // do has to look at these first
+	}
+	return t.route(s, t.followWay(s))
 }
 
 // handOn sends an answer to the next step if it may skip the store, else to the reply.

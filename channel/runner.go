@@ -60,6 +60,7 @@ type runner struct {
 	stop        context.CancelFunc
 	suspended   atomic.Bool // the subscription is paused: see suspend
 	removed     bool        // the step is no longer in its flow
+	made        time.Time
 	// session ends with fetch, or when the subscription is to be closed and opened again. Both are set
 	// when it is opened.
 	session    context.Context // as above
@@ -100,7 +101,7 @@ type runner struct {
 // with d.mu held.
 func (d *Dispatcher) newRunner(uid, log, namespace string, window int) *runner {
 	r := &runner{
-		d: d, uid: uid, log: log, source: log, namespace: namespace,
+		d: d, uid: uid, log: log, source: log, namespace: namespace, made: time.Now(),
 		slots:   make(chan struct{}, window),
 		unstuck: make(chan struct{}, 1),
 		backoff: sleep.Backoff{First: subscribePause, Max: subscribePauseMax},

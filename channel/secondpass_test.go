@@ -4,12 +4,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
 // An edit may put a step that an event has passed behind the step at which it waits.
-func TestAnEventThatComesToAWaitAgainAfterAnEditIsNoRepeat(t *testing.T) {
+func TestAnEventDoesNotComeToAWaitAgainAfterAnEdit(t *testing.T) {
 	for name, passed := range map[string]string{"a join": "n", "a late answer": "v"} {
 		bubble(t, name, func(t *testing.T) {
 			w := newPayloadWorld(t)
@@ -45,14 +44,12 @@ func TestAnEventThatComesToAWaitAgainAfterAnEditIsNoRepeat(t *testing.T) {
 			w.sleep(time.Minute)
 			apply("w" + passed + "z")
 			click("http://w")
-			click("http://v")
 			w.sleep(time.Minute)
 			if n := len(w.called("http://z")); n != 1 {
 				t.Errorf("the last step was called %d times", n)
 			}
-			calls := append(w.called("http://v"), w.called("http://b0")...)
-			if len(calls) != 2 || flow.RunOf(calls[0].event).Key() != flow.RunOf(calls[1].event).Key() {
-				t.Errorf("want two calls with one Idempotency-Key, got %+v", calls)
+			if calls := append(w.called("http://v"), w.called("http://b0")...); len(calls) != 1 {
+				t.Errorf("want one call of the step that it has passed, got %+v", calls)
 			}
 			w.wantLetters()
 		})

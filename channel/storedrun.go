@@ -32,7 +32,7 @@ func (d *Dispatcher) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	}
 	if l.held {
 		r.For = l.step // its flow may come back in any shape
-	} else if r.For, err = l.step.For(steps); r.For == nil && err == nil && l.Purpose != sidelog.DeadLetters {
+	} else if r.For, err = l.step.StepFor(steps, r.context.Run.Way); r.For == nil && err == nil && l.Purpose != sidelog.DeadLetters {
 		return r, false // the branch is newer than the event
 	}
 	if p, _ := d.sign.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // the task ignores a forged one, too

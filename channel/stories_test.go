@@ -88,7 +88,7 @@ var stories = map[string]func(s *story){
 		s.refuseOnce("ns/c1", backend.ErrUnavailable)
 		s.post("c0", ev("1"))
 	},
-	"a-chain-begins-again-if-its-next-channel-is-missing": func(s *story) {
+	"an-answer-waits-if-its-next-channel-is-missing": func(s *story) {
 		s.apply(s.three(channel.Never)...)
 		s.refuseOnce("ns/c1", backend.ErrNotFound)
 		s.post("c0", ev("1"))
@@ -147,10 +147,11 @@ var stories = map[string]func(s *story){
 		s.post("c0", ev("1"))
 		s.edit("x is put in front", steps("xab", p))
 	},
-	"an-event-for-a-removed-step-is-a-dead-letter": func(s *story) {
+	"an-event-leaves-a-removed-step-out": func(s *story) {
 		p := egress.Policy{Retry: 3, Delay: 90 * time.Second}
 		s.serve("a", anew("a"))
 		s.serve("b", status(500, "no"))
+		s.serve("c", accept)
 		s.apply(steps("abc", p)...)
 		s.post("c0", ev("1"))
 		s.edit("b is removed", steps("ac", p))

@@ -392,6 +392,9 @@ func (t *task) do(s *flow.Step) outcome {
 		if t.r.d.marks.now.Load() != nil && o.verdict != acted && t.r.d.isCancelled(s, t.at.event) {
 			return outcome{verdict: cancelled} // during the call, whose answer goes nowhere
 		}
+		if o.verdict == failed && o.place.event == nil && t.isRemovedSince(s) {
+			return outcome{verdict: othersAway} // it is left out by the newer table
+		}
 		return o
 	case t.at.leg == ToReply:
 		return t.toReply(s)

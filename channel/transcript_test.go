@@ -21,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 var update = flag.Bool("update", false, "write the transcripts of the stories anew")
@@ -146,6 +147,9 @@ func (s *story) Hop(h *channel.Hop) {
 		if is {
 			text += fmt.Sprintf(format, args...)
 		}
+	}
+	if h.Halt == flow.StepLeftOut {
+		text = fmt.Sprintf("%s: %s leaves a removed step out", h.Subscription.UID, h.Event.ID)
 	}
 	add(h.Pod != "", " in %s", h.Pod)
 	add(h.Result.Err != nil, ", %q", h.Result.Err)

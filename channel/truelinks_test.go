@@ -181,7 +181,10 @@ func TestALinkOpensAgainIfItsStepIsCalledAgain(t *testing.T) {
 		s.serve("s1", anew("at once"), accept)
 		s.apply(c...)
 		s.refuseOnce("ns/c2", backend.ErrNotFound)
-		s.post("c0", ev("1"))
+		s.publish("c0", ev("1"))
+		time.Sleep(50 * time.Millisecond)
+		s.apply(c[:1]...) // the answer is lost with its runner, as in a crash
+		s.apply(c...)
 		if links := s.links("http://s1"); len(links) != 2 || links[0] != links[1] || s.open(links[1]).State != channel.LinkOpen {
 			t.Errorf("the links are %q, and the last one is %q", links, s.open(links[len(links)-1]).State)
 		}

@@ -88,13 +88,13 @@ func TestALinkNamesItsOwnStepAfterAnEdit(t *testing.T) {
 			t.Errorf("the link is said to be of %s", l.Step)
 		}
 		w.apply(lettered("z")...)
-		if _, err := w.tryOpen(link); !errors.Is(err, channel.ErrLinkGone) {
-			t.Errorf("the link of a removed step: %v", err)
+		if l := w.open(link); l.Step != "w" || l.State != channel.LinkOpen {
+			t.Errorf("the link of the removed step is said to be of %s, and %q", l.Step, l.State)
 		}
 	})
 }
 
-func TestAnEventWhoseAnswerFoundItsStepRemovedIsRedrivenWithANewLink(t *testing.T) {
+func TestAnAnswerCountsThatIsReadAfterItsStepWasRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)
 		defer w.stop()
@@ -106,12 +106,8 @@ func TestAnEventWhoseAnswerFoundItsStepRemovedIsRedrivenWithANewLink(t *testing.
 		w.apply(pausing(lettered("wz"), "u0")...)
 		w.answer(link, ev("first"))
 		w.apply(lettered("z")...)
-		w.sleep(time.Minute)
-		w.wantLetters("step removed")
-		w.apply(lettered("wz")...)
-		w.redriveAll()
-		w.answer(w.links("http://w")[1], ev("second"))
-		w.wantAt("http://z", "second[]")
+		w.wantAt("http://z", "first[]")
+		w.wantLetters()
 	})
 }
 

@@ -116,6 +116,13 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	return c.On(answer)
 }
 
+// PassInside is PassContext for an answer that has yet to find its way, and may stay in the flow whatever step has made it.
+func PassInside(got, answer *event.Event) *event.Event {
+	c := ContextOf(got)
+	c.ChosenAt, c.Joined, c.Run.Round = "", "", 0
+	return c.On(answer)
+}
+
 // WithoutCaller returns e with a Context that has no Caller.
 func WithoutCaller(e *event.Event) *event.Event {
 	c := ContextOf(e)

@@ -1,7 +1,6 @@
 package flow
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
@@ -48,7 +47,10 @@ type Steps string
 
 // RecordedSteps returns the steps that the event's flow had when the record was stored.
 func RecordedSteps(r *backend.Record) Steps {
-	s := HeaderValue(r, stepsHeader)
+	return parseSteps(HeaderValue(r, stepsHeader))
+}
+
+func parseSteps(s string) Steps {
 	if len(s)%sumBytes != 0 || len(s) > mostSteps*sumBytes {
 		return "" // not ours
 	}
@@ -81,70 +83,52 @@ func (s Steps) Len() int { return len(s) / sumBytes }
 
 func (s Steps) at(i int) Steps { return s[i*sumBytes : (i+1)*sumBytes] }
 
-// Find returns which number the step has now that had the number n in s. A step that is new takes
-// the place of a removed step. It reports false if the step was removed.
-func (s Steps) Find(n int, now Steps) (number int, ok bool) {
-	to := s.match(now)
-	switch {
-	case to[n] >= 0:
-		return to[n], true
-	case n < now.Len() && !slices.Contains(to, n):
-		return n, true
-	}
-	return 0, false
-}
+// from returns the steps from number i on. In a record of the first step they say that the event is for that step.
+func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 
-// match returns the number in now of each step of s, -1 for a removed step. Two steps may have the
-// same address. So the steps before and behind the edit are matched first, as in a diff; a step
-// between them that has moved is found by its address.
-func (s Steps) match(now Steps) []int {
-	to := make([]int, s.Len())
-	for i := range to {
-		to[i] = -1
-	}
-	begin, end, shift := 0, s.Len(), now.Len()-s.Len()
-	for begin < min(end, now.Len()) && s.at(begin) == now.at(begin) {
-		to[begin] = begin
-		begin++
-	}
-	for end > begin && end+shift > begin && s.at(end-1) == now.at(end-1+shift) {
-		end--
-		to[end] = end + shift
-	}
-	for i := begin; i < end; i++ {
-		for j := begin; j < end+shift; j++ {
-			if s.at(i) == now.at(j) && !slices.Contains(to, j) {
-				to[i] = j
-				break
-			}
-		}
-	}
-	return to
-}
-
-// ErrStepRemoved is why an event is a dead letter whose step is no longer in its flow.
+// ErrStepRemoved says that an event's step is no longer in its flow.
 var ErrStepRemoved = errors.New("step removed")
 
-// For returns the step of the same flow that now gets an event that was stored for s, when the
-// flow's steps were as given. It returns nil if no step does, as s is newer than the event.
-func (s *Step) For(were Steps) (*Step, error) {
+// For is StepFor for an event that has no Way.
+func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
+
+// StepFor returns the step of the same flow that now gets an event that was stored for s, when the flow's steps were as
+// given. It returns nil if no step does, as s is a branch that is newer than the event.
+func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	r, n := s.row, s.Part.Number
 	switch {
-	case r == nil || r.sums == "" || were == "":
+	case s.Unedited(were, way), were == "" && s.inFlow():
 		return s, nil
-	case n >= were.Len() && s.Part.Filter:
+	case n >= were.Len() && were != "" && s.Part.Filter:
 		return nil, nil
-	case n >= were.Len() || were == r.sums:
+	}
+	order, i, known := r.locate(s, were, way)
+	if !known {
 		return s, nil
 	}
-	to, ok := were.Find(n, r.sums)
-	switch {
-	case ok && r.steps[to] != nil:
-		return r.steps[to], nil
-	case !ok && s.inFlow():
+	switch to := r.fates(order, r.sums)[i]; {
+	case !to.isOne():
 		return nil, ErrStepRemoved
+	case r.steps[to.now[0]] != nil:
+		return r.steps[to.now[0]], nil
 	}
-	return s, nil // the step itself was removed, and drains
+	return s, nil // the table lacks the step for a moment
+}
+
+// Home returns where an event that is stored for s can stay, and the Steps and the Way that it has there. That is with its
+// step. If a Sequence has lost both the step and the number of s, it is with the first step, which is always there.
+func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
+	if way.Began == "" {
+		way.Began = were
+	}
+	switch to, _ := s.StepFor(were, way); {
+	case to != nil && to != s:
+		return to, to.Steps(), way
+	case to == s, s.inFlow(), s.Part.Parallel, s.row.steps[0] == nil:
+		return s, were, way
+	}
+	order, i, _ := s.row.locate(s, were, way)
+	return s.row.steps[0], order.from(i), way.following(order)
 }
 
 // NewSince reports whether s has come into its flow since that had the given steps.
@@ -204,111 +188,8 @@ func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Tim
 // Removed reports whether the flow of s goes on without it.
 func (s *Step) Removed() bool { return s.row != nil && !s.inFlow() }
 
-func (s *Step) inFlow() bool {
-	return s.row != nil && s.Part.Number < len(s.row.steps) && s.row.steps[s.Part.Number] == s
-}
+func (s *Step) inFlow() bool { return s.inRow }
 
 // Steps returns which steps the flow has, for the record of an event that enters the channel. "": it is in
 // none, or is the first of a Sequence. Such an event begins at the first step, whichever that is by then.
 func (c *Channel) Steps() Steps { return c.steps }
-
-// row has the steps of a Sequence by their numbers, or the subscribers of a Parallel's branches, or
-// the filters in front of these.
-type row struct {
-	addresses []string
-	sums      Steps
-	steps     []*Step
-}
-
-type rowKey struct {
-	namespace, flow string
-	filter          bool
-}
-
-type rows map[rowKey]*row
-
-// newRows finds the flows of a table. A step that was removed is in none of them.
-func newRows(t *Table) rows {
-	all := make(rows)
-	for _, filters := range []bool{false, true} {
-		for _, c := range t.Channels {
-			for _, s := range c.Subscriptions {
-				if s.Part.Flow != "" && s.Part.Filter == filters && !c.Draining {
-					all.add(s)
-				}
-			}
-		}
-	}
-	for _, r := range all {
-		r.sums, r.steps = StepsAt(r.addresses...), make([]*Step, len(r.addresses))
-	}
-	return all
-}
-
-func (all rows) of(s *Subscription) *row {
-	return all[rowKey{s.Namespace, s.Part.Flow, s.Part.Filter}]
-}
-
-func (all rows) add(s *Subscription) {
-	n, address := min(s.Part.Number, mostSteps), s.address()
-	if s.Part.Filter {
-		// The branch is known by its filter and by the step behind that: most have no filter.
-		branches := all[rowKey{s.Namespace, s.Part.Flow, false}]
-		if branches == nil || n >= len(branches.addresses) || branches.addresses[n] == "" {
-			return
-		}
-		address += " " + branches.addresses[n]
-	}
-	r := all.of(s)
-	if r == nil {
-		r = new(row)
-		all[rowKey{s.Namespace, s.Part.Flow, s.Part.Filter}] = r
-	}
-	for len(r.addresses) <= n {
-		r.addresses = append(r.addresses, "")
-	}
-	r.addresses[n] = address
-}
-
-// join adds the step one to its flow's row, if it is part of a flow.
-func (all rows) join(one *Step) {
-	one.row = all.of(one.Subscription)
-	if r, n := one.row, one.Part.Number; r != nil && !one.Channel.Draining && n < len(r.addresses) && r.addresses[n] != "" {
-		r.steps[n] = one
-	}
-}
-
-// enter returns c with the steps that the records of its events are to name. Another View may have the same
-// Channel, so that it is copied if it named others.
-func (all rows) enter(c *Channel) *Channel {
-	var now Steps
-	for _, s := range c.Subscriptions {
-		if r := all.of(s); r != nil && !c.Draining && (s.Part.Parallel || s.Part.Number > 0) {
-			now = r.sums
-		}
-	}
-	if now == c.steps {
-		return c
-	}
-	if c.log != "" {
-		other := *c
-		c = &other
-	}
-	c.steps = now
-	return c
-}
-
-// address returns the address that events go to.
-func (s *Subscription) address() string {
-	switch kind := s.kind(); {
-	case kind == CallsFlow:
-		return s.Calls
-	case kind == CallsURL:
-		return s.Subscriber.URL
-	case kind != PassesOn:
-		return string(kind) + ":" + s.Step
-	case s.Part.Filter || s.Reply == nil:
-		return ""
-	}
-	return cmp.Or(s.Reply.Channel, s.Reply.Target.URL)
-}

@@ -12,12 +12,54 @@ import (
 // Parallel is known by its flow and its address, and any other step by its name.
 //
 // An edit that changes how often an address is in a flow gives those steps new identities. Else the second of two could
-// inherit the identity of the first, and skip an event for a key that it has seen.
+// inherit the identity of the first, and skip an event for a key that it has seen. Events under way use IdentityFor.
 func (s *Step) Identity() string { return s.identity }
 
 // Exit returns what narrows the scope of a run whose event leaves its flow as the answer of s; "" if the answer stays in
 // the flow. So two events of one run that reach a step on different ways, or in a circle, have different keys.
 func (s *Step) Exit() string { return s.exit }
+
+// IdentityFor returns the Identity that the step has for an event under way: the one that it had when the event set out, or
+// else when it came into the flow. So a new address does not change the event's keys.
+func (s *Step) IdentityFor(way Way) string {
+	r := s.row
+	if way.Began == "" || !s.inRow || way.Began == r.sums || r.sums == "" || s.Part.Filter {
+		return s.identity
+	}
+	was := func(version Steps) int {
+		return slices.IndexFunc(r.fates(version, r.sums), func(f fate) bool { return f.isOne() && f.now[0] == s.Part.Number })
+	}
+	since := r.between(way.Began, r.sums)
+	for _, v := range since {
+		if i := was(v.Steps); i >= 0 && i < len(v.Identities) {
+			return v.Identities[i]
+		}
+	}
+	// The version is forgotten. If the address is the same, the sums still tell how often it had that.
+	if i := was(way.Began); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
+		return r.identityAt(way.Began, i, s.address())
+	}
+	return s.identity
+}
+
+// identityAt returns the Identity of the step with a number and an address in a version of the flow.
+func (r *row) identityAt(version Steps, number int, address string) string {
+	before, all := 0, 0
+	for n := range version.Len() {
+		if version.at(n) != version.at(number) {
+			continue
+		}
+		if all++; n < number {
+			before++
+		}
+	}
+	return r.key.identity(address, before, all)
+}
+
+// identity returns the Identity of one of the steps that have an address. Some of them are before it.
+func (k rowKey) identity(address string, before, all int) string {
+	return scope.Of(k.namespace, k.flow, strconv.FormatBool(k.filter), address, strconv.Itoa(before), strconv.Itoa(all))
+}
 
 // addIdentities needs the steps' reply channels.
 func (v *View) addIdentities() {
@@ -28,17 +70,20 @@ func (v *View) addIdentities() {
 	}
 	twins := make(map[alike][]*Step)
 	for _, s := range v.steps {
-		if s.Part.Flow == "" {
+		switch r := s.row; {
+		case s.Part.Flow == "":
 			s.identity = scope.Of(s.Channel.log, cmp.Or(s.Name, s.UID))
-			continue
+		case s.inRow && r.complete && r.sums != "" && !s.Part.Filter:
+			s.identity = r.identityAt(r.sums, s.Part.Number, s.address())
+		default:
+			key := alike{s.rowKey(), s.address(), s.Channel.Draining}
+			twins[key] = append(twins[key], s)
 		}
-		key := alike{rowKey{s.Namespace, s.Part.Flow, s.Part.Filter}, s.address(), s.Channel.Draining}
-		twins[key] = append(twins[key], s)
 	}
 	for key, steps := range twins {
 		slices.SortFunc(steps, func(a, b *Step) int { return cmp.Or(a.Part.Number-b.Part.Number, cmp.Compare(a.UID, b.UID)) })
 		for i, s := range steps {
-			s.identity = scope.Of(key.row.namespace, key.row.flow, strconv.FormatBool(key.row.filter), key.address, strconv.Itoa(i), strconv.Itoa(len(steps)))
+			s.identity = key.row.identity(key.address, i, len(steps))
 		}
 	}
 	for _, s := range v.steps {

@@ -19,6 +19,8 @@ type Return struct {
 	Number          int
 	// Scope is that of the Run before the call, and Call tells the call from all others. Both are "" if an older release has made it.
 	Scope, Call string
+	// Way is that of the Run before the call. Older releases do not store it.
+	Way Way
 	// Carried are the attributes that the outer flow carries. The inner flow need not.
 	Carried []event.Attribute
 }
@@ -37,7 +39,7 @@ func (all Returns) Push(r Return) Returns {
 	// No attribute has a capital letter in its name.
 	values := url.Values{"UID": {r.UID}, "Steps": {string(r.Steps)}}
 	// As further values: older releases take any other name for an attribute.
-	values["UID"] = append(values["UID"], r.Namespace, r.Flow, strconv.Itoa(r.Number), r.Scope, r.Call)
+	values["UID"] = append(values["UID"], r.Namespace, r.Flow, strconv.Itoa(r.Number), r.Scope, r.Call, string(r.Way.appendTo(nil)))
 	for _, a := range r.Carried {
 		values.Set(a.Name, a.Value)
 	}
@@ -52,6 +54,12 @@ func (all Returns) Pop() (Return, Returns) {
 	if more := values["UID"]; len(more) >= 6 {
 		r.Namespace, r.Flow, r.Scope, r.Call = more[1], more[2], more[4], more[5]
 		r.Number, _ = strconv.Atoi(more[3])
+		if len(more) > 6 {
+			r.Way = parseWay(more[6])
+		}
+	}
+	if r.Way.Began == "" {
+		r.Way.Began = r.Steps
 	}
 	for name := range values {
 		if name != "UID" && name != "Steps" {
@@ -65,12 +73,12 @@ func (all Returns) Pop() (Return, Returns) {
 func (c Context) Return() (Return, Context) {
 	to, rest := c.Returns.Pop()
 	c.Returns, c.Run.Scope, c.Run.Round = rest, cmp.Or(to.Scope, c.Run.Scope), 0
-	c.Returning = false
+	c.Run.Way, c.Returning = to.Way, false
 	return to, c
 }
 
-// StepOf returns the outer step of a Return, and the Steps by which Step.For is to follow it. The step is nil if it has left
-// its flow.
+// StepOf returns the subscription from which the event of a Return goes on, and the Steps by which Step.StepFor finds the outer
+// step from there. It is nil if the outer flow is gone, or a branch has left its Parallel.
 func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
@@ -82,8 +90,9 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 			return s, now.sums
 		}
 	case r.Number < r.Steps.Len():
-		if n, ok := r.Steps.Find(r.Number, now.sums); ok {
-			return now.steps[n], now.sums
+		lost := &Step{Subscription: &Subscription{Part: Part{Number: r.Number, Parallel: now.parallel}}, row: now}
+		if home, steps, _ := lost.Home(r.Steps, r.Way); home != lost {
+			return home, steps
 		}
 	}
 	return nil, ""

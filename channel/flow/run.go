@@ -29,6 +29,8 @@ type Run struct {
 	// LastWait is the key of the last join or link that the event has gone on from; "" for most. The key of the next wait is
 	// made of it, so an event that an edit sends to a step for a second time is not taken for a copy. Key ignores it.
 	LastWait string
+	// Way is the event's in the flow that it is in. A narrower scope has none.
+	Way Way
 }
 
 // NewRun returns the run that begins with e.
@@ -57,7 +59,7 @@ func (r Run) On(e *event.Event) *event.Event {
 
 // Within returns the run with a scope of its own for each list of texts.
 func (r Run) Within(texts ...string) Run {
-	r.Scope, r.Round = scope.Within(r.Scope, texts...), 0
+	r.Scope, r.Round, r.Way = scope.Within(r.Scope, texts...), 0, Way{}
 	return r
 }
 
@@ -91,16 +93,19 @@ func (r Run) Key(texts ...string) string {
 
 // After returns the run of the answer of s.
 func (r Run) After(s *Step) Run {
-	if s.exit != "" {
-		return r.Within(s.exit)
+	switch s.exit {
+	case "":
+		r.Round = 0
+		return r
+	case s.identity:
+		return r.Within(s.IdentityFor(r.Way))
 	}
-	r.Round = 0
-	return r
+	return r.Within(s.exit)
 }
 
 // runHeader is on each record that is stored for a run:
 //
-//	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>]
+//	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>]]
 //
 // It is not signed, so that it outlasts a lost key. It opens nothing: links are signed themselves. Older releases do not
 // pass it on, so a run gets a new identity wherever one of them stores its event.
@@ -111,8 +116,11 @@ func (r Run) encode() string {
 	b := append(append(append(buf[:0], r.Entry...), ';'), r.Scope...)
 	b = strconv.AppendInt(append(b, ';'), int64(r.Round), 10)
 	b = appendEscaped(append(appendEscaped(append(b, ';'), r.Source), ';'), r.ID)
-	if r.LastWait != "" {
+	if r.LastWait != "" || r.Way.Began != "" {
 		b = append(append(b, ';'), r.LastWait...)
+	}
+	if r.Way.Began != "" {
+		b = r.Way.appendTo(append(b, ';'))
 	}
 	return string(b)
 }
@@ -131,13 +139,13 @@ func appendEscaped(b []byte, text string) []byte {
 
 // size returns how many bytes the runHeader takes, at most.
 func (r Run) size() int {
-	const nameAndRound, escaped = 32, 3
-	return nameAndRound + len(r.Entry) + len(r.Scope) + len(r.LastWait) + escaped*(len(r.Source)+len(r.ID))
+	const nameAndRound, escaped = 34, 3
+	return nameAndRound + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + escaped*(len(r.Source)+len(r.ID))
 }
 
 // parseRun ignores further fields, which a later release may add.
 func parseRun(text string) (r Run, ok bool) {
-	var fields [6]string
+	var fields [7]string
 	for i := range fields {
 		fields[i], text, _ = strings.Cut(text, ";")
 	}
@@ -147,6 +155,7 @@ func parseRun(text string) (r Run, ok bool) {
 	}
 	return Run{
 		Source: percent.Decode(fields[3]), ID: percent.Decode(fields[4]), Entry: fields[0], Scope: fields[1], Round: round, LastWait: fields[5],
+		Way: parseWay(fields[6]),
 	}, true
 }
 

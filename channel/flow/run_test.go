@@ -12,7 +12,7 @@ func FuzzRunSurvivesItsHeader(f *testing.F) {
 	f.Add(" %41\r\n", "हाँ\xff", uint8(3))
 	f.Fuzz(func(t *testing.T, source, id string, round uint8) {
 		want := NewRun(&event.Event{Source: source, ID: id}, "entry")
-		want.Round, want.LastWait = int(round), "0123abcd"
+		want.Round, want.LastWait, want.Way = int(round), "0123abcd", Way{Began: StepsAt("a", "b"), Follows: StepsAt("b")}
 		header := want.encode()
 		if got, ok := parseRun(header + ";of a later release"); !ok || got != want {
 			t.Errorf("%q is read as %+v, want %+v", header, got, want)

@@ -36,6 +36,7 @@ type Step struct {
 	identity, exit string // see Identity and Exit
 
 	row     *row    // nil: it is in no Sequence or Parallel
+	inRow   bool    // it is one of the row's steps, and not a position that the flow has lost
 	full    error   // why the step is paused: see Full
 	holders Holders // the tasks that stand at this step
 }

@@ -99,9 +99,12 @@ type Channel struct {
 	// outside. It has one Subscription.
 	Trigger       *Trigger `json:",omitempty"`
 	Subscriptions []*Subscription
+	// Versions are those of the edited Sequence or Parallel whose first step, filter or branch the channel has: see Remember.
+	Versions []Version `json:",omitempty"`
 
-	log   string // LogName, made once by NewView
-	steps Steps  // see Steps
+	log    string // LogName, made once by NewView
+	steps  Steps  // see Steps
+	begins Steps  // see Way
 }
 
 // LogName returns the name of the channel's log: "namespace/name".

@@ -29,6 +29,15 @@ type name struct{ namespace, name string }
 // refuses a table in which two objects claim one name: whose events go where would depend on the order of
 // a map.
 func NewView(epoch uint64, t *Table, full map[string]error) (*View, error) {
+	return newView(epoch, t, full, nil)
+}
+
+// Next is NewView for the table after that of v. Its flows remember their versions.
+func (v *View) Next(t *Table, full map[string]error) (*View, error) {
+	return newView(v.epoch+1, t, full, v.rows)
+}
+
+func newView(epoch uint64, t *Table, full map[string]error, former rows) (*View, error) {
 	v := &View{
 		epoch:   epoch,
 		table:   t,
@@ -38,7 +47,7 @@ func NewView(epoch uint64, t *Table, full map[string]error) (*View, error) {
 		brokers: make(map[*Channel]*Broker),
 	}
 	nameSteps(t)
-	all := newRows(t)
+	all := newRows(t, former)
 	v.rows = all
 	for _, c := range t.Channels {
 		if err := v.addChannel(all.enter(c), all); err != nil {

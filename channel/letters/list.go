@@ -207,7 +207,8 @@ func (st *Store) letterOf(rec *backend.Delivery, log *letterLog) Letter {
 	entered, _, answered := flow.Disclose(&rec.Record)
 	if log.step != nil {
 		were := flow.RecordedSteps(&entered)
-		l.For, _ = log.step.For(were)
+		run, _ := flow.StoredRun(&entered)
+		l.For, _ = log.step.StepFor(were, run.Way)
 		l.Replaced = l.For != nil && l.For.NewSince(were)
 	}
 	e, err := st.Codec.Decode(&entered, log.channel)

@@ -10,17 +10,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Move brings the dead letters of a removed step to the steps that they belong to after the
-// edit, as the removed step's own log is deleted, or is held where nobody redrives them. Letters
-// without such a step stay.
+// Move brings the dead letters of a position that a flow has lost to their flow.Step.Home, so that its log can be deleted.
 func (st *Store) Move(s *flow.Step) {
 	l := &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s}
 	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce}, func(_ context.Context, rec *backend.Delivery) error {
-		to, _ := s.For(flow.RecordedSteps(&rec.Record))
-		if to == nil || to == s {
+		run, _ := flow.StoredRun(&rec.Record)
+		to, steps, way := s.Home(flow.RecordedSteps(&rec.Record), run.Way)
+		if to == s {
 			return records.ErrStays
 		}
-		return st.moveLetter(l, rec, to)
+		return st.moveLetter(l, rec, to, steps, way)
 	})
 	if err != nil && st.Fetching.Err() == nil {
 		st.Logger.Warn("dead letters stay with a step that was removed from its flow", "channel", l.channel, "subscription", s.FullName(), "error", err)
@@ -28,7 +27,7 @@ func (st *Store) Move(s *flow.Step) {
 }
 
 // moveLetter stores a dead letter of l among the dead letters of another step of the flow.
-func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step) error {
+func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step, steps flow.Steps, way flow.Way) error {
 	letter := st.letterOf(rec, l)
 	if letter.Event == nil {
 		return records.ErrStays
@@ -37,11 +36,11 @@ func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step) 
 		return records.ErrStays
 	}
 	entered, answer, answered := flow.Disclose(&rec.Record)
-	headers := to.Steps().AppendTo([]backend.Header{CauseHeader(letter.Cause)})
+	headers := steps.AppendTo([]backend.Header{CauseHeader(letter.Cause)})
 	if p, _ := st.Codec.Signer.Progress(&entered, letter.Event, l.sub.UID); p != nil {
 		headers = append(headers, st.Codec.Signer.Header(letter.Event, to.UID, p))
 	}
-	r, err := st.Codec.Encode(st.Working, to.Channel, letter.Event, headers...)
+	r, err := st.Codec.Encode(st.Working, to.Channel, way.On(letter.Event), headers...)
 	if err != nil {
 		return err
 	}

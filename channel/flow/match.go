@@ -1,0 +1,145 @@
+package flow
+
+import "slices"
+
+// This file tells which step is which in two versions of a flow. Steps have no names, so it goes by addresses and
+// neighbours:
+//
+//	[a, b, c] --> [c, a, b]       the addresses are there: each step has moved
+//	[a, b, c] --> [a, x, c]       a new address between the same neighbours: x is b
+//	[a, b, c] --> [x, a, c]       b was removed, and x is new
+//	[a, b, c] --> [a, x, y, c]    unclear: b may be x, or y, or neither
+
+// fate is what has become of a step in a later version.
+type fate struct {
+	now     []int // the numbers that it may have; none: it was removed
+	unclear bool
+}
+
+func (f fate) isOne() bool { return len(f.now) == 1 && !f.unclear }
+
+// then returns the fate of the step after a further edit.
+func (f fate) then(edit []fate) (next fate) {
+	for _, n := range f.now {
+		for _, to := range edit[n].now {
+			if !slices.Contains(next.now, to) {
+				next.now = append(next.now, to)
+			}
+			next.unclear = next.unclear || f.unclear || edit[n].unclear
+		}
+	}
+	return next
+}
+
+// fatesInSequence returns the fate of each step of s in one edit that leads to now.
+func (s Steps) fatesInSequence(now Steps) []fate {
+	to, taken := s.match(now), make([]bool, now.Len())
+	all := make([]fate, len(to))
+	for i, n := range to {
+		if n >= 0 {
+			all[i].now, taken[n] = []int{n}, true
+		}
+	}
+	newRuns := runsOf(len(taken), func(n int) bool { return !taken[n] })
+	for _, gone := range runsOf(len(to), func(i int) bool { return to[i] < 0 }) {
+		before, after := -1, now.Len() // where its neighbours are now
+		if gone.begin > 0 {
+			before = to[gone.begin-1]
+		}
+		if gone.end < len(to) {
+			after = to[gone.end]
+		}
+		for _, added := range newRuns {
+			follows, precedes := added.begin-1 == before, added.end == after
+			inPlace := follows && precedes || added == gone && s.Len() == now.Len()
+			if inPlace && added.len() == gone.len() {
+				for i := range gone.len() {
+					all[gone.begin+i] = fate{now: []int{added.begin + i}}
+				}
+				break
+			}
+			for i := gone.begin; i < gone.end && (follows || precedes); i++ {
+				all[i] = fate{now: append(all[i].now, added.numbers()...), unclear: true}
+			}
+		}
+	}
+	return all
+}
+
+// fatesInParallel is fatesInSequence for branches, which have no neighbours.
+func (s Steps) fatesInParallel(now Steps) []fate {
+	to := s.match(now)
+	all := make([]fate, len(to))
+	for i, n := range to {
+		switch {
+		case n >= 0:
+			all[i].now = []int{n}
+		case i < now.Len() && !slices.Contains(to, i):
+			all[i].now = []int{i}
+		}
+	}
+	return all
+}
+
+// Find returns which number the step has now that had the number n in s. A step that is new takes
+// the place of a removed step. It reports false if the step was removed.
+func (s Steps) Find(n int, now Steps) (number int, ok bool) {
+	if to := s.fatesInParallel(now)[n]; to.isOne() {
+		return to.now[0], true
+	}
+	return 0, false
+}
+
+// span is the numbers from begin to before end.
+type span struct{ begin, end int }
+
+func (s span) len() int { return s.end - s.begin }
+
+func (s span) numbers() (all []int) {
+	for n := s.begin; n < s.end; n++ {
+		all = append(all, n)
+	}
+	return all
+}
+
+// runsOf returns the longest spans below a limit in which a condition holds.
+func runsOf(limit int, holds func(int) bool) (all []span) {
+	for n := range limit {
+		switch last := len(all) - 1; {
+		case !holds(n):
+		case last >= 0 && all[last].end == n:
+			all[last].end++
+		default:
+			all = append(all, span{n, n + 1})
+		}
+	}
+	return all
+}
+
+// match returns the number in now of each step of s, -1 for an address that is gone. Two steps may have the
+// same address. So the steps before and behind the edit are matched first, as in a diff; a step
+// between them that has moved is found by its address.
+func (s Steps) match(now Steps) []int {
+	to := make([]int, s.Len())
+	for i := range to {
+		to[i] = -1
+	}
+	begin, end, shift := 0, s.Len(), now.Len()-s.Len()
+	for begin < min(end, now.Len()) && s.at(begin) == now.at(begin) {
+		to[begin] = begin
+		begin++
+	}
+	for end > begin && end+shift > begin && s.at(end-1) == now.at(end-1+shift) {
+		end--
+		to[end] = end + shift
+	}
+	for i := begin; i < end; i++ {
+		for j := begin; j < end+shift; j++ {
+			if s.at(i) == now.at(j) && !slices.Contains(to, j) {
+				to[i] = j
+				break
+			}
+		}
+	}
+	return to
+}

@@ -1,0 +1,228 @@
+package flow
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// row has the steps of a Sequence by their numbers, or the subscribers of a Parallel's branches, or
+// the filters in front of these.
+type row struct {
+	key   rowKey
+	sums  Steps
+	steps []*Step // nil where the table lacks one
+	// complete: the steps are those of a version that somebody has written, and not of one that is half applied.
+	complete bool
+	parallel bool
+	// past has the complete versions that the flow has had, the newest last. If the row is complete, that is its own.
+	// View.Recall adds older ones while the row is in use.
+	past     atomic.Pointer[[]Version]
+	recalled atomic.Pointer[time.Time]
+}
+
+type rowKey struct {
+	namespace, flow string
+	filter          bool
+}
+
+type rows map[rowKey]*row
+
+// members are the subscriptions of a flow in a table, by their numbers.
+type members struct {
+	live, all []*Subscription // all has the draining ones too
+	stored    []Version       // see Channel.Versions
+}
+
+// newRows finds the flows of a table. former are those of the table before it.
+func newRows(t *Table, former rows) rows {
+	found := make(map[rowKey]*members)
+	for _, c := range t.Channels {
+		for _, s := range c.Subscriptions {
+			if s.Part.Flow == "" {
+				continue
+			}
+			m := found[s.rowKey()]
+			if m == nil {
+				m = new(members)
+				found[s.rowKey()] = m
+			}
+			m.add(c, s)
+		}
+	}
+	all := make(rows, len(found))
+	for key, m := range found {
+		r, past := &row{key: key}, m.stored
+		if len(past) == 0 {
+			past = former[key].versions()
+		}
+		r.past.Store(&past)
+		if key.filter {
+			r.fillWithFilters(m, found[rowKey{key.namespace, key.flow, false}])
+		} else {
+			r.fill(m)
+		}
+		if len(r.steps) > 0 {
+			all[key] = r
+		}
+	}
+	return all
+}
+
+func (m *members) add(c *Channel, s *Subscription) {
+	n := min(s.Part.Number, mostSteps)
+	place := func(list []*Subscription, replace bool) []*Subscription {
+		list = append(list, make([]*Subscription, max(0, n+1-len(list)))...)
+		if replace || list[n] == nil {
+			list[n] = s
+		}
+		return list
+	}
+	if m.all = place(m.all, !c.Draining); !c.Draining {
+		m.live = place(m.live, true)
+	}
+	if len(c.Versions) > 0 {
+		m.stored = c.Versions
+	}
+}
+
+// fill gives the row the steps that are not draining. A deleted Sequence keeps its last version, so that its events
+// go on knowing their way.
+func (r *row) fill(m *members) {
+	r.parallel = m.all[len(m.all)-1].Part.Parallel
+	subs := m.live
+	past := r.versions()
+	switch last := len(past) - 1; {
+	case r.parallel, isWhole(subs):
+	case last >= 0 && isPartOf(m, past[last].Steps):
+		r.sums, r.complete = past[last].Steps, true
+		r.steps = make([]*Step, r.sums.Len())
+		return
+	case len(subs) == 0 && isWhole(m.all):
+		// Behind the first step that answers to the flow's reply are positions that it had lost before.
+		reply := m.all[len(m.all)-1].Reply
+		subs = m.all[:1+slices.IndexFunc(m.all, func(s *Subscription) bool { return sameDestination(s.Reply, reply) })]
+	}
+	addresses := addressesOf(subs)
+	r.sums, r.steps = StepsAt(addresses...), make([]*Step, len(subs))
+	if r.complete = isWhole(subs) || r.parallel && !slices.Contains(subs, nil); r.complete && r.sums != "" {
+		r.remember(addresses)
+	}
+}
+
+// fillWithFilters knows a branch by its filter and by the step behind that: most have no filter.
+func (r *row) fillWithFilters(m, branches *members) {
+	var addresses []string
+	for n, s := range m.live {
+		if s != nil && branches != nil && n < len(branches.live) && branches.live[n] != nil && branches.live[n].address() != "" {
+			addresses = append(addresses, make([]string, n-len(addresses))...)
+			addresses = append(addresses, s.address()+" "+branches.live[n].address())
+		}
+	}
+	r.sums, r.steps, r.parallel, r.complete = StepsAt(addresses...), make([]*Step, len(addresses)), true, !slices.Contains(addresses, "")
+	if r.complete && r.sums != "" {
+		r.remember(addresses)
+	}
+}
+
+func addressesOf(subs []*Subscription) []string {
+	all := make([]string, len(subs))
+	for n, s := range subs {
+		if s != nil {
+			all[n] = s.address()
+		}
+	}
+	return all
+}
+
+// isWhole reports whether some subscriptions are all steps of a Sequence. On a cluster they come, change and go one by one.
+func isWhole(subs []*Subscription) bool {
+	if len(subs) == 0 || slices.ContainsFunc(subs, func(s *Subscription) bool { return s == nil || s.Editing }) {
+		return false
+	}
+	last := subs[len(subs)-1]
+	if last.Reply == nil {
+		return true
+	}
+	next := last.Part.Flow + "-" + strconv.Itoa(last.Part.Number+1)
+	url := last.Reply.Target.URL
+	return last.Reply.Channel != last.Namespace+"/"+next && !strings.Contains(url, "//"+next+"-") && !strings.HasSuffix(url, "/"+next)
+}
+
+func sameDestination(a, b *Destination) bool {
+	return a == b || a != nil && b != nil && a.Channel == b.Channel && a.Target.URL == b.Target.URL
+}
+
+// isPartOf reports whether the table has only steps of a version, and positions that the flow had lost before.
+func isPartOf(m *members, version Steps) bool {
+	for n, s := range m.all[:min(len(m.all), version.Len())] {
+		if s != nil && StepsAt(s.address()) != version.at(n) {
+			return false
+		}
+	}
+	return len(m.live) <= version.Len()
+}
+
+func (s *Subscription) rowKey() rowKey { return rowKey{s.Namespace, s.Part.Flow, s.Part.Filter} }
+
+// has reports whether s, a subscription of c, is one of the row's steps.
+func (r *row) has(c *Channel, s *Subscription) bool {
+	switch n := s.Part.Number; {
+	case r == nil || n >= len(r.steps):
+		return false
+	case r.parallel || r.sums == "":
+		return !c.Draining && (r.sums == "" || r.sums.at(n) != StepsAt(""))
+	default:
+		return r.sums.at(n) == StepsAt(s.address())
+	}
+}
+
+// join adds the step one to its flow's row, if it is part of a flow.
+func (all rows) join(one *Step) {
+	one.row = all[one.rowKey()]
+	if one.inRow = one.row.has(one.Channel, one.Subscription); one.inRow {
+		one.row.steps[one.Part.Number] = one
+	}
+}
+
+// enter returns c with the steps that the records of its events are to name. Another View may have the same
+// Channel, so that it is copied if it named others.
+func (all rows) enter(c *Channel) *Channel {
+	var now, begins Steps
+	for _, s := range c.Subscriptions {
+		switch r := all[s.rowKey()]; {
+		case r == nil, c.Draining && !r.has(c, s):
+		case s.Part.Parallel || s.Part.Number > 0:
+			now = r.sums
+		case r.complete:
+			begins = r.sums
+		}
+	}
+	if now == c.steps && begins == c.begins {
+		return c
+	}
+	if c.log != "" {
+		other := *c
+		c = &other
+	}
+	c.steps, c.begins = now, begins
+	return c
+}
+
+// address returns the address that events go to.
+func (s *Subscription) address() string {
+	switch kind := s.kind(); {
+	case kind == CallsFlow:
+		return s.Calls
+	case kind == CallsURL:
+		return s.Subscriber.URL
+	case kind != PassesOn:
+		return string(kind) + ":" + s.Step
+	case s.Part.Filter || s.Reply == nil:
+		return ""
+	}
+	return cmp.Or(s.Reply.Channel, s.Reply.Target.URL)
+}

@@ -1,0 +1,169 @@
+package flow
+
+import (
+	"iter"
+	"slices"
+	"time"
+)
+
+// An event may wait through many edits. Compared at once, [a, b, c] and [a, x, y, c] do not say which step b is. The
+// versions between them do: [a, y, c] has given b a new address, and x has come later. So a flow remembers its versions.
+
+// mostVersions limits how many. An older event is compared with today's version at once.
+const mostVersions = 32
+
+// Version is the steps that a Sequence or Parallel had at some time. It has no address, and so no password.
+type Version struct {
+	Steps Steps
+	// Identities has the Step.Identity of each.
+	Identities []string
+}
+
+// versions returns the versions of a row, which may be nil.
+func (r *row) versions() []Version {
+	if r == nil {
+		return nil
+	}
+	return *r.past.Load()
+}
+
+func (r *row) setVersions(all []Version) {
+	all = all[max(0, len(all)-mostVersions):]
+	r.past.Store(&all)
+}
+
+// remember makes the row's own version its newest.
+func (r *row) remember(addresses []string) {
+	past := r.versions()
+	if n := len(past); n > 0 && past[n-1].Steps == r.sums {
+		return
+	}
+	own := Version{Steps: r.sums, Identities: make([]string, len(addresses))}
+	for i, address := range addresses {
+		own.Identities[i] = r.identityAt(r.sums, i, address)
+	}
+	r.setVersions(append(slices.Clip(past), own))
+}
+
+// Remember sets Channel.Versions in next, for each flow that is edited or has been: former is the table before. A
+// Dispatcher remembers the versions of the tables that it gets; a program that stores its table needs this to bridge a restart.
+// It changes the channels of next that begin such a flow.
+func Remember(former, next *Table) {
+	first := make(map[rowKey]*Channel)
+	for _, c := range next.Channels {
+		for _, s := range c.Subscriptions {
+			if s.Part.Flow != "" && s.Part.Number == 0 && !c.Draining {
+				first[s.rowKey()] = c
+			}
+		}
+	}
+	for key, r := range newRows(next, newRows(former, nil)) {
+		if c := first[key]; c != nil && len(r.versions()) > 1 {
+			c.Versions = r.versions()
+		}
+	}
+}
+
+// between returns the versions from one to a later one, or nil if the flow does not remember both in that order.
+func (r *row) between(from, to Steps) []Version {
+	all, end := r.versions(), -1
+	for i, v := range slices.Backward(all) {
+		if end < 0 && v.Steps == to {
+			end = i
+		}
+		if end >= 0 && v.Steps == from {
+			return all[i : end+1]
+		}
+	}
+	return nil
+}
+
+// fates returns what has become of each step of one version in another.
+func (r *row) fates(from, to Steps) []fate {
+	edit := Steps.fatesInSequence
+	if r.parallel {
+		edit = Steps.fatesInParallel
+	}
+	way := r.between(from, to)
+	if len(way) <= 2 {
+		return edit(from, to)
+	}
+	all := edit(from, way[1].Steps)
+	for i := 2; i < len(way); i++ {
+		next := edit(way[i-1].Steps, way[i].Steps)
+		for n := range all {
+			all[n] = all[n].then(next)
+		}
+	}
+	// A step that was removed and put back is the same step.
+	for n, back := range from.match(to) {
+		taken := func(f fate) bool { return f.isOne() && f.now[0] == back }
+		if back >= 0 && !all[n].isOne() && !slices.ContainsFunc(all, taken) {
+			all[n] = fate{now: []int{back}}
+		}
+	}
+	return all
+}
+
+// Knows reports whether the flow of s has had these steps, as far as this process remembers. If not, they may be of an
+// edit that has yet to arrive.
+func (v *View) Knows(s *Step, steps Steps) bool {
+	r := v.rows[s.rowKey()]
+	return r == nil || steps == "" || steps == r.sums || lastIndex(r.versions(), steps) >= 0
+}
+
+func lastIndex(all []Version, steps Steps) int {
+	for i, v := range slices.Backward(all) {
+		if v.Steps == steps {
+			return i
+		}
+	}
+	return -1
+}
+
+// Versions returns the versions of the flow of s, the newest last.
+func (v *View) Versions(s *Step) []Version { return v.rows[s.rowKey()].versions() }
+
+// EditedSince returns a step of each flow that has a new version since the View before v.
+func (v *View) EditedSince(former *View) iter.Seq[*Step] {
+	return func(yield func(*Step) bool) {
+		for key, r := range v.rows {
+			was, now := former.rows[key].versions(), r.versions()
+			if len(now) > 1 && r.steps[0] != nil && (len(was) == 0 || was[len(was)-1].Steps != now[len(now)-1].Steps) && !yield(r.steps[0]) {
+				return
+			}
+		}
+	}
+}
+
+// Recall adds to the versions of the flow of s the older ones that another process has seen.
+func (v *View) Recall(s *Step, seen []Version) {
+	r, now := v.rows[s.rowKey()], time.Now()
+	if r == nil {
+		return
+	}
+	defer r.recalled.Store(&now)
+	own := r.versions()
+	if len(own) == 0 {
+		return
+	}
+	if newest := lastIndex(seen, own[len(own)-1].Steps); newest >= 0 {
+		seen = seen[:newest+1] // the others are edits that have yet to arrive here
+		if !slices.ContainsFunc(own, func(v Version) bool { return lastIndex(seen, v.Steps) < 0 }) && len(seen) >= len(own) {
+			r.setVersions(seen)
+			return
+		}
+	}
+	if oldest := lastIndex(seen, own[0].Steps); oldest >= 0 {
+		seen = seen[:oldest]
+	}
+	r.setVersions(slices.Concat(seen, own))
+}
+
+// Recalled returns when Recall was last called for the flow of s; the zero time if it was not.
+func (v *View) Recalled(s *Step) time.Time {
+	if r := v.rows[s.rowKey()]; r != nil && r.recalled.Load() != nil {
+		return *r.recalled.Load()
+	}
+	return time.Time{}
+}

@@ -135,7 +135,8 @@ func (m modelRemoval) from(t *channel.Table) {
 	})
 }
 
-// deleteFlows deletes flows, and applies them again when they have drained for a moment and have been held for a while.
+// deleteFlows deletes flows, and applies them again, at times with other steps, when they have drained for a moment and have
+// been held for a while.
 func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	removal, onCluster := modelRemoval{draining: true, outermost: r.IntN(2) == 0}, false
 	s.set(func() { s.deleted = true })
@@ -143,8 +144,8 @@ func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	var former *channel.Table
 	s.change(func() {
 		// A deleted Trigger gets no further answers, so only flows without one have the same effects when they drain.
-		s.drained = len(s.versions) == 1 && !slices.ContainsFunc(s.served.Channels, func(c *channel.Channel) bool { return c.Broker })
-		removal.held = !s.drained
+		removal.held = slices.ContainsFunc(s.served.Channels, func(c *channel.Channel) bool { return c.Broker })
+		s.readUpTo(len(s.versions))
 		former, s.removal = s.served, removal
 		onCluster = r.IntN(2) == 0 && !removal.outermost && !s.moving && !s.storeWasAway && lasts > time.Second
 	})
@@ -153,6 +154,12 @@ func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	s.tell("held")
 	s.change(func() { s.removal.held = true })
 	time.Sleep(lasts)
+	if r.IntN(2) == 0 && !removal.outermost {
+		s.change(func() {
+			s.addVersion(s.history.Edit(r))
+			s.readUpTo(len(s.versions))
+		})
+	}
 	if onCluster {
 		s.returnWithNewUIDs(former)
 	} else {
@@ -186,7 +193,11 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	})
 	for _, c := range now.Channels {
 		for _, sub := range c.Subscriptions {
-			back := records.Move{From: held[c.LogName()+" "+sub.Name], To: records.Group{Log: c.LogName(), Name: sub.UID}, Purpose: channel.HeldPurpose}
+			from, was := held[c.LogName()+" "+sub.Name]
+			if !was {
+				continue
+			}
+			back := records.Move{From: from, To: records.Group{Log: c.LogName(), Name: sub.UID}, Purpose: channel.HeldPurpose}
 			s.must(back.Run(ctx, s.admin))
 			s.must(s.admin.DeleteLog(ctx, back.From.Log))
 		}

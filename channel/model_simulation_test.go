@@ -41,6 +41,7 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 	simulate(t, n, func(t *testing.T, seed uint64) {
 		h := flowmodel.New(flowmodel.Options{Seed: seed, Server: "http://steps", Tick: 200 * time.Millisecond, Patience: time.Hour, Simulated: true})
 		s := newModelSystem(t, h, 1+int(seed%2))
+		s.storesTables = seed%4 < 2
 		defer s.stop()
 		if err := h.Run(s); err != nil {
 			t.Error(err)
@@ -51,18 +52,19 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 // modelSystem is dispatchers with their ingress, on a backend and a payload store in memory.
 type modelSystem struct {
 	t              *testing.T
-	steps          http.Handler
+	history        *flowmodel.History
 	stores         map[string]*membackend.Store
 	admin          *swapbackend.Backend
 	memoryPayloads *memoryPayloads
 	beside         sync.WaitGroup // pauses and moves
+	storesTables   bool           // as outside a cluster: else only the payload store tells a new process of former versions
 
-	control    sync.Mutex      // guards the next fields, and is held while processes learn of them
-	versions   []*manifest.Set // of the flows, the newest last
-	generation int             // of the UIDs
+	control    sync.Mutex     // guards the next fields, and is held while processes learn of them
+	versions   []modelVersion // of the flows, the newest last
+	read       []int          // how many of them each process has read
+	generation int            // of the UIDs
 	served     *channel.Table
 	removal    modelRemoval
-	drained    bool           // deleted flows have drained; as the manual says, their events would follow no edit
 	paused     map[string]int // by the full name of a subscription
 	home       string         // the backend that is wanted
 	places     map[string]swapbackend.Place
@@ -79,6 +81,12 @@ type modelSystem struct {
 	storeWasAway bool
 }
 
+// modelVersion is the flows after an edit, with what a program that stores its table remembers of the versions before.
+type modelVersion struct {
+	*manifest.Set
+	former map[string][]flow.Version // by log
+}
+
 type modelProcess struct {
 	*channel.Dispatcher
 	backend *swapbackend.Backend
@@ -89,9 +97,9 @@ type modelProcess struct {
 	die     context.CancelFunc
 }
 
-func newModelSystem(t *testing.T, steps http.Handler, processes int) *modelSystem {
+func newModelSystem(t *testing.T, history *flowmodel.History, processes int) *modelSystem {
 	s := &modelSystem{
-		t: t, steps: steps, memoryPayloads: newMemoryPayloads(t), processes: make([]*modelProcess, processes), served: new(channel.Table), home: "a",
+		t: t, history: history, read: make([]int, processes), memoryPayloads: newMemoryPayloads(t), processes: make([]*modelProcess, processes), served: new(channel.Table), home: "a",
 		stores: map[string]*membackend.Store{"a": membackend.NewStore(membackend.Options{}), "b": membackend.NewStore(membackend.Options{})},
 		paused: make(map[string]int), places: make(map[string]swapbackend.Place), gone: make(map[string]bool),
 	}
@@ -156,12 +164,12 @@ func (s *modelSystem) start(i int) {
 	s.must(err)
 	memory := budget.New(64 << 20)
 	p.Dispatcher, err = channel.New(channel.Config{
-		Backend: p.backend, Sender: modelSender{s.steps, p.life}, Claims: claims, Budget: memory, Key: make([]byte, 32),
+		Backend: p.backend, Sender: modelSender{s.history, p.life}, Claims: claims, Budget: memory, Key: make([]byte, 32),
 		Observer: modelObserver{s, i},
 	})
 	s.must(err)
 	p.ingress = &ingress.Handler{Dispatcher: p.Dispatcher, Budget: memory, MaxEventBytes: 1 << 20, Payloads: claims}
-	if len(s.versions) > 0 {
+	if s.read[i] = len(s.versions); len(s.versions) > 0 {
 		_, err = p.Apply(s.table())
 		s.must(err)
 	}
@@ -216,16 +224,18 @@ func (s *modelSystem) stop() {
 }
 
 // table returns the table of the newest flows, with the channels that only former versions had as draining. s.control is held.
-func (s *modelSystem) table() *channel.Table {
+func (s *modelSystem) table() *channel.Table { return s.tableOf(s.versions) }
+
+func (s *modelSystem) tableOf(versions []modelVersion) *channel.Table {
 	all := new(channel.Table)
-	for i, set := range slices.Backward(s.versions) {
+	for i, set := range slices.Backward(versions) {
 		table, _, err := set.Table(manifest.TableOptions{UID: func(kind, namespace, name string) string {
 			return fmt.Sprint(kind, "-", namespace, "-", name, "-", s.generation)
 		}})
 		s.must(err)
 		for _, c := range table.Channels {
 			if !slices.ContainsFunc(all.Channels, func(newer *channel.Channel) bool { return newer.LogName() == c.LogName() }) {
-				c.Draining, all.Channels = i < len(s.versions)-1, append(all.Channels, c)
+				c.Draining, c.Versions, all.Channels = i < len(versions)-1, set.former[c.LogName()], append(all.Channels, c)
 			}
 		}
 	}
@@ -238,15 +248,50 @@ func (s *modelSystem) table() *channel.Table {
 	return all
 }
 
+// Apply has a second process read an edit up to 40 s after the first.
 func (s *modelSystem) Apply(yaml string) {
+	lag := []time.Duration{0, time.Second, 3 * time.Second, 40 * time.Second}[len(yaml)%4]
+	read := 0
+	s.change(func() {
+		s.addVersion(yaml)
+		if read = len(s.versions); read == 1 || lag == 0 {
+			s.readUpTo(read)
+		}
+		s.read[0] = read
+	})
+	s.beside.Go(func() {
+		time.Sleep(lag)
+		s.change(func() { s.readUpTo(read) })
+	})
+}
+
+// readUpTo is called with s.control held.
+func (s *modelSystem) readUpTo(versions int) {
+	for i := range s.read {
+		if s.read[i] < versions {
+			s.read[i] = versions
+			s.tell("%d reads version %d", i, versions)
+		}
+	}
+}
+
+// addVersion is called with s.control held.
+func (s *modelSystem) addVersion(yaml string) {
 	s.tell("the flows are\n%s", yaml)
 	set, err := manifest.Parse("model.yaml", []byte(yaml))
 	s.must(err)
-	s.change(func() {
-		if !s.drained {
-			s.versions = append(s.versions, set)
-		}
-	})
+	removal, version := s.removal, modelVersion{set, make(map[string][]flow.Version)}
+	s.removal = modelRemoval{}
+	former := s.table()
+	s.versions = append(s.versions, version)
+	next := s.table()
+	s.removal = removal
+	if s.storesTables {
+		flow.Remember(former, next)
+	}
+	for _, c := range next.Channels {
+		version.former[c.LogName()] = c.Versions
+	}
 }
 
 // change serves the table that follows from an edit of the fields under s.control.
@@ -258,9 +303,9 @@ func (s *modelSystem) change(edit func()) {
 	for _, c := range s.served.Channels {
 		s.ensure(c)
 	}
-	for _, p := range s.processes {
+	for i, p := range s.processes {
 		if p != nil {
-			_, err := p.Apply(s.table())
+			_, err := p.Apply(s.tableOf(s.versions[:s.read[i]]))
 			s.must(err)
 		}
 	}

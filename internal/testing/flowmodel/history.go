@@ -120,11 +120,10 @@ func (h *History) Run(s System) error {
 			h.send(func() { h.post(o, delay+again/3*again) })
 		}
 	}
-	for range h.random.IntN(5) {
-		switch h.Sleep(h.random.IntN(12)); h.random.IntN(6) {
-		case 0, 1:
-			h.tree.edit(h.random)
-			s.Apply(h.tree.yaml(h.Server))
+	for range h.random.IntN(7) {
+		switch h.Sleep(h.random.IntN(12)); h.random.IntN(8) {
+		case 0, 1, 3, 4:
+			s.Apply(h.Edit(h.random))
 		case 2:
 			h.cancel(orders[0])
 		default:
@@ -132,10 +131,6 @@ func (h *History) Run(s System) error {
 		}
 	}
 	settled := h.settle()
-	if slices.ContainsFunc(s.Runs(), h.tree.explains) { // as the manual says; about one history in 10,000
-		h.busy.Wait()
-		return nil
-	}
 	// A list of runs is no snapshot: on a slow machine an event that is under way may be missed twice.
 	for end := time.Now().Add(h.Patience); !h.Simulated && settled == nil && h.lacksEffects(orders) && time.Now().Before(end); {
 		h.Sleep(h.longestPause())
@@ -331,6 +326,9 @@ func (h *History) compare(orders []*order) error {
 	all := maps.Clone(want)
 	maps.Copy(all, h.effects)
 	for e := range all {
+		if h.tree.extras[e.step] != nil && h.effects[e] == 1 {
+			continue // whether it comes before a step that ends the flow, or is there at all, depends on the version
+		}
 		if got, o := h.effects[e], h.orders[e.order]; got > want[e] || got < want[e] && !o.cancelled {
 			h.fault("%v has happened %d times, want %d", e, got, want[e])
 		}

@@ -73,6 +73,11 @@ func (m *meaning) run(n *node, data string) (r result) {
 		for i := 0; i < len(n.parts) && r.outcome == arrived; i++ {
 			r = m.run(n.parts[i], r.data)
 		}
+		for _, p := range n.line {
+			if p.extra != nil && p.extra.lasting && r.outcome == arrived {
+				m.acts(p.extra.name, "")
+			}
+		}
 	case joined:
 		r = join(m.branches(n, data))
 	case fanOut:

@@ -11,7 +11,7 @@ import (
 // The first segment of a step's path is its role.
 const (
 	roleStep   = "step"
-	roleExtra  = "extra" // an edit has added it; it passes the data on
+	roleExtra  = "extra" // see edits.go
 	roleFilter = "filter"
 	roleSink   = "sink"
 )
@@ -38,10 +38,14 @@ func (h *History) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	role, name, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	e := effect{order: r.Header.Get("Ce-Order"), step: name, data: textOf(body)}
-	if role == roleFilter {
+	switch role {
+	case roleFilter:
 		e.step += "-filter"
+	case roleExtra:
+		e.data = "" // it depends on where the step stands
 	}
-	h.Sleep(int(dice(e.step, e.order) % 3))
+	h.checkNotCancelled(r.Header.Get("Idempotency-Key"), e)
+	h.Sleep(h.ticksOf(e))
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	c := h.callOf(r.Header.Get("Idempotency-Key"), e)
@@ -51,7 +55,9 @@ func (h *History) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case role == roleSink:
 		h.act(c)
 		w.WriteHeader(http.StatusAccepted)
-	case role == roleExtra, wanted(name, e.order):
+	case role == roleExtra:
+		h.serveExtra(w, h.tree.extras[name], c, textOf(body), r.Header.Get("Ce-Answerlink"))
+	case wanted(name, e.order):
 		_, _ = w.Write(h.newEvent(w.Header(), "passed", e.order, e.data))
 	}
 }
@@ -68,10 +74,16 @@ func (h *History) callOf(key string, e effect) *call {
 	if c.attempts > maxAttempts {
 		panic(fmt.Sprintf("history %d: %v comes without end\n%s", h.Seed, e, h.tree.yaml(h.Server)))
 	}
-	if o := h.orders[e.order]; o != nil && o.stopped && !c.acted {
+	return c
+}
+
+// checkNotCancelled is called when a call begins: one that is under way at a cancellation ends by itself.
+func (h *History) checkNotCancelled(key string, e effect) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if o, c := h.orders[e.order], h.calls[key]; o != nil && o.stopped && (c == nil || !c.acted) {
 		h.fault("%v after the order was cancelled", e)
 	}
-	return c
 }
 
 func (h *History) act(c *call) {

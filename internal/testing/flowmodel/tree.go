@@ -3,7 +3,6 @@ package flowmodel
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 
 	flows "github.com/sidestep-dev/sidestep/sequence"
@@ -25,14 +24,11 @@ type node struct {
 	namespace, name string
 	parts           []*node
 	shortCircuit    string
-	late            bool // the step answers by its link
-	inJoin          bool // a failure of the step is a part of a join, and so cannot be redriven
-	filtered        bool // the branch has a filter
-	reply           bool // the flow has a reply of its own; for a Broker, a Trigger that joins all types
-
-	// Edits give a Sequence steps that change nothing: one in front, and one before each of these parts.
-	front, frontRemoved bool
-	before              map[int]bool
+	late            bool    // the step answers by its link
+	inJoin          bool    // a failure of the step is a part of a join, and so cannot be redriven
+	filtered        bool    // the branch has a filter
+	reply           bool    // the flow has a reply of its own; for a Broker, a Trigger that joins all types
+	line            []place // the steps that a Sequence has now
 }
 
 // tree is the flows of one history.
@@ -40,26 +36,24 @@ type tree struct {
 	root        *node
 	nodes       map[string]*node
 	sequences   []*node
+	extras      map[string]*extra
 	deduplicate bool
 }
 
 func newTree(r *rand.Rand, prefix string) *tree {
-	t := &tree{nodes: make(map[string]*node), deduplicate: r.IntN(2) == 0}
+	t := &tree{nodes: make(map[string]*node), extras: make(map[string]*extra), deduplicate: r.IntN(2) == 0}
 	t.root = t.grow(r, prefix, []kind{sequence, sequence, sequence, joined, joined, fanOut, broker}[r.IntN(7)], prefix+"-a", 0, false)
 	return t
 }
 
 func (t *tree) grow(r *rand.Rand, prefix string, k kind, namespace string, depth int, inJoin bool) *node {
-	n := &node{kind: k, namespace: namespace, name: fmt.Sprint(prefix, "n", len(t.nodes)), inJoin: inJoin, before: make(map[int]bool)}
+	n := &node{kind: k, namespace: namespace, name: fmt.Sprint(prefix, "n", len(t.nodes)), inJoin: inJoin}
 	t.nodes[n.name] = n
 	if k == step {
 		n.late = r.IntN(4) == 0
 		return n
 	}
 	n.shortCircuit, n.reply = []string{"Always", "Always", "Never"}[r.IntN(3)], depth == 0 && k != broker || r.IntN(3) == 0
-	if k == sequence {
-		n.front, t.sequences = r.IntN(3) == 0, append(t.sequences, n)
-	}
 	for i := range 2 + r.IntN(2) {
 		part, in := step, namespace
 		if k != broker && (k != joined || i > 0) && r.IntN(depth+3) < 1 && depth < 3 { // a join begins with a step
@@ -71,26 +65,10 @@ func (t *tree) grow(r *rand.Rand, prefix string, k kind, namespace string, depth
 		p.filtered = (k == joined || k == fanOut) && r.IntN(4) == 0
 		n.parts = append(n.parts, p)
 	}
+	if k == sequence {
+		n.line, t.sequences = t.drawLine(r, n), append(t.sequences, n)
+	}
 	return n
-}
-
-// edit puts a step into a Sequence, or takes the step in front away again.
-func (t *tree) edit(r *rand.Rand) {
-	if len(t.sequences) == 0 {
-		return
-	}
-	if n := t.sequences[r.IntN(len(t.sequences))]; r.IntN(3) > 0 {
-		n.front, n.frontRemoved = !n.front, n.frontRemoved || n.front
-	} else {
-		n.before[1+r.IntN(len(n.parts)-1)] = true
-	}
-}
-
-// explains reports whether s is the dead letter of an event that had tried a step in front when an edit removed that.
-func (t *tree) explains(s Stay) bool {
-	return s.DeadLetter && strings.Contains(s.Reason, "step removed") && slices.ContainsFunc(t.sequences, func(n *node) bool {
-		return n.frontRemoved && s.Step == n.namespace+"/"+(&flows.Sequence{Name: n.name}).ChannelName(0)
-	})
 }
 
 // entrance returns the path at which events enter the root.
@@ -132,16 +110,36 @@ const patient = "delivery: {retry: 1000, backoffPolicy: linear, backoffDelay: PT
 
 // destination writes the objects of a part, and returns how its flow names it.
 func (w *writer) destination(n *node) string {
-	switch {
-	case n.kind != step:
-		w.object(n)
-		return fmt.Sprintf("ref: {apiVersion: flows.knative.dev/v1, kind: %s, namespace: %s, name: %s}",
-			map[kind]string{sequence: "Sequence", joined: "Parallel"}[n.kind], n.namespace, n.name)
-	case n.late:
-		w.document("v1", "Service", n.namespace, n.name, fmt.Sprintf(`sidestep.dev/answers-within: %s, sidestep.dev/address: "%s"`, answersWithin, w.server), "")
-		return fmt.Sprintf("ref: {apiVersion: v1, kind: Service, name: %s}, uri: /%s/%s", n.name, roleStep, n.name)
+	if n.kind == step {
+		return w.step(n.namespace, roleStep, n.name, n.late, 0)
 	}
-	return w.uri(roleStep, n.name)
+	w.object(n)
+	return fmt.Sprintf("ref: {apiVersion: flows.knative.dev/v1, kind: %s, namespace: %s, name: %s}",
+		map[kind]string{sequence: "Sequence", joined: "Parallel"}[n.kind], n.namespace, n.name)
+}
+
+// step is destination for a step, at one of its addresses.
+func (w *writer) step(namespace, role, name string, answersLate bool, address int) string {
+	path := name
+	if address > 0 {
+		path += fmt.Sprint("?address=", address)
+	}
+	if !answersLate {
+		return w.uri(role, path)
+	}
+	w.document("v1", "Service", namespace, name, fmt.Sprintf(`sidestep.dev/answers-within: %s, sidestep.dev/address: "%s"`, answersWithin, w.server), "")
+	return fmt.Sprintf(`ref: {apiVersion: v1, kind: Service, name: %s}, uri: "/%s/%s"`, name, role, path)
+}
+
+// place is destination for a step of the Sequence n.
+func (w *writer) place(n *node, p place) string {
+	switch {
+	case p.extra != nil:
+		return w.step(n.namespace, roleExtra, p.extra.name, p.extra.manner == late, p.address)
+	case p.part.kind == step:
+		return w.step(n.namespace, roleStep, p.part.name, p.part.late, p.address)
+	}
+	return w.destination(p.part)
 }
 
 func (w *writer) object(n *node) {
@@ -150,20 +148,16 @@ func (w *writer) object(n *node) {
 		return
 	}
 	var parts []string
-	if n.front {
-		parts = append(parts, "{"+w.uri(roleExtra, n.name+"-front")+", "+patient+"}")
+	for _, p := range n.line {
+		parts = append(parts, "{"+w.place(n, p)+", "+patient+"}")
 	}
-	for i, p := range n.parts {
-		if n.before[i] {
-			parts = append(parts, "{"+w.uri(roleExtra, p.name+"-before")+", "+patient+"}")
-		}
-		switch to := w.destination(p); {
+	for _, p := range n.parts {
+		switch {
 		case n.kind == sequence:
-			parts = append(parts, "{"+to+", "+patient+"}")
 		case p.filtered:
-			parts = append(parts, "{filter: {"+w.uri(roleFilter, p.name)+"}, subscriber: {"+to+"}, "+patient+"}")
+			parts = append(parts, "{filter: {"+w.uri(roleFilter, p.name)+"}, subscriber: {"+w.destination(p)+"}, "+patient+"}")
 		default:
-			parts = append(parts, "{subscriber: {"+to+"}, "+patient+"}")
+			parts = append(parts, "{subscriber: {"+w.destination(p)+"}, "+patient+"}")
 		}
 	}
 	kind, list, channel := "Parallel", "branches", "awaitFlows: true, carry: [order], shortCircuit: "+n.shortCircuit

@@ -95,6 +95,7 @@ func runCluster(ctx context.Context, args []string, _, stderr io.Writer) error {
 	}
 	c.Logger = logger
 	c.Dispatcher, c.ClusterDomain = network.GetServiceHostname(service, c.Namespace), network.GetClusterDomainName()
+	leaveHeadroom()
 	return serve.Run(ctx, c)
 }
 

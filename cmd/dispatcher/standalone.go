@@ -28,6 +28,7 @@ func runStandalone(ctx context.Context, args []string, stdout, stderr io.Writer)
 		return err
 	}
 	c.Stdout = stdout
+	leaveHeadroom()
 	err = inUse(standalone.Run(ctx, c), &c)
 	var p manifest.Problems
 	if errors.As(err, &p) {

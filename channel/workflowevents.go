@@ -117,7 +117,7 @@ func (t *task) partsOfEvent(s *flow.Step, heard *pendingPart) (parts []join.Part
 		var name string
 		c.compute(func() {
 			if f, err = t.r.d.workflows.filter(l.Filter); err == nil {
-				name = f.Name(message, time.Now)
+				name = f.Name(message, time.Now, t.r.d.workflows.gate)
 			}
 		})
 		if err != nil {

@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"sync"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -21,6 +23,8 @@ import (
 type workflows struct {
 	turns     *turns.Queue
 	shares    *growth.Shares
+	gate      workflow.Gate
+	compiling singleflight.Group
 	breadth   breadth.Counter
 	deaths    *deaths.Watch // nil without Claims
 	programs  cache[string, workflow.Program]
@@ -40,6 +44,7 @@ type documentName struct {
 func (ws *workflows) start(c *Config) {
 	ws.turns, ws.shares = turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing)), growth.NewShares(c.Budget)
 	ws.programs.most, ws.documents.most, ws.filters.most, ws.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
+	ws.gate = make(workflow.Gate, max(c.Budget.Total()/budgetOfAPlace, 1))
 	if c.Claims != nil {
 		ws.deaths = deaths.New(c.Claims.Room(), ws.turns, c.Logger)
 	}
@@ -52,12 +57,18 @@ func (ws *workflows) stop() {
 	}
 }
 
-func (ws *workflows) program(definition string) (p *workflow.Program, err error) {
-	if p = ws.programs.get(definition); p == nil {
-		if p, err = workflow.Compile(definition); err == nil {
+func (ws *workflows) program(definition string) (*workflow.Program, error) {
+	if p := ws.programs.get(definition); p != nil {
+		return p, nil
+	}
+	compiled, err, _ := ws.compiling.Do(definition, func() (any, error) {
+		p, err := workflow.Compile(definition)
+		if err == nil {
 			ws.programs.put(definition, p, len(definition)+p.Memory())
 		}
-	}
+		return p, err
+	})
+	p, _ := compiled.(*workflow.Program)
 	return p, err
 }
 

@@ -13,6 +13,9 @@ import (
 // mostComputing bounds the memory that expressions use while they run, which the budget does not count.
 const mostComputing = 8
 
+// budgetOfAPlace is how much of the budget gives the workflow.Gate one more place.
+const budgetOfAPlace = 256 << 20
+
 // stalledAfter is how long computing may stand still. A run computes for a second at a time, unless a library does not return.
 const stalledAfter = time.Minute
 
@@ -41,7 +44,7 @@ func ownerOf(s *flow.Step) turns.Owner {
 	return turns.Owner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}
 }
 
-// compute runs f, which must not wait for anything, when it is the run's turn.
+// compute runs f, which must wait for nothing but the workflow.Gate, when it is the run's turn.
 func (c *computer) compute(f func()) {
 	if c.suspect != nil {
 		c.suspect.Compute(f)
@@ -64,6 +67,7 @@ func (w *stint) grow(text []byte, f func()) (done bool) {
 				return
 			}
 			if f(); w.run != nil {
+				w.run.Gate = w.r.d.workflows.gate
 				w.memory.fit(w.run.Memory())
 			} else {
 				w.memory.fit(0)

@@ -62,7 +62,7 @@ func TestAnEventWithUnreadableLettersStillFindsItsRun(t *testing.T) {
 	t.Parallel()
 	f := mustParse(t, header+"do: [a: {listen: {to: {one: {with: {type: t}, correlate: {id: {from: .data.id, expect: '7'}}}}}}]").Filters[0]
 	event := Message{ContentType: "application/json", Data: []byte("{\"id\":7,\"name\":\"\xff\"}"), Attributes: map[string]string{"type": "t"}}
-	if got := f.Name(event, time.Now); got != waitName(f, []any{7}) {
+	if got := f.Name(event, time.Now, nil); got != waitName(f, []any{7}) {
 		t.Errorf("got the name %q", got)
 	}
 }

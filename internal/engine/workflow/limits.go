@@ -44,6 +44,17 @@ const (
 	stepBytes = 64
 )
 
+// Gate bounds how many runs at once use much memory that nobody has counted: an Advance learns only on its way that it needs
+// hundreds of megabytes. It is a semaphore, and nil lets all pass. Who holds it waits for nothing.
+type Gate chan struct{}
+
+const (
+	// lightBytes may be used without passing the Gate.
+	lightBytes = 32 << 20
+	// writingCopies of a value's memory may be needed to make JSON of it.
+	writingCopies = 3
+)
+
 // meter counts the work of one Advance. It is also the context of jq, which asks Done before each instruction.
 type meter struct {
 	context.Context
@@ -56,6 +67,9 @@ type meter struct {
 	read      time.Time
 	took      time.Duration
 	exceeded  *Error
+	kept      int // bytes of the results of expressions
+	gate      Gate
+	passed    bool
 	machine   gojq.Iter // that runs the expression
 	made      int       // bytes that expressions may have allocated since a result was kept
 }
@@ -64,6 +78,9 @@ type meter struct {
 func (m *meter) spend(steps, bytes int) error {
 	m.steps, m.bytes = m.steps+steps, m.bytes+bytes
 	if m.steps-m.readAt >= clockSteps {
+		if m.stepLimit > 0 && m.bytes <= expressionBytes && m.steps <= m.stepLimit {
+			m.needs(m.made + m.allocated())
+		}
 		now := m.clock()
 		m.took += min(now.Sub(m.read), longestInterval)
 		m.read, m.readAt = now, m.steps
@@ -87,10 +104,28 @@ func (m *meter) spend(steps, bytes int) error {
 	return m.exceeded
 }
 
+// allocated returns about how many bytes the running expression has taken.
+func (m *meter) allocated() int { return m.bytes + stepBytes*(m.steps-(m.stepLimit-expressionSteps)) }
+
+// needs passes the gate if so many bytes, beside the results so far, are much.
+func (m *meter) needs(bytes int) {
+	if m.kept+bytes > lightBytes && m.gate != nil && !m.passed {
+		m.gate <- struct{}{}
+		m.passed = true
+	}
+}
+
+func (m *meter) leaveGate() {
+	if m.passed {
+		<-m.gate
+		m.passed = false
+	}
+}
+
 func (m *meter) beginExpression() { m.stepLimit, m.bytes = m.steps+expressionSteps, 0 }
 
 func (m *meter) endExpression() {
-	m.made += m.bytes + stepBytes*(m.steps-(m.stepLimit-expressionSteps))
+	m.made += m.allocated()
 	m.stepLimit, m.bytes, m.machine = 0, 0, nil
 }
 

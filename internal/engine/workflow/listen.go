@@ -88,7 +88,7 @@ func (f *Filter) Correlates() bool { return len(f.from) > 0 }
 
 // Name returns the name of the Waits that an event is for, or "" if the filter does not want it. An expression that fails
 // on an event does not want it.
-func (f *Filter) Name(event Message, clock func() time.Time) string {
+func (f *Filter) Name(event Message, clock func() time.Time, gate Gate) string {
 	for name, text := range f.Attributes {
 		if event.Attributes[name] != text {
 			return ""
@@ -99,7 +99,8 @@ func (f *Filter) Name(event Message, clock func() time.Time) string {
 	}
 	envelope, _ := event.envelope("the event") // without its data, if that cannot be read
 	now := clock()
-	at := activation{Run: &Run{now: now, meter: meter{Context: context.Background(), clock: clock, read: now}}}
+	at := activation{Run: &Run{now: now, meter: meter{Context: context.Background(), clock: clock, read: now, gate: gate}}}
+	defer at.meter.leaveGate()
 	for name, condition := range f.conditions {
 		if holds, err := at.holds(condition, &value{data: object(envelope)[name]}, true); err != nil || !holds {
 			return ""
@@ -209,6 +210,7 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		if l == nil {
 			return nil, at.await(waits...)
 		}
+		at.meter.needs(MemoryOf(l.Data))
 		event, err := l.read(t.read, "the event")
 		if err != nil {
 			return nil, err
@@ -217,7 +219,7 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		if err != nil {
 			return nil, err
 		}
-		at.entered += taken.memory
+		at.entered, at.meter.kept = at.entered+taken.memory, at.meter.kept+taken.memory
 		slot := 0
 		if t.all {
 			slot = slices.Index(names, any(l.For))

@@ -114,7 +114,7 @@ func (r *Run) detach(v *value) {
 	if made > 2*v.memory+slack {
 		v.data, made = clone(v.data), v.memory
 	}
-	r.entered, r.meter.made = r.entered+made, 0
+	r.entered, r.meter.kept, r.meter.made = r.entered+made, r.meter.kept+made, 0
 }
 
 // tidy copies the values of a run that waits, if much more than they take has entered it.
@@ -124,6 +124,7 @@ func (r *Run) tidy() {
 		return
 	}
 	if memory := r.valueMemory(); r.entered > 2*memory+slack {
+		r.meter.needs(memory)
 		r.eachValue(func(v *value) { v.data = clone(v.data) })
 		r.entered = memory
 	}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -96,6 +97,29 @@ func TestASmallValueKeepsNoLargeOneInMemory(t *testing.T) {
 		if takes > noise || r.Memory() > noise {
 			t.Errorf("%s: the run takes %d KiB and tells %d, want next to nothing", round, takes>>10, r.Memory()>>10)
 		}
+	}
+}
+
+func TestOnlyARunThatNeedsMuchMemoryWaitsAtTheGate(t *testing.T) {
+	long := "1" + strings.Repeat("7", 100)
+	for expression, waits := range map[string]bool{
+		`[range(1000) | {a: .}]`: false, `[range(60000) | {a: {b: {c: .}}}] | 1`: true, `"x" * 3e7 | 1`: true,
+		`reduce range(17) as $i ([` + long + `]; . + .)`: true,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, _ := setting(t, expression).Start("run", Message{})
+			r.Gate = make(Gate, 1)
+			r.Gate <- struct{}{}
+			ended := make(chan Step, 1)
+			go func() { ended <- advance(r) }()
+			if synctest.Wait(); (len(ended) == 0) != waits {
+				t.Errorf("%.50s: want it to wait: %t", expression, waits)
+			}
+			<-r.Gate
+			if synctest.Wait(); (<-ended).Fault != nil || len(r.Gate) > 0 {
+				t.Errorf("%.50s: it has failed, or not left the gate", expression)
+			}
+		})
 	}
 }
 

@@ -15,6 +15,8 @@ type Run struct {
 	Draining bool
 	// Began, unless nil, is called with the path of each task that begins.
 	Began func(task string)
+	// Gate is passed when Advance or Save turns out to need much memory.
+	Gate Gate
 
 	program *Program
 	state   state
@@ -71,7 +73,8 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 func (r *Run) Advance(clock func() time.Time) Step {
 	began := clock()
 	r.now = began.Truncate(time.Millisecond)
-	r.meter = meter{Context: context.Background(), clock: clock, read: began}
+	r.meter = meter{Context: context.Background(), clock: clock, read: began, gate: r.Gate}
+	defer r.meter.leaveGate()
 	r.dropLetters()
 	var output *value
 	err := errWaiting
@@ -89,6 +92,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	}
 	var fault *Error
 	if !errors.As(err, &fault) {
+		r.meter.needs(writingCopies * output.memory)
 		text, err := encodeWhole(output.data, "the output")
 		if !errors.As(err, &fault) {
 			return Step{Output: text}
@@ -307,6 +311,7 @@ func (r *Run) keep(data any, what string) (*value, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.meter.needs(writingCopies * v.memory) // it may be copied, or sent
 	if r.made += v.size; r.made > MaxData {
 		err = r.checkSize()
 	}

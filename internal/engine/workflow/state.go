@@ -151,6 +151,9 @@ func (v *value) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, &
 // Save returns the run as JSON, with its definition: a run ends by the definition with which it began.
 func (r *Run) Save() []byte {
 	s := saved{Format: plainFormat, state: r.state, Definition: json.RawMessage(r.program.Text), Kinds: map[int]string{}}
+	saving := meter{gate: r.Gate}
+	defer saving.leaveGate()
+	saving.needs(writingCopies * r.valueMemory())
 	var values []any
 	r.eachValue(func(v *value) {
 		v.number, values = len(values), append(values, v.data)

@@ -174,6 +174,7 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 		at.wakeAt(p.Until)
 		return nil, at.await(Wait{Name: p.Name, Until: p.Until.time()})
 	}
+	at.meter.needs(MemoryOf(l.Data))
 	var data any
 	switch call, isEvent := task.(eventTask); {
 	case l.Failure != nil:

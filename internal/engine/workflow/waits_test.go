@@ -54,7 +54,7 @@ func (m *mail) event(sent time.Duration, id, eventType, data string) *mail {
 		if err != nil {
 			m.t.Fatal(err)
 		}
-		if name := again.Name(message, time.Now); name != "" {
+		if name := again.Name(message, time.Now, nil); name != "" {
 			m.run.Post(Letter{For: name, At: epoch.Add(sent), Event: id, Message: message})
 		}
 	}

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
+
+// deathTrial has dispatchers with one run, which calls, computes for a while, and calls again. The test lets each call end.
+type deathTrial struct {
+	t       *testing.T
+	all     []*installation
+	store   string
+	arrived chan heldCall
+}
+
+type heldCall struct {
+	path string
+	end  chan struct{}
+}
+
+func startDeathTrial(t *testing.T, broker outside, dispatchers int) *deathTrial {
+	r := &deathTrial{t: t, store: t.TempDir(), arrived: make(chan heldCall, 16)}
+	s := startPlainServer(t, func(_ http.ResponseWriter, req *http.Request, _ int) bool {
+		call := heldCall{req.URL.Path, make(chan struct{})}
+		r.arrived <- call
+		select {
+		case <-call.end:
+		case <-req.Context().Done():
+		}
+		return false
+	})
+	const computes = "for: {in: '[range(5)]'}, do: [add: {set: 'reduce range(4000) as $i (.; . + 1)'}]"
+	files := workflowYAML("sum", "", "do: [a: {"+s.post("before", ".")+"}, b: {"+computes+"}, c: {"+s.post("after", ".")+"}]") +
+		configYAML(broker.config+"  claim-check: 'store: file://"+r.store+"'\n  dispatch: 'checkpointAfter: 1h'\n")
+	key := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(key, []byte(base64.RawURLEncoding.EncodeToString(bytes.Repeat([]byte("k"), 32))), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for range dispatchers {
+		i := install(t, files, "")
+		i.args = []string{"--key", key}
+		i.start(t)
+		r.all = append(r.all, i)
+	}
+	return r
+}
+
+// call waits for the run's next call, and returns the dispatcher that makes it.
+func (r *deathTrial) call(path string) (heldCall, *installation) {
+	r.t.Helper()
+	var call heldCall
+	await.For(r.t, "the call of "+path, func() bool {
+		if len(r.arrived) > 0 {
+			call = <-r.arrived // the last call of a killed process may come late
+		}
+		return call.path == path
+	})
+	at := slices.IndexFunc(r.all, func(i *installation) bool { return i.metric(r.t, "sidestep_records_in_flight") != "0" })
+	if at < 0 {
+		r.t.Fatal("no dispatcher has the run")
+	}
+	return call, r.all[at]
+}
+
+// noted reports whether a note says that a death would be the nth, and that the run has got to its fourth computing: the long one.
+func (r *deathTrial) noted(nth int) bool {
+	names, _ := filepath.Glob(filepath.Join(r.store, "global-note", "computing-*"))
+	return slices.ContainsFunc(names, func(name string) bool {
+		text, _ := os.ReadFile(name)
+		return !strings.HasSuffix(name, ".tmp") && bytes.Contains(text, fmt.Append(nil, nth, 4))
+	})
+}
+
+// killWhileItComputes reports whether the kill has come in time. If not, the run has got past its deaths.
+func (r *deathTrial) killWhileItComputes(nth int) bool {
+	call, i := r.call("/before")
+	close(call.end)
+	for began := time.Now(); !r.noted(nth) && len(r.arrived) == 0 && time.Since(began) < patience; {
+		time.Sleep(time.Millisecond)
+	}
+	i.kill()
+	hit := r.noted(nth)
+	i.start(r.t)
+	return hit
+}
+
+func TestOnlyKillsWhileARunComputesMakeADeadLetter(t *testing.T) {
+	t.Parallel()
+	embedded := func(testing.TB) outside { return outside{} }
+	for name, start := range map[string]func(testing.TB) outside{"embedded": embedded, "nats": startNATS, "kafka": startKafka} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dispatchers, killsInCalls := 1, 5
+			if name != "embedded" {
+				if dispatchers, killsInCalls = 2, scaled(1, 5); testing.Short() {
+					t.Skip("takes long: a broker needs seconds to notice a death")
+				}
+			}
+			r := startDeathTrial(t, start(t), dispatchers)
+			first := r.all[0]
+			first.startRun(t, "sum", "a", "7")
+			for range killsInCalls {
+				_, i := r.call("/before")
+				i.kill()
+				i.start(t)
+			}
+			for deaths, misses := 0, 0; deaths < 3; {
+				if deaths++; !r.killWhileItComputes(deaths) {
+					if deaths, misses = 0, misses+1; misses > 10 {
+						t.Fatal("the run computes without a note")
+					}
+				}
+			}
+			api := adminapi.Client{URL: "http://" + first.admin}
+			var dead []adminapi.DeadLetter
+			await.For(t, "the dead letter", func() bool {
+				dead, _ = api.DeadLetters(t.Context(), adminapi.Choice{All: true}, false)
+				return len(dead) > 0 || len(r.arrived) > 0
+			})
+			if len(dead) != 1 || dead[0].Cause != "ends-process" || !strings.Contains(dead[0].Why, "has died 3 times") {
+				t.Fatalf("got the dead letters %+v", dead)
+			}
+			if got := first.outputOf("a"); !strings.HasPrefix(got, "502") {
+				t.Errorf("the caller has got %s", got)
+			}
+			if _, err := api.Redrive(t.Context(), adminapi.Choice{All: true}, adminapi.Unlimited, nil); err != nil {
+				t.Fatal(err)
+			}
+			for _, path := range []string{"/before", "/after"} {
+				call, _ := r.call(path)
+				close(call.end)
+			}
+			await.For(t, "the output after the redrive", func() bool { return first.outputOf("a") == "20007" })
+		})
+	}
+}

@@ -29,8 +29,11 @@ import (
 // So a position takes a new generation of its subscription only when all agree. As long as some position has
 // an older one, dispatchers deliver nothing of the flow: see watch.EditMost.
 
-// editPoll is how often it is checked whether all Subscriptions of a Sequence agree with it.
-const editPoll = 250 * time.Millisecond
+// How often it is checked whether all Subscriptions of a Sequence agree with it: at first, and after watch.EditMost.
+const (
+	editPoll     = 250 * time.Millisecond
+	lateEditPoll = 5 * time.Second
+)
 
 var sequenceKind = schema.GroupVersionKind{Group: "flows.knative.dev", Version: "v1", Kind: "Sequence"}
 
@@ -52,6 +55,12 @@ func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 			continue
 		}
 		if !w.mayWait(key) {
+			if err != nil || !watch.ChangesStep(&was[i].Subscriber, &next[i].Subscriber) {
+				continue
+			}
+			w.event(warning, "EditUnfinished", "The Sequence delivers nothing until Knative has applied all of its edit: %s does not agree with it yet", why)
+			next[i] = was[i]
+			w.soon(lateEditPoll)
 			continue
 		}
 		log.FromContext(ctx).V(1).Info("a Sequence is being changed", "flow", part.Flow, "waiting for", why)

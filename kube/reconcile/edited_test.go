@@ -4,7 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/client-go/tools/events"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
+	"knative.dev/pkg/apis"
 
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
@@ -22,16 +24,21 @@ func TestEachEditOfASequenceHasItsOwnMinute(t *testing.T) {
 		metadata: {name: s-kn-sequence-0, namespace: "n", uid: a, generation: 2}, spec: {subscriber: {uri: "http://x"}}}`)
 	halfWay, agreed := apiServer(t, c.DeepCopy(), sequence.DeepCopy()), apiServer(t, c.DeepCopy(), sequence, subscription)
 	now := time.Now()
-	r := &Reconciler{Now: func() time.Time { return now }}
+	r := &Reconciler{Now: func() time.Time { return now }, Events: events.NewFakeRecorder(10)}
 	for i, step := range []struct {
-		after        time.Duration
-		agrees, held bool
+		after                 time.Duration
+		newStep, agrees, held bool
 	}{
-		{0, false, true},
-		{time.Second, true, false},
-		{watch.EditMost, false, true}, // the next edit
-		{watch.EditMost, false, false},
+		{0, false, false, true},
+		{time.Second, false, true, false},
+		{watch.EditMost, false, false, true}, // the next edit
+		{watch.EditMost, false, false, false},
+		{time.Second, true, false, true}, // by half of such an edit events would miss a step
+		{time.Second, true, true, false},
 	} {
+		if step.newStep {
+			is.SubscriberURI = apis.HTTP("other")
+		}
 		now = now.Add(step.after)
 		if r.Client, r.Direct = halfWay, halfWay; step.agrees {
 			r.Client, r.Direct = agreed, agreed

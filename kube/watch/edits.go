@@ -3,12 +3,15 @@ package watch
 import (
 	"time"
 
+	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
+
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // EditMost is how long nothing of a Sequence is delivered while Knative changes its Subscriptions. The
-// controller says when all agree: then each position has the generation that its subscription has.
+// controller says when all agree: then each position has the generation that its subscription has. An edit that
+// changes the steps has no such limit: by half of it, events would miss a step.
 const EditMost = time.Minute
 
 // edited returns the Sequences that are being edited, by namespace and the beginning of their channels' names.
@@ -17,6 +20,7 @@ func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 	if b.MayWait == nil {
 		return edited
 	}
+	changesSteps := make(map[string]bool)
 	replies := make(map[[2]string]bool) // by flow and address
 	for _, c := range channels {
 		for i := range c.Status.Positions {
@@ -32,21 +36,27 @@ func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 			flow := Key(c.Namespace, part.Flow)
 			if now.Generation != p.Subscriber.Generation {
 				edited[flow] = true
+				changesSteps[flow] = changesSteps[flow] || ChangesStep(&p.Subscriber, now)
 			}
 			// A new last step may be there before any other has changed. Then two steps answer to the
 			// Sequence's reply, and [a, b] on its way to [a, x, b] would be taken for [a, b, b].
 			if reply := [2]string{flow, now.ReplyURI.String()}; c.DeletionTimestamp.IsZero() {
 				if replies[reply] {
-					edited[flow] = true
+					edited[flow], changesSteps[flow] = true, true
 				}
 				replies[reply] = true
 			}
 		}
 	}
 	for flow := range edited {
-		edited[flow] = b.MayWait(flow)
+		edited[flow] = b.MayWait(flow) || changesSteps[flow]
 	}
 	return edited
+}
+
+// ChangesStep reports whether a new generation of a subscription calls another address.
+func ChangesStep(was, now *eventingduckv1.SubscriberSpec) bool {
+	return was.SubscriberURI.String() != now.SubscriberURI.String()
 }
 
 // edit is an edit of a Sequence, as far as this dispatcher has seen it.
@@ -62,12 +72,13 @@ func (w *Watcher) mayWait(flow string) bool {
 		e = &edit{since: time.Now()}
 		w.edits[flow] = e
 		time.AfterFunc(EditMost, w.Mark)
-		w.Logger.Info("a Sequence is being changed: nothing of it is delivered until all of its Subscriptions agree", "flow", flow, "at most", EditMost)
+		w.Logger.Info("a Sequence is being changed: nothing of it is delivered until all of its Subscriptions agree", "flow", flow)
 	}
 	e.seen = true
 	if !e.late && time.Since(e.since) >= EditMost {
 		e.late = true
-		w.Logger.Warn("the Subscriptions of a Sequence do not agree with it yet: its events go on, and some may miss a step", "flow", flow)
+		w.Logger.Warn("the Subscriptions of a Sequence do not agree with it yet: if the edit changes its steps, its events go on waiting. "+
+			"See whether the Sequence is Ready, and the controller runs", "flow", flow)
 	}
 	return !e.late
 }

@@ -39,6 +39,10 @@ func TestASequenceIsPausedWhileItsSubscriptionsDisagree(t *testing.T) {
 	if got := paused(func(string) bool { return false }); got != nil {
 		t.Errorf("%v are paused for too long", got)
 	}
+	all[0].Spec.Subscribers[0].SubscriberURI = parsed(t, "http://other.example")
+	if got := paused(func(string) bool { return false }); len(got) != 2 {
+		t.Errorf("%v are paused while a new step is half applied, want all of the Sequence", got)
+	}
 	all[0].Status.Positions[0].Subscriber.Generation = 2 // the controller says that all agree
 	if got := paused(always); got != nil {
 		t.Errorf("%v are still paused", got)

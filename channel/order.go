@@ -338,7 +338,7 @@ func (t *task) enterKeyQueue() (e Ending, ended bool) {
 		return GivenBack, true // as the previous event of its key may have been given back
 	case !r.sideLog && (!r.order.able() || r.d.sides.IsShut()):
 		return 0, false
-	case r.sideLog && t.queue.isCancelled(t.in.head):
+	case r.sideLog && r.isCancelled(t.in.head):
 		return 0, false // it need not wait for its turn, as no step gets it
 	}
 	for pauses := 1; ; pauses++ {
@@ -374,13 +374,13 @@ type queueEntry struct {
 	requeued bool   // the record was appended to the same side log again
 }
 
-// isCancelled reports whether the run of an event in the queue is cancelled.
-func (q *queueEntry) isCancelled(e *event.Event) bool {
-	d := q.r.d
+// isCancelled reports whether the run of an event for the subscription of r is cancelled.
+func (r *runner) isCancelled(e *event.Event) bool {
+	d := r.d
 	if d.marks.now.Load() == nil {
 		return false
 	}
-	s := d.tables.Current().Step(q.r.uid)
+	s := d.tables.Current().Step(r.uid)
 	return s != nil && d.isCancelled(s, e)
 }
 
@@ -437,7 +437,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	q.number = l.Put(q.in.rec.Key, q.number, p.Tried.NotBefore)
 	err := q.storeInQueue(s, l, e, answer, p)
 	switch {
-	case err == nil && q.isCancelled(e): // just now: the reading for that may have missed it
+	case err == nil && q.r.isCancelled(e): // just now: the reading for that may have missed it
 		o.hurry()
 	case err == nil:
 		o.wake()

@@ -16,7 +16,7 @@ import (
 func TestNothingThatWaitsGoesOnWhileTheLogIsNotRead(t *testing.T) {
 	main := &runner{log: "ns/c", source: "ns/c", keyTasks: new(keyTasks)}
 	main.order = newOrder(main, sidelog.Queues(0))
-	side := &runner{log: "ns/c", source: main.order.log(), sideLog: true, keyTasks: new(keyTasks), order: main.order, session: context.Background()}
+	side := &runner{d: new(Dispatcher), log: "ns/c", source: main.order.log(), sideLog: true, keyTasks: new(keyTasks), order: main.order, session: context.Background()}
 	side.keyQueues = keyqueue.New(1, "a", true)
 	e := &task{r: side, in: input{rec: &backend.Delivery{Record: backend.Record{Key: "k"}}}, queue: queueEntry{number: 7}}
 	if ending, ended := e.enterKeyQueue(); !ended || ending != GivenBack {

@@ -93,7 +93,7 @@
 //   - an event that is posted twice: repeats.go; a scheduled run that several dispatchers start: schedule.go
 //   - the answer for a caller: caller.go; a flow as a step of another one: nested.go
 //   - a join: joining.go for its parts, joined.go for its result, joinleader.go for the process that has its journal,
-//     joinedits.go for parts that an edit moves;
+//     joinedits.go for parts that an edit moves, joinremoved.go for those of a removed join;
 //     a step that answers late: lateanswers.go, removedwaits.go; its link: answerlinks.go, inboxindex.go, firstanswer.go;
 //     callers and links of a removed flow's dropped events: dropnotice.go
 //   - a workflow: workflow.go for its run, workflowtasks.go for where it stands, workflowcalls.go for its effects, workflowhttp.go for plain HTTP;

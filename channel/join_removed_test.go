@@ -1,11 +1,14 @@
 package channel_test
 
 import (
+	"bytes"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
@@ -81,4 +84,57 @@ func TestTheRecordsOfABrokerReachTheirTriggersFromASideLog(t *testing.T) {
 			w.t.Errorf("two Triggers have made %d calls", n)
 		}
 	})
+}
+
+func TestEachAnswerReachesTheReplyOnceAfterTheJoinWasRemoved(t *testing.T) {
+	for name, edit := range map[string]func(*payloadWorld, []*channel.Channel){
+		"while it runs": func(w *payloadWorld, table []*channel.Channel) { w.apply(table...) },
+		"at a start":    (*payloadWorld).startAnew,
+		"at a start after the deadline": func(w *payloadWorld, table []*channel.Channel) {
+			w.stop()
+			time.Sleep(2 * time.Hour)
+			w.start(func(c *channel.Config) { c.Claims = w.claims })
+			w.apply(table...)
+		},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			w := newPayloadWorld(t)
+			defer w.stop()
+			large := randomBytes(1, 10*threshold)
+			w.world.step("http://b0", answerAs("b0"))
+			w.world.step("http://b1", answerAs("b1"))
+			w.world.step("http://b2", reply(func(*event.Event) *event.Event {
+				return &event.Event{SpecVersion: "1.0", ID: "b2:1", Source: "b2", Type: "b2", Payload: w.payload("ns/p-2", large)}
+			}))
+			w.world.step("http://b3", accept)
+			w.world.step("http://b4", answerAs("b4"))
+			var data [][]byte
+			w.step("http://reply", keeping(&data))
+			wantReplies := func(want ...string) {
+				t.Helper()
+				w.sleep(time.Minute)
+				var got []string
+				for _, c := range w.called("http://reply") {
+					got = append(got, c.event.ID)
+				}
+				if slices.Sort(got); !slices.Equal(got, want) {
+					t.Fatalf("the reply has got %q, want %q", got, want)
+				}
+			}
+			w.apply(pausing(joining(5, &join.Spec{Within: time.Hour}), "b4")...)
+			w.publish("p", ev("1"))
+			wantReplies()
+			edit(w, pausing(joining(5, nil), "b4"))
+			wantReplies("b0:1", "b1:1", "b2:1")
+			w.apply(joining(5, nil)...)
+			w.sleep(2 * time.Hour)
+			w.wantLetters()
+			wantReplies("b0:1", "b1:1", "b2:1", "b4:1")
+			if !slices.ContainsFunc(data, func(b []byte) bool { return bytes.Equal(b, large) }) {
+				t.Error("the large answer has lost its data")
+			}
+			w.wantRuns(channel.RunChoice{})
+			w.wantObjects(0, "in the end")
+		})
+	}
 }

@@ -282,19 +282,6 @@ func TestAnEventIsJoinedWithTheBranchesThatItHasEntered(t *testing.T) {
 	})
 }
 
-func TestPartsOfAJoinThatWasRemovedBecomeDeadLetters(t *testing.T) {
-	joinTest(t, func(w *world) {
-		w.apply(pausing(joining(2, &join.Spec{Within: time.Minute, Continue: true}), "b1")...)
-		w.publish("p", ev("1"))
-		time.Sleep(time.Second)
-		w.stop()
-		w.start()
-		w.apply(pausing(joining(2, nil), "b1")...)
-		w.wantJoined(2 * time.Minute)
-		w.wantLetters("the join waited 1m0s in vain for 1")
-	})
-}
-
 func TestAPodHandsTheAnswerOfABranchToItsJoin(t *testing.T) {
 	joinTest(t, func(w *world) {
 		w.stop()

@@ -94,6 +94,9 @@ func (t *task) makeJoined(s *flow.Step) outcome {
 	if err == nil && c.Reason == join.Late && len(whole.Names(join.Arrived)) == 0 {
 		return endAs(Completed) // no event is lost
 	}
+	if err == nil && isUnjoined(s) && c.Reason != join.Complete && c.Reason != join.Late {
+		return t.sendOneByOne(s, whole)
+	}
 	var e *event.Event
 	if err == nil {
 		e, err = t.out.joinedEvent(s, whole)

@@ -181,6 +181,7 @@ func (r *runner) leadJoin() (err error) {
 	all.Go(func() { end(r.contained(j.trim)) })
 	all.Go(func() { end(r.contained(j.followEdits)) })
 	all.Go(func() { end(r.contained(j.endCancelledWaits)) })
+	all.Go(func() { end(r.contained(j.endUnjoined)) })
 	end(r.contained(func() error { return j.receive(first) }))
 	all.Wait()
 	r.d.joins.ended.Store(r.uid, time.Now())

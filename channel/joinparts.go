@@ -38,7 +38,8 @@ func (in *input) readWhole(s *flow.Step, replies int64) (w *join.Whole, err erro
 	room := budget.Replies{Budget: in.r.d.Budget}
 	switch claims := in.r.d.Claims; {
 	// One at a time saves nothing with two parts, and a late answer needs the data of both, as a workflow does of all.
-	case claims == nil, parts <= 2, s.Workflow != nil, size <= int64(claims.Threshold()):
+	// So do parts that go on one by one.
+	case claims == nil, parts <= 2, s.Workflow != nil, isUnjoined(s), size <= int64(claims.Threshold()):
 		if err := in.chargeParts(need); err != nil {
 			return nil, err
 		}

@@ -59,7 +59,6 @@ func TestAWaitThatRunsOutAfterAnEditIsADeadLetterOfItsStep(t *testing.T) {
 
 func TestAJoinThatRunsOutAfterItsHostWasEditedIsADeadLetter(t *testing.T) {
 	for name, edit := range map[string]func(c []*channel.Channel){
-		"the join is removed": func(c []*channel.Channel) { c[0].Join, c[1].Join, c[2].Join = nil, nil, nil },
 		"the host is a flow": func(c []*channel.Channel) {
 			c[1].Subscriptions[0].Subscriber, c[1].Subscriptions[0].Calls = nil, "ns/p-1"
 		},

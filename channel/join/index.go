@@ -38,7 +38,7 @@ const (
 	Full     // the join has no room for the part
 	Released // by hand: the parts that have come go on
 	Dropped  // by hand
-	Edited   // the Trigger no longer joins these parts, or the step that was to answer is removed
+	Edited   // the Trigger or Parallel no longer joins these parts, or the step that was to answer is removed
 )
 
 func (r Reason) String() string {

@@ -8,6 +8,9 @@
 // Holders give nothing back while they wait, so they could wait for each other for ever. Therefore the waiter that holds
 // most goes beyond a share as soon as those that do not wait hold little of it. As it is always the largest, it goes on to
 // its end, and the others do not grow meanwhile.
+//
+// That one may take more than the whole Budget has. Still an eighth is left to all who are no holders, and a namespace that
+// holds little goes on until the holders have half as much again as the Budget.
 package growth
 
 import (
@@ -28,6 +31,7 @@ type Shares struct {
 
 	mu      sync.Mutex
 	all     share
+	taken   int64 // of all.held, from the Budget
 	byName  map[shareName]*share // while they have members
 	waiters []*waiter
 	passing *Holder     // may grow once beyond its share, by an amount that is not known yet
@@ -135,7 +139,7 @@ func (h *Holder) MayGrow() bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	free := s.budget.Free()
+	free := s.free()
 	for _, of := range [...]*share{s.byName[shareName{h.Namespace, h.Step}], s.byName[shareName{namespace: h.Namespace}], &s.all} {
 		if of != nil && !h.fits(of, 0, free) {
 			return false
@@ -165,11 +169,23 @@ func (h *Holder) fits(of *share, n, free int64) bool {
 	case held <= FreeShare:
 		return true
 	case of.times == 0:
-		return n <= free
+		return n <= free || h.isModest(n)
 	default:
 		return held+h.Beside.Load() <= of.times*(free-n)
 	}
 }
+
+// isModest reports whether the holder's namespace holds little with n more bytes, and the Budget is not exceeded by far.
+func (h *Holder) isModest(n int64) bool {
+	s := h.Shares
+	if of := s.byName[shareName{namespace: h.Namespace}]; of != nil {
+		n += of.held
+	}
+	return n <= FreeShare && s.all.held+n <= s.budget.Total()/2*3
+}
+
+// free returns what the Budget would have left if all that is held were taken from it.
+func (s *Shares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
 
 // change adds to the bytes of h, and to the number of its calls that wait. It is called with the lock held.
 func (h *Holder) change(bytes int64, waits int) {
@@ -182,10 +198,12 @@ func (h *Holder) change(bytes int64, waits int) {
 	for _, of := range h.in {
 		of.held, of.waiting = of.held+bytes, of.waiting+h.waiting()-before
 	}
-	if s.total.Store(s.all.held); bytes > 0 {
-		s.budget.Force(bytes)
-	} else if bytes < 0 {
-		s.budget.Release(-bytes)
+	s.total.Store(s.all.held)
+	more := min(s.all.held, s.budget.Total()/8*7) - s.taken
+	if s.taken += more; more > 0 {
+		s.budget.Force(more)
+	} else if more < 0 {
+		s.budget.Release(-more)
 	}
 	if h.held == 0 && h.waits == 0 {
 		s.leave(h.in[0])
@@ -228,7 +246,7 @@ func (s *Shares) grant() {
 			of.blocked = false
 		}
 	}
-	free := s.budget.Free()
+	free := s.free()
 	s.waiters = slices.DeleteFunc(s.waiters, func(w *waiter) bool {
 		if !s.admit(w, free) {
 			return false

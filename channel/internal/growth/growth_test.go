@@ -134,6 +134,22 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 	}
 }
 
+func TestOneHolderBeyondTheBudgetLeavesRoomForSmallOnes(t *testing.T) {
+	t.Parallel()
+	b := budget.New(256 * mib)
+	s := NewShares(b)
+	large, neighbour, small := holderOf(s, "a", "1"), holderOf(s, "a", "2"), holderOf(s, "b", "1")
+	if large.Grown(300 * mib); !b.TryAcquire(mib) || !small.MayGrow() || neighbour.MayGrow() {
+		t.Errorf("%d MiB are free; another namespace may grow: %t, the same one: %t", b.Free()/mib, small.MayGrow(), neighbour.MayGrow())
+	}
+	if large.Grown(100 * mib); small.MayGrow() {
+		t.Error("another namespace may grow however much is held")
+	}
+	if large.Grown(-400 * mib); b.Used() != mib {
+		t.Errorf("%d bytes are used, want only those that were acquired", b.Used())
+	}
+}
+
 func TestALargeWaiterHoldsUpOnlyItsOwnStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewShares(budget.New(256 * mib))

@@ -69,6 +69,7 @@ type installation struct {
 	binary, flow, data string
 	listen, admin      string
 	args               []string // more of them
+	env                []string // beside that of the tests
 
 	stderr transcript // of all its processes
 	cmd    *exec.Cmd
@@ -112,6 +113,7 @@ func (i *installation) launch(t testing.TB) io.Reader {
 		"--data", i.data, "--output", "json", "--log-level", "warn",
 	}, i.args...)...)
 	i.cmd.SysProcAttr = childAttr()
+	i.cmd.Env = append(os.Environ(), i.env...)
 	i.cmd.Stderr = &i.stderr
 	stdout, w, err := os.Pipe() // not StdoutPipe: the reader below outlives Wait
 	if err != nil {

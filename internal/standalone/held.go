@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -28,6 +29,9 @@ var forever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 // heldPoll is how often held events are counted anew. Only other processes on the same broker, or
 // its retention, can have changed their number.
 const heldPoll = time.Minute
+
+// recountLimit bounds the count for a listing, which holds up edits.
+const recountLimit = 2 * time.Second
 
 // isHeld reports whether a channel ("namespace/name") or subscription (by UID) is held.
 func (s *state) isHeld(key string) bool { return s.Deadlines[key].Equal(forever) }
@@ -222,11 +226,20 @@ func (r removal) flow() string {
 	return kind + " " + r.channel.Namespace + "/" + name
 }
 
-// Removed implements adminapi.Holder.
-func (l *reconciler) Removed(context.Context) (all []adminapi.Removed, _ error) {
+// Removed implements adminapi.Holder. It counts anew, as other processes may have delivered events or added some; while
+// the backend is away it tells the last count.
+func (l *reconciler) Removed(ctx context.Context) (all []adminapi.Removed, _ error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, recountLimit)
+	defer cancel()
+	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(ctx, l.backend) })
 	for _, r := range l.state.removals() {
+		if r.state() == lifecycle.Held && r.sub == nil && ctx.Err() == nil {
+			if left, err := l.left(ctx, r, l.tally.foreign(r), sides); err == nil {
+				l.tally.count(r, left)
+			}
+		}
 		n := l.tally.events(r)
 		if r.state() != lifecycle.Held || n == 0 {
 			continue

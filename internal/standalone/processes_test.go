@@ -240,3 +240,20 @@ func TestALostBranchWaitsForOtherProcessesToReadTheEdit(t *testing.T) {
 		}
 	})
 }
+
+func TestEventsThatAnotherProcessHasDeliveredAreNotListedAsRemoved(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, other := twoProcesses(t)
+		w.step("http://s0", unavailable)
+		w.mustApply(greet(1)...)
+		w.publish("greet-kn-sequence-0", "e")
+		w.mustApply()
+		after(drainTime + time.Second)
+		other.mustApply(greet(1)...)
+		after(heldPoll / 2)
+		if all, _ := w.l.Removed(t.Context()); other.called("http://s0") != 1 || len(all) > 0 {
+			t.Errorf("the other process has made %d calls, and these are listed as removed: %+v", other.called("http://s0"), all)
+		}
+	})
+}

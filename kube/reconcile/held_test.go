@@ -284,3 +284,14 @@ func TestAnOrderedChannelThatIsDeletedWhileItMovesHasItsEventsHeld(t *testing.T)
 		t.Errorf("%d channels are there", len(all))
 	}
 }
+
+func TestHeldDeadLettersCountAsEvents(t *testing.T) {
+	r := undelivered(t)
+	dead := backend.SideLog("n/c", "s", "dead-letters")
+	r.log("a", dead, "s")
+	r.publish("a", dead)
+	r.round()
+	if lag := held(t, r.round()).Status.Lag; lag == nil || *lag != 4 {
+		t.Error("the status does not tell of 3 events and a dead letter")
+	}
+}

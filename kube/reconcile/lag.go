@@ -37,7 +37,10 @@ func (w *work) lags(ctx context.Context) error {
 			return err
 		}
 		events := left.Unsettled.Records - left.Journaled
-		if isHeld(w.c) && left.Journaled > 0 { // people decide by this number whether to drop the channel
+		if isHeld(w.c) { // people decide by this number whether to drop the channel
+			events += left.Kept.Records
+		}
+		if isHeld(w.c) && left.Journaled > 0 {
 			parts, err := channel.WaitingParts(ctx, w.admin, channel.Group{Log: w.log(), UID: string(p.Subscriber.UID)})
 			if err != nil {
 				return err

@@ -48,6 +48,9 @@ func (r *removed) Removed(ctx context.Context) (all []adminapi.Removed, err erro
 	held, err := r.held(ctx, r.namespace)
 	for i := range held {
 		c := &held[i]
+		if c.Status.Lag == 0 && c.Annotations[adminapi.PausedAnnotation] == "" {
+			continue // it stays for a while when its events are delivered
+		}
 		one := adminapi.Removed{Events: c.Status.Lag}
 		one.Kind, one.Name = c.flow()
 		if until, err := time.Parse(time.RFC3339, c.Annotations[adminapi.UntilAnnotation]); err == nil {
@@ -60,8 +63,7 @@ func (r *removed) Removed(ctx context.Context) (all []adminapi.Removed, err erro
 			all[at].Events += one.Events
 		}
 	}
-	// Channels stay for a while when their events are delivered.
-	return slices.DeleteFunc(all, func(r adminapi.Removed) bool { return r.Events == 0 }), err
+	return all, err
 }
 
 // Decide implements adminapi.Holder.

@@ -72,11 +72,41 @@ func TestDearExpressionsFaultTheirRun(t *testing.T) {
 		doubled, doubled + ` | tojson`, doubled + ` | . == .`, doubled + ` | flatten`, doubled + ` | sort`, doubled + ` | error`, doubled + ` | @csv`,
 		doubled + ` as $x | [1, 2] | sort_by($x)`, doubled + ` as $x | $x | IN($x)`, doubled + ` | try contains(.) catch 1`,
 		long + ` | . - .`, long + ` | join("x" * 100000)`, long + ` as $x | def f: $x[] | f; f`, `"a" * 100000 | gsub("a*b|a"; "")`,
+		`("k" * 4e6) as $k | [$k + "a", $k + "b"] as $keys | {} | delpaths([range(20000) | [$keys[. % 2]]])`,
 		`def f: 1 + f; f`, `reduce range(200) as $i (1; [.])`,
 	} {
 		step, _ := new(world).start(setting(t, expression), "")
 		if step.Fault == nil || step.Fault.Type != limitType {
 			t.Errorf("%s: got %.200s, want a limit", expression, describe(step))
+		}
+	}
+}
+
+// A builtin that walks its input or an argument without being charged for that never returns.
+func TestNoBuiltinWalksDataUncharged(t *testing.T) {
+	t.Parallel()
+	var doubled any = 1
+	for range 60 {
+		doubled = []any{doubled, doubled}
+	}
+	slice := map[string]any{"start": doubled}
+	input := map[string]any{"list": doubled, "objects": []any{slice, slice}, "paths": []any{[]any{slice}, []any{slice}}, "text": "a"}
+	for _, function := range slices.Sorted(maps.Keys(builtins)) {
+		name, arity, _ := strings.Cut(function, "/")
+		n, _ := strconv.Atoi(arity)
+		if rule := builtins[function]; strings.HasPrefix(rule.cost, "regexp") || slices.Contains([]string{"repeat", "while", "until", "recurse"}, name) {
+			continue // they take only texts, or end by their steps
+		}
+		for _, pair := range [][2]string{{"list", "list"}, {"text", "objects"}, {"objects", "paths"}} {
+			if n == 0 && pair[0] != "list" {
+				continue
+			}
+			call := strings.Replace(name, "_to", "@", 1) + strings.NewReplacer("0", "", "1", "", "2", "").Replace(parameters("$all."+pair[1], n))
+			r, _ := setting(t, ". as $all | ."+pair[0]+" | "+call+" | empty").Start("run", Message{})
+			r.state.Root.Raw = &value{data: input}
+			if step := r.Advance(time.Now); step.Fault == nil && string(step.Output) != "null" {
+				t.Errorf("%s: got %.100s, want a fault or nothing", call, step.Output)
+			}
 		}
 	}
 }

@@ -306,7 +306,13 @@ func assigning(data, paths any) (c cost, err error) {
 		c = deep(data)
 	}
 	for _, one := range all {
-		path, _ := one.([]any)
+		path, isList := one.([]any)
+		if !isList { // delpaths would first compare it with the others, however large it is
+			return c, fmt.Errorf("a path is %s, want a list", kindOf(one))
+		}
+		if c.steps > expressionSteps {
+			break
+		}
 		if err := checkKeys(path...); err != nil {
 			return c, err
 		}
@@ -319,7 +325,7 @@ func assigning(data, paths any) (c cost, err error) {
 			}
 			switch at = nil; key := path[0].(type) {
 			case string:
-				at, c.bytes = members[key], c.bytes+memberBytes
+				at, c = members[key], c.plus(cost{len(key) / 256, memberBytes})
 			case map[string]any:
 				if len(all) > 1 {
 					return c, errors.New("cannot assign to several slices at once")

@@ -109,7 +109,7 @@ func (r *Run) valueMemory() (memory int) {
 
 // detach copies the result of expressions, unless it takes most of what they have allocated.
 func (r *Run) detach(v *value) {
-	const slack = 1 << 10
+	const slack = 8 << 10
 	made := r.meter.made
 	if made > 2*v.memory+slack {
 		v.data, made = clone(v.data), v.memory

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	flows "github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 	"github.com/sidestep-dev/sidestep/internal/process/remover"
 )
@@ -30,7 +31,7 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 		}
 		next.Channels = append(next.Channels, s.joined(c, old, now, drain))
 	}
-	flows := remover.FlowsOf(want)
+	living := remover.FlowsOf(want)
 	for _, old := range s.Table.Channels {
 		log := old.Log().Name
 		if wanted[log] != nil {
@@ -45,13 +46,14 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 			delete(s.Deadlines, log)
 		}
 		s.setDeadline(log, now, drain)
-		if flows.Lives(log) && !s.lacksAddresses(old) {
+		if living.Lives(log) && !s.lacksAddresses(old) {
 			s.Deadlines[log] = untilEmpty
 		}
 		gone := clone(old)
 		gone.Draining = true
 		next.Channels = append(next.Channels, gone)
 	}
+	flows.Remember(&s.Table, next)
 	return next, nil
 }
 

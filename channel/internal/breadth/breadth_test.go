@@ -6,8 +6,9 @@ import (
 )
 
 // spread has each run start its own workflow so many times, level by level, and returns the number of runs.
+// It stops where they would be too many if nothing held them back.
 func spread(t *testing.T, starts int, counter func() *Counter) (runs int) {
-	for depth, level := 0, 1; level > 0 && depth < Row; depth++ {
+	for depth, level := 0, 1; level > 0 && depth < alwaysCounted+4; depth++ {
 		c, next := counter(), 0
 		for range level {
 			runs++

@@ -98,6 +98,7 @@
 //     callers and links of a removed flow's dropped events: dropnotice.go
 //   - a workflow: workflow.go for its run, workflowtasks.go for where it stands, workflowcalls.go for its effects, workflowhttp.go for plain HTTP;
 //     workflowlogins.go for secrets and tokens, workflownewest.go for a dead run's corrected definition;
+//     workflowturns.go for its computing, workflowmemory.go for its memory, workflowdeaths.go for a run that ends the process;
 //     workflowwaits.go for its mailbox, with workflowevents.go and workflowanswers.go; the language is internal/engine/workflow
 //   - finding runs: runs.go, storedrun.go; a cancelled run: cancel.go, marks.go
 //   - a paused step: pause.go; an edited flow: edited.go; a removed step: do in task.go, and internal/process/lifecycle

@@ -191,6 +191,9 @@ func (t *task) followWay(s *flow.Step) outcome {
 	if _, handsOver := turn.Step.HandsOver(); handsOver {
 		answer = nil // the table does not have the flow's reply, and the inner flow must not get the event again
 	}
+	if at.leg == ToReply && turn.LeftOut == 0 && (answer == nil || turn.Step.Reply == nil) {
+		t.hops.tellHalt(s, flow.WayEnded)
+	}
 	return answeredWith(answer).at(turn.Step, next)
 }
 
@@ -258,10 +261,15 @@ func atRemovedStep(s *flow.Step, o outcome) outcome {
 // tellLeftOut tells the observer of each removed step that the event at s goes on without.
 func (rep *reporter) tellLeftOut(s *flow.Step, steps int) {
 	for range steps {
-		h := rep.call(s, ToStep, "", rep.at.event)
-		h.Halt, h.Attempt, h.Result = flow.StepLeftOut, 0, new(egress.Result)
-		rep.r.d.Observer.Hop(h)
+		rep.tellHalt(s, flow.StepLeftOut)
 	}
+}
+
+// tellHalt tells the observer what an edit has done to the event at s, in a hop that is no attempt.
+func (rep *reporter) tellHalt(s *flow.Step, why flow.Halt) {
+	h := rep.call(s, ToStep, "", rep.at.event)
+	h.Halt, h.Attempt, h.Result = why, 0, new(egress.Result)
+	rep.r.d.Observer.Hop(h)
 }
 
 // moveIfOther is undecided unless to is another step than s.

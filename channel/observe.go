@@ -157,7 +157,7 @@ type reporter struct {
 func (rep *reporter) call(s *flow.Step, leg Leg, dest string, e *event.Event) *Hop {
 	rep.hop = Hop{
 		Leg: leg, Travel: rep.at.travel, Channel: s.Channel, Subscription: s.Subscription, Event: e,
-		Start: time.Now(), Dest: dest, Spilled: rep.spilled, Attempt: rep.at.tried.Attempts + 1,
+		Start: time.Now(), Dest: dest, Spilled: rep.spilled, Attempt: rep.at.tried.Attempts + 1, Identity: s.Identity(),
 	}
 	if s.Workflow != nil {
 		rep.nameTasks(&rep.hop)

@@ -316,7 +316,7 @@ func (rep *reporter) observe(c []*flow.Step, h *Hop, res *PodResult, span Span) 
 		if i > 0 {
 			s := c[i]
 			h.Travel, h.Channel, h.Subscription, h.Dest = InPod, s.Channel, s.Subscription, s.Address
-			h.Attempt, h.Spilled = 1, NoSpill
+			h.Attempt, h.Spilled, h.Identity = 1, NoSpill, s.Identity()
 			if h.Start = at; span != nil {
 				span = span.Then(h)
 			}

@@ -151,6 +151,9 @@ func (s *story) Hop(h *channel.Hop) {
 	if h.Halt == flow.StepLeftOut {
 		text = fmt.Sprintf("%s: %s leaves a removed step out", h.Subscription.UID, h.Event.ID)
 	}
+	if h.Halt == flow.WayEnded {
+		text = fmt.Sprintf("%s: %s has no step left", h.Subscription.UID, h.Event.ID)
+	}
 	add(h.Pod != "", " in %s", h.Pod)
 	add(h.Result.Err != nil, ", %q", h.Result.Err)
 	add(h.Final, ", the last attempt")

@@ -136,6 +136,8 @@ type Hop struct {
 	Channel      *Channel
 	Subscription *Subscription
 	Event        *event.Event
+	// Identity is that of the Step. After an edit of its flow another Subscription may have it.
+	Identity string
 	// Reference: the event's data was not sent, but a link to it.
 	Reference bool
 	// Stores: the event is published to a channel of ours, and not posted.
@@ -153,7 +155,7 @@ type Hop struct {
 	// other step. Began has the tasks since the run's last hop, or is nil.
 	Task  string
 	Began *Trail
-	// Halt is set if the hop is no attempt, but says that a workflow's run has ended or sleeps.
+	// Halt is set if the hop is no attempt, but says that a workflow's run has ended or sleeps, or is StepLeftOut or WayEnded.
 	Halt Halt
 	// Pod ran the step, "" if it was called by its address. With a Pod, Event is the event that
 	// entered the pod.
@@ -250,6 +252,9 @@ type End struct {
 	Cause        Cause
 	Channel      *Channel
 	Subscription *Subscription
+	// For is the step that a Redriven or Discarded dead letter was for. After an edit of its flow that may be another
+	// one than Subscription, or nil if the step was removed.
+	For *Subscription
 	// Event is the event that entered that step; nil unless it failed for good.
 	Event *event.Event
 	// Steps were run; Took the time since the record was received, or that a redrive took.

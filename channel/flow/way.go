@@ -131,6 +131,10 @@ type Turn struct {
 // Subscription is where the event stood.
 const StepLeftOut Halt = "left-out"
 
+// WayEnded is the Halt of a hop that says that an answer goes nowhere, whatever reply its step had when it was called:
+// after an edit the event has no step left, and its flow has no reply.
+const WayEnded Halt = "way-ended"
+
 // Errors of View.Turn.
 var (
 	ErrHalfEdited  = errors.New("the table has only a part of the flow")

@@ -140,6 +140,9 @@ func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) e
 		if l.step != nil {
 			end.Channel, end.Subscription = l.step.Channel, l.sub
 		}
+		if letter.For != nil {
+			end.For = letter.For.Subscription
+		}
 		st.Observer.End(&end)
 	case errors.Is(err, errStays), errors.Is(err, event.ErrPayloadGone), errors.Is(err, backend.ErrTooLarge):
 		c.progress.note(func(p *LetterProgress) {

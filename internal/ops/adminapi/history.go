@@ -108,16 +108,21 @@ const (
 
 // Values of a hop's Ending.
 const (
-	Unwanted = "unwanted" // by any Trigger of the Broker
-	Repeat   = "repeat"   // the event was accepted before, and this post has begun no run
-	Dropped  = "dropped"  // deleted without having been delivered
-	Redriven = "redriven" // the dead letter, or a delivered event, was sent to its step once more
+	Unwanted = "unwanted"  // by any Trigger of the Broker
+	Repeat   = "repeat"    // the event was accepted before, and this post has begun no run
+	Dropped  = "dropped"   // deleted without having been delivered
+	Redriven = "redriven"  // the dead letter, or a delivered event, was sent to its step once more
+	LeftOut  = "left-out"  // the event goes on without a RemovedStep; the hop's Subscription is only where it stood
+	WayEnded = "way-ended" // after an edit no step is left for the answer, and the flow has no reply
 
 	// Of a workflow's run:
 	Completed = "completed"
 	Faulted   = "faulted" // by an error that it has raised, which is the hop's Answer
 	Sleeps    = "sleeps"  // in the hop's Task, until Due
 )
+
+// RemovedStep stands for the name of a step that an edit has taken out of its flow.
+const RemovedStep = "a removed step"
 
 // Failed reports whether the attempt did not succeed.
 func (h *Hop) Failed() bool {

@@ -38,6 +38,9 @@ type Now struct {
 	LetterSource string `json:"letterSource,omitempty"`
 	// Seen are the steps that have answered, in their order.
 	Seen []string `json:"seenBy"`
+	// LeftOut are the steps that it has gone on without, as an edit has removed them. RemovedStep stands for all whose
+	// names are not known.
+	LeftOut []string `json:"leftOut,omitempty"`
 }
 
 // Values of Now.State.

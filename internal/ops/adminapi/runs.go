@@ -190,3 +190,8 @@ func IsMissing(err error) bool {
 	var refused *Error
 	return errors.As(err, &refused) && refused.Status == http.StatusNotFound
 }
+
+// LeavesStepOut reports whether the run waits to go on without its step, which an edit has removed.
+func (r *Run) LeavesStepOut() bool {
+	return r.Step == RemovedStep && (r.Reason == ForTurn || r.Reason == ForRetry || r.Reason == ForResume)
+}

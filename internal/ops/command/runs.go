@@ -128,6 +128,9 @@ func waitsFor(r *adminapi.Run) string {
 		adminapi.ForParts: cmp.Or(strings.Join(r.Missing, ", "), "its join"), adminapi.Cancelled: "nothing: cancelled",
 		adminapi.ForFlow: "its removed flow to return",
 	}[r.Reason], r.Reason)
+	if r.LeavesStepOut() {
+		text = "its time to go on without the step"
+	}
 	if len(r.Tasks) > 0 {
 		if r.Reason == adminapi.ForAnswer {
 			text = "an answer or an event"

@@ -276,12 +276,17 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 		}
 		field("because", n.Because)
 		if n.Next != nil && n.State == adminapi.Waiting && n.Next.After(n.Since) && !strings.HasPrefix(n.Text, "due at") {
-			field("next", due(*n.Next, time.Now()))
+			next := due(*n.Next, time.Now())
+			if n.Step == adminapi.RemovedStep { // which is not called again
+				next = strings.TrimPrefix(next, "attempt ")
+			}
+			field("next", next)
 		}
 		if n.Until != nil {
 			field("until", clock(*n.Until)+", when its timeout ends, in "+terminal.Age(time.Until(*n.Until)))
 		}
 		field("seen by", strings.Join(n.Seen, ", "))
+		field("edit", leftOut(n.LeftOut))
 		command := func(name, line string) {
 			s.Printf("  %s  %s\n", s.Dim(fmt.Sprintf("%-7s", name)), terminal.Text(line)) // whole, to be copied
 		}
@@ -298,6 +303,18 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 		s.Printf("\n%s", a.draw(e))
 	}
 	return nil
+}
+
+// leftOut says which removed steps an event has gone on without; "" for none.
+func leftOut(steps []string) string {
+	var all []string
+	for _, name := range steps {
+		if name != adminapi.RemovedStep {
+			name = "the removed step " + name
+		}
+		all = append(all, name+" was left out")
+	}
+	return strings.Join(all, "; ")
 }
 
 // due says when an attempt is made.

@@ -32,3 +32,11 @@ func TestMessagesFitATerminal(t *testing.T) {
 		}
 	}
 }
+
+func TestWhySaysWhichRemovedStepsWereLeftOut(t *testing.T) {
+	t.Parallel()
+	const want = "the removed step charge was left out; a removed step was left out"
+	if got := leftOut([]string{"charge", adminapi.RemovedStep}); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -73,7 +73,7 @@ func (w *whereabouts) overtakes(h *adminapi.Hop) {
 		switch {
 		case !sameFlow(s.channel(at), here):
 		case s.letter != nil:
-			if at != subscriptionOf(h) && h.Ending != "" && w.edited(here, s.chain, h.Start) && stepOf(s.letter) == stepOf(h) {
+			if at != subscriptionOf(h) && h.Ending != "" && w.edited(here, s.chain, h.Start) && (isSequence(here) || stepOf(s.letter) == stepOf(h)) {
 				delete(w.at, at) // the dead letter has moved with its step
 			}
 		case at == subscriptionOf(h) && s.failed != nil && s.failed.Step == h.Step:
@@ -161,7 +161,13 @@ func (w *whereabouts) moved(at string, s *stay) bool {
 	if at == inChannel+channel && (strings.HasSuffix(channel, "-0") || len(w.unreached(channel, s)) == 0) {
 		return false
 	}
-	return isSequence(channel) && w.edited(channel, s.chain, time.Time{})
+	return isSequence(channel) && (w.edited(channel, s.chain, time.Time{}) || w.isRedrivenElsewhere(at, s))
+}
+
+// isRedrivenElsewhere reports whether a dead letter was sent again at a subscription that no longer has its step.
+func (w *whereabouts) isRedrivenElsewhere(at string, s *stay) bool {
+	step := w.step(at)
+	return s.stored != nil && s.stored.Ending == adminapi.Redriven && step != nil && !step.Edited.IsZero() && step.Name != stepOf(s.stored)
 }
 
 // afterEdit is where an event is that waited while its Sequence was edited. It waits for the step that it has failed
@@ -169,7 +175,7 @@ func (w *whereabouts) moved(at string, s *stay) bool {
 func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 	flow := w.stepIn(channel)
 	for i := range w.Steps {
-		if step := &w.Steps[i]; s.failed != nil && sameFlow(step.Channel, channel) && step.Destination == s.failed.Dest {
+		if step := &w.Steps[i]; s.failed != nil && !step.Removed && sameFlow(step.Channel, channel) && step.Destination == s.failed.Dest {
 			return w.about(step.Subscription, w.afterFailure(step.Subscription, s))
 		}
 	}

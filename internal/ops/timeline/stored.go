@@ -8,6 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // The store knows where a run is after any restart or edit. The hops know more of its past, and are not a moment behind.
@@ -50,6 +51,13 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	case adminapi.Cancelled:
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
 	}
+	if broker, kind := sequence.OwnerOf(r.Channel); kind == sequence.BrokerKind && r.Reason == adminapi.ForTurn {
+		// The record stays in the Broker's log until the last Trigger is through with it, also while one waits in memory.
+		n.Text, n.Step = "for a Trigger of "+Place(broker), ""
+	}
+	if r.LeavesStepOut() {
+		n.Text = "to go on without its step, which an edit has removed"
+	}
 	if r.Reason == adminapi.ForAnswer && len(r.Tasks) > 0 {
 		return inMailbox(n, terminal.Text(r.Step))
 	}
@@ -77,6 +85,9 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	for i, stored := range owned {
 		e := &seen.Events[i]
 		withStoredTasks(e.Now, stored)
+		if len(stored) == 0 && len(runs) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return !mayBeElsewhere(n) }) {
+			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere) // the store has told of all those places, with another part of its way
+		}
 		switch {
 		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
 		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // the hops do not tell which run was cancelled
@@ -86,7 +97,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 		}
 		for k := range stored {
 			if len(e.Now) > 0 {
-				stored[k].Seen = e.Now[0].Seen
+				stored[k].Seen, stored[k].LeftOut = e.Now[0].Seen, e.Now[0].LeftOut
 			}
 		}
 		e.Now = append(slices.DeleteFunc(e.Now, func(n adminapi.Now) bool {
@@ -141,6 +152,9 @@ func isOpen(n adminapi.Now) bool {
 }
 
 func isUnfinished(n adminapi.Now) bool { return isOpen(n) || n.Letter != "" }
+
+// mayBeElsewhere reports whether n says only that an event may be at places that its hops do not show.
+func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown && n.Subscription == "" }
 
 func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
 

@@ -122,7 +122,9 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		r.status, r.how, r.remark = "   ", terminal.Text(h.Ending), ""
 	}
 	arrow := d.Sign("→ ", "-> ")
-	if stores(h) {
+	if meetsEdit(h) {
+		r.how, r.paint, arrow = strings.ReplaceAll(h.Ending, "-", " "), d.Yellow, d.Sign("· ", "- ")
+	} else if stores(h) {
 		arrow = d.Sign("▸ ", "> ")
 	}
 	r.to = arrow + r.to

@@ -63,7 +63,7 @@ func Where(e *adminapi.Event, k *Known) []adminapi.Now {
 	}
 	slices.SortStableFunc(all, func(a, b adminapi.Now) int { return a.Since.Compare(b.Since) })
 	for i := range all {
-		all[i].ID, all[i].Seen = e.ID(), w.seen
+		all[i].ID, all[i].Seen, all[i].LeftOut = e.ID(), w.seen, w.leftOut
 	}
 	return all
 }
@@ -82,6 +82,7 @@ type whereabouts struct {
 	chain   time.Time                // of the stays that the hop at hand makes
 	parts   map[string]*adminapi.Hop // that it has handed to joins, by their keys
 	seen    []string
+	leftOut []string
 	last    *adminapi.Hop // to a step that ended its way
 }
 
@@ -117,6 +118,10 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	}
 	at := subscriptionOf(h)
 	before := w.at[at]
+	if meetsEdit(h) {
+		w.followEdit(h)
+		return
+	}
 	if h.Leg != adminapi.FromOutside {
 		w.arrived(h)
 	}
@@ -144,8 +149,9 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		return
 	case h.Ending == adminapi.Dropped:
 		delete(w.at, at)
-		now := adminapi.Now{State: adminapi.Gone, Since: h.End(), Text: "it was a dead letter at " + stepOf(h), Because: w.because(before, h)}
-		w.ends = append(w.ends, w.about(at, now))
+		now := w.about(at, adminapi.Now{State: adminapi.Gone, Since: h.End(), Text: "it was a dead letter at " + stepOf(h), Because: w.because(before, h)})
+		now.Step = cmp.Or(StepName(h.Step), now.Step) // after an edit its subscription may have another step
+		w.ends = append(w.ends, now)
 		return
 	}
 	switch h.Leg {
@@ -181,6 +187,34 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	}
 	delete(w.at, at)
 	w.enter(h)
+}
+
+// meetsEdit reports whether a hop is no attempt, but says what an edit has done to the event.
+func meetsEdit(h *adminapi.Hop) bool {
+	return h.Ending == adminapi.LeftOut || h.Ending == adminapi.WayEnded
+}
+
+// followEdit ends the event's stay where it has met an edit. A step that it leaves out has a name if it has failed there.
+func (w *whereabouts) followEdit(h *adminapi.Hop) {
+	name := adminapi.RemovedStep
+	for at, s := range w.at {
+		if at != subscriptionOf(h) && (!isSequence(channelOf(h)) || !sameFlow(s.channel(at), channelOf(h))) {
+			continue
+		}
+		if s.failed != nil && s.failed.Leg == adminapi.ToStep && !w.hasStep(channelOf(h), stepOf(s.failed)) {
+			name = stepOf(s.failed)
+		}
+		delete(w.at, at)
+	}
+	w.reached[subscriptionOf(h)], w.last = h.Start, nil
+	if h.Ending == adminapi.LeftOut && !slices.Contains(w.leftOut, name) {
+		w.leftOut = append(w.leftOut, name)
+	}
+}
+
+// hasStep reports whether the flow of a channel has a step with a name.
+func (w *whereabouts) hasStep(channel, name string) bool {
+	return slices.ContainsFunc(w.Steps, func(s adminapi.Step) bool { return !s.Removed && s.Name == name && sameFlow(s.Channel, channel) })
 }
 
 // enter notes for which steps an event was stored.
@@ -296,8 +330,8 @@ func (w *whereabouts) done() adminapi.Now {
 			now.Text += " in " + Place(flowOf(s))
 		}
 	}
-	if h := w.last; h != nil && !h.Onward {
-		if s := w.step(subscriptionOf(h)); s != nil && s.Kind == "Sequence" && s.Reply != "" {
+	if h := w.last; h != nil && !h.Onward && !h.Answered {
+		if s := w.step(subscriptionOf(h)); s != nil && s.Kind == "Sequence" && s.Reply != "" && !s.Edited.After(h.Start) {
 			now.Text = stepOf(h) + " answered without an event, which ends the flow"
 		}
 	}

@@ -107,7 +107,7 @@ func (n stepNames) of(l *channel.Letter) string {
 	hasAddress := !l.Answered && strings.Contains(l.Destination, "://")
 	switch {
 	case l.Cause == channel.StepRemoved, s != nil && l.For == nil && !hasAddress:
-		return removedStep
+		return adminapi.RemovedStep
 	case s == nil:
 		return ""
 	case !hasAddress, s.Part.Flow == "", s.Subscriber != nil && s.Subscriber.Display() == l.Destination:

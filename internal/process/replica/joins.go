@@ -61,7 +61,7 @@ func (o *operator) Joins(ctx context.Context, c adminapi.WaitChoice) ([]adminapi
 			return nil, fmt.Errorf("join %s: %w", all[i].Name, err)
 		}
 		for _, w := range waits {
-			name := removedStep
+			name := adminapi.RemovedStep
 			if step := joins[i].StepOf(w); step != nil {
 				name = step.StepName()
 				if w.IsLateAnswer() && all[i].AnswersWithin == 0 && all[i].Within == 0 { // another step has the host now

@@ -16,9 +16,6 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
 )
 
-// removedStep names a step that an edit has taken out of its flow.
-const removedStep = "a removed step"
-
 func runChoice(c *adminapi.Choice) channel.RunChoice {
 	return channel.RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry}
 }
@@ -86,7 +83,7 @@ func badRunCursor(c *adminapi.Choice) error {
 func runOf(r *channel.StoredRun) adminapi.Run {
 	s, e := r.Step, r.Event
 	out := adminapi.Run{
-		ID: r.Run.ID, Source: r.Run.Source, Entry: r.Run.Entry, Channel: s.Channel.LogName(), Subscription: s.FullName(), Step: removedStep,
+		ID: r.Run.ID, Source: r.Run.Source, Entry: r.Run.Entry, Channel: s.Channel.LogName(), Subscription: s.FullName(), Step: adminapi.RemovedStep,
 		Reason: string(r.Waits), Since: r.Since.UTC(), Wait: r.Subject, Cursor: r.Cursor, Tasks: r.Tasks,
 		Event: &adminapi.StoredEvent{ID: e.ID, Source: e.Source, Type: e.Type},
 	}

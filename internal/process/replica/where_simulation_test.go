@@ -41,20 +41,29 @@ import (
 // SIDESTEP_SEED=N runs one history alone, and SIDESTEP_SEEDS=N the first N.
 func TestWhereAnEventIsIsTrueInAnySimulatedHistory(t *testing.T) {
 	first, end := 0, 24
+	// An answer ends its flow after a swap; a Trigger waits in memory; a restart has split an event's way in two.
+	seeds := []int{81, 1034, 1202}
 	if n, err := strconv.Atoi(os.Getenv("SIDESTEP_SEEDS")); err == nil {
 		end = n
 	}
 	if seed, err := strconv.Atoi(os.Getenv("SIDESTEP_SEED")); err == nil {
-		first, end = seed, seed+1
+		first, end, seeds = seed, seed+1, nil
 	}
 	said := make(map[string]int)
-	for seed := first; seed < end && !t.Failed(); seed++ {
+	for seed := first; seed < end; seed++ {
+		seeds = append(seeds, seed)
+	}
+	for _, seed := range seeds {
+		if t.Failed() {
+			break
+		}
 		synctest.Test(t, func(t *testing.T) {
 			h := newHistory(t, seed)
 			h.run()
 			for i := range h.answers {
 				for _, n := range h.answers[i].now {
 					said[n.State]++
+					said[adminapi.LeftOut] += len(n.LeftOut)
 				}
 				if wrong := h.judge(&h.answers[i]); wrong != "" {
 					t.Fatalf("seed %d: %s\n%s", seed, wrong, h.report(&h.answers[i]))
@@ -63,7 +72,7 @@ func TestWhereAnEventIsIsTrueInAnySimulatedHistory(t *testing.T) {
 		})
 	}
 	t.Log(said)
-	for _, state := range []string{adminapi.Waiting, adminapi.AtStep, adminapi.Dead, adminapi.Gone, adminapi.Done, adminapi.NotKnown} {
+	for _, state := range []string{adminapi.Waiting, adminapi.AtStep, adminapi.Dead, adminapi.Gone, adminapi.Done, adminapi.NotKnown, adminapi.LeftOut} {
 		if said[state] == 0 && end-first >= 100 && !t.Failed() {
 			t.Errorf("no event was ever %s: that was not simulated", state)
 		}
@@ -82,6 +91,7 @@ type history struct {
 	mode    channel.ShortCircuit
 	steps   []string // their names, which are their hosts
 	longest []string // by number, also the steps whose number the flow has lost
+	removed []string
 	paused  map[int]bool
 	// edits, restarts and forgets say what happens in this history. Without them nothing is "not known".
 	edits, restarts, forgets bool
@@ -284,9 +294,13 @@ func (h *history) something() {
 
 func (h *history) edit() {
 	at, fresh := h.r.IntN(len(h.steps)), fmt.Sprint("x", len(h.did))
-	switch op := h.r.IntN(3); {
+	switch op := h.r.IntN(4); {
 	case op == 0 && len(h.steps) > 2:
+		h.removed = append(h.removed, h.steps[at])
 		h.steps = slices.Delete(h.steps, at, at+1)
+	case op == 3:
+		other := h.r.IntN(len(h.steps))
+		h.steps[at], h.steps[other] = h.steps[other], h.steps[at]
 	case op == 1:
 		h.steps[at] = fresh
 	default:
@@ -406,6 +420,8 @@ func (h *history) judge(a *answer) string {
 	exact := !h.edits && !h.restarts && !h.forgets
 	for _, n := range a.now {
 		switch {
+		case slices.ContainsFunc(n.LeftOut, func(step string) bool { return !h.wasRemoved(step) }):
+			return fmt.Sprint("it cannot have left out ", n.LeftOut)
 		case n.State == adminapi.NotKnown && exact:
 			return "nothing was forgotten, and yet it is not known"
 		case n.State == adminapi.NotKnown && len(has)+len(next)+len(a.letters) > 0:
@@ -420,10 +436,10 @@ func (h *history) judge(a *answer) string {
 			return "it was not dropped"
 		case n.State != adminapi.Waiting:
 		case n.Paused && at(next, n.Step) < 0 && at(h.calls[a.id], n.Step) >= 0 && h.diesLater(a): // its last attempt ended in the pause
-		case len(next) == 0 && !(h.edits && h.diesLater(a)):
+		case len(next) == 0 && !h.leavesOutLater(a):
 			return "it waits for nothing"
 		case h.edited.After(a.at), len(next) == 0: // nobody knew then which step would get it, if any
-		case n.Step == "", n.Step == removedStep, strings.HasPrefix(n.Step, "straight to"):
+		case n.Step == "", n.Step == adminapi.RemovedStep, strings.HasPrefix(n.Step, "straight to"):
 		case at(next, n.Step) < 0:
 			return "it never comes to " + n.Step
 		case n.Next != nil && next[at(next, n.Step)].begin.Before(n.Next.Add(-time.Millisecond)) && !h.restarts: // a restart ends short pauses
@@ -453,7 +469,19 @@ func (h *history) judge(a *answer) string {
 	return ""
 }
 
-// diesLater reports whether the event became a dead letter after an answer, as one does whose step was removed.
+// wasRemoved reports whether a step can have been left out. One with a new address is still known by its former name.
+func (h *history) wasRemoved(step string) bool {
+	return len(h.removed) > 0 && !slices.Contains(h.steps, step)
+}
+
+// leavesOutLater reports whether the event is said to have left a removed step out by the end, or dies of an edit.
+func (h *history) leavesOutLater(a *answer) bool {
+	return h.edits && h.diesLater(a) || slices.ContainsFunc(h.answers, func(b answer) bool {
+		return b.id == a.id && b.at.After(a.at) && slices.ContainsFunc(b.now, func(n adminapi.Now) bool { return len(n.LeftOut) > 0 })
+	})
+}
+
+// diesLater reports whether the event became a dead letter after an answer.
 func (h *history) diesLater(a *answer) bool {
 	return h.dropped[a.id] || slices.ContainsFunc(h.answers, func(b answer) bool { return b.id == a.id && b.at.After(a.at) && len(b.letters) > 0 })
 }

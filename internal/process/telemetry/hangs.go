@@ -133,7 +133,7 @@ func (t *trouble) fails(at target) bool {
 
 // usual returns how long a call of a step takes as a rule, 0 if it had none.
 func (s *meters) usual(uid string) time.Duration {
-	one, ok := s.all.Load(uid)
+	one, ok := s.all.Load(s.keyOf(uid))
 	if !ok {
 		return 0
 	}

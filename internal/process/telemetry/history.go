@@ -91,7 +91,8 @@ func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
 	}
 	line := lineOf(h)
 	line.Slow = slow
-	troubled := slow || h.Halt == flow.RunFaulted || h.Result.Err != nil || h.Attempt > 1 || h.Leg == channel.ToDeadLetter || h.Leg == channel.ToSpill
+	troubled := slow || h.Halt == flow.RunFaulted || h.Halt == flow.StepLeftOut || h.Result.Err != nil || h.Attempt > 1 ||
+		h.Leg == channel.ToDeadLetter || h.Leg == channel.ToSpill
 	s.add(&line, troubled)
 }
 
@@ -160,13 +161,19 @@ func (s *History) ended(e *channel.End) {
 	if e.Ending == channel.Replayed { // nothing has gone wrong
 		h.Leg, h.Dest = adminapi.ToSpill, e.Channel.Log().Name
 	}
+	if e.For != nil {
+		h.Step = e.For.StepName()
+	} else if e.Subscription.Part.Flow != "" && (e.Ending == channel.Redriven || e.Ending == channel.Discarded) {
+		h.Step = adminapi.RemovedStep
+	}
 	s.add(&h, e.Ending != channel.Replayed)
 }
 
-// Watch has the history ask d which attempts are under way.
+// Watch has the history ask d which attempts are under way, and which subscription each step has.
 func (s *History) Watch(d *channel.Dispatcher) {
 	ask := d.UnderWay
 	s.underWay.Store(&ask)
+	s.meters.dispatcher.Store(d)
 }
 
 // attempts returns the attempts under way in a namespace; "": in all.

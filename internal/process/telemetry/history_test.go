@@ -352,7 +352,7 @@ func TestAllRatesAreOfTheSameTime(t *testing.T) {
 func TestRecentCallsAreInParts(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1_000_000_002, 0) // 2 s of a part are over
-	m := newMeter(sampleHop(0).Channel, sampleHop(0).Subscription, time.Now())
+	m := newMeter("uid", sampleHop(0).Channel, sampleHop(0).Subscription, time.Now())
 	for _, ago := range []time.Duration{70 * time.Second, 60 * time.Second, 8 * time.Second, 3 * time.Second, 3 * time.Second, time.Second} {
 		h := sampleHop(0)
 		h.Start, h.Took = now.Add(-ago), 0

@@ -50,6 +50,14 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Pod: h.Pod, Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Event)
+	switch h.Halt { // nothing has failed, and the subscription may have another step by now
+	case flow.StepLeftOut:
+		l.Step, l.Status = adminapi.RemovedStep, http.StatusOK
+		return l
+	case flow.WayEnded:
+		l.Step, l.Status = "end of the flow", http.StatusOK
+		return l
+	}
 	l.Late = h.Late || h.Leg == channel.ToStep && h.Result.Status == http.StatusAccepted && h.Subscription.AnswersWithin > 0
 	if h.Stores || h.Halt == flow.RunSleeps {
 		l.Due = dueOf(h.Event)

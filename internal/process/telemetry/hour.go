@@ -73,18 +73,23 @@ func (s *hours) giveBack() { s.taken.Add(-1) }
 
 // lags notes how many events each subscription has left.
 func (s *History) lags(known []channel.Status, now time.Time) {
+	steps := s.meters.steps()
 	for i := range known {
 		st := &known[i]
 		if st.Unknown != nil || st.Subscription == nil {
 			continue
 		}
+		key := s.meters.keyOf(st.Subscription.UID)
+		if step := steps[key]; step != nil && step.UID != st.Subscription.UID {
+			continue // it drains, and its step has another number
+		}
 		waiting := st.Unsettled.Records + st.Unanswered + st.Unjoined
-		m, ok := s.meters.all.Load(st.Subscription.UID)
+		m, ok := s.meters.all.Load(key)
 		if !ok {
 			if waiting == 0 {
 				continue // most of thousands have never done anything
 			}
-			m = s.meters.add(st.Channel, st.Subscription, now)
+			m = s.meters.add(key, st.Channel, st.Subscription, now)
 		}
 		m.(*meter).lag(waiting, now)
 	}
@@ -115,16 +120,14 @@ func (m *meter) lag(events int64, now time.Time) {
 // Hours returns the last hour of the subscriptions chosen.
 func (s *History) Hours(c adminapi.Choice) (all []adminapi.Hour) {
 	now := time.Now()
-	s.meters.all.Range(func(_, one any) bool {
-		m := one.(*meter)
+	s.meters.each(&c, func(m *meter, log, subscription string) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.hour != nil && c.Has(m.flow, m.of.Channel, m.of.Subscription) {
-			h := adminapi.Hour{Channel: m.of.Channel, Subscription: m.of.Subscription, Last: now.Truncate(time.Minute).UTC()}
+		if m.hour != nil {
+			h := adminapi.Hour{Channel: log, Subscription: subscription, Last: now.Truncate(time.Minute).UTC()}
 			h.Calls, h.Failed, h.Lag = m.hour.read(now)
 			all = append(all, h)
 		}
-		return true
 	})
 	return all
 }

@@ -7,22 +7,86 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
-// meters has the meters of all subscriptions, by UID.
+// meters has the meters of all steps, by meterKey.
 type meters struct {
 	all    sync.Map     // string -> *meter
 	many   atomic.Int64 // since they were looked through last
 	forget sync.Mutex
 	hours  hours
 	began  time.Time // to count: the first minute is shorter, for all steps alike
+	// dispatcher has the table, which says where each step of a flow is now; nil: where it was called first.
+	dispatcher atomic.Pointer[channel.Dispatcher]
 }
 
-// meter counts the calls of a subscription's step in the last minute, in parts of it.
+// meterKey returns the key of a step's meter. An edit gives the steps of a flow other subscriptions, and their calls go
+// with them.
+func meterKey(s *channel.Subscription, identity string) string {
+	if s.Part.Flow == "" || identity == "" {
+		return s.UID
+	}
+	return identity
+}
+
+// steps returns the steps of the table by meterKey; nil if that is not known.
+func (s *meters) steps() map[string]*flow.Step {
+	d := s.dispatcher.Load()
+	if d == nil {
+		return nil
+	}
+	v := d.Hold()
+	defer v.Release()
+	all := make(map[string]*flow.Step)
+	for step := range v.Steps() {
+		// A number that its flow has lost keeps its last address while it drains.
+		if key := meterKey(step.Subscription, step.Identity()); all[key] == nil || all[key].Removed() {
+			all[key] = step
+		}
+	}
+	return all
+}
+
+// keyOf returns the meterKey of the step that a subscription has now.
+func (s *meters) keyOf(uid string) string {
+	d := s.dispatcher.Load()
+	if d == nil {
+		return uid
+	}
+	v := d.Hold()
+	defer v.Release()
+	if step := v.Step(uid); step != nil {
+		return meterKey(step.Subscription, step.Identity())
+	}
+	return uid
+}
+
+// each calls visit for the meters of the chosen steps, with the channel and the subscription that each has now.
+func (s *meters) each(c *adminapi.Choice, visit func(m *meter, channel, subscription string)) {
+	steps := s.steps()
+	s.all.Range(func(_, one any) bool {
+		m := one.(*meter)
+		log, subscription := m.channel, m.subscription
+		if step := steps[m.key]; step != nil {
+			log, subscription = step.Channel.LogName(), step.FullName()
+		} else if steps != nil && m.inFlow {
+			return true // its subscription may call another step
+		}
+		if c.Has(m.flow, log, subscription) {
+			visit(m, log, subscription)
+		}
+		return true
+	})
+}
+
+// meter counts the calls of a step in the last minute, in parts of it.
 type meter struct {
-	flow      string      // "namespace/name"
-	forgotten atomic.Bool // by meters
+	key                         string
+	flow, channel, subscription string // "namespace/name", when the meter was made
+	inFlow                      bool
+	forgotten                   atomic.Bool // by meters
 
 	mu    sync.Mutex
 	of    adminapi.Activity
@@ -50,20 +114,21 @@ const forgetMeters = 1000
 
 // of returns the meter in which h counts. known keeps it for the next such hop.
 func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
-	if m := known.Load(); m != nil && !m.forgotten.Load() {
+	key := meterKey(h.Subscription, h.Identity)
+	if m := known.Load(); m != nil && m.key == key && !m.forgotten.Load() {
 		return m
 	}
-	m, ok := s.all.Load(h.Subscription.UID)
+	m, ok := s.all.Load(key)
 	if !ok {
-		m = s.add(h.Channel, h.Subscription, h.Start)
+		m = s.add(key, h.Channel, h.Subscription, h.Start)
 	}
 	known.Store(m.(*meter))
 	return m.(*meter)
 }
 
-// add returns the meter of a subscription that had none.
-func (s *meters) add(c *channel.Channel, sub *channel.Subscription, now time.Time) *meter {
-	m, found := s.all.LoadOrStore(sub.UID, newMeter(c, sub, now))
+// add returns the meter of a step that had none.
+func (s *meters) add(key string, c *channel.Channel, sub *channel.Subscription, now time.Time) *meter {
+	m, found := s.all.LoadOrStore(key, newMeter(key, c, sub, now))
 	if !found {
 		m.(*meter).setHour(s.hours.take())
 		if s.many.Add(1) >= forgetMeters {
@@ -80,10 +145,10 @@ func (s *meters) tidy(now time.Time) {
 	}
 	defer s.forget.Unlock()
 	s.many.Store(0)
-	s.all.Range(func(uid, m any) bool {
+	s.all.Range(func(key, m any) bool {
 		if m := m.(*meter); m.quiet(now) {
 			m.forgotten.Store(true)
-			s.all.Delete(uid)
+			s.all.Delete(key)
 			if m.setHour(nil) {
 				s.hours.giveBack()
 			}
@@ -95,13 +160,11 @@ func (s *meters) tidy(now time.Time) {
 func (s *meters) read(c *adminapi.Choice) (all []adminapi.Activity) {
 	now := time.Now()
 	seconds := secondsCounted(s.began, now)
-	s.all.Range(func(_, one any) bool {
-		m := one.(*meter)
-		if a := m.read(now); c.Has(m.flow, a.Channel, a.Subscription) && a.Calls > 0 {
-			a.Seconds = seconds
+	s.each(c, func(m *meter, log, subscription string) {
+		if a := m.read(now); a.Calls > 0 {
+			a.Channel, a.Subscription, a.Seconds = log, subscription, seconds
 			all = append(all, a)
 		}
-		return true
 	})
 	return all
 }
@@ -112,11 +175,11 @@ func secondsCounted(began, now time.Time) float64 {
 	return max(time.Second, min(counted, now.Sub(began))).Seconds()
 }
 
-func newMeter(c *channel.Channel, s *channel.Subscription, now time.Time) *meter {
-	flow, _ := adminapi.FlowOfStep(c.Name, replyChannel(s))
+func newMeter(key string, c *channel.Channel, s *channel.Subscription, now time.Time) *meter {
+	name, _ := adminapi.FlowOfStep(c.Name, replyChannel(s))
 	return &meter{
-		flow: c.Namespace + "/" + strings.Clone(flow), last: now,
-		of: adminapi.Activity{Channel: c.Log().Name, Subscription: s.Namespace + "/" + s.Name},
+		key: key, flow: c.Namespace + "/" + strings.Clone(name), channel: c.Log().Name, subscription: s.FullName(),
+		inFlow: s.Part.Flow != "", last: now,
 	}
 }
 

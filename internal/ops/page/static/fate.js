@@ -15,10 +15,16 @@ export const ended = hop => Date.parse(hop.start) + hop.tookNs / 1e6
 export const hopsOf = way => [...way.hops ?? [], ...way.underWay ?? []]
 
 /**
+ * Whether the hop is no attempt, but says what an edit has done to the event.
+ * @param {Hop} hop
+ */
+export const meetsEdit = hop => hop.ending === "left-out" || hop.ending === "way-ended"
+
+/**
  * Whether the hop was to a channel, rather than to an address.
  * @param {Hop} hop
  */
-export const stores = hop => !hop.dest.includes("://")
+export const stores = hop => !hop.dest.includes("://") && !meetsEdit(hop)
 
 /**
  * Whether a dead letter was kept for want of a sink: in a log beside that of its channel.
@@ -32,8 +38,9 @@ export const isKept = hop => hop.leg === "dead-letter" && stores(hop) && hop.des
  */
 export const further = now => [
   now.because && `: ${now.because}`,
-  now.next && !now.text.startsWith("due at") && (since(now.next) < 0 ? `. The next attempt is in ${age(-since(now.next))}` : ". The next attempt is due"),
+  now.next && !now.text.startsWith("due at") && now.step !== "a removed step" && (since(now.next) < 0 ? `. The next attempt is in ${age(-since(now.next))}` : ". The next attempt is due"),
   now.until && since(now.until) < 0 && `. Its timeout ends in ${age(-since(now.until))}, at ${clock(now.until)}`,
+  ...(now.leftOut ?? []).map(name => (name === "a removed step" ? ". A removed step was left out" : `. The removed step ${name} was left out`)),
 ].filter(Boolean).join("")
 
 /**

@@ -11,7 +11,11 @@ const reasons = {
 }
 
 /** @param {Run} run */
-const waitsFor = run => (run.tasks && run.reason === "answer" ? "an answer or an event" : run.missing?.join(", ") || reasons[run.reason] || run.reason) +
+const leavesStepOut = run => run.step === "a removed step" && ["turn", "retry", "pause"].includes(run.reason)
+
+/** @param {Run} run */
+const waitsFor = run => (leavesStepOut(run) ? "its time to go on without the step"
+  : run.tasks && run.reason === "answer" ? "an answer or an event" : run.missing?.join(", ") || reasons[run.reason] || run.reason) +
   (run.tasks ? ` at ${run.tasks.length > 1 ? "tasks" : "task"} ${run.tasks.join(", ")}` : "") + (run.because ? `: ${run.because}` : "")
 
 /**

@@ -1,7 +1,7 @@
 // The way of one event in time.
 
 import { h } from "./dom.js"
-import { ended, failed, further, hopsOf, isKept, stores } from "./fate.js"
+import { ended, failed, further, hopsOf, isKept, meetsEdit, stores } from "./fate.js"
 import { brief, clock, count, exact, size, target, times, ways } from "./words.js"
 import { waysOf } from "./workflow.js"
 
@@ -169,7 +169,7 @@ export function timeline(way, room) {
  */
 function where(hop, how) {
   const names = hop.leg === "step" || hop.late ? hop.task?.split("/") : undefined
-  const [name, about] = names ? [names.pop(), names.length ? `in ${names.join("/")}` : "task"] : [target(hop), kinds[how]]
+  const [name, about] = names ? [names.pop(), names.length ? `in ${names.join("/")}` : "task"] : [target(hop), meetsEdit(hop) ? "after an edit" : kinds[how]]
   return h("span", { class: "where" }, h("b", { title: hop.dest }, name), h("small", { title: hop.task }, about))
 }
 
@@ -178,6 +178,7 @@ function where(hop, how) {
  * @param {Hop} hop
  */
 function said(hop) {
+  if (meetsEdit(hop)) return hop.ending?.replace("-", " ")
   if (hop.ending && hop.leg === "step") return hop.ending // of a workflow's run
   return [
     hop.attempt > 1 && `attempt ${hop.attempt}`,

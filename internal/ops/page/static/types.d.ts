@@ -190,6 +190,7 @@ interface Now {
   tasks?: string[]
   letter?: string
   letterSource?: string
+  leftOut?: string[]
 }
 
 interface Way {

@@ -201,6 +201,9 @@ func (w *whereabouts) followEdit(h *adminapi.Hop) {
 		if at != subscriptionOf(h) && (!isSequence(channelOf(h)) || !sameFlow(s.channel(at), channelOf(h))) {
 			continue
 		}
+		if s.stored != nil && s.stored.Leg == adminapi.ToSpill && s.stored.Start.Equal(h.Start) {
+			continue // that is where it has gone: the clock does not tell the two hops apart
+		}
 		if s.failed != nil && s.failed.Leg == adminapi.ToStep && !w.hasStep(channelOf(h), stepOf(s.failed)) {
 			name = stepOf(s.failed)
 		}

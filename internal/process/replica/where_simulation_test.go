@@ -41,8 +41,9 @@ import (
 // SIDESTEP_SEED=N runs one history alone, and SIDESTEP_SEEDS=N the first N.
 func TestWhereAnEventIsIsTrueInAnySimulatedHistory(t *testing.T) {
 	first, end := 0, 24
-	// An answer ends its flow after a swap; a Trigger waits in memory; a restart has split an event's way in two.
-	seeds := []int{81, 1034, 1202}
+	// An answer ends its flow after a swap; a Trigger waits in memory; a renamed answer leaves a step out; a restart
+	// has split an event's way in two.
+	seeds := []int{81, 1034, 1041, 1202}
 	if n, err := strconv.Atoi(os.Getenv("SIDESTEP_SEEDS")); err == nil {
 		end = n
 	}

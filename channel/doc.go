@@ -51,8 +51,9 @@
 //   - dropped: deleted without having been delivered, by a command or a limit. An event that is
 //     deleted for its age has expired.
 //   - cancelled: an operator has ended the run. Its records are settled as they come from their logs.
-//   - removed: a channel, flow or step that its owner has deleted. It stays in the table while it
-//     drains: its waiting events are still delivered.
+//   - removed: a channel, flow or step that its owner has deleted. A channel or flow stays in the table while it
+//     drains: its waiting events are still delivered. A step that its flow no longer has is left out.
+//   - version: the steps that a flow had at some time. way: the version whose order an event follows.
 //   - side log: a log beside the channel's log, for one step: for its waiting events, its dead
 //     letters or its delivered events.
 //   - part: an event that a join waits for. claim: the signed name of a payload; a reference is its URL.
@@ -94,14 +95,15 @@
 //   - the answer for a caller: caller.go; a flow as a step of another one: nested.go
 //   - a join: joining.go for its parts, joined.go for its result, joinleader.go for the process that has its journal,
 //     joinedits.go for parts that an edit moves, joinremoved.go for those of a removed join;
-//     a step that answers late: lateanswers.go, removedwaits.go; its link: answerlinks.go, inboxindex.go, firstanswer.go;
+//     a step that answers late: lateanswers.go; its link: answerlinks.go, inboxindex.go, firstanswer.go;
 //     callers and links of a removed flow's dropped events: dropnotice.go
 //   - a workflow: workflow.go for its run, workflowtasks.go for where it stands, workflowcalls.go for its effects, workflowhttp.go for plain HTTP;
 //     workflowlogins.go for secrets and tokens, workflownewest.go for a dead run's corrected definition;
 //     workflowturns.go for its computing, workflowmemory.go for its memory, workflowdeaths.go for a run that ends the process;
 //     workflowwaits.go for its mailbox, with workflowevents.go and workflowanswers.go; the language is internal/engine/workflow
 //   - finding runs: runs.go, storedrun.go; a cancelled run: cancel.go, marks.go
-//   - a paused step: pause.go; an edited flow: edited.go; a removed step: do in task.go, and internal/process/lifecycle
+//   - a paused step: pause.go; an edited flow: edited.go, by flow/way.go and internal/lineage;
+//     a deleted flow: do in task.go, internal/process/lifecycle and internal/process/remover
 //   - settings and quotas that change while events flow: tune.go; reports for operators: status.go
 //   - a panic: contain.go; a flow that is most likely a mistake: traps.go
 //   - the way back to an older release: rollback.go

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -251,7 +252,7 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) outcome {
 func atRemovedStep(s *flow.Step, o outcome) outcome {
 	switch {
 	case o.verdict == failed:
-		o.failure.dest, o.failure.result.Err = s.Channel.URL, flow.ErrStepRemoved
+		o.failure.dest, o.failure.result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.failure.result.Err, flow.ErrStepRemoved)
 	case o.answer != nil && s.Join == nil && !s.Removed(): // as in followBranch
 		o.verdict, o.failure = failed, &failure{dest: s.Channel.URL, result: egress.Result{Err: flow.ErrStepRemoved}}
 	}

@@ -37,7 +37,7 @@ func TestAWaitThatRunsOutAfterAnEditIsADeadLetterOfItsStep(t *testing.T) {
 		"anz":  "ns/seq-1 http://c1 timeout: no answer within 10m0s",
 		"apz":  "ns/seq-1 http://c1 timeout: no answer within 10m0s",
 		"axz":  "ns/seq-1 http://x timeout: no answer within 10m0s",
-		"az":   "ns/seq-1 http://c1 step-removed: step removed",
+		"az":   "ns/seq-1 http://c1 step-removed: no answer within 10m0s (step removed)",
 	} {
 		bubble(t, "awz becomes "+edited, func(t *testing.T) {
 			w := newPayloadWorld(t)

@@ -31,7 +31,7 @@ type Shares struct {
 
 	mu      sync.Mutex
 	all     share
-	taken   int64 // of all.held, from the Budget
+	taken   int64                // of all.held, from the Budget
 	byName  map[shareName]*share // while they have members
 	waiters []*waiter
 	passing *Holder     // may grow once beyond its share, by an amount that is not known yet

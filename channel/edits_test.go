@@ -137,22 +137,28 @@ func TestAnEventKeepsItsWay(t *testing.T) {
 	}
 }
 
-func TestAnEventIsADeadLetterIfOneEditLeavesOpenWhichStepItIsAt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWayWorld(t, 500)
-		defer w.stop()
-		w.edit("abc")
-		w.publish("c0", ev("called"))
-		time.Sleep(time.Second)
-		w.edit("axyc")
-		if got, letters := w.ways(), w.allLetters(); got != "" || len(letters) != 1 || !strings.Contains(letters[0].Reason, "redrive") {
-			t.Fatalf("the event has gone %q, and the dead letters are %+v", got, letters)
-		}
-		w.redrive(channel.LetterChoice{}, 0)
-		if got := w.ways(); got != "axyc" {
-			t.Errorf("the redriven event has gone %q", got)
-		}
-	})
+func TestAnEventIsADeadLetterIfOneEditLeavesOpenWhichStepIsWhich(t *testing.T) {
+	for name, tt := range map[string]struct{ before, after, want string }{
+		"the step that it has called":                   {"abc", "axyc", "axyc"},
+		"a step that it owes, while it keeps its order": {"abcd", "bxyda", "abxyd"},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			w := newWayWorld(t, 500)
+			defer w.stop()
+			w.edit(tt.before)
+			w.publish("c0", ev("1"))
+			time.Sleep(time.Second)
+			w.edit(tt.after)
+			w.heal("b")
+			if got, letters := w.ways(), w.allLetters(); got != "" || len(letters) != 1 || !strings.Contains(letters[0].Reason, "redrive") {
+				t.Fatalf("the event has gone %q, and the dead letters are %+v", got, letters)
+			}
+			w.redrive(channel.LetterChoice{}, 0)
+			if got := w.ways(); got != tt.want {
+				t.Errorf("the redriven event has gone %q, want %q", got, tt.want)
+			}
+		})
+	}
 }
 
 func TestACallThatOutlastsAnEditGoesOnByTheNewVersion(t *testing.T) {

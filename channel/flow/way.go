@@ -179,6 +179,9 @@ func (v *View) Turn(p Place) (Turn, error) {
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)
 	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }): // its order has no place for them
+		if !p.Redriven {
+			return Turn{}, ErrStepUnclear
+		}
 		var own Steps
 		for _, n := range slices.Concat(passed, owed) {
 			own += r.sums.at(n)

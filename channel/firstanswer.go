@@ -41,17 +41,9 @@ func (out *writer) storeAnswer(host *flow.Step, p *pendingPart) (ended *heldWait
 	if p.Keys != "" {
 		return out.storeAnswerForRun(host, p)
 	}
-	if !j.Waits(p.Key) { // an edit may have moved the wait
-		n, err := d.linkNotes().wait(out.r.work, p.Key)
-		if err != nil {
+	if !j.Waits(p.Key) {
+		if moved, err := out.followMovedWait(host, p); moved || err != nil {
 			return nil, err
-		}
-		if to := n.host(d.tables.Current()); to != nil && to.UID != host.UID {
-			rec, err := out.partRecord(to, p)
-			if err != nil {
-				return nil, err
-			}
-			return nil, d.sides.Publish(out.r.work, to, sidelog.JoinInbox, &rec)
 		}
 	}
 	rec, err := out.partRecord(host, p)
@@ -68,11 +60,29 @@ func (out *writer) storeAnswer(host *flow.Step, p *pendingPart) (ended *heldWait
 	case first:
 		return nil, d.linkNotes().putVerdict(out.r.work, host, p.Key, linkVerdict{LinkAnswered, p.Subject})
 	}
+	if moved, err := out.followMovedWait(host, p); moved || err != nil { // it may have left just now
+		return nil, err
+	}
 	v, err := j.verdict(host, p.Key)
 	if err != nil || v.state != LinkAnswered || v.answer != "" && v.answer != p.Subject { // else it may be a copy of the first
 		out.stored.Withdraw(p.event.Payload)
 	}
 	return nil, err
+}
+
+// followMovedWait hands an answer on if an edit has moved its wait away from host, and reports whether it has.
+func (out *writer) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
+	d := out.r.d
+	n, err := d.linkNotes().wait(out.r.work, p.Key)
+	to := n.host(d.tables.Current())
+	if err != nil || to == nil || to.UID == host.UID {
+		return false, err
+	}
+	rec, err := out.partRecord(to, p)
+	if err != nil {
+		return true, err
+	}
+	return true, d.sides.Publish(out.r.work, to, sidelog.JoinInbox, &rec)
 }
 
 // verdict returns the verdict on a link that takes no more answers. It notes one if a former leader has not got that far.

@@ -3,11 +3,13 @@ package channel_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
 // retrying has the steps of a table tried again after some minutes.
@@ -48,6 +50,29 @@ func TestAnEarlyAnswerMeetsItsEventWhenTheFlowIsShortened(t *testing.T) {
 			w.wantAt("http://z", "early[]")
 		})
 	}
+}
+
+// The answer is accepted while nobody leads. The next leader takes the wait in order to move it, and reads the answer before a
+// slow store says where the wait has gone.
+func TestAnAnswerMeetsAWaitThatIsBeingMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		w.step("http://w", accept)
+		w.step("http://z", accept)
+		w.apply(lettered("abwz")...)
+		w.publish("c2", ev("1"))
+		link := w.links("http://w")[0]
+		w.apply(pausing(lettered("abwz"), "u2")...)
+		w.sleep(time.Second)
+		w.answer(link, ev("late"))
+		w.vault.SetPlan(func(op faultstore.Op, _ string) error {
+			time.Sleep(map[faultstore.Op]time.Duration{faultstore.Open: 10 * time.Millisecond, faultstore.Put: time.Second}[op])
+			return nil
+		})
+		w.apply(shortened("abwz", "wz")...)
+		w.wantAt("http://z", "late[]")
+	})
 }
 
 // The task that has ended the wait dies while the next step has the answer, and so the late step is called again.

@@ -220,6 +220,7 @@ type Claim struct {
 	Key    Key
 	Reason Reason
 	parts  []claimedPart
+	taken  bool // see Journal.Take
 }
 
 // claimedPart is a part of a Claim. The lock of the Journal guards place and record.

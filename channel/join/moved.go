@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 )
@@ -12,6 +13,9 @@ func MovedID(slot, slots int, former *Part) ID {
 	return newID(slot, slots, former.Key.String(), strconv.FormatUint(uint64(former.ID), 16))
 }
 
+// ErrTaken is the error of AddAnswer for a wait that may be about to move: ask again.
+var ErrTaken = errors.New("the wait is being moved")
+
 // Take claims a key before its wait is to end, for parts that are to wait elsewhere. It returns nil if the key does not
 // wait, or is due at once.
 func (j *Journal) Take(k Key) *Claim {
@@ -20,7 +24,9 @@ func (j *Journal) Take(k Key) *Claim {
 	if j.moved || !j.x.waits(k) || j.x.isDueAtOnce(k) {
 		return nil
 	}
-	return j.x.claim(k)
+	c := j.x.claim(k)
+	c.taken = true
+	return c
 }
 
 // Moved is Finish for some parts of a claim. The others wait on.

@@ -153,7 +153,7 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 // followWay sends the event at s, or the answer to it, to its step in the table that the task holds.
 func (t *task) followWay(s *flow.Step) outcome {
 	at := t.at
-	p := flow.Place{Step: s, Steps: at.steps, Way: flow.WayOf(at.event), Redriven: t.in.isRedriven()}
+	p := flow.Place{Step: s, Steps: at.steps, Way: flow.WayOf(at.event), Redriven: t.in.isRedriven(), Redelivered: t.in.rec.Redelivered}
 	switch {
 	case at.leg == ToReply && flow.WayOf(at.reply).Began == "":
 		if o, left := t.followReply(s, p.Way); left {

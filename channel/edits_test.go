@@ -109,7 +109,7 @@ func TestAnEventKeepsItsWay(t *testing.T) {
 		{"a later step is put in front of it", "abcd acbd", "abcd"},
 		{"a step that it has passed is put behind it", "abc bac", "abc"},
 		{"the order is reversed", "abcd dcba", "abcd"},
-		{"steps behind it are swapped", "abcd abdc", "abdc"},
+		{"steps behind it are swapped", "abcd abdc", "abcd"},
 		{"a step is inserted behind it", "abc abxc", "abxc"},
 		{"a step is inserted before it", "abc axbc", "abc"},
 		{"its step gets another address, and a new neighbour", "abc ayc axyc", "ayc"},
@@ -190,6 +190,31 @@ func TestACallThatOutlastsAnEditGoesOnByTheNewVersion(t *testing.T) {
 			w.edit(tt.edit)
 			if got, calls := w.ways(), len(w.called("http://b")); got != tt.want || calls != 1 {
 				t.Errorf("the event has gone %q with %d calls of b, want %q with one", got, calls, tt.want)
+			}
+		})
+	}
+}
+
+// In another order a step would get the same key with other data, and answer with what it has made of the first.
+func TestAnEventThatBeginsAgainAfterACrashKeepsItsOrder(t *testing.T) {
+	for name, tt := range map[string]struct{ before, during, after, want string }{
+		"steps are swapped during the call":                {"abc", "abc", "cba", "abc"},
+		"steps are swapped before it, and again during it": {"abc", "cba", "bac", "cba"},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			w := newWayWorld(t, 500)
+			defer func() { w.stop() }()
+			w.heal("b")
+			w.step("http://"+tt.during[:1], after(time.Minute, status(500, "")))
+			w.apply(pausing(steps(tt.before, egress.Policy{}), "u0")...)
+			w.publish("c0", ev("1"))
+			w.edit(tt.during)
+			time.Sleep(time.Second)
+			w.apply() // the call is cut off, and its record comes again
+			w.heal(tt.during[:1])
+			w.edit(tt.after)
+			if got := w.ways(); got != tt.want {
+				t.Errorf("the event has gone %q, want %q", got, tt.want)
 			}
 		})
 	}

@@ -11,8 +11,9 @@ import (
 )
 
 // An event in a Sequence knows its way: the version of the flow whose order it follows. The steps before its own in that
-// version are those that it has passed, and it owes the others. After an edit it takes the new version if that agrees
-// with what it has passed. Otherwise it keeps its order, and finds each step wherever that stands now:
+// version are those that it has passed, and it owes the others. After an edit it takes the new version if that has its
+// steps in the same order. Otherwise it keeps its order, and finds each step wherever that stands now. So calls that a crash
+// repeats come in the same order, and have the same data under their keys.
 //
 //	has passed   edit                     goes on to
 //	a            [a b c] --> [a x b c]    x b c    it takes the new version
@@ -112,6 +113,8 @@ type Place struct {
 	Standing Standing
 	// Redriven: somebody has sent the event on, so where a step is unclear it meets all that it could be.
 	Redriven bool
+	// Redelivered: the record has come before, so steps may have had the event although it does not say so.
+	Redelivered bool
 }
 
 // Turn is where an event goes after an edit.
@@ -148,8 +151,14 @@ func (v *View) Turn(p Place) (Turn, error) {
 	if r == nil || !r.complete {
 		return Turn{}, ErrHalfEdited
 	}
-	if p.Steps == "" && p.Step.Part.Number == 0 && p.Standing == NotCalled { // no step has seen it
-		return r.turnTo(0, Turn{Way: p.Way.following(r.sums), Same: true})
+	if p.Steps == "" && p.Step.Part.Number == 0 && p.Standing == NotCalled { // it has only entered the flow
+		switch newest := p.Way.following(r.sums); {
+		case slices.IsSorted(numbersOf(r.fates(p.Way.Order(), r.sums))):
+			return r.turnTo(0, Turn{Way: newest, Same: true})
+		case !p.Redelivered && !p.Redriven:
+			// It is stored with the new order, which then outlasts a crash. But that would cost it its place among the events of its key.
+			return r.turnTo(0, Turn{Way: newest, Same: p.Step.Channel.Ordered})
+		}
 	}
 	order, i, known := r.locate(p.Step, p.Steps, p.Way)
 	if !known || r.sums == "" { // only its number says what the event is for
@@ -174,7 +183,7 @@ func (v *View) Turn(p Place) (Turn, error) {
 	// Unless this version is known to be the newer one, a step that it lacks may come with the next table.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
-	case !forgets && slices.IsSorted(passed) && (len(owed) == 0 || slices.Min(owed) >= next):
+	case !forgets && slices.IsSorted(slices.Concat(passed, owed)):
 		return r.turnTo(next, newest)
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)

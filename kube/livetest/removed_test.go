@@ -1,16 +1,21 @@
 package livetest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
+	"knative.dev/pkg/apis"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
@@ -18,6 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
+	names "github.com/sidestep-dev/sidestep/sequence"
 )
 
 // A flow is deleted while its step is away, and with it all that knew of its events.
@@ -76,6 +82,64 @@ func TestEventsOfADeletedFlowWaitUntilSomebodyDecides(t *testing.T) {
 			await.For(t, "the event to be delivered", func() error { return step.has("1") })
 		})
 	}
+}
+
+// The event waits at the first step, so the channels behind it are empty when the flow is deleted.
+func TestADeletedSequenceIsDeliveredToItsEnd(t *testing.T) {
+	w := begin(t)
+	w.configure(map[string]string{"dispatch": "drainOnDelete: 1s"})
+	d, last := w.dispatcher("d-1", "127.0.0.1"), newLedger(t)
+	var works atomic.Bool
+	answering := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		if !works.Load() {
+			rw.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		for _, name := range []string{"ce-specversion", "ce-id", "ce-source", "ce-type"} {
+			rw.Header().Set(name, r.Header.Get(name))
+		}
+	}))
+	t.Cleanup(answering.Close)
+	var channels []*v1alpha1.SidestepChannel
+	for n, url := range []string{answering.URL, answering.URL + "/again", last.url} {
+		name := fmt.Sprint("greet-kn-sequence-", n)
+		s := patient(t, fmt.Sprint("s", n), url)
+		if s.Name = &name; n < 2 {
+			s.ReplyURI = apis.HTTP(names.Host(w.namespace, fmt.Sprint("greet-kn-sequence-", n+1), ""))
+		}
+		channels = append(channels, w.make(name, v1alpha1.SidestepChannelSpec{}))
+		w.subscribe(name, s)
+	}
+	for n, c := range channels {
+		await.For(t, "the subscription", w.subscribed(c.Name, fmt.Sprint("s", n), corev1.ConditionTrue, ""))
+	}
+	if status := d.post(channels[0].Name, "1"); status != 202 {
+		t.Fatalf("answered %d", status)
+	}
+	for _, c := range channels {
+		if err := w.client.Delete(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range channels {
+		await.For(t, "the channel to be gone", func() error {
+			err := w.client.Get(t.Context(), client.ObjectKeyFromObject(c), new(v1alpha1.SidestepChannel))
+			return client.IgnoreNotFound(cmp.Or(err, errors.New("it is there")))
+		})
+	}
+	user := w.user()
+	await.For(t, "the event to wait", func() error {
+		all, err := user.Removed(t.Context())
+		if err == nil && (len(all) != 1 || all[0].Events != 1 || all[0].Name != w.namespace+"/greet") {
+			err = fmt.Errorf("%+v wait", all)
+		}
+		return err
+	})
+	works.Store(true)
+	if err := user.Decide(t.Context(), w.namespace+"/greet", true); err != nil {
+		t.Fatal(err)
+	}
+	await.For(t, "the event to come to the last step", func() error { return last.has("1") })
 }
 
 // user is somebody who may edit what is in the namespace, with the command.

@@ -92,7 +92,7 @@ func (d *Dispatcher) linkOf(ctx context.Context, token string) (l *Link, err err
 		l.host = v.Step(token[keyLength:])
 	}
 	switch {
-	case l.host == nil && l.wait == nil:
+	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // the second: its event was dropped
 		return nil, ErrLinkGone
 	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
 		verdict, err := d.linkNotes().verdictIn(ctx, l.wait.namespace(), l.key)

@@ -1,10 +1,12 @@
 package channel_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
 func TestAWaitGoesOnWhenItsStepIsRemoved(t *testing.T) {
@@ -50,6 +52,24 @@ func TestAWaitGoesOnWhenItsStepIsRemoved(t *testing.T) {
 			w.wantLetters()
 		})
 	}
+}
+
+func TestTheLinkOfADroppedEventIsGone(t *testing.T) {
+	bubble(t, "its flow is deleted", func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		w.step("http://w", accept)
+		w.apply(lettered("wz")...)
+		w.publish("c0", ev("1"))
+		link := w.links("http://w")[0]
+		w.apply()
+		if err := w.d.DropNotice().Tell(t.Context(), records.Group{Log: "ns/c0", Name: "u0"}, "seq-0"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := w.tryOpen(link); !errors.Is(err, channel.ErrLinkGone) {
+			t.Errorf("the link says: %v", err)
+		}
+	})
 }
 
 func TestAWaitOutlastsAMomentWithoutItsStep(t *testing.T) {

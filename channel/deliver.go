@@ -290,7 +290,7 @@ func (snd *sender) attempt(s *flow.Step, leg Leg, target *egress.Target, e *even
 		Target: target, Event: e, Namespace: s.Namespace, PreferReply: leg == ToStep,
 		ReplyOwner: s.ReplyOwner(), Called: &snd.hops.underWay.called,
 	}
-	req.IdempotencyKey = idempotencyKey(s, leg, target, e)
+	req.IdempotencyKey = idempotencyKey(s, snd.at.steps, leg, target, e)
 	req.Once = s.Unrepeatable && leg != ToDeadLetter
 	if leg == ToStep {
 		req.ReplyMemory = replyMemory(s, &snd.replies)

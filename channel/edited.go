@@ -231,10 +231,13 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) outcome {
 		return t.moveIfOther(s, to)
 	case err == nil:
 		return endAs(Completed) // the branch is newer than the event
-	case answered && (s.Removed() || t.in.isRedriven()):
-		return outcome{}
-	case answered: // the reply that s has now is another branch's
-		return failedAt(s.Channel.URL, egress.Result{Err: err})
+	case answered && s.IsJoined(t.at.reply):
+		return outcome{} // the Parallel's own answer goes on from whichever branch is the first
+	case answered:
+		if heir, _ := s.Heir(t.at.steps, way); heir != nil {
+			return t.moveIfOther(s, heir)
+		}
+		return failedAt(s.Channel.URL, egress.Result{Err: errReplyRemoved})
 	case s.Removed() && time.Since(t.r.d.Edits(s.UID).Last) < editLag:
 		return outcome{verdict: othersAway} // on a cluster a whole Parallel is deleted branch by branch, too
 	}
@@ -248,15 +251,27 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) outcome {
 	return outcome{verdict: becamePart, part: p}
 }
 
-// atRemovedStep returns the outcome of a wait whose step an edit has removed. s hosts the wait, and is another step.
-func atRemovedStep(s *flow.Step, o outcome) outcome {
-	switch {
-	case o.verdict == failed:
+var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
+
+// atRemovedStep returns the outcome of a wait whose step an edit has removed, and the branch that takes that on, or nil. s hosts
+// the wait, and may be another step.
+func (t *task) atRemovedStep(s *flow.Step, o outcome) (*flow.Step, outcome) {
+	if o.verdict == failed {
 		o.failure.dest, o.failure.result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.failure.result.Err, flow.ErrStepRemoved)
-	case o.answer != nil && s.Join == nil && !s.Removed(): // as in followBranch
-		o.verdict, o.failure = failed, &failure{dest: s.Channel.URL, result: egress.Result{Err: flow.ErrStepRemoved}}
 	}
-	return o
+	if o.verdict != answered || o.answer == nil || s.Join != nil {
+		return nil, o
+	}
+	heir, wanted := s.Heir(t.at.steps, flow.WayOf(t.at.event))
+	switch {
+	case heir == s:
+		return nil, o
+	case !wanted:
+		o.answer = nil
+	case heir == nil:
+		o.verdict, o.failure = failed, &failure{dest: s.Channel.URL, result: egress.Result{Err: errReplyRemoved}}
+	}
+	return heir, o
 }
 
 // tellLeftOut tells the observer of each removed step that the event at s goes on without.

@@ -220,6 +220,32 @@ func TestAnEventThatBeginsAgainAfterACrashKeepsItsOrder(t *testing.T) {
 	}
 }
 
+func TestADeadLetterKeepsItsKeyIfItsStepIsRemovedWhileTheSinkFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, keys := newWayWorld(t, 400), make(map[string]int)
+		defer w.stop()
+		w.step("http://sink", func(q *egress.Request) egress.Result {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			keys[q.IdempotencyKey]++
+			return status(500, "no")(q)
+		})
+		for _, letters := range []string{"abc", "ac"} {
+			table := steps(letters, egress.Policy{Retry: 100, Delay: time.Minute, Backoff: egress.Linear})
+			table[1].Subscriptions[0].DeadLetter = toURL("sink")
+			if w.apply(table...); letters == "abc" {
+				w.publish("c0", ev("1"))
+			}
+			time.Sleep(time.Hour)
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if len(keys) != 1 {
+			t.Errorf("the sink has got these keys: %v", keys)
+		}
+	})
+}
+
 // On a cluster the channels of a Sequence come and go one by one.
 func TestAHalfAppliedVersionRemovesNoStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -110,3 +110,62 @@ func TestARunNamesTheBranchThatItWaitsForAfterAnEdit(t *testing.T) {
 		})
 	}
 }
+
+// The answer of the first branch waits for its reply, or is yet to come by its link, when that branch is removed.
+func TestTheAnswerOfARemovedBranchReachesNoOtherReplyThanItsOwn(t *testing.T) {
+	for name, tt := range map[string]struct {
+		branches, otherReply string
+		joins                bool
+	}{
+		"a common reply":                    {branches: "ab", otherReply: "reply"},
+		"a common reply, and a late answer": {branches: "wb", otherReply: "reply"},
+		"a joined event":                    {branches: "ab", otherReply: "reply", joins: true},
+		"its own reply":                     {branches: "ab", otherReply: "other"},
+		"its own reply, and a late answer":  {branches: "wb", otherReply: "other"},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			w := newPayloadWorld(t)
+			defer w.stop()
+			apply := func(letters string) {
+				table := letteredJoin(letters)
+				for _, c := range table[:len(letters)+1] {
+					if !tt.joins {
+						c.Join = nil
+					}
+					s := c.Subscriptions[0]
+					if s.Policy = (egress.Policy{Retry: 10, Delay: 5 * time.Minute, Backoff: egress.Linear}); s.Step == "b" {
+						s.Reply = toURL(tt.otherReply)
+					}
+				}
+				w.apply(table...)
+			}
+			w.step("http://a", anew("first"))
+			w.step("http://b", accept)
+			w.step("http://w", accept)
+			w.step("http://other", accept)
+			w.step("http://reply", status(500, "no"))
+			apply(tt.branches)
+			w.publish("p", ev("1"))
+			w.sleep(time.Second)
+			apply("b")
+			failed := len(w.called("http://reply"))
+			w.step("http://reply", accept)
+			for _, link := range w.links("http://w") {
+				w.answer(link, ev("first"))
+			}
+			w.sleep(time.Hour)
+			if tt.otherReply != "reply" {
+				w.redriveAll()
+				w.wantAt("http://other")
+				w.wantLetters("step removed, and no branch has its reply: put it back, and redrive")
+				apply(tt.branches)
+				w.redriveAll()
+				w.sleep(time.Minute)
+			}
+			w.wantLetters()
+			if n := len(w.called("http://reply")) - failed; n != 1 {
+				t.Errorf("its reply has got %d events, want one", n)
+			}
+		})
+	}
+}

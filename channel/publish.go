@@ -361,7 +361,7 @@ func (out *writer) store(s *flow.Step, leg Leg, c *Channel, e *event.Event, extr
 	if leg == ToDeadLetter {
 		run := flow.ContextOf(e) // the sink's flow answers neither the caller nor an outer flow
 		run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil
-		run.Run = run.Run.Within(s.IdentityFor(run.Run.Way), "dead letter")
+		run.Run = run.Run.Within(s.IdentityOf(out.at.steps, run.Run.Way), "dead letter")
 		e = run.On(e)
 	}
 	if !s.Channel.CarriesData() {

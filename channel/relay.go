@@ -75,7 +75,7 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	l.early = e
 	stream.Forward(l.r.work, d.Sender, &egress.Request{
 		Target: n.Subscriber, Event: e.hop.Event, Namespace: n.Namespace, PreferReply: true,
-		IdempotencyKey: idempotencyKey(n, ToStep, n.Subscriber, answer),
+		IdempotencyKey: idempotencyKey(n, "", ToStep, n.Subscriber, answer),
 		ReplyOwner:     n.ReplyOwner(), ReplyMemory: replyMemory(n, e.Replies), Relay: &e.relay,
 	}, d.timeout(n))
 }

@@ -59,7 +59,9 @@ func (t *task) route(s *flow.Step, o outcome) action {
 	}
 	if at.unrepeatable = at.unrepeatable || o.unrepeatable; o.retry != nil {
 		at.tried, at.pauses = o.retry.tried, o.retry.pauses
-		at.steps = cmp.Or(s.Steps(), at.steps) // from now on the event is for s, wherever that goes
+		if at.leg != ToDeadLetter { // which may be that of a removed step
+			at.steps = cmp.Or(s.Steps(), at.steps) // from now on the event is for s, wherever that goes
+		}
 	}
 	midChain := at.leg == ToStep && at.travel != Stored
 	switch o.verdict {
@@ -151,9 +153,12 @@ func (t *task) followEdit(s *flow.Step, o outcome) (*flow.Step, outcome) {
 		return s, o // the answer finds its own way
 	}
 	now, err := s.StepFor(t.at.steps, way)
+	if err != nil {
+		now, o = t.atRemovedStep(s, o)
+	}
 	switch {
-	case err != nil:
-		return s, atRemovedStep(s, o)
+	case err != nil && now == nil:
+		return s, o
 	case now == nil:
 		return s, endAs(Completed)
 	}

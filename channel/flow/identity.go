@@ -26,20 +26,38 @@ func (s *Step) IdentityFor(way Way) string {
 	if way.Began == "" || !s.inRow || way.Began == r.sums || r.sums == "" || s.Part.Filter {
 		return s.identity
 	}
-	was := func(version Steps) int {
-		return slices.IndexFunc(r.fates(version, r.sums), func(f fate) bool { return f.isOne() && f.now[0] == s.Part.Number })
-	}
-	since := r.between(way.Began, r.sums)
-	for _, v := range since {
-		if i := was(v.Steps); i >= 0 && i < len(v.Identities) {
-			return v.Identities[i]
-		}
+	if identity := r.identitySince(way.Began, r.sums, s.Part.Number); identity != "" {
+		return identity
 	}
 	// The version is forgotten. If the address is the same, the sums still tell how often it had that.
-	if i := was(way.Began); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
+	if i := r.numberIn(way.Began, r.sums, s.Part.Number); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
 		return r.identityAt(way.Began, i, s.address())
 	}
 	return s.identity
+}
+
+// IdentityOf is IdentityFor for the step that an event is stored for at s, even if that was removed. were is as in StepFor.
+func (s *Step) IdentityOf(were Steps, way Way) string {
+	if to, _ := s.StepFor(were, way); to != nil {
+		return to.IdentityFor(way)
+	}
+	order, i, _ := s.row.locate(s, were, way)
+	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
+}
+
+// identitySince returns the first Identity that a step of a version has had since an earlier one, or "" if they are forgotten.
+func (r *row) identitySince(earlier, version Steps, number int) string {
+	for _, v := range r.between(earlier, version) {
+		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {
+			return v.Identities[i]
+		}
+	}
+	return ""
+}
+
+// numberIn returns which number a step of a version had in an earlier one, or -1.
+func (r *row) numberIn(earlier, version Steps, number int) int {
+	return slices.IndexFunc(r.fates(earlier, version), func(f fate) bool { return f.isOne() && f.now[0] == number })
 }
 
 // identityAt returns the Identity of the step with a number and an address in a version of the flow.

@@ -109,8 +109,18 @@ func (r *row) fill(m *members) {
 	addresses := addressesOf(subs)
 	r.sums, r.steps = StepsAt(addresses...), make([]*Step, len(subs))
 	if r.complete = isWhole(subs) || r.parallel && !slices.Contains(subs, nil); r.complete && r.sums != "" {
-		r.remember(addresses)
+		r.remember(addresses, repliesOf(subs))
 	}
+}
+
+// repliesOf returns Version.Replies.
+func repliesOf(subs []*Subscription) (all Steps) {
+	for _, s := range subs {
+		if s.Part.Parallel {
+			all += StepsAt(s.replyAddress())
+		}
+	}
+	return all
 }
 
 // fillWithFilters knows a branch by its filter and by the step behind that: most have no filter.
@@ -124,7 +134,7 @@ func (r *row) fillWithFilters(m, branches *members) {
 	}
 	r.sums, r.steps, r.parallel, r.complete = StepsAt(addresses...), make([]*Step, len(addresses)), true, !slices.Contains(addresses, "")
 	if r.complete && r.sums != "" {
-		r.remember(addresses)
+		r.remember(addresses, "")
 	}
 }
 
@@ -221,7 +231,14 @@ func (s *Subscription) address() string {
 		return s.Subscriber.URL
 	case kind != PassesOn:
 		return string(kind) + ":" + s.Step
-	case s.Part.Filter || s.Reply == nil:
+	case s.Part.Filter:
+		return ""
+	}
+	return s.replyAddress()
+}
+
+func (s *Subscription) replyAddress() string {
+	if s.Reply == nil {
 		return ""
 	}
 	return cmp.Or(s.Reply.Channel, s.Reply.Target.URL)

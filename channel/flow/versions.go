@@ -17,6 +17,8 @@ type Version struct {
 	Steps Steps
 	// Identities has the Step.Identity of each.
 	Identities []string
+	// Replies has a sum for the reply of each branch of a Parallel.
+	Replies Steps `json:",omitempty"`
 }
 
 // versions returns the versions of a row, which may be nil.
@@ -33,12 +35,15 @@ func (r *row) setVersions(all []Version) {
 }
 
 // remember makes the row's own version its newest.
-func (r *row) remember(addresses []string) {
+func (r *row) remember(addresses []string, replies Steps) {
 	past := r.versions()
 	if n := len(past); n > 0 && past[n-1].Steps == r.sums {
-		return
+		if past[n-1].Replies == replies {
+			return
+		}
+		past = past[:n-1]
 	}
-	own := Version{Steps: r.sums, Identities: make([]string, len(addresses))}
+	own := Version{Steps: r.sums, Replies: replies, Identities: make([]string, len(addresses))}
 	for i, address := range addresses {
 		own.Identities[i] = r.identityAt(r.sums, i, address)
 	}
@@ -103,6 +108,27 @@ func (r *row) fates(from, to Steps) []fate {
 		}
 	}
 	return all
+}
+
+// Heir returns the branch that takes the answer of a removed branch to the reply that it had. were and way are as in StepFor. It
+// is nil if no branch has that reply; wanted is false if there was none.
+func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
+	order, i, _ := s.row.locate(s, were, way)
+	all := s.row.versions()
+	at := lastIndex(all, order)
+	if at < 0 || i >= all[at].Replies.Len() { // the version is forgotten, but a lost position may still be the branch's own
+		if s.Removed() && i < order.Len() && order.at(i) == StepsAt(s.address()) {
+			return s, true
+		}
+		return nil, true
+	}
+	reply := all[at].Replies.at(i)
+	for _, branch := range append([]*Step{s}, s.row.steps...) {
+		if branch != nil && StepsAt(branch.replyAddress()) == reply {
+			return branch, true
+		}
+	}
+	return nil, reply != StepsAt("")
 }
 
 // Knows reports whether the flow of s has had these steps, as far as this process remembers. If not, they may be of an

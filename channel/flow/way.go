@@ -254,7 +254,7 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	case n == 0 && strings.HasSuffix(string(order), string(were)): // see Steps.from
 		return order, order.Len() - were.Len(), true
 	default:
-		if i := slices.IndexFunc(r.fates(order, were), func(f fate) bool { return f.isOne() && f.now[0] == n }); i >= 0 {
+		if i := r.numberIn(order, were, n); i >= 0 {
 			return order, i, true
 		}
 	}

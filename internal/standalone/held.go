@@ -286,7 +286,13 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 			}
 		}
 	}
-	return l.setDeadlines(ctx, held, untilDelivered)
+	paused := l.state.Paused
+	l.state.endPauses(held)
+	err := l.setDeadlines(ctx, held, untilDelivered)
+	if err != nil {
+		l.state.Paused = paused
+	}
+	return err
 }
 
 // drop deletes the held removals of a flow with their events.

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	flows "github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 // A subscription is paused by its name, and not by its UID or in the table: so it stays paused
-// when the files are edited, and also its leftovers, if it was removed and comes back.
+// when the files are edited, and also its leftovers, if it was removed and comes back. In a Sequence
+// or Parallel the name is that of a position, so an edit hands the pause on: see followPauses.
 
 // pause pauses subscriptions, or resumes them. That outlives a restart.
 func (l *reconciler) pause(_ context.Context, subscriptions []string, paused bool) error {
@@ -27,6 +29,7 @@ func (l *reconciler) pause(_ context.Context, subscriptions []string, paused boo
 			l.state.Paused[name] = time.Now()
 		}
 	}
+	l.state.followPauses(&l.state.Table) // frees the positions that a flow has lost
 	err := l.state.save()
 	if err == nil {
 		_, err = l.dispatcher.Apply(l.state.served(&l.state.Table))
@@ -41,6 +44,32 @@ func (l *reconciler) pause(_ context.Context, subscriptions []string, paused boo
 		l.logger.Info("resumed", "subscriptions", subscriptions)
 	}
 	return nil
+}
+
+// followPauses has the pauses be where their steps are in next, the table after s.Table. It leaves the former map as it is.
+func (s *state) followPauses(next *channel.Table) {
+	if len(s.Paused) == 0 {
+		return
+	}
+	now := maps.Clone(s.Paused)
+	for sub, paused := range flows.FollowPauses(&s.Table, next, s.isPaused) {
+		if !paused {
+			delete(now, sub.FullName())
+		} else if !s.isPaused(sub) {
+			now[sub.FullName()] = time.Now()
+		}
+	}
+	s.Paused = now
+}
+
+// endPauses resumes the subscriptions of some removals. It leaves the former map as it is.
+func (s *state) endPauses(removals []removal) {
+	s.Paused = maps.Clone(s.Paused)
+	for _, r := range removals {
+		for _, sub := range r.groups() {
+			delete(s.Paused, sub.FullName())
+		}
+	}
 }
 
 // markPaused marks the paused subscriptions in a table that is about to be served.

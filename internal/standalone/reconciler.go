@@ -73,19 +73,20 @@ func (l *reconciler) apply(
 	if err := l.state.partition(want, l.defaultPartitions()); err != nil {
 		return err
 	}
-	table, deadlines := l.state.Table, maps.Clone(l.state.Deadlines)
+	table, deadlines, paused := l.state.Table, maps.Clone(l.state.Deadlines), l.state.Paused
 	served := l.state.served(&table)
 	next, err := l.state.plan(want, time.Now(), drain)
 	if err == nil {
 		if shared := sharing(&table, next); shared != nil {
 			table = *shared // also if this fails: groups may have been made
 		}
+		l.state.followPauses(next)
 		err = l.carryOut(ctx, sharing(served, next), next)
 	}
 	if err != nil {
 		// The file may be ahead of the actual state. A restart makes the logs and groups that it names,
 		// or drains them.
-		l.state.Table, l.state.Deadlines = table, deadlines
+		l.state.Table, l.state.Deadlines, l.state.Paused = table, deadlines, paused
 	}
 	return err
 }

@@ -1,0 +1,72 @@
+package flow
+
+import "slices"
+
+// FollowPauses says of each subscription of next that is part of a living Sequence or Parallel whether it is to be paused.
+// paused tells that for former, the table before.
+//
+//	paused   edit                     paused then
+//	b        [a b c] --> [b c]        b            a pause follows its step, also to a new address
+//	b        [a b c] --> [a c]        none
+//	b        [a b c] --> [a x y c]    x y          all that the step could be
+//	a b      [a b]   --> [x a b]      x a b        the flow is paused
+//
+// A position that the flow has lost is never paused: its events have to leave it. A filter goes with its branch.
+func FollowPauses(former, next *Table, paused func(*Subscription) bool) map[*Subscription]bool {
+	were, are, formerRows := membersOf(former), membersOf(next), newRows(former, nil)
+	goesOn := func(s *Subscription) bool { return s == nil || !paused(s) }
+	all := make(map[*Subscription]bool)
+	for key, r := range newRows(next, nil) {
+		old := were[key]
+		if key.filter || old == nil || len(are[key].live) == 0 || !r.complete || r.sums == "" {
+			continue
+		}
+		sums := StepsAt(addressesOf(old.all)...) // of a deleted flow, some channels may be gone
+		if was := formerRows[key]; was != nil {
+			sums = was.sums
+		}
+		if sums == "" {
+			continue
+		}
+		fates := sums.fatesInSequence(r.sums)
+		if r.parallel {
+			fates = sums.fatesInParallel(r.sums)
+		}
+		for _, row := range []rowKey{key, {key.namespace, key.flow, true}} {
+			if were[row] == nil || are[row] == nil {
+				continue
+			}
+			before := were[row].all[:min(len(were[row].all), len(fates))]
+			var numbers []int
+			for n, s := range before {
+				if !goesOn(s) {
+					numbers = append(numbers, fates[n].now...)
+				}
+			}
+			whole := len(old.live) > 0 && !slices.ContainsFunc(before, goesOn)
+			for n, s := range are[row].all {
+				if s != nil {
+					all[s] = whole && n < len(r.steps) || slices.Contains(numbers, n)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// membersOf returns the subscriptions of a table's Sequences and Parallels.
+func membersOf(t *Table) map[rowKey]*members {
+	all := make(map[rowKey]*members)
+	for _, c := range t.Channels {
+		for _, s := range c.Subscriptions {
+			if s.Part.Flow == "" {
+				continue
+			}
+			if all[s.rowKey()] == nil {
+				all[s.rowKey()] = new(members)
+			}
+			all[s.rowKey()].add(c, s)
+		}
+	}
+	return all
+}

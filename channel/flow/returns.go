@@ -114,9 +114,24 @@ func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 			}
 		}
 	}
+	edited, called := make(map[*row]bool), make(map[Steps]bool)
 	for s := range v.Steps() {
 		if s.Kind == CallsFlow && chooses(s) {
 			follow(v.ByLog(s.Calls))
+		}
+		if past := s.row.versions(); len(past) > 1 && !edited[s.row] && chooses(s) {
+			edited[s.row] = true
+			for _, version := range past {
+				for n := range version.Steps.Len() {
+					called[version.Steps.at(n)] = true
+				}
+			}
+		}
+	}
+	// Events may still be in a flow that only a former version calls.
+	for _, c := range v.byName {
+		if len(called) > 0 && called[StepsAt(c.log)] {
+			follow(c)
 		}
 	}
 	return inner

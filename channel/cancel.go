@@ -132,7 +132,7 @@ func (d *Dispatcher) putMark(ctx context.Context, namespace string, places []Sto
 	c := &Cancellation{
 		Namespace: namespace, Entry: strings.Clone(first.Run.Entry), Time: time.Now(),
 		Source: strings.Clone(join.Short(first.Run.Source)), ID: strings.Clone(join.Short(first.Run.ID)),
-		Channel: first.Step.Channel.LogName(), Subscription: first.Step.FullName(), Step: cmp.Or(first.For, first.Step).StepName(),
+		Channel: first.Step.Channel.LogName(), Subscription: first.Step.FullName(), Step: first.stepName(),
 		Waits: waits[:min(len(waits), mostCancelledWaits)],
 	}
 	if trigger := first.Step.Channel.Trigger; trigger != nil {
@@ -169,7 +169,7 @@ func (d *Dispatcher) tellCancelled(ctx context.Context, places []StoredRun) (err
 		d.closeLinks(ctx, r.Step, r.links, LinkCancelled)
 		if caller := r.context.Caller; caller.ID != "" && !told[caller] {
 			told[caller] = true
-			_, failed := d.answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: cancelledAt(cmp.Or(r.For, r.Step))})
+			_, failed := d.answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: cancelledAt(cmp.Or(r.stepName(), removedBranch))})
 			err = errors.Join(err, failed)
 		}
 	}
@@ -185,8 +185,16 @@ func (d *Dispatcher) cancelLink(ctx context.Context, s *flow.Step, written strin
 	return d.linkNotes().end(ctx, s, key, flow.LateAnswer{Key: written}, linkVerdict{state: LinkCancelled})
 }
 
-func cancelledAt(s *flow.Step) callers.Answer {
-	return callers.Answer{Failure: &callers.Failure{Step: s.StepName(), Reason: "cancelled", Cancelled: true}}
+// stepName returns the name of the step that the run is stored for; "" if that was removed.
+func (r *StoredRun) stepName() string {
+	if r.For == nil {
+		return ""
+	}
+	return r.For.StepName()
+}
+
+func cancelledAt(step string) callers.Answer {
+	return callers.Answer{Failure: &callers.Failure{Step: step, Reason: "cancelled", Cancelled: true}}
 }
 
 // endWaits withdraws the parts of cancelled runs from the waits in the joins that this process leads.
@@ -316,7 +324,7 @@ func (t *task) endCancelled(s *flow.Step) action {
 		t.r.d.closeLinks(t.r.work, s, links, LinkCancelled)
 	}
 	if run.Caller.ID != "" {
-		t.caller.tellCaller(s, cancelledAt(s))
+		t.caller.tellCaller(s, cancelledAt(s.StepName()))
 	}
 	return endAs(Cancelled).action
 }

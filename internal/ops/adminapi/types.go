@@ -60,6 +60,8 @@ type Step struct {
 	// Lag. Only the process that leads the join tells of them.
 	Unanswered int64 `json:"unanswered,omitempty"`
 	Unjoined   int64 `json:"unjoined,omitempty"`
+	// UnansweredFormer: the step gives no late answers, and has the Unanswered waits from before an edit.
+	UnansweredFormer bool `json:"unansweredFormer,omitempty"`
 	// InFlight are in the hands of the process that was asked.
 	InFlight int `json:"inFlight"`
 	// Attempts are under way at the step, made by the process that was asked. They began at AttemptSince and later,

@@ -217,7 +217,9 @@ func remarks(step *flowStep) (all []string) {
 	if step.Later > 0 {
 		all = append(all, plural(step.Later, "event is", "events are")+" to be delivered later")
 	}
-	if step.Unanswered > 0 {
+	if step.UnansweredFormer {
+		all = append(all, plural(step.Unanswered, "run waits", "runs wait")+" here from before an edit: \"runs\" says for which step")
+	} else if step.Unanswered > 0 {
 		all = append(all, plural(step.Unanswered, "run waits", "runs wait")+" for a late answer")
 	}
 	if step.Unjoined > 0 {

@@ -73,7 +73,10 @@ func (a *app) joinsListCommand() *cobra.Command {
 }
 
 func (a *app) printJoin(j *adminapi.Join) {
-	s, what := a.screen, "was removed"
+	s, name, what := a.screen, j.Name, "has waits from before an edit"
+	if flow, _ := adminapi.FlowOfStep(j.Channel, ""); flow != "" && j.AnswersWithin == 0 && j.Within == 0 && !j.Workflow {
+		name = path.Base(flow) // not the step, which only has the waits of another
+	}
 	if j.Workflow {
 		what = "is a workflow"
 	}
@@ -93,7 +96,7 @@ func (a *app) printJoin(j *adminapi.Join) {
 	if j.Unknown {
 		waiting = "its waits are not known here: " + notLed
 	}
-	s.Printf("%s\n", a.uncut(terminal.Text(j.Name+" "+what+"; "+waiting), 0))
+	s.Printf("%s\n", a.uncut(terminal.Text(name+" "+what+"; "+waiting), 0))
 	for i := range j.Waits {
 		w := &j.Waits[i]
 		come, missing := w.Names()

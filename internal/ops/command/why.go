@@ -190,13 +190,17 @@ func (a *app) unknown(ctx context.Context, f *Fleet, id string, seen *adminapi.S
 
 // command returns the next command to type for an event, "" for nothing.
 func (a *app) command(n *adminapi.Now) string {
+	where := words(n.Flow, n.Step)
+	if n.Step == "" || n.Step == adminapi.RemovedStep { // no command takes that name
+		where = words(n.Flow)
+	}
 	switch {
 	case n.Letter != "":
 		return a.next("dead redrive --id " + words(n.Letter))
 	case n.Wait != "":
-		return a.next("joins release " + strings.TrimSuffix(words(n.Flow, n.Step), " ''") + " --id " + words(n.Wait))
+		return a.next("joins release " + where + " --id " + words(n.Wait))
 	case n.Paused:
-		return a.next("resume " + words(n.Flow, n.Step))
+		return a.next("resume " + where)
 	}
 	return ""
 }

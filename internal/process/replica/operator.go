@@ -139,6 +139,7 @@ func stepOf(s *channel.Status) adminapi.Step {
 		step.CallsFlow = cmp.Or(flow, sub.Calls)
 	}
 	step.Unanswered, step.Unjoined, step.Workflow = s.Unanswered, s.Unjoined, sub.Workflow != nil
+	step.UnansweredFormer = s.Unanswered > 0 && sub.AnswersWithin == 0 && sub.Workflow == nil
 	if s.Channel.Trigger != nil {
 		step.Filter = s.Channel.Trigger.Filter.String()
 	}

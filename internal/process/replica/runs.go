@@ -134,6 +134,9 @@ func cancelledRun(c *channel.Cancellation) adminapi.Run {
 		ID: c.ID, Source: c.Source, Entry: c.Entry, Channel: c.Channel, Subscription: c.Subscription, Step: timeline.StepName(c.Step),
 		Reason: adminapi.Cancelled, Since: c.Time.UTC(), Cursor: c.Entry,
 	}
+	if c.Step == "" {
+		r.Step = adminapi.RemovedStep
+	}
 	r.Flow, _ = adminapi.FlowOfStep(c.Channel, "")
 	if broker, kind := adminapi.FlowOf(c.Broker); kind != "" {
 		r.Flow = broker

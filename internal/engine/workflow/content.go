@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -50,42 +52,70 @@ func charsetOf(contentType string) string {
 	return ""
 }
 
-// encodingOf returns nil for UTF-8, for ASCII, and for a charset that we do not know.
+// isUTF8 reports whether a charset is UTF-8 under any of its names, or says nothing.
+func isUTF8(charset string) bool {
+	return charset == "" || charset == "binary" || strings.HasPrefix(charset, "utf8") || charset == "utf_8" || strings.HasSuffix(charset, "utf-8")
+}
+
+func isASCII(charset string) bool { return charset == "us-ascii" || charset == "ascii" }
+
+// isPlain reports whether data is the same text in nearly every charset. UTF-16 has zeros, and ISO 2022 has escapes.
+func isPlain(data []byte) bool {
+	return !slices.ContainsFunc(data, func(b byte) bool { return b >= utf8.RuneSelf || b == 0 || b == 0x1b })
+}
+
+// encodingOf returns nil for ASCII, and for a charset that we do not know.
 func encodingOf(charset string) encoding.Encoding {
 	switch charset {
-	case "", "us-ascii", "ascii":
+	case "us-ascii", "ascii":
 		return nil
-	case "iso-8859-1", "latin1": // browsers take it for Windows-1252
+	case "iso-8859-1", "latin1", "latin-1": // browsers take it for Windows-1252
 		return charmap.ISO8859_1
 	case "utf-16": // browsers guess the order of its bytes
 		return unicode.UTF16(unicode.BigEndian, unicode.ExpectBOM)
+	case "cp932":
+		charset = "windows-31j"
 	}
-	if e, err := htmlindex.Get(charset); err == nil && e != unicode.UTF8 {
+	if e, err := htmlindex.Get(charset); err == nil && e != encoding.Replacement {
 		return e
 	}
 	return nil
 }
 
+// JSONType returns the content type of JSON, with the charset of another content type unless that is UTF-8.
+func JSONType(contentType string) string {
+	if charset := charsetOf(contentType); !isUTF8(charset) {
+		return "application/json; charset=" + charset
+	}
+	return "application/json"
+}
+
 // UTF8 returns the data in UTF-8 if it is JSON or a text in another charset, and else as it is.
 func (m *Message) UTF8() []byte {
-	isJSON := IsJSON(m.ContentType)
-	// Many servers declare a charset and send UTF-8, which is hardly ever valid by chance. But UTF-16 and ISO 2022 often are,
-	// and in JSON their control characters give them away.
-	valid := utf8.Valid(m.Data)
-	if isJSON && valid && bytes.IndexByte(m.Data, 0) < 0 && bytes.IndexByte(m.Data, 0x1b) < 0 {
-		return m.Data
-	}
-	charset := charsetOf(m.ContentType)
-	from := encodingOf(charset)
-	if from == nil || !isJSON && !isText(m.ContentType) ||
-		valid && from != charmap.ISO8859_1 && !strings.HasPrefix(charset, "utf-16") && !strings.HasPrefix(charset, "iso-2022") {
-		return m.Data
-	}
-	text, err := from.NewDecoder().Bytes(m.Data)
-	if err != nil || bytes.ContainsRune(text, utf8.RuneError) { // it stands for bytes that the charset does not have
-		return m.Data
-	}
+	text, _ := m.Text()
 	return text
+}
+
+// Text is UTF8, and also reports whether all letters could be read.
+func (m *Message) Text() (_ []byte, readable bool) {
+	isJSON, charset := IsJSON(m.ContentType), charsetOf(m.ContentType)
+	if isUTF8(charset) || isASCII(charset) || !isJSON && !isText(m.ContentType) {
+		return m.Data, utf8.Valid(m.Data)
+	}
+	from := encodingOf(charset)
+	// Many servers declare a western charset and send UTF-8, which western letters hardly ever are by chance. Others often are.
+	mayBeUTF8 := from == charmap.Windows1252 || isJSON && from == charmap.ISO8859_1 ||
+		isJSON && strings.HasPrefix(charset, "utf-16") && bytes.IndexByte(m.Data, 0) < 0 // JSON in UTF-16 has zeros
+	if mayBeUTF8 && utf8.Valid(m.Data) {
+		return m.Data, true
+	}
+	if from != nil {
+		text, err := from.NewDecoder().Bytes(m.Data)
+		if err == nil && !bytes.ContainsRune(text, utf8.RuneError) { // it stands for bytes that the charset does not have
+			return text, true
+		}
+	}
+	return m.Data, isPlain(m.Data)
 }
 
 // content returns the data as expressions see it: JSON decoded, text as a string, and all else in base64. The
@@ -102,10 +132,13 @@ func (m *Message) content(what string) (any, error) {
 	case m.ContentType == "" && !utf8.Valid(m.Data), m.ContentType != "" && !isJSON && !isText(m.ContentType):
 		return m.raw(), nil
 	}
-	text := m.UTF8()
+	text, readable := m.Text()
 	var unreadable error
-	if !utf8.Valid(text) {
+	if !readable {
 		unreadable = validationError("%s is neither in UTF-8 nor in a charset that its content type %.80q names; a call takes it with output: raw", what, m.ContentType)
+		if utf8.Valid(text) {
+			unreadable = validationError("%s cannot be read in the charset that its content type %.80q names; a call takes it with output: raw", what, m.ContentType)
+		}
 	}
 	if isJSON || m.ContentType == "" {
 		data, err := decode(text)
@@ -127,20 +160,45 @@ func (m *Message) content(what string) (any, error) {
 // inCharset returns a body that is to be sent, in the charset that its content type declares. A file stays as it is.
 func inCharset(contentType string, body []byte) ([]byte, error) {
 	charset := charsetOf(contentType)
-	to := encodingOf(charset)
 	switch {
-	case to == nil, !utf8.Valid(body), bytes.IndexByte(body, 0) >= 0:
+	case isUTF8(charset), !utf8.Valid(body), bytes.IndexByte(body, 0) >= 0:
 		return body, nil
 	case IsJSON(contentType) && !strings.HasPrefix(charset, "utf-16"): // many servers ignore the charset of JSON
 		return inASCII(body), nil
 	case !IsJSON(contentType) && !isText(contentType):
 		return body, nil
 	}
-	body, err := to.NewEncoder().Bytes(body)
-	if err != nil {
-		return nil, expressionError("the text has a letter that the charset %.40s lacks: declare UTF-8", charset)
+	switch to := encodingOf(charset); {
+	case to != nil:
+		if encoded, err := to.NewEncoder().Bytes(body); err == nil {
+			return encoded, nil
+		}
+	case utf8.RuneCount(body) == len(body): // all is ASCII
+		return body, nil
+	case !isASCII(charset):
+		return nil, expressionError("the charset %.40s is unknown: declare UTF-8", charset)
 	}
-	return body, nil
+	return nil, expressionError("the text has a letter that the charset %.40s lacks: declare UTF-8", charset)
+}
+
+// formInCharset returns the body of a form. The charset is that of its names and values before they are escaped.
+func formInCharset(contentType string, form url.Values) ([]byte, error) {
+	if isUTF8(charsetOf(contentType)) {
+		return []byte(form.Encode()), nil
+	}
+	encoded := make(url.Values, len(form))
+	for name, values := range form {
+		texts := append([]string{name}, values...)
+		for i, text := range texts {
+			data, err := inCharset(contentType, []byte(text))
+			if err != nil {
+				return nil, err
+			}
+			texts[i] = string(data)
+		}
+		encoded[texts[0]] = texts[1:]
+	}
+	return []byte(encoded.Encode()), nil
 }
 
 // inASCII escapes all other letters of JSON.

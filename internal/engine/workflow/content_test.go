@@ -34,6 +34,13 @@ func TestTheContentTypeDecidesTheFormOfAnAnswer(t *testing.T) {
 		{"text/csv; charset=iso-8859-15", "\xa4", "€"},
 		{"text/csv; charset=windows-1252", "€", "€"},
 		{"text/plain; charset=utf-16le", "\x3f\x04", "п"},
+		{"text/plain; charset=gbk", "\xc5\xae\xca\xbf", "女士"},
+		{"application/json; charset=windows-1251", "\"\xd0\xb8\"", "Рё"},
+		{"text/plain; charset=gbk", "日", "cannot be read in the charset"},
+		{"text/plain; charset=unheard", "é", "cannot be read in the charset"},
+		{"text/plain; charset=unheard", "abc", "abc"},
+		{"text/plain; charset=us-ascii", "é", "é"},
+		{"text/plain; charset=utf8mb4", "é", "é"},
 
 		{"application/pdf;charset=UTF-8", "\xff", "/w=="},
 		{"image/png;charset=ISO-8859-1", "\xff", "/w=="},
@@ -76,6 +83,16 @@ func TestATextIsSentInTheCharsetThatItDeclares(t *testing.T) {
 		{"text/xml; charset=UTF-8", `"Weiß"`, "]Weiß"},
 		{"application/json; charset=ISO-8859-1", `"ß😀"`, `]"\u00df\ud83d\ude00"`},
 		{"application/pdf; charset=ISO-8859-1", `"ß"`, "]ß"},
+		{"text/plain; charset=latin-1", `"ö"`, "]\xf6"},
+		{"text/plain; charset=cp932", `"日"`, "]\x93\xfa"},
+		{"text/plain; charset=us-ascii", `"o"`, "]o"},
+		{"text/plain; charset=us-ascii", `"ö"`, "a letter that the charset us-ascii lacks: declare UTF-8"},
+		{"application/json; charset=us-ascii", `"ö"`, `]"\u00f6"`},
+		{"text/plain; charset=unheard", `"ö"`, "the charset unheard is unknown: declare UTF-8"},
+		{"text/plain; charset=iso-2022-kr", `"한"`, "the charset iso-2022-kr is unknown: declare UTF-8"},
+		{formType + "; charset=iso-8859-1", `{"ä": ["ö", "o"]}`, "]%E4=%F6&%E4=o"},
+		{formType + "; charset=iso-8859-1", `{a: "€"}`, "a letter that the charset iso-8859-1 lacks: declare UTF-8"},
+		{formType, `{a: "ö"}`, "]a=%C3%B6"},
 	} {
 		task := fmt.Sprintf(`call: http, with: {method: put, endpoint: "http://a", headers: {content-type: %q}, body: '${ %s }'}`, c[0], c[1])
 		if got := sentBy(mustParse(t, header+"do: [a: {"+task+"}]"), false)[0]; !strings.HasSuffix(got, c[2]) {
@@ -84,6 +101,10 @@ func TestATextIsSentInTheCharsetThatItDeclares(t *testing.T) {
 	}
 	const emit = "do: [a: {emit: {event: {with: {type: t, datacontenttype: 'text/plain; charset=latin1', data: ß}}}}]"
 	if got := sentBy(mustParse(t, header+emit), false)[0]; !strings.Contains(got, `"data_base64":"3w=="`) {
+		t.Errorf("got the event %s", got)
+	}
+	const emitJSON = "do: [a: {emit: {event: {with: {type: t, datacontenttype: 'application/json; charset=gbk', data: ß}}}}]"
+	if got := sentBy(mustParse(t, header+emitJSON), false)[0]; !strings.Contains(got, `"data":"\u00df"`) {
 		t.Errorf("got the event %s", got)
 	}
 }

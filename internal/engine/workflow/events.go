@@ -109,6 +109,9 @@ func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
 	}
 	e.Target, e.Detached = t.target, t.detached
 	e.Event, err = encodeWhole(event, "the event")
+	if IsJSON(contentType) && !isUTF8(charsetOf(contentType)) { // its data will be read in that charset
+		e.Event = inASCII(e.Event)
+	}
 	return err
 }
 

@@ -252,11 +252,16 @@ func (r *Request) setBody(data any) (err error) {
 		if err != nil {
 			return err
 		}
-		r.Body = []byte(form.Encode())
+		return r.setForm(contentType, form)
 	default:
 		return expressionError("the body is %s, but for %.60s it must be a text", kindOf(data), contentType)
 	}
 	r.Body, err = inCharset(contentType, r.Body)
+	return err
+}
+
+func (r *Request) setForm(contentType string, form url.Values) (err error) {
+	r.Body, err = formInCharset(contentType, form)
 	return err
 }
 

@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"html"
@@ -13,7 +14,18 @@ import (
 
 // Mask hides secrets in a server's answer, which may repeat the request. The zero value hides nothing.
 type Mask struct {
-	texts []string // the longest first, so that none is left in part
+	forms []secretForm // the longest first, so that none is left in part
+}
+
+// secretForm is one way to write a secret.
+type secretForm struct {
+	text string
+	// unescaped is what to look for in an unescaped answer. Only the secret itself has any.
+	unescaped []string
+}
+
+func (m *Mask) has(text string) bool {
+	return slices.ContainsFunc(m.forms, func(f secretForm) bool { return f.text == text })
 }
 
 const (
@@ -24,19 +36,24 @@ const (
 
 // add hides a secret, also as it is escaped for JSON, a URL or HTML.
 func (m *Mask) add(secret string) {
-	if len(secret) < shortestHidden || slices.Contains(m.texts, secret) {
+	if len(secret) < shortestHidden || m.has(secret) {
 		return
 	}
+	own := secretForm{secret, []string{strings.ReplaceAll(secret, "+", " ")}}
+	if text := unescapeURL(secret); text != own.unescaped[0] && len(text) >= shortestHidden { // a server may leave its % as it is
+		own.unescaped = append(own.unescaped, text)
+	}
+	m.forms = append(m.forms, own)
 	inQuery := url.QueryEscape(secret)
 	for _, text := range []string{
-		secret, inJSON(secret), strings.ReplaceAll(inJSON(secret), "/", `\/`), html.EscapeString(secret),
+		inJSON(secret), strings.ReplaceAll(inJSON(secret), "/", `\/`), html.EscapeString(secret),
 		inQuery, strings.ReplaceAll(inQuery, "+", "%20"), url.PathEscape(secret),
 	} {
-		if !slices.Contains(m.texts, text) {
-			m.texts = append(m.texts, text)
+		if !m.has(text) {
+			m.forms = append(m.forms, secretForm{text: text})
 		}
 	}
-	slices.SortStableFunc(m.texts, func(a, b string) int { return len(b) - len(a) })
+	slices.SortStableFunc(m.forms, func(a, b secretForm) int { return len(b.text) - len(a.text) })
 	for _, scheme := range []string{"Basic ", "Bearer "} {
 		if rest, has := strings.CutPrefix(secret, scheme); has {
 			m.add(rest)
@@ -51,14 +68,76 @@ func inJSON(text string) string {
 }
 
 // IsEmpty reports whether there is nothing to hide.
-func (m *Mask) IsEmpty() bool { return len(m.texts) == 0 }
+func (m *Mask) IsEmpty() bool { return len(m.forms) == 0 }
 
 // Text returns a text without the secrets.
 func (m *Mask) Text(text string) string {
-	for _, secret := range m.texts {
-		text = strings.ReplaceAll(text, secret, hidden)
+	unescaped := unescapeURL(text)
+	for _, form := range m.forms {
+		if strings.Contains(text, form.text) {
+			text = strings.ReplaceAll(text, form.text, hidden)
+			unescaped = unescapeURL(text)
+		}
+		for _, secret := range form.unescaped {
+			if unescaped != text && strings.Contains(unescaped, secret) {
+				text = hideEscaped(text, unescaped, secret)
+				unescaped = unescapeURL(text)
+			}
+		}
 	}
 	return text
+}
+
+// hideEscaped hides the parts of a text where its unescaped form has a secret. Each library escapes other bytes for a URL.
+func hideEscaped(text, unescaped, secret string) string {
+	skip := func(n int) {
+		for range n {
+			_, size := firstOfURL(text)
+			text = text[size:]
+		}
+	}
+	var masked strings.Builder
+	for {
+		before, after, found := strings.Cut(unescaped, secret)
+		if !found {
+			return masked.String() + text
+		}
+		from := text
+		skip(len(before))
+		masked.WriteString(from[:len(from)-len(text)])
+		masked.WriteString(hidden)
+		skip(len(secret))
+		unescaped = after
+	}
+}
+
+// unescapeURL undoes the escapes of a URL, and leaves any other % as it is. Every plus becomes a space, which it may stand for.
+func unescapeURL(text string) string {
+	if !strings.Contains(text, "%") && !strings.Contains(text, "+") {
+		return text
+	}
+	var unescaped strings.Builder
+	unescaped.Grow(len(text))
+	for text != "" {
+		b, size := firstOfURL(text)
+		if b == '+' {
+			b = ' '
+		}
+		unescaped.WriteByte(b)
+		text = text[size:]
+	}
+	return unescaped.String()
+}
+
+// firstOfURL returns the first byte that a text stands for, and the size of its spelling.
+func firstOfURL(text string) (b byte, size int) {
+	if text[0] == '%' && len(text) >= 3 {
+		var decoded [1]byte
+		if _, err := hex.Decode(decoded[:], []byte(text[1:3])); err == nil {
+			return decoded[0], 3
+		}
+	}
+	return text[0], 1
 }
 
 // Answer takes the secrets out of an answer, in any charset. An answer without secrets stays as it is.
@@ -76,8 +155,7 @@ func (m *Mask) Answer(answer *Message) {
 
 // Body returns the body of an answer without the secrets. JSON stays valid, and a body without secrets stays as it is.
 func (m *Mask) Body(body []byte) []byte {
-	plain := slices.ContainsFunc(m.texts, func(secret string) bool { return bytes.Contains(body, []byte(secret)) })
-	if m.IsEmpty() || !plain && !bytes.Contains(body, []byte(`\`)) { // JSON may escape any letter
+	if m.IsEmpty() || !bytes.Contains(body, []byte(`\`)) && m.Text(string(body)) == string(body) { // JSON may escape any letter
 		return body
 	}
 	if !utf8.Valid(body) { // decoding would replace its letters, so that is left for a secret that nothing else finds
@@ -108,7 +186,7 @@ func (m *Mask) Body(body []byte) []byte {
 // inToken returns the text that a string or number of JSON becomes without the secrets, and whether it has any.
 func (m *Mask) inToken(token []byte) (without string, found bool) {
 	if token[0] != '"' {
-		return hidden, slices.Contains(m.texts, string(token))
+		return hidden, m.has(string(token))
 	}
 	text := string(token[1 : len(token)-1])
 	if strings.Contains(text, `\`) {

@@ -143,6 +143,24 @@ func TestAMaskKeepsTheFormOfAnAnswer(t *testing.T) {
 	}
 }
 
+func TestASecretIsHiddenWhicheverOfItsBytesAreEscaped(t *testing.T) {
+	t.Parallel()
+	var m Mask
+	for _, secret := range []string{"Tr0ub&dor/3 x", "r0ub", "5%41/ü+"} {
+		m.add(secret)
+	}
+	for body, want := range map[string]string{
+		`%20Tr0ub%26dor/3%20x%20, %54r0ub&dor%2f3+x%2`: `%20***%20, ***%2`,
+		`{"a":"100% Tr0ub%26dor\/3%20x"}`:              `{"a":"100% ***"}`,
+		`["5%2541/%c3%BC+","5%41/%C3%BC%2B"]`:          `["***","***"]`,
+		`Tr0u%26dor/3%20x+%`:                           `Tr0u%26dor/3%20x+%`,
+	} {
+		if got := string(m.Body([]byte(body))); got != want {
+			t.Errorf("%s: got %s, want %s", body, got, want)
+		}
+	}
+}
+
 func TestTokensAreAskedForAsTheLoginSays(t *testing.T) {
 	t.Parallel()
 	const (

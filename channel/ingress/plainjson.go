@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -38,8 +37,13 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	if r.Field("Origin") != "" && !workflow.IsJSON(r.Field("Content-Type")) {
 		return nil, refusal{status: http.StatusUnsupportedMediaType, text: "want Content-Type: application/json, or a CloudEvent"}
 	}
-	if data = bytes.TrimPrefix(data, []byte("\ufeff")); !utf8.Valid(data) { // editors on Windows begin a file with that mark
-		return nil, refusal{status: http.StatusBadRequest, text: "want JSON in UTF-8"}
+	contentType := workflow.JSONType(r.Field("Content-Type")) // data that has yet to be read keeps its charset
+	if data != nil {
+		text, readable := (&workflow.Message{ContentType: contentType, Data: data}).Text()
+		if !readable {
+			return nil, refusal{status: http.StatusBadRequest, text: "want JSON in UTF-8, or in a known charset that the Content-Type names"}
+		}
+		contentType, data = "application/json", bytes.TrimPrefix(text, []byte("\ufeff")) // editors on Windows begin a file with that mark
 	}
 	if len(data) > 0 && !json.Valid(data) {
 		return nil, refusal{status: http.StatusBadRequest, text: "want JSON, or a CloudEvent: " + json.Unmarshal(data, new(any)).Error()}
@@ -49,7 +53,7 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 		{Name: "ce-id", Value: cmp.Or(idHeaderOf(r.Field("Idempotency-Key")), rand.Text())},
 		{Name: "ce-source", Value: "/" + x.channel.LogName()},
 		{Name: "ce-type", Value: PlainJSONType},
-		{Name: "content-type", Value: "application/json"},
+		{Name: "content-type", Value: contentType},
 	}
 	for name, value := range r.Fields {
 		if !strings.EqualFold(name, "content-type") {

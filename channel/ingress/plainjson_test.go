@@ -3,6 +3,7 @@ package ingress
 import (
 	"testing"
 
+	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
@@ -17,6 +18,43 @@ func TestTheIDOfARunIsItsKeyAsItIsWritten(t *testing.T) {
 		}, nil)
 		if err != nil || e.ID != want {
 			t.Errorf("%s: got %+v, %v, want the id %s", key, e, err, want)
+		}
+	}
+}
+
+// typedPost has no header but its content type.
+type typedPost struct {
+	request
+	contentType string
+}
+
+func (p typedPost) Fields(yield func(name, value string) bool) { yield("Content-Type", p.contentType) }
+
+func (p typedPost) Field(name string) string {
+	return map[string]string{"Content-Type": p.contentType}[name]
+}
+
+func TestPlainJSONIsReadInItsCharset(t *testing.T) {
+	t.Parallel()
+	const json, refused = "application/json", ""
+	for _, c := range []struct {
+		charset        string
+		body           []byte
+		wantType, want string
+	}{
+		{"iso-8859-1", []byte("\"\xf6\""), json, `"ö"`},
+		{"iso-8859-1", []byte(`"ö"`), json, `"ö"`},
+		{"gbk", []byte("\"\xc5\xae\""), json, `"女"`},
+		{"utf-8", []byte("\"\xf6\""), refused, ""},
+		{"unheard", []byte(`"ö"`), refused, ""},
+		// A large body goes to the payload store unread.
+		{"gbk", nil, json + "; charset=gbk", ""},
+		{"utf-8", nil, json, ""},
+	} {
+		x := exchange{request: typedPost{contentType: json + "; charset=" + c.charset}, channel: &channel.Channel{}}
+		e, err := x.plainEvent(c.body)
+		if (err != nil) != (c.wantType == refused) || err == nil && (e.DataContentType != c.wantType || string(e.Data) != c.want) {
+			t.Errorf("%q: got %+v, %v", c, e, err)
 		}
 	}
 }

@@ -191,10 +191,14 @@ func (out *writer) retain(s *flow.Step, steps flow.Steps, ending Ending) {
 	if s == nil || s.Channel.Retain <= 0 || out.r.broker || out.r.joins || out.in.trigger != "" || out.in.replay != "" || len(out.chain.ran) == 0 {
 		return
 	}
+	head := out.in.head
+	if out.in.steps == "" && s.Part.Number == 0 && flow.WayOf(head).Order() != steps {
+		head = flow.Way{}.On(head) // it had only entered when its flow was edited, so it has passed no step of the former order
+	}
 	out.r.d.letters.Retain(out.r.work, s, &letters.Delivery{
 		Event: out.in.head, From: out.in.rec, OwnsPayload: out.stored.Owns(out.in.head.Payload),
 		Encode: func(headers ...backend.Header) (backend.Record, error) {
-			return out.recordFor(s, out.in.head, steps.AppendTo(headers)...)
+			return out.recordFor(s, head, steps.AppendTo(headers)...)
 		},
 	})
 }

@@ -7,14 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -38,6 +35,9 @@ const ReplayAttribute = "sidestepreplay"
 type ReplayChoice struct {
 	// Of selects subscriptions; channel is "namespace/name". nil selects all.
 	Of func(channel string, s *flow.Subscription) bool
+	// Entered selects events as they entered their Sequence or Parallel, for the steps that it begins with now. Otherwise
+	// a step gets what was delivered to it, wherever it stood then. These differ only after an edit.
+	Entered bool
 	// Since and Until bound when they were delivered. Zero: any time.
 	Since, Until time.Time
 	// Fits selects single events. nil selects all.
@@ -58,15 +58,18 @@ type Delivered struct {
 
 // Delivered sums up the events that a choice selects, for each subscription whose channel has Retain.
 func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, error) {
-	logs, err := st.retainedLogs(ctx, &c)
+	flows, err := st.retainedFlows(ctx, &c)
 	if err != nil {
 		return nil, err
 	}
-	all := make([]Delivered, len(logs))
-	for i, l := range logs {
-		sum := &all[i]
-		sum.Channel, sum.Subscription = l.step.Channel, l.step.Subscription
-		err := st.eachDelivered(ctx, &c, l, func(e *event.Event, _ flow.Steps, at time.Time) error {
+	all := []Delivered{}
+	for _, f := range flows {
+		sums := make([]Delivered, len(f.chosen))
+		for i, s := range f.chosen {
+			sums[i].Channel, sums[i].Subscription = s.Channel, s.Subscription
+		}
+		err := st.eachDelivered(ctx, &c, f, func(to *flow.Step, e *event.Event, at time.Time) error {
+			sum := &sums[slices.Index(f.chosen, to)]
 			sum.Events, sum.Bytes = sum.Events+1, sum.Bytes+e.Size()
 			if sum.First.IsZero() || at.Before(sum.First) {
 				sum.First = at
@@ -79,6 +82,7 @@ func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, er
 		if err != nil {
 			return nil, err
 		}
+		all = append(all, sums...)
 	}
 	return all, ctx.Err()
 }
@@ -99,26 +103,28 @@ func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, 
 	if c.Until.IsZero() || c.Until.After(began) {
 		c.Until = began
 	}
-	logs, err := st.retainedLogs(ctx, &c)
+	flows, err := st.retainedFlows(ctx, &c)
 	if err != nil {
 		return err
 	}
 	r := replay{store: st, to: to, nonce: rand.Text(), mark: event.Attribute{Name: ReplayAttribute, Value: began.UTC().Format(time.RFC3339)}, pace: paceOf(rate), progress: progressTeller{tell: tell}}
-	r.progress.note(func(p *LetterProgress) {
-		for _, l := range logs {
-			p.Of += l.records
+	var kept int64
+	for _, f := range flows {
+		n, err := st.countRetained(ctx, f)
+		if err != nil {
+			return err
 		}
-	})
+		kept += n
+	}
+	r.progress.note(func(p *LetterProgress) { p.Of = kept })
 	looked := c.Fits
 	c.Fits = func(e *event.Event) bool {
 		r.progress.note(func(p *LetterProgress) { p.Looked++ })
 		return looked == nil || looked(e)
 	}
-	for _, l := range logs {
-		if err := r.log(ctx, &c, l); err != nil && to != nil {
-			return err // of the address, as a rule
-		} else if err != nil {
-			return fmt.Errorf("subscription %s of channel %s: %w", l.step.FullName(), l.step.Channel.LogName(), err)
+	for _, f := range flows {
+		if err := r.flow(ctx, &c, f); err != nil {
+			return err
 		}
 	}
 	return context.Cause(ctx)
@@ -134,18 +140,18 @@ type replay struct {
 	progress progressTeller
 }
 
-func (r *replay) log(ctx context.Context, c *ReplayChoice, l *deliveredLog) error {
+func (r *replay) flow(ctx context.Context, c *ReplayChoice, f *deliveredFlow) error {
 	all, stop := errgroup.WithContext(ctx)
 	all.SetLimit(lettersAtOnce)
 	if r.to != nil {
 		all.SetLimit(postsAtOnce)
 	}
-	err := r.store.eachDelivered(stop, c, l, func(e *event.Event, steps flow.Steps, _ time.Time) error {
+	err := r.store.eachDelivered(stop, c, f, func(s *flow.Step, e *event.Event, _ time.Time) error {
 		if !r.pace.wait(stop) {
 			return context.Cause(stop)
 		}
 		all.Go(func() error {
-			return panics.Contain(r.store.Logger, func() error { return r.one(stop, l.step, steps, e) }, "event", e.ID)
+			return panics.Contain(r.store.Logger, func() error { return r.one(stop, s, e) }, "event", e.ID)
 		})
 		return nil
 	})
@@ -156,7 +162,7 @@ func (r *replay) log(ctx context.Context, c *ReplayChoice, l *deliveredLog) erro
 }
 
 // one sends an event. It returns an error only if the next one would fail as well.
-func (r *replay) one(ctx context.Context, s *flow.Step, steps flow.Steps, e *event.Event) error {
+func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
 	run := flow.ContextOf(e)
 	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // its caller has had the answer, and its link is spent
 	run.Run = run.Run.Within(r.nonce)                       // it is meant to run again, and so needs new keys
@@ -166,7 +172,7 @@ func (r *replay) one(ctx context.Context, s *flow.Step, steps flow.Steps, e *eve
 	if r.to != nil {
 		err = r.post(ctx, s, e)
 	} else {
-		err = r.enter(s, steps, e)
+		err = r.enter(s, e)
 	}
 	switch {
 	case err == nil:
@@ -180,18 +186,20 @@ func (r *replay) one(ctx context.Context, s *flow.Step, steps flow.Steps, e *eve
 				p.Why = fmt.Errorf("event %s: %w", e.ID, err)
 			}
 		})
+	case r.to != nil:
+		return err // of the address, as a rule
 	default:
-		return err
+		return fmt.Errorf("subscription %s of channel %s: %w", s.FullName(), s.Channel.LogName(), err)
 	}
 	return nil
 }
 
 // enter stores an event where its subscription reads it.
-func (r *replay) enter(s *flow.Step, steps flow.Steps, e *event.Event) error {
+func (r *replay) enter(s *flow.Step, e *event.Event) error {
 	if err := payload.Lost(e.Payload); err != nil {
 		return err
 	}
-	rec, err := r.store.Codec.Encode(r.store.Working, s.Channel, e, steps.AppendTo(nil)...)
+	rec, err := r.store.Codec.Encode(r.store.Working, s.Channel, e, s.Steps().AppendTo(nil)...)
 	if err != nil {
 		return err
 	}
@@ -236,85 +244,4 @@ func (r *replay) post(ctx context.Context, s *flow.Step, e *event.Event) error {
 		}
 		return fmt.Errorf("%w: %w", errRefused, res.Err)
 	}
-}
-
-// deliveredLog is the set of side logs with a step's delivered events.
-type deliveredLog struct {
-	step    *flow.Step
-	parts   []part
-	records int64 // in all of them
-}
-
-// retainedLogs returns the delivered events' logs of the selected subscriptions that have any, in order.
-func (st *Store) retainedLogs(ctx context.Context, c *ReplayChoice) ([]*deliveredLog, error) {
-	names, err := st.Sides.List(ctx)
-	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		return nil, fmt.Errorf("look for what was delivered: %w", err)
-	}
-	all := st.retainingSteps(c)
-	for _, name := range names {
-		log, uid, purpose, _ := backend.ParseSideLog(name)
-		p, is := parsePart(purpose)
-		l := all[uid]
-		if !is || l == nil || l.step.Channel.LogName() != log || !c.Until.IsZero() && p.begin.After(c.Until) ||
-			!c.Since.IsZero() && p.end().Add(retainWait).Before(c.Since) {
-			continue
-		}
-		lag, err := st.Backend.Lag(ctx, name, uid)
-		if err := backend.IgnoreNotFound(err); err != nil {
-			return nil, fmt.Errorf("count what was delivered to subscription %s: %w", l.step.FullName(), err)
-		}
-		l.parts, l.records = append(l.parts, p), l.records+lag.Records
-	}
-	logs := make([]*deliveredLog, 0, len(all))
-	for _, l := range all {
-		slices.SortFunc(l.parts, part.compare)
-		logs = append(logs, l)
-	}
-	slices.SortFunc(logs, func(a, b *deliveredLog) int { return strings.Compare(a.step.FullName(), b.step.FullName()) })
-	return logs, nil
-}
-
-func (st *Store) retainingSteps(c *ReplayChoice) map[string]*deliveredLog {
-	v := st.Tables.Hold()
-	defer v.Release()
-	all := make(map[string]*deliveredLog)
-	for s := range v.Steps() {
-		if s.Channel.Retain > 0 && (c.Of == nil || c.Of(s.Channel.LogName(), s.Subscription)) {
-			all[s.UID] = &deliveredLog{step: s}
-		}
-	}
-	return all
-}
-
-// eachDelivered calls f with the events chosen of a step, one after the other. They stay where they are.
-func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, l *deliveredLog, f func(e *event.Event, steps flow.Steps, at time.Time) error) error {
-	chosen := 0
-	for _, p := range l.parts {
-		name := backend.SideLog(l.step.Channel.LogName(), l.step.UID, p.purpose())
-		for rec, err := range records.All(ctx, st.Backend, name, backend.Position{}) {
-			if err != nil {
-				return err
-			}
-			e, err := event.FromRecord(&rec.Record)
-			if err != nil {
-				continue
-			}
-			at := rec.Stored
-			if ms, err := strconv.ParseInt(flow.HeaderValue(&rec.Record, deliveredHeader), 10, 64); err == nil {
-				at = time.UnixMilli(ms)
-			}
-			if !c.Since.IsZero() && at.Before(c.Since) || !c.Until.IsZero() && at.After(c.Until) || c.Fits != nil && !c.Fits(e) {
-				continue
-			}
-			st.Codec.Attach(&rec.Record, l.step.Channel.LogName(), e)
-			if err := f(e, flow.RecordedSteps(&rec.Record), at); err != nil {
-				return err
-			}
-			if chosen++; chosen == c.Limit {
-				return nil
-			}
-		}
-	}
-	return nil
 }

@@ -21,10 +21,11 @@ func replayChoice(c *adminapi.Choice, r *adminapi.Replay) (channel.ReplayChoice,
 	if c.Reason != "" {
 		return channel.ReplayChoice{}, &adminapi.Error{Status: http.StatusBadRequest, Text: "reason is for dead letters: these events were delivered"}
 	}
-	out := channel.ReplayChoice{Since: r.Since, Until: r.Until, Limit: c.Limit, Of: func(log string, s *channel.Subscription) bool {
+	whole := c.Channel+c.Subscription == ""
+	out := channel.ReplayChoice{Entered: whole, Since: r.Since, Until: r.Until, Limit: c.Limit, Of: func(log string, s *channel.Subscription) bool {
 		namespace, name, _ := strings.Cut(log, "/")
 		ch := &channel.Channel{Namespace: namespace, Name: name}
-		return chosen(c, ch, s) && (c.Channel+c.Subscription != "" || begins(ch, s))
+		return chosen(c, ch, s) && (!whole || begins(ch, s))
 	}}
 	if before := time.Now().Add(-c.OlderThan); c.OlderThan > 0 && (r.Until.IsZero() || before.Before(r.Until)) {
 		out.Until = before

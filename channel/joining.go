@@ -73,6 +73,7 @@ func (t *task) enterJoin(s *flow.Step) outcome {
 		t.mark(e)
 	}
 	switch ticket, has := ticketAt(s, e); {
+	case !has && !t.in.isJoined(s, e) && t.enteredWithoutJoin(s):
 	case s.Part.Filter && (!has || t.in.entersParallel(s)), !has && !t.in.isJoined(s, e) && !s.PassesOn():
 		t.mark(withTicket(s, e, t.in.newTicket(s, &t.at)))
 	case s.Part.Filter:
@@ -88,6 +89,24 @@ func (t *task) enterJoin(s *flow.Step) outcome {
 		return outcome{verdict: becamePart, part: p}
 	}
 	return outcome{}
+}
+
+// enteredWithoutJoin reports whether the event at s, which has no ticket, entered its Parallel before that got its join.
+// Other branches may have replied already, so a join would wait in vain.
+func (t *task) enteredWithoutJoin(s *flow.Step) bool {
+	in := &t.in
+	switch {
+	case !s.Part.Filter: // else its filter would have given it a ticket
+		return in.replay == ""
+	case s.UID != in.r.uid, t.at.travel != Stored, s.Channel.Join == nil: // no entryHeader could say so
+		return false
+	case flow.HeaderValue(&in.rec.Record, entryHeader) != "":
+		return false
+	case in.r.sideLog: // a dead letter for want of a key has failed before it got its ticket
+		return !in.isRedriven()
+	}
+	_, ours := flow.StoredRun(&in.rec.Record) // other programs write no entryHeader
+	return ours
 }
 
 // triggerPart makes a part of an event that has come to a Trigger.
@@ -183,9 +202,9 @@ func (in *input) newTicket(s *flow.Step, at *legState) join.Ticket {
 	switch entry := flow.HeaderValue(&in.rec.Record, entryHeader); {
 	case entered && entry != "":
 		ticket.Key = join.KeyOf(entry)
-	case entered: // another program has written the record, or the join is newer than it
+	case entered: // another program has written the record
 		ticket.Key = join.KeyOf(in.position()...)
-	default: // it is replayed, or was in its branch when the join was added
+	default: // it is sent again, or has skipped the store
 		ticket.Key = join.KeyOf(e.Source, e.ID, in.replay)
 	}
 	return ticket

@@ -110,7 +110,11 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 		c.ChosenAt = "" // the answer is another event
 	}
 	c.Joined = ""
-	if c.Run.Round = 0; s.exit != "" && !s.takesPart(c.Joins) {
+	switch c.Run.Round = 0; {
+	case s.exit == "", s.takesPart(c.Joins):
+	case s.JoinsAnswer() && !s.IsJoined(got): // the join is newer than the event, so each branch has an answer of its own
+		c.Run = c.Run.Within(s.IdentityFor(c.Run.Way))
+	default:
 		c.Run = c.Run.After(s)
 	}
 	return c.On(answer)

@@ -2,6 +2,7 @@ package payload
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -64,6 +65,8 @@ type discard struct {
 	Settled
 	claim claimcheck.Claim
 	due   time.Time
+	// last: its channel was draining and had no other group, so it may be gone by the time that is due.
+	last bool
 }
 
 // Add queues p for deletion, if it is stored.
@@ -94,6 +97,9 @@ func (q *Discards) pin(object string, n int) int {
 
 func (q *Discards) add(d discard) {
 	d.due = time.Now().Add(discardDelay)
+	if c := q.tables.Current().ByLog(d.Log); c != nil && c.Draining {
+		d.last = q.alone(&d)
+	}
 	q.mu.Lock()
 	if q.claims != nil && len(q.queue) < discardQueue {
 		q.queue = append(q.queue, d)
@@ -193,31 +199,40 @@ func (q *Discards) alone(d *discard) bool {
 	v := q.tables.Hold()
 	defer v.Release()
 	c := v.ByLog(d.Log)
+	if c == nil {
+		return d.last
+	}
 	groups := 1
 	if d.Group == "" {
 		groups = 0
 	}
-	return c != nil && len(c.Subscriptions) == groups && !c.Shared
+	return len(c.Subscriptions) == groups && !c.Shared
 }
 
 // settled asks the backend whether the acks have arrived, as they are not confirmed: an ack is lost
 // if its connection breaks, and then the record comes back.
 func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bool {
 	type key struct{ log, group string }
-	oldest := make(map[key]time.Time)
+	oldest, gone := make(map[key]time.Time), make(map[key]bool)
 	for i := range due {
 		k := key{due[i].Source, due[i].Group}
-		if _, asked := oldest[k]; asked || k.group == "" {
+		if _, asked := oldest[k]; asked || gone[k] || k.group == "" {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, discardTimeout)
 		if lag, err := q.backend.Lag(limited, k.log, k.group); err == nil {
 			oldest[k] = lag.Oldest
+		} else {
+			gone[k] = errors.Is(err, backend.ErrNotFound)
 		}
 		cancel()
 	}
 	return func(d *discard) bool {
-		at, known := oldest[key{d.Source, d.Group}]
+		k := key{d.Source, d.Group}
+		if gone[k] { // no record comes back to a group that was deleted with its channel
+			return d.last && q.tables.Current().ByLog(d.Log) == nil
+		}
+		at, known := oldest[k]
 		return d.Group == "" || known && !at.Equal(d.Stored)
 	}
 }

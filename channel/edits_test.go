@@ -115,6 +115,9 @@ func TestAnEventKeepsItsWay(t *testing.T) {
 		{"its step gets another address, and a new neighbour", "abc ayc axyc", "ayc"},
 		{"its step is removed, and another takes the place", "abc ac axc", "axc"},
 		{"its step is removed and put back elsewhere", "abc ac bac", "abc"},
+		{"its step gets another address while its neighbours are swapped", "abcd cya", "ayc"},
+		{"one edit removes a step that it owes, and adds one that it will meet", "abcd abdx", "abdx"},
+		{"one edit removes a step that it has passed, and adds one", "abcd bcxd", "abcd"},
 		{"its address is there twice", "abca abc", "abc"},
 		{"it has passed an address that is there twice", "abca bca", "abca"},
 	} {
@@ -140,6 +143,7 @@ func TestAnEventKeepsItsWay(t *testing.T) {
 func TestAnEventIsADeadLetterIfOneEditLeavesOpenWhichStepIsWhich(t *testing.T) {
 	for name, tt := range map[string]struct{ before, after, want string }{
 		"the step that it has called":                   {"abc", "axyc", "axyc"},
+		"its step, which may have moved":                {"abc", "xac", "axc"},
 		"a step that it owes, while it keeps its order": {"abcd", "bxyda", "abxyd"},
 	} {
 		bubble(t, name, func(t *testing.T) {

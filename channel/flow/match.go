@@ -7,8 +7,9 @@ import "slices"
 //
 //	[a, b, c] --> [c, a, b]       the addresses are there: each step has moved
 //	[a, b, c] --> [a, x, c]       a new address between the same neighbours: x is b
-//	[a, b, c] --> [x, a, c]       b was removed, and x is new
+//	[a, b, c] --> [a, c]          b was removed
 //	[a, b, c] --> [a, x, y, c]    unclear: b may be x, or y, or neither
+//	[a, b, c] --> [x, a, c]       unclear too: b may have moved, and got a new address
 
 // fate is what has become of a step in a later version.
 type fate struct {
@@ -40,7 +41,8 @@ func (s Steps) fatesInSequence(now Steps) []fate {
 			all[i].now, taken[n] = []int{n}, true
 		}
 	}
-	newRuns := runsOf(len(taken), func(n int) bool { return !taken[n] })
+	added := runsOf(len(taken), func(n int) bool { return !taken[n] })
+	var unexplained []span
 	for _, gone := range runsOf(len(to), func(i int) bool { return to[i] < 0 }) {
 		before, after := -1, now.Len() // where its neighbours are now
 		if gone.begin > 0 {
@@ -49,17 +51,23 @@ func (s Steps) fatesInSequence(now Steps) []fate {
 		if gone.end < len(to) {
 			after = to[gone.end]
 		}
-		for _, added := range newRuns {
-			follows, precedes := added.begin-1 == before, added.end == after
-			inPlace := follows && precedes || added == gone && s.Len() == now.Len()
-			if inPlace && added.len() == gone.len() {
-				for i := range gone.len() {
-					all[gone.begin+i] = fate{now: []int{added.begin + i}}
-				}
-				break
+		place := span{min(before, after) + 1, max(before, after)}
+		i := slices.IndexFunc(added, func(run span) bool { return run == place || run == gone && s.Len() == now.Len() })
+		if i < 0 {
+			unexplained = append(unexplained, gone)
+			continue
+		}
+		for k, n := range gone.numbers() {
+			if all[n] = (fate{now: added[i].numbers(), unclear: true}); added[i].len() == gone.len() {
+				all[n] = fate{now: []int{added[i].begin + k}}
 			}
-			for i := gone.begin; i < gone.end && (follows || precedes); i++ {
-				all[i] = fate{now: append(all[i].now, added.numbers()...), unclear: true}
+		}
+		added = slices.Delete(added, i, i+1)
+	}
+	for _, gone := range unexplained {
+		for _, n := range gone.numbers() {
+			for _, run := range added {
+				all[n] = fate{now: append(all[n].now, run.numbers()...), unclear: true}
 			}
 		}
 	}

@@ -103,9 +103,14 @@ func (r *row) fates(from, to Steps) []fate {
 	// A step that was removed and put back is the same step.
 	for n, back := range from.match(to) {
 		taken := func(f fate) bool { return f.isOne() && f.now[0] == back }
-		if back >= 0 && !all[n].isOne() && !slices.ContainsFunc(all, taken) {
-			all[n] = fate{now: []int{back}}
+		if back < 0 || all[n].isOne() || slices.ContainsFunc(all, taken) {
+			continue
 		}
+		for other, f := range all {
+			now := slices.DeleteFunc(f.now, func(to int) bool { return to == back })
+			all[other] = fate{now: now, unclear: f.unclear && len(now) > 0}
+		}
+		all[n] = fate{now: []int{back}}
 	}
 	return all
 }

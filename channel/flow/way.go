@@ -141,7 +141,7 @@ const WayEnded Halt = "way-ended"
 // Errors of View.Turn.
 var (
 	ErrHalfEdited  = errors.New("the table has only a part of the flow")
-	ErrStepUnclear = fmt.Errorf("%w or replaced: one edit has changed addresses and added or removed steps beside them; "+
+	ErrStepUnclear = fmt.Errorf("%w or replaced: one edit has both removed and added addresses; "+
 		"a redrive sends the event through all the new steps", ErrStepRemoved)
 )
 
@@ -153,7 +153,7 @@ func (v *View) Turn(p Place) (Turn, error) {
 	}
 	if p.Steps == "" && p.Step.Part.Number == 0 && p.Standing == NotCalled { // it has only entered the flow
 		switch newest := p.Way.following(r.sums); {
-		case slices.IsSorted(numbersOf(r.fates(p.Way.Order(), r.sums))):
+		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
 		case !p.Redelivered && !p.Redriven:
 			// It is stored with the new order, which then outlasts a crash. But that would cost it its place among the events of its key.
@@ -177,13 +177,19 @@ func (v *View) Turn(p Place) (Turn, error) {
 	}
 	passed = slices.DeleteFunc(passed, isOwed)
 	next := 0
-	if len(passed) > 0 {
-		next = passed[len(passed)-1] + 1
+	for _, f := range fates[:i] {
+		if f.isOne() {
+			next = max(next, f.now[0]+1)
+		}
 	}
+	for slices.Contains(passed, next) { // it may be a step that the event has had
+		next++
+	}
+	isBehind, isAhead := func(n int) bool { return n < next }, func(n int) bool { return n >= next }
 	// Unless this version is known to be the newer one, a step that it lacks may come with the next table.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
-	case !forgets && slices.IsSorted(slices.Concat(passed, owed)):
+	case !forgets && keepsOrder(fates) && !slices.ContainsFunc(owed, isBehind) && !slices.ContainsFunc(passed, isAhead):
 		return r.turnTo(next, newest)
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)
@@ -198,6 +204,11 @@ func (v *View) Turn(p Place) (Turn, error) {
 		return r.turnTo(owed[0], Turn{Way: way.following(own), LeftOut: newest.LeftOut})
 	}
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
+}
+
+// keepsOrder reports whether the steps that are known again have the same order as before.
+func keepsOrder(fates []fate) bool {
+	return slices.IsSorted(numbersOf(slices.DeleteFunc(slices.Clone(fates), func(f fate) bool { return f.unclear })))
 }
 
 func countRemoved(fates []fate) (n int) {

@@ -52,7 +52,8 @@ type reconciler struct {
 	moves      map[string]chan bool // by the UID of the subscription
 	running    sync.WaitGroup       // moves
 
-	refused refusals
+	refused  refusals
+	counting counting
 }
 
 // apply brings the logs, groups and the dispatcher's table in line with the table that build makes with
@@ -60,7 +61,7 @@ type reconciler struct {
 func (l *reconciler) apply(
 	ctx context.Context, drain time.Duration, build func(uid func(kind, namespace, name string) string) (*channel.Table, error),
 ) error {
-	l.mu.Lock()
+	l.counting.lockForEdit(&l.mu)
 	defer l.mu.Unlock()
 	want, err := build(l.state.uid)
 	if err != nil {

@@ -63,8 +63,9 @@ func (l *reconciler) look(ctx context.Context) error {
 // advance takes removals to their next states. Drained removals are deleted together: a file that is deleted may have
 // named thousands, and each change of the table takes as long as that is large. A failed removal holds up no other flow.
 func (l *reconciler) advance(ctx context.Context, removals []removal) error {
+	counting, endCount := l.counting.begin(ctx)
 	// Listed once for this round, when first needed.
-	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(ctx, l.backend) })
+	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(counting, l.backend) })
 	// Before the events are counted: else one may come, and its sender end, in between.
 	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
 	flows := remover.FlowsOf(&l.state.Table)
@@ -82,13 +83,22 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 			// A group cannot be fenced, so processes that share it get the time to read the edit.
 			f.Growing, f.Late = f.Growing || !f.Late && l.state.shared != nil, false
 		}
-		if err := l.count(ctx, r, sides, f); err != nil {
+		var err error
+		if r.state() == lifecycle.Held && r.sub != nil {
+			err = l.moveLeftovers(ctx, r, f)
+		} else if err = counting.Err(); err == nil {
+			err = l.count(counting, r, sides, f)
+		}
+		if err != nil {
 			errs[i] = fmt.Errorf("remove %s: %w", r, err)
 		}
 		dropped := f.Dropped && (f.Late || r.state() == lifecycle.Held)
 		if r.sub == nil && (errs[i] != nil || f.Growing || f.Left && !dropped) {
 			busy = append(busy, log)
 		}
+	}
+	if !endCount() {
+		return nil // the next look counts by the edited table
 	}
 	needed := flows.Needed(busy...)
 	next := make(map[lifecycle.State][]removal)
@@ -112,16 +122,19 @@ func logsOf(removals []removal) []string {
 	return logs
 }
 
+// moveLeftovers is count for a held subscription of a channel that stays.
+func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *lifecycle.Facts) error {
+	if err := l.makeLeftovers(ctx, r); err != nil { // an adopted subscription is held without them
+		return err
+	}
+	f.Left = !l.moved(ctx, r)
+	return nil
+}
+
 // count finds out whether a removal has events left, or gets more from a Broker or as leftovers.
 func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]string, error), f *lifecycle.Facts) (err error) {
 	held := r.state() == lifecycle.Held
 	switch {
-	case held && r.sub != nil:
-		if err := l.makeLeftovers(ctx, r); err != nil { // an adopted subscription is held without them
-			return err
-		}
-		f.Left = !l.moved(ctx, r)
-		return nil
 	case r.sub == nil && l.state.getsLeftovers(&l.state.Table, r.channel):
 		if f.Growing = true; held {
 			return nil // they are counted once all are there

@@ -46,3 +46,29 @@ func TestAnEventThatIsStoredWhileItsChannelLeavesIsDelivered(t *testing.T) {
 		})
 	}
 }
+
+func TestAnEditDoesNotWaitForTheCountOfARemoval(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.mustApply(line(3, channel.Always)...)
+		w.backend.SetPlan(func(c faultbackend.Call) (f faultbackend.Fault) {
+			if c.Op == faultbackend.Lag {
+				f.Delay = time.Hour
+			}
+			return f
+		})
+		w.mustApply(line(2, channel.Always)...)
+		after(time.Second)
+		began := time.Now()
+		w.mustApply(line(1, channel.Always)...)
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the edit has waited for %v of simulated time", waited)
+		}
+		w.backend.SetPlan(nil)
+		after(drainTime)
+		if left := w.deadlines(); len(left) > 0 {
+			t.Errorf("these removals are left: %v", left)
+		}
+	})
+}

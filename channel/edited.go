@@ -45,6 +45,8 @@ func (t *task) leaveAfterEdit(s *flow.Step) outcome {
 		return outcome{} // it is stored as it is, and looked at when s goes on
 	case t.in.ahead != nil:
 		return waitFor(action{}) // for its record: see proceed
+	case t.at.leg == ToDeadLetter && errors.Is(t.at.failed.result.Err, flow.ErrStepRemoved):
+		return outcome{} // on its way to another step it would lose its reason, and the answer that it keeps
 	case t.at.leg == ToDeadLetter, flow.ContextIn(t.at.event).Returning:
 		to, _ := s.StepFor(t.at.steps, way)
 		return t.moveIfOther(s, to)

@@ -165,6 +165,25 @@ func TestAnEventIsADeadLetterIfOneEditLeavesOpenWhichStepIsWhich(t *testing.T) {
 	}
 }
 
+func TestADeadLetterOfAnUnclearEditKeepsTheAnswerOfItsStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWayWorld(t, 500)
+		defer w.stop()
+		w.step("http://b", after(time.Minute, passOn(1)))
+		w.edit("abcd")
+		w.publish("c0", ev("1"))
+		time.Sleep(time.Second)
+		w.edit("bxyda")
+		if got, letters := w.ways(), w.allLetters(); got != "" || len(letters) != 1 || !strings.Contains(letters[0].Reason, "redrive") {
+			t.Fatalf("the event has gone %q, and the dead letters are %+v", got, letters)
+		}
+		w.redrive(channel.LetterChoice{}, 0)
+		if got, calls := w.ways(), len(w.called("http://b")); got != "a>1xyd" || calls != 1 {
+			t.Errorf("the redriven event has gone %q, with %d calls of b", got, calls)
+		}
+	})
+}
+
 func TestACallThatOutlastsAnEditGoesOnByTheNewVersion(t *testing.T) {
 	for name, tt := range map[string]struct {
 		status     int

@@ -102,6 +102,7 @@ func newBackend(ctx context.Context, c Config) (*Backend, error) {
 		large:      make(chan struct{}, largeAtOnce),
 		unanchored: make(chan *shard, shardCount),
 		members:    make(map[*nats.Subscription]*member),
+		side:       sideLogs{turn: make(chan struct{}, 1)},
 		holder:     []byte(newIncarnation()),
 		gather:     gatherLimit,
 		changes:    make(semaphore, maxListChanges),

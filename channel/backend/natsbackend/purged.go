@@ -60,9 +60,11 @@ func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c.mu.RLock()
 	used := slices.Sorted(maps.Keys(c.known)) // a log comes before its side logs
 	c.mu.RUnlock()
-	b.side.mu.Lock()
+	if err := b.side.lock(ctx); err != nil {
+		return err
+	}
 	listed := slices.Collect(maps.Values(b.side.all))
-	b.side.mu.Unlock()
+	b.side.unlock()
 	for _, log := range used {
 		if _, err := c.read(ctx, log); err != nil {
 			return err

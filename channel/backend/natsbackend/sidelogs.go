@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,17 +25,32 @@ type sideLogs struct {
 	// doubt forces a full read: the broker may have changed, or lost its latest entries.
 	doubt atomic.Bool
 
-	mu   sync.Mutex // held during a read, which serves all callers
+	// turn has an element during a read, which serves all callers. It is no mutex, as a read may take seconds.
+	turn chan struct{}
 	all  map[string]entry
 	seen uint64    // the last revision that was read
 	read time.Time // when
 }
 
+// lock waits until nobody else reads the catalog.
+func (s *sideLogs) lock(ctx context.Context) error {
+	select {
+	case s.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return contextError(ctx)
+	}
+}
+
+func (s *sideLogs) unlock() { <-s.turn }
+
 // SideLogs implements backend.SideKeeper.
 func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	s := &b.side
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	if err := s.lock(ctx); err != nil {
+		return nil, fmt.Errorf("list side logs: %w", err)
+	}
+	defer s.unlock()
 	began := time.Now()
 	// The entry of a deleted log expires, so an old cache could miss a deletion.
 	if s.doubt.Swap(false) || began.Sub(s.read) > forgetAfter/2 {

@@ -36,9 +36,9 @@ const (
 	storeTimeout = 3 * time.Second
 	storeAway    = 30 * time.Second
 
-	// A log's suspects are as many records as its window has, and all that come within firstSeconds: the
+	// A log's suspects are as many records as its window has, and all that come within afterStart: the
 	// acknowledgements of a process's last moments may be lost, too.
-	firstSeconds = 5 * time.Second
+	afterStart = 5 * time.Second
 	// mostAlone computings of suspects without a note are alone.
 	mostAlone = 64
 	// quiet is the time without suspects after which both are counted anew.
@@ -106,7 +106,7 @@ func (w *Watch) Suspects(o Origin) bool {
 		w.logs[o.Log] = s
 	}
 	s.add(now)
-	return s.n <= o.Window || now.Sub(s.first) < firstSeconds
+	return s.n <= o.Window || now.Sub(s.first) < afterStart
 }
 
 // LastDeathAfter returns the latest time at which the process before this one may have died. It is zero if that is before t, or

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -179,26 +178,6 @@ func inCharset(contentType string, body []byte) ([]byte, error) {
 		return nil, expressionError("the charset %.40s is unknown: declare UTF-8", charset)
 	}
 	return nil, expressionError("the text has a letter that the charset %.40s lacks: declare UTF-8", charset)
-}
-
-// formInCharset returns the body of a form. The charset is that of its names and values before they are escaped.
-func formInCharset(contentType string, form url.Values) ([]byte, error) {
-	if isUTF8(charsetOf(contentType)) {
-		return []byte(form.Encode()), nil
-	}
-	encoded := make(url.Values, len(form))
-	for name, values := range form {
-		texts := append([]string{name}, values...)
-		for i, text := range texts {
-			data, err := inCharset(contentType, []byte(text))
-			if err != nil {
-				return nil, err
-			}
-			texts[i] = string(data)
-		}
-		encoded[texts[0]] = texts[1:]
-	}
-	return []byte(encoded.Encode()), nil
 }
 
 // inASCII escapes all other letters of JSON.

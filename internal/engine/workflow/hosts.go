@@ -25,6 +25,8 @@ func hostAndPort(u *url.URL) (host, port string) {
 // hostOf returns host:port.
 func hostOf(u *url.URL) string { return net.JoinHostPort(hostAndPort(u)) }
 
+func sameOrigin(a, b *url.URL) bool { return a.Scheme == b.Scheme && hostOf(a) == hostOf(b) }
+
 // Allows reports whether a request's host is among the allowed hosts. Each is a host name, an address or *.domain, with a port or
 // else for the ports 80 and 443.
 func Allows(allowed []string, u *url.URL) bool {

@@ -3,7 +3,6 @@ package workflow
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -64,7 +63,7 @@ func (c *compiler) httpCall(n node) body {
 		}
 		return secret
 	}
-	to := c.endpoint(n.need("endpoint"), secretPart("headers"), secretPart("query"))
+	to := c.endpoint(n.need("endpoint"), c.withSecrets, secretPart("headers"), secretPart("query"))
 	for name, field := range object(n.get("headers").data) {
 		if text, _ := field.(string); strings.EqualFold(name, "authorization") && !isExpression(text) {
 			to.credentials = cmp.Or(to.credentials, new(credentialsTemplate))
@@ -96,15 +95,19 @@ var (
 	writtenOrigin = regexp.MustCompile(`(?i)(?:^|")(https?://[\w.:\[\]-]+)(?:[/?"]|$)`)
 )
 
-// endpoint takes the headers and the query of its request that read secrets. They may be nil.
-func (c *compiler) endpoint(n node, headers, query template) endpoint {
+// endpoint takes the function that compiles its URI, and the headers and the query of its request that read secrets, or nil.
+func (c *compiler) endpoint(n node, compile func(node) template, headers, query template) endpoint {
 	uri, l := n, login{}
 	if n.isObject() {
 		uri, l = n.only("uri", "authentication").need("uri"), c.login(n.get("authentication"))
 	}
 	c.checkURI(uri)
 	text, _ := uri.data.(string)
-	return endpoint{c.template(uri), newCredentials(l, headers, query), isExpression(text) || uriVariable.MatchString(text)}
+	open := compile(uri)
+	if secret, isExpression := open.(*expression); isExpression && secret.secrets != nil {
+		return endpoint{literal{placeholderOf(secret)}, newCredentials(l, secret, headers, query), true}
+	}
+	return endpoint{open, newCredentials(l, nil, headers, query), isExpression(text) || uriVariable.MatchString(text)}
 }
 
 // checkURI also allows the hosts that the URI spells out.
@@ -118,6 +121,8 @@ func (c *compiler) checkURI(uri node) {
 	if uri.isString() && !isExpression(text) {
 		if strings.Contains(text, "${") {
 			uri.problem(`an expression must be the whole value: write {name} for a field of the input, or ${ "http://host/\(.name)" }`)
+		} else if strings.Contains(text, "{"+secretsVariable) {
+			uri.problem(`a secret needs an expression, such as ${ "https://host/\($secrets.shop.path)" }`)
 		} else if nested := nestedVariable.FindString(text); nested != "" {
 			uri.problem(`%s names no field at the top of the input: choose its object with input.from, or write ${ "http://host/\(.a.b | @uri)" }`, nested)
 		} else if _, err := parseURL(uriVariable.ReplaceAllString(text, "1")); err != nil {
@@ -155,22 +160,47 @@ func (e endpoint) describe(effect *Effect, arguments map[string]any) (err error)
 }
 
 // expand replaces each {name} in a URI. A value cannot leave its segment of the path, or its place in the query.
-func expand(uri string, values map[string]any) (_ string, err error) {
+func expand(uri string, values map[string]any) (string, error) {
+	return replaceVariables(uri, func(name string, inQuery bool) (string, error) {
+		data, given := values[name]
+		text, _ := scalarText(data)
+		switch {
+		case !given || isComposite(data):
+			return "", expressionError("{%s} in the endpoint needs a field of that name with a text or a number", name)
+		case !inQuery && !isSegment(text):
+			return "", expressionError("{%s} in the endpoint is empty, . or .., which only a query may have", name)
+		}
+		return escapeValue(text), nil
+	})
+}
+
+// isSegment is false for the texts with which a path would name another resource.
+func isSegment(text string) bool { return text != "" && text != "." && text != ".." }
+
+// escapeValue escapes a text for any part of a URL.
+func escapeValue(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
+
+// replaceVariables replaces each {name} in a URI by the result of value.
+func replaceVariables(uri string, value func(name string, inQuery bool) (string, error)) (string, error) {
 	if !strings.Contains(uri, "{") {
 		return uri, nil
 	}
-	size := len(uri)
-	return uriVariable.ReplaceAllStringFunc(uri, func(variable string) string {
-		text, _ := scalarText(values[variable[1:len(variable)-1]])
-		if size += len(text); size > maxRequestHead {
-			err = LimitError("the URL is longer than %d KiB", maxRequestHead>>10)
-			return ""
+	var replaced strings.Builder
+	for inQuery := false; replaced.Len()+len(uri) <= maxRequestHead; {
+		at := uriVariable.FindStringIndex(uri)
+		if at == nil {
+			return replaced.String() + uri, nil
 		}
-		if text == "" || text == "." || text == ".." { // the request would be about another resource
-			err = expressionError("%s in the endpoint needs a field of that name with a text or a number, other than . and ..", variable)
+		inQuery = inQuery || strings.Contains(uri[:at[0]], "?")
+		text, err := value(uri[at[0]+1:at[1]-1], inQuery)
+		if err != nil {
+			return "", err
 		}
-		return strings.ReplaceAll(url.QueryEscape(text), "+", "%20")
-	}), err
+		replaced.WriteString(uri[:at[0]])
+		replaced.WriteString(text)
+		uri = uri[at[1]:]
+	}
+	return "", LimitError("the URL is longer than %d KiB", maxRequestHead>>10)
 }
 
 func (t httpCall) arguments(at *activation) (map[string]any, error) {
@@ -194,25 +224,21 @@ func newRequest(arguments map[string]any) (*Request, error) {
 		s, _ := arguments[key].(string)
 		return s
 	}
-	method, err := methodOf(text("method"))
+	method, fault := methodOf(text("method"))
+	if fault != nil {
+		return nil, fault
+	}
+	r := &Request{Method: method}
+	if r.URL, fault = parseURL(text("uri")); fault != nil {
+		return nil, fault
+	}
+	query, err := queryOf(arguments["query"])
 	if err != nil {
 		return nil, err
 	}
-	r := &Request{Method: method, Header: map[string]string{}}
-	if r.URL, err = parseURL(text("uri")); err != nil {
+	addQuery(r.URL, query)
+	if r.Header, err = headerOf(arguments["headers"]); err != nil {
 		return nil, err
-	}
-	query, err := formOf(arguments["query"], "query")
-	if err != nil {
-		return nil, err
-	}
-	r.URL.RawQuery = strings.Trim(strings.ReplaceAll(r.URL.RawQuery, " ", "%20")+"&"+query.Encode(), "&")
-	fields, err := formOf(arguments["headers"], "headers")
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		r.Header[strings.ToLower(name)] = strings.Join(fields[name], ", ")
 	}
 	if err := r.checkHead(); err != nil {
 		return nil, err
@@ -245,6 +271,10 @@ func (r *Request) setBody(data any) (err error) {
 		if r.Body, err = encodeWhole(data, "the body"); err != nil {
 			return err
 		}
+	case mediaTypeOf(contentType) == multipartType && object(data) != nil:
+		return r.setMultipart(object(data))
+	case mediaTypeOf(contentType) == multipartType && !strings.Contains(strings.ToLower(contentType), "boundary"):
+		return expressionError("the body is %s, but for %s it must be an object with the parts", kindOf(data), multipartType)
 	case isScalar:
 		r.Body = []byte(text)
 	case mediaTypeOf(contentType) == formType:
@@ -252,48 +282,13 @@ func (r *Request) setBody(data any) (err error) {
 		if err != nil {
 			return err
 		}
-		return r.setForm(contentType, form)
+		r.Body = []byte(form.join("&", formEscape(contentType, &err)))
+		return err
 	default:
 		return expressionError("the body is %s, but for %.60s it must be a text", kindOf(data), contentType)
 	}
 	r.Body, err = inCharset(contentType, r.Body)
 	return err
-}
-
-func (r *Request) setForm(contentType string, form url.Values) (err error) {
-	r.Body, err = formInCharset(contentType, form)
-	return err
-}
-
-const formType = "application/x-www-form-urlencoded"
-
-// formOf returns the fields of an object as texts. A list gives its field several times, and null leaves it out.
-func formOf(data any, what string) (url.Values, *Error) {
-	if data == nil {
-		return nil, nil
-	}
-	members, isObject := data.(map[string]any)
-	if !isObject {
-		return nil, expressionError("%s is %s, want an object", what, kindOf(data))
-	}
-	form, size := make(url.Values, len(members)), 0
-	for name, field := range members {
-		items, isList := field.([]any)
-		if !isList && field != nil {
-			items = []any{field}
-		}
-		for _, item := range items {
-			text, isScalar := scalarText(item)
-			if !isScalar {
-				return nil, expressionError("%s.%s has %s, want a text or a number", what, name, kindOf(item))
-			}
-			if size += len(name) + len(text); size > MaxData {
-				return nil, TooLarge(what)
-			}
-			form.Add(name, text)
-		}
-	}
-	return form, nil
 }
 
 var methods = []string{"GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "QUERY"}
@@ -335,6 +330,9 @@ func checkField(name, value string) *Error {
 
 func (t httpCall) result(_ map[string]any, o *Outcome) (any, error) { return t.answers.result(o) }
 
+// otherCoding finds the compressions that are not inflated. Servers also put words such as "utf-8" there, which mean none.
+var otherCoding = regexp.MustCompile(`(?i)\b(br|zstd|deflate|compress)\b`)
+
 func (a answerOptions) result(o *Outcome) (any, error) {
 	highest := 299
 	if a.redirect {
@@ -345,6 +343,9 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	}
 	if a.form == "raw" {
 		return o.raw(), nil
+	}
+	if coding := o.Header["content-encoding"]; coding != "" && len(o.Data) > 0 && otherCoding.MatchString(coding) && (IsJSON(o.ContentType) || isText(o.ContentType)) {
+		return nil, validationError("the answer has the content encoding %.40q, which is not supported: send Accept-Encoding: gzip, or take it with output: raw", coding)
 	}
 	content, err := o.content("the answer")
 	if a.form != "response" {

@@ -196,8 +196,8 @@ func (m *Mask) inToken(token []byte) (without string, found bool) {
 	return without, without != text
 }
 
-// inError returns an *Error without the secrets.
-func (m *Mask) inError(err error) error {
+// InError returns an *Error without the secrets.
+func (m *Mask) InError(err error) error {
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		own := *fault
 		own.Detail = m.Text(own.Detail)

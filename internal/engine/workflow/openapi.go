@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"maps"
+	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -32,8 +31,8 @@ func (c *compiler) openAPICall(n node) body {
 		as[map[string]any](parameters, "an object or an expression")
 	}
 	return effectBody{openAPICall{
-		document: c.endpoint(n.need("document").only("name", "endpoint").need("endpoint"), nil, nil),
-		with:     c.fields(n, "operationId", "parameters"), login: newCredentials(c.login(n.get("authentication")), nil, nil),
+		document: c.endpoint(n.need("document").only("name", "endpoint").need("endpoint"), c.template, nil, nil),
+		with:     c.fields(n, "operationId", "parameters"), login: newCredentials(c.login(n.get("authentication")), nil, nil, nil),
 		answers: c.answerOptions(n),
 	}}
 }
@@ -44,6 +43,9 @@ func (t openAPICall) arguments(at *activation) (map[string]any, error) {
 		return nil, err
 	}
 	arguments := object(with)
+	if parameters := arguments["parameters"]; parameters != nil && object(parameters) == nil {
+		return nil, expressionError("parameters is %s, want an object", kindOf(parameters))
+	}
 	t.login.remember(at, arguments)
 	arguments["method"] = "GET"
 	return arguments, t.document.evaluate(at, arguments)
@@ -97,106 +99,48 @@ func ParseDocument(text []byte, from *url.URL) (*Document, error) {
 		return nil, err
 	}
 	d := &Document{root: object(data), from: from, memory: cmp.Or(y.memory, whole.memory)}
-	if d.root["paths"] == nil {
+	version := cmp.Or(textOf(d.root["swagger"]), textOf(d.root["openapi"]))
+	switch major, _, _ := strings.Cut(version, "."); {
+	case version != "" && major != "2" && major != "3":
+		return nil, ConfigurationError("version %.20s of OpenAPI is not supported: use 2.0, 3.0 or 3.1", version)
+	case version == "" && d.root["paths"] == nil:
 		return nil, ConfigurationError("%s%s is not an OpenAPI document", from.Host, from.Path)
 	}
 	return d, nil
 }
 
-// resolve returns an object, or the one within the document that it refers to.
-func (d *Document) resolve(data any) map[string]any {
-	if reference, _ := object(data)["$ref"].(string); strings.HasPrefix(reference, "#/") {
-		return object(follow(d.root, reference))
-	}
-	return object(data)
-}
+func (d *Document) isVersion2() bool { return d.root["swagger"] != nil }
 
-// Limits of an operation. By references, a short document can have one long part any number of times.
-const (
-	maxParameters = 4096
-	maxName       = 1024 // bytes
-)
+// maxRedirects bounds the redirects on the way to a document.
+const maxRedirects = 5
 
-// Request returns the request for an operation. The error is an *Error.
-func (d *Document) Request(o *Operation) (*Request, error) {
-	if len(o.id) > maxName {
-		return nil, LimitError("the operationId is longer than %d bytes", maxName)
+// Redirect returns the request for a document that has moved, after so many earlier redirects. It has the login only if it goes to
+// the same origin. The error is an *Error.
+func Redirect(allowed []string, from *Request, answer *Outcome, earlier int) (*Request, error) {
+	refuse := func(why string) error {
+		return ConfigurationError("the OpenAPI document at %s%.100s answers with the redirect %d, %s", from.URL.Host, from.URL.Path, answer.Status, why)
 	}
-	var known []string
-	for path, data := range object(d.root["paths"]) {
-		item := d.resolve(data)
-		for _, method := range methods {
-			operation := object(item[strings.ToLower(method)])
-			if id, _ := operation["operationId"].(string); id != "" && id == o.id {
-				return d.request(o, method, path, item, operation)
-			} else if id != "" && len(id) < 128 && len(known) < maxParameters {
-				known = append(known, id)
-			}
-		}
-	}
-	slices.Sort(known)
-	return nil, ConfigurationError("the OpenAPI document has no operation %.60q%s", o.id, hint(o.id[:min(len(o.id), 128)], known))
-}
-
-func (d *Document) request(o *Operation, method, path string, item, operation map[string]any) (*Request, error) {
-	rest := maps.Clone(o.parameters)
-	places := map[string]map[string]any{"path": {}, "query": {}, "header": {}, "body": {}, "formData": {}}
-	parameters := slices.Concat(items(operation["parameters"]), items(item["parameters"]))
-	if len(parameters) > maxParameters || len(path) > maxRequestHead {
-		return nil, LimitError("the operation %s has more than %d parameters, or a path of more than %d KiB", o.id, maxParameters, maxRequestHead>>10)
-	}
-	for _, declared := range parameters {
-		parameter := d.resolve(declared)
-		name, _ := parameter["name"].(string)
-		in, _ := parameter["in"].(string)
-		if len(name)+len(in) > maxName {
-			return nil, LimitError("the operation %s has a parameter whose name is longer than %d bytes", o.id, maxName)
-		}
-		switch data := o.parameters[name]; {
-		case data == nil && parameter["required"] == true:
-			return nil, validationError("the operation %s needs the parameter %s", o.id, name)
-		case data != nil && places[in] == nil:
-			return nil, ConfigurationError("the parameter %s is in %q, which is not supported", name, in)
-		case data != nil:
-			places[in][name] = parameter
-		}
-		delete(rest, name)
-	}
-	for _, place := range places {
-		for name, parameter := range place {
-			place[name] = d.serialized(object(parameter), o.parameters[name])
-		}
-	}
-	var body any
-	for _, data := range places["body"] {
-		body = data
-	}
-	content := object(d.resolve(operation["requestBody"])["content"])
-	if len(places["formData"]) > 0 {
-		body, content = places["formData"], map[string]any{formType: nil}
-	} else if whole, named := rest["body"]; content != nil && named && len(rest) == 1 {
-		body, rest = whole, nil
-	} else if content != nil && len(rest) > 0 { // the other parameters are the fields of the body
-		body, rest = rest, nil
-	}
-	if len(rest) > 0 {
-		return nil, ConfigurationError("the operation %s has no parameter %s", o.id, slices.Min(slices.Collect(maps.Keys(rest))))
-	}
-	if types := slices.Sorted(maps.Keys(content)); body != nil && len(types) > 0 && !slices.ContainsFunc(types, IsJSON) {
-		places["header"]["content-type"] = types[0]
-	}
-	path, err := expand(path, places["path"])
-	if err != nil {
-		return nil, err
-	}
-	r, err := newRequest(map[string]any{
-		"method": method, "uri": strings.TrimSuffix(d.server(item, operation), "/") + path,
-		"query": places["query"], "headers": places["header"], "body": body,
-	})
+	location := answer.Header["location"]
+	to, err := from.URL.Parse(location)
 	if err == nil {
-		r.Credentials = o.credentials
+		to, _ = parseURL(to.String())
 	}
-	return r, err
+	switch {
+	case location == "" || to == nil:
+		return nil, refuse("and without a location that can be called")
+	case earlier == maxRedirects:
+		return nil, refuse(fmt.Sprintf("and no more than %d are followed", maxRedirects))
+	case from.URL.Scheme == "https" && to.Scheme == "http":
+		return nil, refuse("which leads from https to http")
+	case !Allows(allowed, to):
+		return nil, refuse("to " + hostOf(to) + ": write its new address, or add that host to sidestep.dev/allow-hosts in document.metadata")
+	}
+	addQuery(to, "") // escapes its spaces
+	r := &Request{Method: from.Method, URL: to}
+	if sameOrigin(from.URL, to) {
+		r.Credentials = from.Credentials
+	}
+	return r, nil
 }
 
 func items(data any) []any {
@@ -204,44 +148,15 @@ func items(data any) []any {
 	return all
 }
 
-// serialized joins a list with commas, unless the parameter is given once for each item or is the body.
-func (d *Document) serialized(parameter map[string]any, data any) any {
-	repeated := parameter["in"] == "query" && parameter["explode"] != false
-	if d.root["swagger"] != nil {
-		repeated = parameter["collectionFormat"] == "multi"
-	}
-	if items(data) == nil || repeated || parameter["in"] == "body" {
-		return data
-	}
-	var texts []string
-	for _, item := range items(data) {
-		text, _ := scalarText(item)
-		texts = append(texts, text)
-	}
-	return strings.Join(texts, ",")
+// textOf returns "" unless data is a string, number or boolean.
+func textOf(data any) string {
+	text, _ := scalarText(data)
+	return text
 }
 
-// server returns the URL that the paths of an operation are beneath.
-func (d *Document) server(item, operation map[string]any) string {
-	text := func(data any) string {
-		s, _ := scalarText(data)
-		return s
+func textsOf(list []any) (texts []string) {
+	for _, item := range list {
+		texts = append(texts, textOf(item))
 	}
-	if d.root["swagger"] != nil {
-		scheme := d.from.Scheme
-		if schemes := items(d.root["schemes"]); len(schemes) > 0 && !slices.ContainsFunc(schemes, func(s any) bool { return text(s) == scheme }) {
-			scheme = text(schemes[0])
-		}
-		return scheme + "://" + cmp.Or(text(d.root["host"]), d.from.Host) + text(d.root["basePath"])
-	}
-	server := object(slices.Concat(items(operation["servers"]), items(item["servers"]), items(d.root["servers"]), []any{nil})[0])
-	written := cmp.Or(text(server["url"]), "/")
-	written = uriVariable.ReplaceAllStringFunc(written[:min(len(written), 2<<10)], func(variable string) string {
-		value := text(object(object(server["variables"])[variable[1:len(variable)-1]])["default"])
-		return value[:min(len(value), 2<<10)]
-	})
-	if u, err := d.from.Parse(written); err == nil {
-		return u.String()
-	}
-	return written
+	return texts
 }

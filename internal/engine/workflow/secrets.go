@@ -49,7 +49,7 @@ func (c *compiler) secretsOf(n node, e *expression) (names []string) {
 		return nil
 	}
 	if !c.inCredentials {
-		n.problem("$secrets is only for the authentication, headers and query of a call, which are not stored with the run")
+		n.problem("$secrets is only for the authentication, headers and query of a call, and the endpoint of call: http, which are not stored with the run")
 		return nil
 	}
 	for _, found := range secretMention.FindAllStringSubmatch(e.text, -1) {
@@ -104,9 +104,10 @@ func splitSecret(t template) (open, secret template) {
 		slices.DeleteFunc(slices.Clone(members), func(m member) bool { return !readsSecrets(m.template) })
 }
 
-// credentialsTemplate is the login of a request, and its headers and query as far as they read secrets.
+// credentialsTemplate is the login of a request, and its URL, headers and query as far as they read secrets.
 type credentialsTemplate struct {
 	login          login
+	uri            *expression
 	headers, query template
 	written        []string // values of the header authorization in the file; the request has them already
 
@@ -114,15 +115,19 @@ type credentialsTemplate struct {
 }
 
 // newCredentials returns nil if there are none.
-func newCredentials(l login, headers, query template) *credentialsTemplate {
-	if l.kind == "" && headers == nil && query == nil {
+func newCredentials(l login, uri *expression, headers, query template) *credentialsTemplate {
+	if l.kind == "" && uri == nil && headers == nil && query == nil {
 		return nil
 	}
-	t := &credentialsTemplate{login: l, headers: headers, query: query}
+	t := &credentialsTemplate{login: l, uri: uri, headers: headers, query: query}
 	if l.secret != "" {
 		t.secrets = []string{l.secret}
 	}
-	for _, e := range expressionsOf(listTemplate{l.fields, headers, query}) {
+	all := expressionsOf(listTemplate{l.fields, headers, query})
+	if uri != nil {
+		all = append(all, uri)
+	}
+	for _, e := range all {
 		t.secrets, t.variables = append(t.secrets, e.secrets...), append(t.variables, e.variables...)
 	}
 	slices.Sort(t.secrets)
@@ -170,7 +175,8 @@ type Access struct {
 
 	authorization string
 	header        map[string]string
-	query         url.Values
+	url           *url.URL // nil: it has no secret
+	query         string
 	client        *client // nil: the login needs no token
 }
 
@@ -190,32 +196,42 @@ func (c *Credentials) Resolve(secrets map[string]map[string]string, clock func()
 	}
 	run := &Run{meter: meter{Context: context.Background(), clock: clock, read: clock()}}
 	r := &resolution{at: activation{Run: run, scope: c.scope.with(secretsVariable, all)}, input: &value{data: c.input}, secrets: secrets}
-	if err := r.logIn(c.template.login); err != nil {
-		return nil, r.Mask.inError(err)
-	}
-	fields, err := r.form(c.template.headers, "headers")
-	if err != nil {
-		return nil, r.Mask.inError(err)
-	}
-	r.header = map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		r.header[strings.ToLower(name)] = strings.Join(fields[name], ", ")
-	}
-	if _, given := r.header["content-type"]; given { // the body is encoded already
-		return nil, expressionError("the header content-type cannot come from an expression with $secrets; write it as a field of its own")
-	}
-	r.Mask.add(r.header["authorization"])
-	for _, text := range c.template.written {
-		r.Mask.add(text)
-	}
-	if r.query, err = r.form(c.template.query, "query"); err != nil {
-		return nil, r.Mask.inError(err)
+	if err := r.resolve(c.template); err != nil {
+		return nil, r.Mask.InError(err)
 	}
 	return &r.Access, nil
 }
 
-// form fills the template of headers or a query, which may be nil.
-func (r *resolution) form(t template, what string) (url.Values, error) {
+func (r *resolution) resolve(t *credentialsTemplate) error {
+	if err := r.logIn(t.login); err != nil {
+		return err
+	}
+	headers, err := r.fill(t.headers, "headers")
+	if err != nil {
+		return err
+	}
+	if r.header, err = headerOf(headers); err != nil {
+		return err
+	}
+	if _, given := r.header["content-type"]; given { // the body is encoded already
+		return expressionError("the header content-type cannot come from an expression with $secrets; write it as a field of its own")
+	}
+	r.Mask.add(r.header["authorization"])
+	for _, text := range t.written {
+		r.Mask.add(text)
+	}
+	query, err := r.fill(t.query, "query")
+	if err != nil {
+		return err
+	}
+	if r.query, err = queryOf(query); err != nil || t.uri == nil {
+		return err
+	}
+	return r.resolveURL(t.uri)
+}
+
+// fill fills the template of headers or a query, which may be nil, and hides its secrets.
+func (r *resolution) fill(t template, what string) (any, error) {
 	if t == nil {
 		return nil, nil
 	}
@@ -226,14 +242,7 @@ func (r *resolution) form(t template, what string) (url.Values, error) {
 	if _, err := newValue(data, what); err != nil {
 		return nil, err
 	}
-	if err := r.hide(t, data); err != nil {
-		return nil, err
-	}
-	form, fault := formOf(data, what)
-	if fault != nil {
-		return nil, fault
-	}
-	return form, nil
+	return data, r.hide(t, data)
 }
 
 // hide adds to the mask the texts that t has made of secrets. data is the result of t.
@@ -285,16 +294,20 @@ func (r *resolution) lacks(secret, what string) *Error {
 
 // Apply returns a request with the credentials in it. The error is an *Error.
 func (a *Access) Apply(open *Request) (*Request, error) {
-	r, u := *open, *open.URL
+	u, err := a.urlFor(open)
+	if err != nil {
+		return nil, err
+	}
+	r := *open
 	r.URL, r.Header, r.Credentials = &u, map[string]string{}, nil
 	if a.authorization != "" {
 		r.Header["authorization"] = a.authorization
 	}
 	maps.Copy(r.Header, open.Header)
 	maps.Copy(r.Header, a.header)
-	u.RawQuery = strings.Trim(u.RawQuery+"&"+a.query.Encode(), "&")
+	addQuery(&u, a.query)
 	if err := r.checkHead(); err != nil {
-		return nil, a.Mask.inError(err)
+		return nil, a.Mask.InError(err)
 	}
 	return &r, nil
 }

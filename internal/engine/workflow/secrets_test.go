@@ -88,7 +88,10 @@ func TestErrorsOfCredentialsHaveNoSecret(t *testing.T) {
 		`endpoint: 'http://a', headers: {a: '${ $secrets.shop.token | tonumber }'}`:                                         "the reason may have a secret in it",
 		`endpoint: 'http://a', headers: {a: '${ $secrets.shop.tokn }'}`:                                                     "$secrets.shop.tokn is null: the secret shop has the keys [password, pin, token, username]",
 		`endpoint: 'http://a', headers: {a: '${ $secrets.shop.token + "\n" }'}`:                                             "the header a has a line break",
-		`endpoint: 'http://a', query: '${ {($secrets.shop.token): {}} }'`:                                                   "query.*** has an object",
+		`endpoint: 'http://a', query: '${ {($secrets.shop.token): [null]} }'`:                                               "query.*** has null",
+		`endpoint: '${ $secrets.shop.token }'`:                                                                              "want a URL",
+		`endpoint: '${ "http://a/" + $secrets["shop"].tokn }'`:                                                              "the endpoint needs the key tokn",
+		`endpoint: '${ "http://a/" | "http://b/" + $secrets.shop.token }'`:                                                  "its result has another one",
 		loggingIn("bearer: {use: my-idp}"):                                                                                  "the login needs the key token",
 		loggingIn("oauth2: {authority: '${ $secrets.shop.token }', grant: client_credentials, client: {id: a, secret: b}}"): "must be a URL",
 	} {
@@ -108,7 +111,7 @@ func TestMistakesWithSecretsAreFoundAtLoad(t *testing.T) {
 	const client = "authority: 'http://idp', client: {id: a, secret: b}"
 	for fields, want := range map[string]string{
 		`endpoint: 'http://a', body: '${ $secrets.shop.token }'`:           "$secrets is only for",
-		`endpoint: '${ "http://a/" + $secrets.shop.token }'`:               "$secrets is only for",
+		`endpoint: 'http://a/{$secrets.shop.token}'`:                       "a secret needs an expression",
 		`endpoint: 'http://a', headers: {a: '${ $secrets.shp.token }'}`:    `use.secrets has no "shp"; did you mean "shop"?`,
 		`endpoint: 'http://a', headers: {a: '${ $secrets[.name].token }'}`: "write the name of the secret out",
 		`endpoint: 'http://a', headers: {a: '${ $secrets.my-idp.token }'}`: `write $secrets["my-idp"]`,

@@ -1,0 +1,182 @@
+package workflow
+
+import (
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const formType = "application/x-www-form-urlencoded"
+
+// form is the fields of a query or of a form, in the order in which they are sent.
+type form struct {
+	what   string // names it in errors
+	fields []formField
+	room   int // bytes that may still be added
+}
+
+type formField struct{ name, text string }
+
+// newForm returns an empty form with room for the fields of data. A name is repeated for each value beneath it, so without a bound
+// a short input would make megabytes in each branch of a run.
+func newForm(data any, what string) *form {
+	e := measure(data, MaxData)
+	return &form{what: what, room: min(16<<10+8*e.size(), MaxData)}
+}
+
+func (f *form) spend(bytes int) error {
+	if f.room -= bytes; f.room < 0 {
+		return LimitError("%s is larger than %d MiB, or its repeated names make it eight times as large as its data", f.what, MaxData>>20)
+	}
+	return nil
+}
+
+// formOf returns the fields of an object, and leaves out null. In a flat object a list gives its field several times. If anything
+// is nested, all fields are named as Stripe, Rails and PHP read them: items[0][price].
+func formOf(data any, what string) (*form, error) {
+	if data == nil {
+		return new(form), nil
+	}
+	members, isObject := data.(map[string]any)
+	if !isObject {
+		return nil, expressionError("%s is %s, want an object", what, kindOf(data))
+	}
+	f, nested := newForm(data, what), false
+	for _, member := range members {
+		nested = nested || object(member) != nil || slices.ContainsFunc(items(member), isComposite)
+	}
+	add := f.addRepeated
+	if nested {
+		add = f.addNested
+	}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		if err := add(name, members[name]); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+func isComposite(data any) bool {
+	switch data.(type) {
+	case []any, map[string]any:
+		return true
+	}
+	return false
+}
+
+// oneOrMany returns the items of a list, nothing for null, and else data alone.
+func oneOrMany(data any) []any {
+	if list, isList := data.([]any); isList || data == nil {
+		return list
+	}
+	return []any{data}
+}
+
+func (f *form) add(name string, data any) error {
+	text, isScalar := scalarText(data)
+	if !isScalar {
+		return expressionError("%s.%s has %s, want a text or a number", f.what, name, kindOf(data))
+	}
+	f.fields = append(f.fields, formField{name, text})
+	return f.spend(len(name) + len(text))
+}
+
+func (f *form) addRepeated(name string, data any) error {
+	for _, item := range oneOrMany(data) {
+		if err := f.add(name, item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *form) addNested(name string, data any) error {
+	if data != nil && !isComposite(data) {
+		return f.add(name, data)
+	}
+	if err := f.spend(len(name)); err != nil {
+		return err
+	}
+	for i, item := range items(data) {
+		if err := f.addNested(strings.TrimSuffix(name, "[]")+"["+strconv.Itoa(i)+"]", item); err != nil {
+			return err
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(object(data))) {
+		if err := f.addNested(name+"["+key+"]", object(data)[key]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// join returns name=text for each field, both escaped, with a separator between them.
+func (f *form) join(separator string, escape func(string) string) string {
+	var joined strings.Builder
+	for i, field := range f.fields {
+		if i > 0 {
+			joined.WriteString(separator)
+		}
+		joined.WriteString(escape(field.name))
+		joined.WriteByte('=')
+		joined.WriteString(escape(field.text))
+	}
+	return joined.String()
+}
+
+func unchanged(text string) string { return text }
+
+// formEscape returns the escaping of a form with this content type. It sets *failure if the charset lacks a letter.
+func formEscape(contentType string, failure *error) func(string) string {
+	charset := charsetOf(contentType)
+	if isUTF8(charset) {
+		return url.QueryEscape
+	}
+	contentType = "text/plain;charset=" + charset[:min(len(charset), 40)] // it is parsed for each field, so it must be short
+	return func(text string) string {
+		data, err := inCharset(contentType, []byte(text))
+		if err != nil {
+			*failure = err
+		}
+		return url.QueryEscape(string(data))
+	}
+}
+
+// queryOf returns the fields of an object as the query of a URL.
+func queryOf(data any) (string, error) {
+	f, err := formOf(data, "query")
+	if err != nil {
+		return "", err
+	}
+	return f.join("&", url.QueryEscape), nil
+}
+
+func addQuery(u *url.URL, query string) {
+	u.RawQuery = strings.Trim(strings.ReplaceAll(u.RawQuery, " ", "%20")+"&"+query, "&")
+}
+
+// headerOf returns the fields of an object with their names in lower case. A list has commas between its items.
+func headerOf(data any) (map[string]string, error) {
+	members, isObject := data.(map[string]any)
+	if !isObject && data != nil {
+		return nil, expressionError("headers is %s, want an object", kindOf(data))
+	}
+	header := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		var texts []string
+		for _, item := range oneOrMany(members[name]) {
+			text, isScalar := scalarText(item)
+			if !isScalar {
+				return nil, expressionError("headers.%s has %s, want a text or a number", name, kindOf(item))
+			}
+			texts = append(texts, text)
+		}
+		if texts != nil {
+			header[strings.ToLower(name)] = strings.Join(texts, ", ")
+		}
+	}
+	return header, nil
+}

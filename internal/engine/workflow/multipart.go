@@ -1,0 +1,143 @@
+package workflow
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"maps"
+	"mime/multipart"
+	"net/textproto"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+const (
+	multipartType = "multipart/form-data"
+	bytesType     = "application/octet-stream"
+	maxParts      = 1024
+)
+
+// upload collects the parts of a body in multipart/form-data (RFC 7578).
+type upload struct {
+	bound         *form
+	fields, files []uploadPart
+}
+
+type uploadPart struct {
+	header  textproto.MIMEHeader
+	content []byte
+}
+
+// partRule is what an OpenAPI document says of a part. With the zero value, the data decides.
+type partRule struct {
+	contentType      string
+	isFile, isObject bool
+}
+
+func newUpload(body any) *upload { return &upload{bound: newForm(body, "the body")} }
+
+// describesPart reports whether data is {filename, contentType, content}, and not an object that is to be sent as JSON.
+func describesPart(data any) bool {
+	_, hasName := object(data)["filename"]
+	_, hasType := object(data)["contentType"]
+	return hasName || hasType
+}
+
+// addEach adds a part for each item of a list, or one for other data.
+func (u *upload) addEach(name string, data any, rule partRule) error {
+	for _, item := range oneOrMany(data) {
+		if err := u.add(name, item, rule); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var quoteEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
+func (u *upload) add(name string, data any, rule partRule) error {
+	if len(u.fields)+len(u.files) == maxParts {
+		return LimitError("the body has more than %d parts", maxParts)
+	}
+	filename := ""
+	if members := object(data); !rule.isObject && (describesPart(data) || rule.isFile && members != nil) {
+		for _, key := range slices.Sorted(maps.Keys(members)) {
+			if key != "content" && (key != "filename" && key != "contentType" || isComposite(members[key])) {
+				return expressionError("the part %.60q has %s as %.40q: a file has the texts filename, contentType and content, "+
+					"and JSON with such fields is {contentType: application/json, content: ...}", name, kindOf(members[key]), key)
+			}
+		}
+		given, _ := scalarText(members["contentType"])
+		_, named := members["filename"]
+		filename, _ = scalarText(members["filename"])
+		data, rule.contentType, rule.isFile = members["content"], cmp.Or(given, rule.contentType), rule.isFile || named
+	}
+	content, err := rule.encode(name, data)
+	if err != nil {
+		return err
+	}
+	if strings.ContainsFunc(name+filename+rule.contentType, unicode.IsControl) {
+		return expressionError("the name, filename or contentType of the part %.60q has a line break or another control character", name)
+	}
+	list, disposition := &u.fields, `form-data; name="`+quoteEscapes.Replace(name)+`"`
+	if rule.isFile { // servers tell a file by its filename
+		list, disposition = &u.files, disposition+`; filename="`+quoteEscapes.Replace(cmp.Or(filename, name))+`"`
+	}
+	header := textproto.MIMEHeader{"Content-Disposition": {disposition}}
+	if rule.contentType != "" {
+		header.Set("Content-Type", rule.contentType)
+	}
+	*list = append(*list, uploadPart{header, content})
+	return u.bound.spend(len(disposition) + len(rule.contentType) + len(content))
+}
+
+// encode returns the content of a part, and completes the rule by it. A text is sent as it is, whatever its type.
+func (rule *partRule) encode(name string, data any) ([]byte, error) {
+	text, isScalar := scalarText(data)
+	switch {
+	case data == nil:
+		return nil, expressionError("the part %.60q has no content", name)
+	case strings.ContainsAny(mediaTypeOf(rule.contentType), "*,"):
+		return nil, expressionError("the part %.60q may be of the types %.100s: choose one with {filename, contentType, content}", name, rule.contentType)
+	case !isScalar:
+		if rule.contentType = cmp.Or(rule.contentType, "application/json"); !IsJSON(rule.contentType) {
+			return nil, expressionError("the part %.60q is %s, but for %.60s it must be a text", name, kindOf(data), rule.contentType)
+		}
+		return encodeWhole(data, "the body")
+	case rule.isFile || !utf8.ValidString(text):
+		rule.contentType, rule.isFile = cmp.Or(rule.contentType, bytesType), true
+	}
+	return inCharset(rule.contentType, []byte(text))
+}
+
+// setUpload writes the files last, as S3 and servers that stream need the fields first. The boundary is a hash of the parts:
+// no content can contain it, and a repeated call has the same bytes.
+func (r *Request) setUpload(u *upload) {
+	parts, hash := slices.Concat(u.fields, u.files), sha256.New()
+	for _, p := range parts {
+		hash.Write(p.content)
+	}
+	var body bytes.Buffer // it takes all writes, so there are no errors
+	w := multipart.NewWriter(&body)
+	_ = w.SetBoundary(hex.EncodeToString(hash.Sum(nil)[:16]))
+	for _, p := range parts {
+		to, _ := w.CreatePart(p.header)
+		_, _ = to.Write(p.content)
+	}
+	_ = w.Close()
+	r.Header["content-type"], r.Body = w.FormDataContentType(), body.Bytes()
+}
+
+func (r *Request) setMultipart(members map[string]any) error {
+	u := newUpload(members)
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		if err := u.addEach(name, members[name], partRule{}); err != nil {
+			return err
+		}
+	}
+	r.setUpload(u)
+	return nil
+}

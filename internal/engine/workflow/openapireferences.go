@@ -1,0 +1,103 @@
+package workflow
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Limits of references. With them a short document can have one long part any number of times.
+const (
+	maxReferences   = 16 // in a row
+	searchedSchemas = 64 // for one property
+	maxParameters   = 4096
+	maxName         = 1024 // bytes
+)
+
+// references follows the $refs of a Document for one request. Only the parts that the request needs are followed, so a mistake
+// elsewhere in the document does no harm.
+type references struct {
+	within  map[string]any
+	targets map[string]any
+}
+
+func (r *references) target(reference string) (any, error) {
+	if !strings.HasPrefix(reference, "#/") || len(reference) > maxName {
+		return nil, ConfigurationError("the $ref %.100q is not supported: bundle the OpenAPI document into one file, with references that begin with #/", reference)
+	}
+	target, known := r.targets[reference]
+	if !known {
+		target = follow(r.within, reference)
+		r.targets[reference] = target
+	}
+	if target == nil {
+		return nil, ConfigurationError("the OpenAPI document has nothing at the $ref %.100q", reference)
+	}
+	return target, nil
+}
+
+// resolve returns an object, or the one that it refers to.
+func (r *references) resolve(data any) (_ map[string]any, err error) {
+	for n := 0; ; n++ {
+		reference, refers := object(data)["$ref"].(string)
+		if !refers {
+			return object(data), nil
+		}
+		if n == maxReferences {
+			return nil, ConfigurationError("the $ref %.100q leads in a circle, or through more than %d others", reference, maxReferences)
+		}
+		if data, err = r.target(reference); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// schemaParts is a schema, and the schemas that it refers to or is composed of.
+type schemaParts []map[string]any
+
+// partsOf returns the parts that can be found, also beside an error.
+func (r *references) partsOf(schemas ...any) (parts schemaParts, err error) {
+	for i := 0; i < len(schemas) && i < searchedSchemas; i++ {
+		part := object(schemas[i])
+		if part == nil {
+			continue
+		}
+		parts = append(parts, part)
+		if reference, refers := part["$ref"].(string); refers && err == nil {
+			var target any
+			target, err = r.target(reference)
+			schemas = append(schemas, target)
+		}
+		for _, keyword := range []string{"allOf", "oneOf", "anyOf"} {
+			more := items(part[keyword])
+			schemas = append(schemas, more[:min(len(more), max(searchedSchemas-len(schemas), 0))]...)
+		}
+	}
+	return parts, err
+}
+
+// at returns what the parts have beneath some keys, such as "properties" and a name.
+func (parts schemaParts) at(keys ...string) (found []any) {
+	for _, part := range parts {
+		var data any = part
+		for _, key := range keys {
+			data = object(data)[key]
+		}
+		if data != nil {
+			found = append(found, data)
+		}
+	}
+	return found
+}
+
+func (parts schemaParts) text(keyword string) (text string) {
+	for _, data := range parts.at(keyword) {
+		text = cmp.Or(text, textOf(data))
+	}
+	return text
+}
+
+// isFile knows the ways of OpenAPI 3.0 and of 3.1 to say so.
+func (parts schemaParts) isFile() bool {
+	return slices.Contains(parts.at("format"), any("binary")) || parts.text("contentMediaType") != "" && parts.text("contentEncoding") == ""
+}

@@ -1,0 +1,289 @@
+package workflow
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// operationCall is the state of one Document.Request.
+type operationCall struct {
+	*Document
+	*Operation
+	references
+
+	method, path string
+	// levels are the operation, its path item, and the item that this refers to. Each overrides the later ones.
+	levels [3]map[string]any
+}
+
+// parameter is a parameter that an operation declares.
+type parameter struct {
+	name, in string
+	fields   map[string]any
+}
+
+// Request returns the request for an operation. The error is an *Error.
+func (d *Document) Request(o *Operation) (*Request, error) {
+	c := &operationCall{Document: d, Operation: o, references: references{d.root, map[string]any{}}}
+	if err := c.find(); err != nil {
+		return nil, err
+	}
+	declared, err := c.declared()
+	if err != nil {
+		return nil, err
+	}
+	var inHead, inBody []parameter
+	undeclared := maps.Clone(o.parameters)
+	for _, p := range declared {
+		switch delete(undeclared, p.name); {
+		case o.parameters[p.name] == nil && c.needs(p):
+			return nil, validationError("the operation %s needs the parameter %s", o.id, p.name)
+		case o.parameters[p.name] == nil:
+		case p.in == "body" || p.in == "formData":
+			inBody = append(inBody, p)
+		default:
+			inHead = append(inHead, p)
+		}
+	}
+	r, err := c.head(inHead)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.setBody(r, inBody, undeclared); err != nil {
+		return nil, err
+	}
+	return r, r.checkHead()
+}
+
+var operationKeys = []string{"get", "post", "put", "patch", "delete", "head", "options", "query", "trace"}
+
+// find sets the method, the path and the levels.
+func (c *operationCall) find() error {
+	if len(c.id) > maxName {
+		return LimitError("the operationId is longer than %d bytes", maxName)
+	}
+	var known []string
+	var unresolved error
+	for path, data := range object(c.root["paths"]) {
+		if strings.HasPrefix(path, "x-") {
+			continue
+		}
+		target, err := c.resolve(data)
+		unresolved = cmp.Or(unresolved, err)
+		for _, key := range operationKeys {
+			operation := object(firstOf(key, object(data), target))
+			switch id := textOf(operation["operationId"]); {
+			case id == "":
+			case id == c.id && c.method != "":
+				return ConfigurationError("the OpenAPI document has the operation %.60q twice, at %.100s and %.100s", id, min(path, c.path), max(path, c.path))
+			case id == c.id:
+				c.method, c.path, c.levels = strings.ToUpper(key), path, [3]map[string]any{operation, object(data), target}
+			case len(id) < 128 && len(known) < maxParameters:
+				known = append(known, id)
+			}
+		}
+	}
+	switch {
+	case c.method == "" && unresolved != nil:
+		return ConfigurationError("the operation %.60q is not found, and a path cannot be read: %s", c.id, catchable(unresolved).Detail)
+	case c.method == "":
+		slices.Sort(known)
+		return ConfigurationError("the OpenAPI document has no operation %.60q%s", c.id, hint(c.id[:min(len(c.id), 128)], known))
+	case !slices.Contains(methods, c.method):
+		return ConfigurationError("the method %s of the operation %s is not supported", c.method, c.id)
+	}
+	_, err := c.resolve(c.levels[1])
+	return err
+}
+
+// firstOf returns a member of the first object that has it.
+func firstOf(key string, objects ...map[string]any) any {
+	for _, o := range objects {
+		if o[key] != nil {
+			return o[key]
+		}
+	}
+	return nil
+}
+
+// inherited returns a list of the operation, or else the document's.
+func (c *operationCall) inherited(key string) []any { return items(firstOf(key, c.levels[0], c.root)) }
+
+// declared returns the parameters in the order of their names. Beside the document's, there are those for API keys, and Accept and
+// Content-Type, which choose among the media types.
+func (c *operationCall) declared() (all []parameter, _ error) {
+	written := slices.Concat(items(c.levels[0]["parameters"]), items(firstOf("parameters", c.levels[1:]...)))
+	if len(written) > maxParameters || len(c.path) > maxRequestHead {
+		return nil, LimitError("the operation %s has more than %d parameters, or a path of more than %d KiB", c.id, maxParameters, maxRequestHead>>10)
+	}
+	seen, names := map[[2]string]bool{}, map[string]bool{}
+	for _, data := range written {
+		fields, err := c.resolve(data)
+		if err != nil {
+			return nil, err
+		}
+		p := parameter{textOf(fields["name"]), textOf(fields["in"]), fields}
+		if len(p.name)+len(p.in) > maxName {
+			return nil, LimitError("the operation %s has a parameter whose name is longer than %d bytes", c.id, maxName)
+		}
+		identity := [2]string{p.in, p.name}
+		if p.in == "header" {
+			identity[1] = strings.ToLower(p.name)
+		}
+		if !seen[identity] { // else the operation has overridden it
+			all, seen[identity], names[p.name] = append(all, p), true, true
+		}
+	}
+	for _, p := range append(c.apiKeys(), parameter{name: "Accept", in: "header"}, parameter{name: "Content-Type", in: "header"}) {
+		if !names[p.name] {
+			all, names[p.name] = append(all, p), true
+		}
+	}
+	slices.SortStableFunc(all, func(a, b parameter) int { return strings.Compare(a.name, b.name) })
+	return all, nil
+}
+
+func (c *operationCall) apiKeys() (keys []parameter) {
+	schemes := object(object(c.root["components"])["securitySchemes"])
+	if c.isVersion2() {
+		schemes = object(c.root["securityDefinitions"])
+	}
+	for _, requirement := range c.inherited("security") {
+		for _, name := range slices.Sorted(maps.Keys(object(requirement))) {
+			scheme, _ := c.resolve(schemes[name]) // the call may log in by another one
+			p := parameter{name: textOf(scheme["name"]), in: textOf(scheme["in"])}
+			if scheme["type"] == "apiKey" && len(p.name)+len(p.in) <= maxName && len(keys) < maxParameters {
+				keys = append(keys, p)
+			}
+		}
+	}
+	return keys
+}
+
+// needs reports whether the call must give a parameter. It need not give a header that OpenAPI 3 reserves, or that is sent anyway.
+func (c *operationCall) needs(p parameter) bool {
+	switch name := strings.ToLower(p.name); {
+	case p.fields["required"] != true:
+		return false
+	case p.in != "header":
+		return true
+	case name == "accept":
+		return c.isVersion2()
+	case name == "authorization":
+		return c.isVersion2() && c.credentials == nil
+	default:
+		return !slices.Contains([]string{"content-type", "content-length", "host", "user-agent", "idempotency-key"}, name)
+	}
+}
+
+// head returns the request without its body.
+func (c *operationCall) head(given []parameter) (*Request, error) {
+	r := &Request{Method: c.method, Header: map[string]string{}, Credentials: c.credentials}
+	if accept := c.accept(); accept != "" {
+		r.Header["accept"] = accept
+	}
+	segments, query, cookies := map[string]string{}, newForm(c.parameters, "parameters"), newForm(c.parameters, "parameters")
+	for _, p := range given {
+		s, data, err := c.valueOf(p)
+		switch {
+		case err != nil:
+		case p.in == "path":
+			segments[p.name], err = s.text(p.name, data, escapeValue)
+		case p.in == "header":
+			r.Header[strings.ToLower(p.name)], err = s.text(p.name, data, unchanged)
+		case p.in == "query":
+			err = s.write(query, p.name, data, escapeValue)
+		case s.explode && isComposite(data):
+			err = ConfigurationError("the cookie %s is %s, which is not supported with explode: true", p.name, kindOf(data))
+		default:
+			err = s.write(cookies, p.name, data, escapeValue)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if cookies.fields != nil {
+		r.Header["cookie"] = strings.TrimPrefix(r.Header["cookie"]+"; "+cookies.join("; ", unchanged), "; ")
+	}
+	path, err := replaceVariables(c.path, func(name string, inQuery bool) (string, error) {
+		if !inQuery && !isSegment(segments[name]) {
+			return "", expressionError("{%s} in the path needs a declared parameter of that name, which is not empty, . or ..", name)
+		}
+		return segments[name], nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	server, err := c.server()
+	if err != nil {
+		return nil, err
+	}
+	u, fault := parseURL(strings.TrimSuffix(server, "/") + "/" + strings.TrimPrefix(path, "/"))
+	if fault != nil {
+		return nil, fault
+	}
+	addQuery(u, query.join("&", unchanged))
+	r.URL = u
+	return r, r.checkHead()
+}
+
+// valueOf returns what the call gives for a parameter, and the style to write it in.
+func (c *operationCall) valueOf(p parameter) (s style, data any, err error) {
+	data = c.parameters[p.name]
+	content := object(p.fields["content"])
+	if len(content) > 1 {
+		return s, nil, ConfigurationError("the parameter %s has several media types, and OpenAPI allows one", p.name)
+	}
+	for contentType := range content {
+		if text, isText := data.(string); isText && IsJSON(contentType) && isJSONDocument(text) {
+			break // the workflow has encoded it
+		}
+		if data, err = inMediaType(p.name, contentType, data); err != nil {
+			return s, nil, err
+		}
+	}
+	s, err = c.styleOf(p, data)
+	return s, data, err
+}
+
+// accept returns the header Accept if the operation succeeds only with JSON, as some servers insist on their own type of it.
+// Among other types the server chooses.
+func (c *operationCall) accept() string {
+	types, responses := textsOf(c.inherited("produces")), object(c.levels[0]["responses"])
+	for _, status := range []string{"200", "201", "202", "2XX"} {
+		response, _ := c.resolve(responses[status]) // the request is right without it
+		types = slices.AppendSeq(types, maps.Keys(object(response["content"])))
+	}
+	slices.Sort(types)
+	all := strings.Join(slices.Compact(slices.Clone(types)), ", ")
+	if all == "" || len(all) > maxName || strings.Contains(all, "*") || slices.ContainsFunc(types, func(t string) bool { return !IsJSON(t) }) {
+		return ""
+	}
+	return all + ", */*;q=0.1" // documents forget the types of files and errors
+}
+
+// server returns the URL that the path is beneath.
+func (c *operationCall) server() (string, error) {
+	if c.isVersion2() {
+		scheme := c.from.Scheme
+		if schemes := textsOf(c.inherited("schemes")); len(schemes) > 0 && !slices.Contains(schemes, scheme) {
+			scheme = slices.Min(schemes) // http or https, before ws
+		}
+		return scheme + "://" + cmp.Or(textOf(c.root["host"]), c.from.Host) + textOf(c.root["basePath"]), nil
+	}
+	ofPath := items(firstOf("servers", c.levels[1:]...))
+	server := object(slices.Concat(items(c.levels[0]["servers"]), ofPath, items(c.root["servers"]), []any{nil})[0])
+	written, err := replaceVariables(cmp.Or(textOf(server["url"]), "/"), func(name string, _ bool) (string, error) {
+		text, given := scalarText(object(object(server["variables"])[name])["default"])
+		if !given {
+			return "", ConfigurationError("the variable %.60q of the OpenAPI document's server has no default", name)
+		}
+		return text, nil
+	})
+	if u, bad := c.from.Parse(written); bad == nil {
+		written = u.String()
+	}
+	return written, err
+}

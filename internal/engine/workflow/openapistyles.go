@@ -1,0 +1,146 @@
+package workflow
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// style is how the value of a parameter, or of a field of a form, is written.
+type style struct {
+	name          string // as in OpenAPI 3
+	delimiter     string // between the items of a value that is not exploded
+	explode       bool
+	allowReserved bool
+}
+
+var (
+	// stylesIn has the styles of each place. The first is the default.
+	stylesIn = map[string][]string{
+		"path": {"simple", "label", "matrix"}, "query": {"form", "spaceDelimited", "pipeDelimited", "deepObject"},
+		"header": {"simple"}, "cookie": {"form"}, "formData": {"form"},
+	}
+	styleDelimiters   = map[string]string{"spaceDelimited": " ", "pipeDelimited": "|"}
+	collectionFormats = map[string]string{"csv": ",", "ssv": " ", "tsv": "\t", "pipes": "|", "multi": ","}
+)
+
+// styleOf reads the style of a parameter, and checks that it can write data.
+func (d *Document) styleOf(p parameter, data any) (style, error) {
+	known := stylesIn[p.in]
+	if known == nil {
+		return style{}, ConfigurationError("the parameter %s is in %q, which is not supported", p.name, p.in)
+	}
+	if d.isVersion2() {
+		format := cmp.Or(textOf(p.fields["collectionFormat"]), "csv")
+		s := style{name: known[0], delimiter: collectionFormats[format], explode: format == "multi"}
+		switch {
+		case object(data) != nil:
+			return s, validationError("the parameter %s is an object, which OpenAPI 2.0 has only as a body", p.name)
+		case isComposite(data) && (s.delimiter == "" || s.explode && s.name != "form"):
+			return s, ConfigurationError("the collectionFormat %.40q of the parameter %s is not supported in the %s", format, p.name, p.in)
+		}
+		return s, nil
+	}
+	s := style{name: cmp.Or(textOf(p.fields["style"]), known[0]), allowReserved: p.in == "query" && p.fields["allowReserved"] == true}
+	if !isComposite(data) && (s.name == "form" || s.name == "simple") { // documents mix these up, and mean the plain value
+		s.name = known[0]
+	}
+	if !slices.Contains(known, s.name) {
+		return s, ConfigurationError("the style %.40q of the parameter %s is not supported in the %s", s.name, p.name, p.in)
+	}
+	s.delimiter = cmp.Or(styleDelimiters[s.name], ",")
+	s.explode = p.fields["explode"] == true || p.fields["explode"] == nil && s.name == "form"
+	return s, nil
+}
+
+// write adds a value to a form, with its names and texts escaped.
+func (s style) write(to *form, name string, data any, escape func(string) string) error {
+	first := len(to.fields)
+	if err := s.spread(to, name, data); err != nil {
+		return err
+	}
+	own, joins := to.fields[first:], isComposite(data) && !s.explode && s.name != "deepObject"
+	var texts []string
+	for i, f := range own {
+		if joins && s.delimiter != "," && strings.Contains(f.text, s.delimiter) { // only a comma differs from its escaped form
+			return validationError("an item of the parameter %s has %q in it, which separates its items", name, s.delimiter)
+		}
+		if own[i] = (formField{escape(f.name), escape(f.text)}); s.allowReserved {
+			own[i].text = reservedUnescapes.Replace(own[i].text)
+		}
+		if joins && object(data) != nil {
+			texts = append(texts, own[i].name)
+		}
+		if joins {
+			texts = append(texts, own[i].text)
+		}
+	}
+	if joins {
+		delimiter := s.delimiter
+		if delimiter != "," {
+			delimiter = escape(delimiter)
+		}
+		to.fields = append(to.fields[:first], formField{escape(name), strings.Join(texts, delimiter)})
+	}
+	return nil
+}
+
+// reservedUnescapes leaves & + # [ ] escaped, with which a value would change the query around it, or be read as another.
+var reservedUnescapes = strings.NewReplacer(
+	"%3A", ":", "%2F", "/", "%3F", "?", "%40", "@", "%21", "!", "%24", "$", "%27", "'", "%28", "(", "%29", ")", "%2A", "*", "%2C", ",",
+	"%3B", ";", "%3D", "=",
+)
+
+// spread adds one field for each item or member of a value.
+func (s style) spread(to *form, name string, data any) error {
+	members := object(data)
+	switch {
+	case s.name == "deepObject":
+		return to.addNested(name, data)
+	case slices.ContainsFunc(items(data), isComposite), slices.ContainsFunc(slices.Collect(maps.Values(members)), isComposite):
+		return ConfigurationError("the parameter %s has a list or an object within another, which is not supported in the style %s", name, s.name)
+	case members == nil:
+		return to.addRepeated(name, data)
+	}
+	for _, key := range slices.Sorted(maps.Keys(members)) {
+		if err := to.addRepeated(key, members[key]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// text returns a value for a path or a header, as RFC 6570 expands {name}, {.name} and {;name}.
+func (s style) text(name string, data any, escape func(string) string) (string, error) {
+	f := newForm(data, "parameters")
+	if err := s.write(f, name, data, escape); err != nil {
+		return "", err
+	}
+	texts := make([]string, len(f.fields))
+	for i, field := range f.fields {
+		switch {
+		case s.name == "matrix" && field.text == "":
+			texts[i] = field.name
+		case s.name == "matrix", s.explode && object(data) != nil:
+			texts[i] = field.name + "=" + field.text
+		default:
+			texts[i] = field.text
+		}
+	}
+	prefix := map[string]string{"label": ".", "matrix": ";"}[s.name]
+	return prefix + strings.Join(texts, cmp.Or(prefix, ",")), nil
+}
+
+// inMediaType returns the text of a parameter that has a media type in place of a style.
+func inMediaType(name, contentType string, data any) (string, error) {
+	if IsJSON(contentType) {
+		text, err := encodeWhole(data, "the parameter "+name)
+		return string(text), err
+	}
+	text, isScalar := scalarText(data)
+	if !isScalar {
+		return "", ConfigurationError("the parameter %s is %s, which is not supported for %.60s: give it as a text", name, kindOf(data), contentType)
+	}
+	return text, nil
+}

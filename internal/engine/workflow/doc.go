@@ -21,11 +21,13 @@
 //	control.go              do, set, switch, raise, wait, and calls of functions
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go
-//	content.go              the form and the charset of a body
+//	content.go              the form and the charset of a body; form.go and multipart.go write forms and uploads
+//	openapirequest.go       the request of an operation: openapistyles.go, openapibody.go, openapireferences.go
+//	errors.go, refusal.go   the types of errors, and what a catch sees of an answer
 //	hosts.go                where a request may go
 //	unsure.go               the calls that may still be at work
 //	outline.go              the paths of tasks, and the shape of a definition for people
-//	secrets.go              what a request gets only when it is sent: login.go, oauth.go; mask.go hides it in the answer
+//	secrets.go              what a request gets only when it is sent: login.go, oauth.go, secreturl.go; mask.go hides it in the answer
 //	newest.go               moves a faulted run to a corrected definition
 //	waits.go, listen.go     answers that come later, and events
 //	expression.go           jq, and values with jq in them

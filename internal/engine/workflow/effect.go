@@ -130,6 +130,9 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 	}
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		own := *fault // it gets the task's pointer
+		if own.Refusal != nil && (!e.Guarded || r.refusalMemory() > MaxData) {
+			own.Refusal = nil
+		}
 		f.Failure = &own
 	}
 	f.Arguments = nil
@@ -143,16 +146,6 @@ func (o *Outcome) failure() error {
 		return timeoutError("%v", o.Err)
 	}
 	return newError(standardTypes+"communication", 503, "No answer", "%v", o.Err)
-}
-
-// refusal returns the error of an answer whose status is above highest, or nil.
-func (o *Outcome) refusal(highest int) error {
-	if o.Status <= highest {
-		return nil
-	}
-	text := o.UTF8()
-	return newError(standardTypes+"communication", o.Status, "Answered "+strconv.Itoa(o.Status), "%s",
-		strings.TrimSpace(string(text[:min(len(text), maxDetail)])))
 }
 
 func (m *Message) raw() any { return base64.StdEncoding.EncodeToString(m.Data) }

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"path"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -16,6 +18,8 @@ type Error struct {
 	Detail string `json:"detail,omitempty"`
 	// Instance is the JSON pointer of the task that has failed.
 	Instance string `json:"instance,omitempty"`
+	// Refusal, unless nil, is the answer of which Detail is the beginning. JSON leaves it out.
+	Refusal *Refusal `json:"refusal,omitempty"`
 
 	raised bool
 	task   string // the path of the innermost task that has ended with it
@@ -35,9 +39,11 @@ func (e *Error) Error() string {
 // Raised reports whether a raise task has made the error, which is then an end that the author intended.
 func (e *Error) Raised() bool { return e.raised }
 
-// JSON returns the error as a JSON object.
+// JSON returns the error as a JSON object, as senders may see it.
 func (e *Error) JSON() []byte {
-	text, _ := json.Marshal(e) // of texts and a number: it cannot fail
+	shown := *e
+	shown.Refusal = nil
+	text, _ := json.Marshal(shown) // of texts and a number: it cannot fail
 	return text
 }
 
@@ -72,7 +78,29 @@ func timeoutError(format string, args ...any) *Error {
 
 // ConfigurationError is the error of an effect that its workflow's settings or documents do not allow.
 func ConfigurationError(format string, args ...any) *Error {
-	return newError(standardTypes+"configuration", 400, "Not configured", format, args...)
+	return newError(standardTypes+"configuration", 400, notConfigured, format, args...)
+}
+
+// SecretError is the error of a call whose secret does not exist, or is not granted.
+func SecretError(format string, args ...any) *Error {
+	return newError(standardTypes+"authorization", 403, notConfigured, format, args...)
+}
+
+// Titles by which formerly knows its errors, also when they were stored or come from another workflow.
+const (
+	notConfigured = "Not configured"
+	noToken       = "No token"
+)
+
+// formerly returns the type and status that earlier releases gave the error. A catch that was written for them still takes it.
+func (e *Error) formerly() (errorType string, status int) {
+	switch {
+	case e.Title == notConfigured && e.Type == standardTypes+"authorization":
+		return standardTypes + "configuration", 400
+	case e.Title == noToken && e.Type == standardTypes+"communication":
+		return standardTypes + "authentication", 401
+	}
+	return e.Type, e.Status
 }
 
 // LimitError is the error of a run that has met a limit.
@@ -88,4 +116,22 @@ func sameType(a, b string) bool {
 
 func isStandard(errorType string) bool {
 	return strings.HasPrefix(errorType, "https://open-workflow-specification.org/") || strings.HasPrefix(errorType, "https://serverlessworkflow.io/")
+}
+
+var (
+	readsType   = regexp.MustCompile(`\.type\b|"type"\s*\]`)
+	otherDomain = regexp.MustCompile(`serverlessworkflow\\*\.io`)
+)
+
+// OtherErrorDomain says what is wrong at each of Program.ErrorComparisons.
+const OtherErrorDomain = "compares a type with one under serverlessworkflow.io, but the errors that Sidestep raises are under " + standardTypes +
+	`: use errors.with.type, which takes both, or a test such as endswith("/timeout")`
+
+// checkErrorDomain notes an expression that expects the standard errors under their other domain alone.
+func (c *compiler) checkErrorDomain(n node, text string) {
+	if otherDomain.MatchString(text) && readsType.MatchString(text) && !strings.Contains(text, "open-workflow-specification") &&
+		!slices.Contains(c.program.ErrorComparisons, n.place("")) { // an entry of "use" is compiled wherever it is used
+		c.spend(cost{bytes: 128 + len(n.field)})
+		c.program.ErrorComparisons = append(c.program.ErrorComparisons, n.place(""))
+	}
 }

@@ -121,6 +121,7 @@ func (c *compiler) expression(n node) *expression {
 	switch err := c.compileOnce(e); {
 	case err == nil:
 		e.secrets = c.secretsOf(n, e)
+		c.checkErrorDomain(n, e.text)
 	case innerExpression.MatchString(e.text):
 		n.problem("%s", WholeValue)
 	case dashedSecret.MatchString(e.text):

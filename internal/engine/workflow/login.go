@@ -112,7 +112,7 @@ func (r *resolution) fieldsOf(l login) (map[string]string, error) {
 			}
 		}
 		parts := []any{field}
-		if list, isList := field.([]any); isList && (m.key == "scopes" || m.key == "audiences") {
+		if list, isList := field.([]any); isList && (m.key == "scopes" || m.key == "audiences" || m.key == "issuers") {
 			parts = list
 		}
 		texts := make([]string, len(parts))

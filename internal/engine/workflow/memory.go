@@ -93,6 +93,7 @@ func (r *Run) Memory() int {
 			}
 		}
 	})
+	memory += r.refusalMemory()
 	for _, l := range r.state.Letters {
 		memory += frameBytes + len(l.Data)
 	}

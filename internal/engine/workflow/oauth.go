@@ -3,6 +3,7 @@ package workflow
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 	"net/url"
 	"slices"
@@ -12,15 +13,17 @@ import (
 )
 
 // client gets tokens by the client credentials grant of OAuth 2.0 (RFC 6749, 4.4).
+// docs/design/payloads-and-http.md says why golang.org/x/oauth2 does not.
 type client struct {
 	authority string
-	discovers bool              // OpenID Connect: the authority tells its token endpoint
+	discovery string            // the URL at which the authority tells its token endpoint; "": it is not asked
 	fields    map[string]string // of the login
 	issuer    *string           // that the authority has named; nil: it was not asked
 }
 
 const (
 	clientCredentials = "client_credentials"
+	discoveryPath     = "/.well-known/openid-configuration"
 	secretInHeader    = "client_secret_basic"
 )
 
@@ -32,11 +35,11 @@ var clientChoices = map[string][]string{
 }
 
 func (c *compiler) clientFields(n node, kind string) (fields objectTemplate) {
-	known := []string{"authority", "grant", "client", "request", "scopes", "audiences"}
+	known := []string{"authority", "grant", "client", "request", "scopes", "audiences", "issuers"}
 	if kind == "oauth2" {
 		known = append(known, "endpoints")
 	}
-	others := []string{"issuers", "username", "password", "subject", "actor"}
+	others := []string{"username", "password", "subject", "actor"}
 	n.only(slices.Concat(known, others)...)
 	for _, key := range others {
 		n.get(key).refuse("leave it out, and use the grant " + clientCredentials)
@@ -57,6 +60,7 @@ func (c *compiler) clientFields(n node, kind string) (fields objectTemplate) {
 		{"endpoints.token", n.get("endpoints").only("token", "revocation", "introspection").get("token")},
 		{"scopes", n.get("scopes")},
 		{"audiences", n.get("audiences")},
+		{"issuers", n.get("issuers")},
 	} {
 		if choices := clientChoices[field.path]; choices != nil && !isExpression(field.data) && !slices.Contains(choices, field.text()) {
 			field.refuse("use " + strings.Join(choices, " or "))
@@ -75,7 +79,13 @@ func (r *resolution) setClient(l login, fields map[string]string) error {
 	if _, err := parseURL(fields["authority"]); err != nil { // whose text has the value, and that may be a secret in the wrong key
 		return ConfigurationError("the authority of the login must be a URL with http:// or https://, and without a password")
 	}
-	r.client = &client{authority: strings.TrimSuffix(fields["authority"], "/"), discovers: l.kind == "oidc", fields: fields}
+	authority, _, isDocument := strings.Cut(fields["authority"], discoveryPath) // the language's reference writes it so
+	r.client = &client{authority: strings.TrimSuffix(authority, "/"), fields: fields}
+	if isDocument && (l.kind == "oidc" || fields["endpoints.token"] == "") {
+		r.client.discovery = fields["authority"]
+	} else if l.kind == "oidc" {
+		r.client.discovery = r.client.authority + discoveryPath
+	}
 	r.Mask.add(fields["client.secret"])
 	if fields["client.authentication"] == secretInHeader {
 		r.Mask.add(r.client.authorization())
@@ -93,7 +103,7 @@ func (a *Access) NeedsToken() bool { return a.client != nil }
 // Identity is the same for two attempts that log in as the same caller.
 func (a *Access) Identity() [sha256.Size]byte {
 	who := cmp.Or(a.client, new(client))
-	return sha256.Sum256(fmt.Appendf(nil, "%q %t %q", who.fields, who.discovers, a.ownAuthorization()))
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q", who.fields, who.discovery, a.ownAuthorization()))
 }
 
 func (a *Access) ownAuthorization() string {
@@ -158,6 +168,9 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 	if token == "" || len(token) > maxToken || checkField("authorization", token) != nil || !strings.EqualFold(cmp.Or(kind, "bearer"), "bearer") {
 		return Token{}, authenticationError("the answer of the token endpoint has no access_token of the type Bearer")
 	}
+	if issuer, known := c.issuerOf(token); known && c.fields["issuers"] != "" && !c.lists(issuer) {
+		return Token{}, authenticationError("the token is from %.200q, which is not among the issuers of the login", a.Mask.Text(issuer))
+	}
 	life := usualTokenLife
 	text, _ := scalarText(answer["expires_in"]) // some servers put quotes around it
 	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 {
@@ -166,12 +179,34 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 	return Token{token, life - min(tokenMargin, life/2)}, nil
 }
 
+// issuerOf returns the claim iss of a JWT. Its signature is left to the server that gets it. For an opaque token, the issuer
+// is the one that discovery has named.
+func (c *client) issuerOf(token string) (issuer string, known bool) {
+	if parts := strings.Split(token, "."); len(parts) == 3 {
+		payload, _ := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
+		if claims, _ := decode(payload); object(claims) != nil {
+			return textOf(object(claims)["iss"]), true
+		}
+	}
+	if c.issuer == nil {
+		return "", false
+	}
+	return *c.issuer, true
+}
+
+// lists reports whether an issuer is among those of the login.
+func (c *client) lists(issuer string) bool {
+	return slices.ContainsFunc(strings.Fields(c.fields["issuers"]), func(listed string) bool {
+		return strings.TrimSuffix(listed, "/") == strings.TrimSuffix(issuer, "/")
+	})
+}
+
 func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, error) {
 	c := a.client
-	if !c.discovers {
+	if c.discovery == "" {
 		return c.authority + "/" + strings.TrimPrefix(cmp.Or(c.fields["endpoints.token"], "/oauth2/token"), "/"), nil
 	}
-	answer, err := a.ask(send, map[string]any{"method": "GET", "uri": c.authority + "/.well-known/openid-configuration"})
+	answer, err := a.ask(send, map[string]any{"method": "GET", "uri": c.discovery})
 	if err != nil {
 		return "", err
 	}
@@ -191,7 +226,7 @@ func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, e
 // providers answer so by design, as does any that is called by its name within a cluster.
 func (a *Access) OtherIssuer() (issuer string, isOther bool) {
 	c := a.client
-	if c.issuer == nil || strings.TrimSuffix(*c.issuer, "/") == c.authority {
+	if c.issuer == nil || strings.TrimSuffix(*c.issuer, "/") == c.authority || c.lists(*c.issuer) {
 		return "", false
 	}
 	return a.Mask.Text(*c.issuer), true
@@ -212,12 +247,17 @@ func (a *Access) ask(send func(*Request) (*Outcome, error), arguments map[string
 	if o.Status > 299 {
 		code, _ := answer["error"].(string)
 		description, _ := answer["error_description"].(string)
-		return nil, authenticationError("%s", a.Mask.Text(strings.TrimSpace(
+		fault := authenticationError("%s", a.Mask.Text(strings.TrimSpace(
 			fmt.Sprintf("%s%s has answered %d %s %s", r.URL.Host, r.URL.Path, o.Status, code, description))))
+		if refused := o.Status == 400 || o.Status == 401 || o.Status == 403; !refused {
+			// A catch must not take the authority's 404 for the answer to the call itself.
+			fault.Type, fault.Status = standardTypes+"communication", max(o.Status, 500)
+		}
+		return nil, fault
 	}
 	return answer, nil
 }
 
 func authenticationError(format string, args ...any) *Error {
-	return newError(standardTypes+"authentication", 401, "No token", format, args...)
+	return newError(standardTypes+"authentication", 401, noToken, format, args...)
 }

@@ -27,6 +27,8 @@ type Program struct {
 	Filters        []*Filter
 	// Literals are the texts that seem to have an expression within them, and are taken as they are.
 	Literals []Place
+	// ErrorComparisons are the expressions that OtherErrorDomain is about.
+	ErrorComparisons []Place
 
 	root       *task
 	tasks      []*task // all, as they are written

@@ -152,13 +152,21 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 
 func (filter *Error) matches(e *Error) bool {
 	fits := func(want, got string) bool { return want == "" || want == got }
-	return (filter.Type == "" || sameType(filter.Type, e.Type)) && (filter.Status == 0 || filter.Status == e.Status) &&
-		fits(filter.Title, e.Title) && fits(filter.Detail, e.Detail) && fits(filter.Instance, e.Instance)
+	is := func(errorType string, status int) bool {
+		return (filter.Type == "" || sameType(filter.Type, errorType)) && (filter.Status == 0 || filter.Status == status)
+	}
+	return (is(e.Type, e.Status) || is(e.formerly())) && fits(filter.Title, e.Title) && fits(filter.Instance, e.Instance) &&
+		(fits(filter.Detail, e.Detail) || e.Refusal != nil && filter.Detail == e.Refusal.Body)
 }
 
 // data returns the error as expressions see it.
 func (e *Error) data() any {
 	data, _ := decode(e.JSON())
+	if r := e.Refusal; r != nil {
+		if object(data)["headers"] = anyValues(r.Header); r.Body != "" {
+			object(data)["detail"] = r.Body
+		}
+	}
 	return data
 }
 

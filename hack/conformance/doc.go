@@ -11,5 +11,6 @@
 //	        +---> sequence.Sequence ---> Expand -------------------------------------+
 //
 // It also holds the records of kafkabackend against the CloudEvents SDK's own
-// Kafka client, in both directions, on a real broker.
+// Kafka client, in both directions, on a real broker. The folder openapi has a
+// validator judge the requests of workflows.
 package conformance

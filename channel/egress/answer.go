@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -44,12 +43,19 @@ func mayReply(status int) bool {
 // kept.
 const maxDrain = 64 << 10
 
-// readStart reads the first MaxErrorBody bytes of a body that is no reply, or enough to parse a
+// wanted returns how many bytes to read of a body that is no reply.
+func (r *Request) wanted(status int) int64 {
+	if status > 299 {
+		return int64(max(r.MaxRefusal, MaxErrorBody))
+	}
+	return MaxErrorBody
+}
+
+// readStart reads the first most bytes of a body that is no reply, or enough to parse a
 // broker filter's error (see filterError). length is negative if it is not known. No more is read,
 // as the status has decided the outcome and a body without end must not hold up the attempt. end
 // reports whether r was read to its end, so that the connection can be used again.
-func readStart(r io.Reader, length int64, filter bool) (start []byte, end bool, err error) {
-	most := int64(MaxErrorBody)
+func readStart(r io.Reader, length, most int64, filter bool) (start []byte, end bool, err error) {
 	if filter {
 		most = maxFilterError
 		defer func() { start = shorten(start) }()
@@ -79,24 +85,30 @@ func resetAfterRefusal(status int, err error) bool { return status > 299 && earl
 
 // readable returns the beginning of a failing body as text for people. It is a copy, and
 // decompressed if the step used gzip without being asked to.
-func readable(header []event.Attribute, body []byte) []byte {
-	if strings.EqualFold(peek(header, "Content-Encoding"), "gzip") {
+func readable(header []event.Attribute, body []byte, most int) []byte {
+	if isGzip(peek(header, "Content-Encoding")) {
 		if z, err := gzip.NewReader(bytes.NewReader(body)); err == nil {
 			// The body may have been cut off, so errors are ignored.
-			if text, _ := io.ReadAll(io.LimitReader(z, MaxErrorBody)); len(text) > 0 {
+			if text, _ := io.ReadAll(io.LimitReader(z, int64(most))); len(text) > 0 {
 				return text
 			}
 		}
 	}
-	return append([]byte(nil), body[:min(len(body), MaxErrorBody)]...)
+	return append([]byte(nil), body[:min(len(body), most)]...)
 }
 
 // result interprets the response to an event. The classes of status codes and the rules for a reply
 // follow Knative's data plane contract (knative/specs, eventing/data-plane.md).
-func result(a answer, sent *event.Event) Result {
-	r := Result{Status: a.status}
+func result(a answer, request *Request) Result {
+	r, sent := Result{Status: a.status}, request.Event
 	if a.status < 200 || a.status > 299 {
-		r.Body = readable(a.header, a.body)
+		r.Body = readable(a.header, a.body, MaxErrorBody)
+		if request.MaxRefusal > 0 {
+			r.Refusal = &Response{Header: map[string]string{}, Body: readable(a.header, a.body, request.MaxRefusal)}
+			for _, field := range a.header {
+				r.Refusal.addField(field.Name, field.Value)
+			}
+		}
 		r.RetryAfter = retryAfter(a.status, a.retryAfter, time.Now())
 		r.Err = fmt.Errorf("%w: status %d", ErrStatus, a.status)
 		if a.status == http.StatusServiceUnavailable && peek(a.header, NotSentHeader) != "" {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -36,13 +37,13 @@ type Call struct {
 	Lane string
 	// Request has the options Once, Called, Extra and IdempotencyKey. Its other fields are not used.
 	Request
-	// MaxAnswer bounds the body of the response, in bytes. Reserve, unless nil, is asked before a body of more than
+	// MaxAnswer bounds the body of the response, in bytes, also once it is inflated. Reserve, unless nil, is asked before a body of more than
 	// 64 KiB is read, with its length or else MaxAnswer. It may wait for memory, which does not count towards the timeout.
 	MaxAnswer int
 	Reserve   func(bytes int) error
 }
 
-// Response is the whole answer to a Call.
+// Response is the whole answer to a Call. A body in gzip is inflated, and loses the fields that describe its compressed form.
 type Response struct {
 	Header map[string]string // names in lower case; a repeated field has commas between its values
 	Body   []byte
@@ -88,6 +89,9 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		err = c.callLean(ctx, e, &x, t)
 	} else {
 		err = x.callFull(ctx, e, t)
+	}
+	if err == nil {
+		err = x.inflate()
 	}
 	if forbidden := (forbiddenError{}); errors.As(err, &forbidden) {
 		err = forbidden // and no ErrDial, which is worth another attempt
@@ -150,12 +154,12 @@ func (x *callExchange) fields(add func(name, value string)) {
 }
 
 // addField takes a field of the response. It copies the texts.
-func (x *callExchange) addField(name, value string) {
+func (r *Response) addField(name, value string) {
 	name = strings.Clone(strings.ToLower(name))
-	if before, repeated := x.Response.Header[name]; repeated {
+	if before, repeated := r.Header[name]; repeated {
 		value = before + ", " + value
 	}
-	x.Response.Header[name] = strings.Clone(value)
+	r.Header[name] = strings.Clone(value)
 }
 
 // smallAnswer is the most that is read without Call.Reserve.
@@ -195,6 +199,32 @@ func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes
 	return err
 }
 
+func isGzip(coding string) bool {
+	return strings.EqualFold(coding, "gzip") || strings.EqualFold(coding, "x-gzip")
+}
+
+// inflate leaves a body as it is if that only claims to be gzip, as after a proxy that has inflated it, or is a range of such data.
+func (x *callExchange) inflate() error {
+	r := &x.Response
+	if !isGzip(r.Header["content-encoding"]) || !bytes.HasPrefix(r.Body, []byte("\x1f\x8b")) || x.status == http.StatusPartialContent {
+		return nil
+	}
+	delete(r.Header, "content-encoding")
+	delete(r.Header, "content-length")
+	z, err := gzip.NewReader(bytes.NewReader(r.Body))
+	if err == nil {
+		err = x.readBody(z, -1, x.Reserve)
+	}
+	switch {
+	case err == nil:
+	case x.status >= http.StatusBadRequest: // its status still counts
+		r.Body = nil
+	default:
+		return fmt.Errorf("inflate the answer: %w", err)
+	}
+	return nil
+}
+
 // callLean uses the kept connections of lean.go, with writeCall and receiveCall in place of an event and its reply.
 func (c *Client) callLean(ctx context.Context, e *endpoint, call *callExchange, t clock) error {
 	in := c.buffers.inbox()
@@ -228,7 +258,7 @@ func (x *exchange) receiveCall(cn *conn, br *bufio.Reader) (complete bool, err e
 	h, call := &x.in.header, x.call
 	call.status = h.StatusCode()
 	for _, field := range x.in.fields {
-		call.addField(field.Name, field.Value)
+		call.Response.addField(field.Name, field.Value)
 	}
 	if s := call.status; s < 200 || s == http.StatusNoContent || s == http.StatusNotModified || call.Method == http.MethodHead {
 		return s >= 200, nil
@@ -277,7 +307,7 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	defer resp.Body.Close()
 	x.status, x.resent = resp.StatusCode, sent.Load() > 1
 	for _, field := range fullHeader(resp.Header) {
-		x.addField(field.Name, field.Value)
+		x.Response.addField(field.Name, field.Value)
 	}
 	if x.Method == http.MethodHead {
 		return nil

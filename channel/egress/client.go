@@ -47,6 +47,8 @@ type Request struct {
 	ReplyMemory ReplyMemory
 	// Relay may have the next step read such a reply while it comes. It needs a ReplyMemory. nil: no step does.
 	Relay Relay
+	// MaxRefusal, unless 0, asks for Result.Refusal with a body of up to so many bytes.
+	MaxRefusal int
 
 	// Fields are the names, in lower case, of the response headers that
 	// Result.Fields is to have.
@@ -77,6 +79,8 @@ type Result struct {
 	// Body is the beginning of a failing response's body, or why there was no
 	// answer of use: at most MaxErrorBody bytes.
 	Body []byte
+	// Refusal is a failing response with its header, if Request.MaxRefusal asks for it.
+	Refusal *Response
 	// RetryAfter is the pause that a 429 or 503 asked for, or 0.
 	RetryAfter time.Duration
 	// Attempts counts the attempts so far, including attempts by other processes.

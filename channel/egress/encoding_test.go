@@ -3,8 +3,11 @@ package egress
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -74,6 +77,68 @@ func TestACompressedReasonCanBeRead(t *testing.T) {
 			r := send(t, newClient(t, Config{}), target)
 			if got := string(r.Body); got != said[:min(len(said), MaxErrorBody)] {
 				t.Errorf("got %.60q", got)
+			}
+		})
+	}
+}
+
+func TestTheAnswerToACallIsBoundedAfterInflating(t *testing.T) {
+	t.Parallel()
+	const most = 200 << 10
+	long := strings.Repeat("x", most)
+	cases := map[string]struct {
+		status   int
+		body     []byte
+		want     string
+		reserved int
+		err      error
+	}{
+		"/small":       {200, zipped(t, "lamp"), "lamp", 0, nil},
+		"/large":       {200, zipped(t, long), long, most, nil},
+		"/too-large":   {200, zipped(t, long+"x"), "", most, ErrAnswerTooLarge},
+		"/cut":         {200, zipped(t, "lamp")[:15], "", 0, io.ErrUnexpectedEOF},
+		"/mislabelled": {200, []byte("lamp"), "lamp", 0, nil},
+		"/empty":       {200, nil, "", 0, nil},
+		"/refusal":     {402, zipped(t, "declined"), "declined", 0, ErrStatus},
+		"/cut-refusal": {402, zipped(t, "declined")[:15], "", 0, ErrStatus},
+	}
+	for _, start := range []func(http.Handler) *httptest.Server{httptest.NewServer, httptest.NewTLSServer} {
+		server := start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Encoding", "gzip")
+			w.WriteHeader(cases[r.URL.Path].status)
+			_, _ = w.Write(cases[r.URL.Path].body)
+		}))
+		defer server.Close()
+		client := clientOf(server)
+		defer client.Close()
+		for path, c := range cases {
+			u, _ := url.Parse(server.URL + path)
+			reserved := 0
+			response, res := client.Call(t.Context(), &Call{
+				Method: http.MethodGet, URL: u, MaxAnswer: most, Reserve: func(n int) error { reserved += n; return nil },
+			}, patience)
+			if !errors.Is(res.Err, c.err) || ServerGone(res) || reserved != c.reserved || response != nil && string(response.Body) != c.want {
+				t.Errorf("%s: got %.40q, %v with %d bytes reserved", u, response, res.Err, reserved)
+			}
+		}
+	}
+}
+
+func TestARefusalIsKeptForWhoAsks(t *testing.T) {
+	t.Parallel()
+	said := strings.Repeat("a long story; ", 1000)
+	for coding, body := range map[string][]byte{"identity": []byte(said), "gzip": zipped(t, said)} {
+		onBoth(t, func(t *testing.T, tr transport) {
+			target := tr.serve(t, func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Encoding", coding)
+				w.Header().Set("Request-Id", "7")
+				w.WriteHeader(http.StatusTeapot)
+				_, _ = w.Write(body)
+			})
+			e := &event.Event{ID: "1", Source: "/s", Type: "t"}
+			r := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e, MaxRefusal: 5000}, Binary, patience)
+			if r.Refusal == nil || string(r.Refusal.Body) != said[:5000] || r.Refusal.Header["request-id"] != "7" || len(r.Body) != MaxErrorBody {
+				t.Errorf("%s: got %.40q, and %d bytes for others", coding, r.Refusal, len(r.Body))
 			}
 		})
 	}

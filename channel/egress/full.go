@@ -222,12 +222,12 @@ func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times 
 		t, err = c.takeBody(ctx, r, times, a.header, resp.Body, length)
 		a.body, a.reply, a.tooBig, a.unread, moved, read = t.data, t.reply, t.tooBig, t.unread, t.moved, t.end
 	} else {
-		a.body, read, err = readStart(resp.Body, resp.ContentLength, e.filter)
+		a.body, read, err = readStart(resp.Body, resp.ContentLength, r.wanted(a.status), e.filter)
 	}
 	if err != nil && !resetAfterRefusal(a.status, err) {
 		return sendFailed(r.Target, fmt.Errorf("read response: %w", cause(ctx, err))), false
 	}
-	res := result(a, r.Event)
+	res := result(a, r)
 	res.Fields, res.Before, res.Moved = fields, before, moved
 	return res, read
 }

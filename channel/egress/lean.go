@@ -170,7 +170,7 @@ func (x *exchange) receive(cn *conn, br *bufio.Reader) (complete bool, err error
 	case mayReply(s):
 		complete, err = x.takeLarge(body(br, length), int64(length))
 	default:
-		x.body, complete, err = readStart(body(br, length), int64(length), x.endpoint.filter)
+		x.body, complete, err = readStart(body(br, length), int64(length), x.request.wanted(s), x.endpoint.filter)
 		if resetAfterRefusal(s, err) {
 			return false, nil
 		}
@@ -352,7 +352,7 @@ func (x *exchange) result() Result {
 	if t := x.large; t != nil {
 		a.reply, a.tooBig, a.unread = t.reply, t.tooBig, t.unread
 	}
-	r := result(a, x.request.Event)
+	r := result(a, x.request)
 	r.Fields, r.Before, r.Moved = x.fields, x.before, x.moved
 	return r
 }

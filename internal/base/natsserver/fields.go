@@ -10,7 +10,7 @@ import (
 )
 
 // knownVersion begins the versions of the server whose source was read for this package. Before you change it, check
-// what the other files say of the server, and run the store's TestAPowerCut with SIDESTEP_LONG=1.
+// what the other files say of the server. Shared syncs ask for more: see powerCutVersions.
 const knownVersion = "2.15."
 
 // reach calls use, which may read private fields. An error says that the server is of another version.

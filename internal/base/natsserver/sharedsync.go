@@ -3,6 +3,7 @@ package natsserver
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 	"unsafe"
@@ -28,10 +29,24 @@ import (
 // for stays unsynced.
 const tendInterval = 250 * time.Millisecond
 
+// powerCutVersions are the versions of the server that have passed the store's TestAPowerCut with SIDESTEP_LONG=1. A patch release
+// can keep all fields and change the order of its writes, and a program that imports Sidestep chooses its own.
+var powerCutVersions = []string{"2.15.2"}
+
+const unshared = "the store syncs each write by itself, which is slower"
+
 // ShareSyncs makes the messages that come together share a sync, on a started server with SyncAlways. stop is to be
 // called when the server ends. If the server is of another version, a warning is logged and each write is synced.
 func ShareSyncs(s *server.Server, log *slog.Logger) (stop func()) {
+	return shareSyncs(s, server.VERSION, log)
+}
+
+func shareSyncs(s *server.Server, version string, log *slog.Logger) (stop func()) {
 	if c := s.JetStreamConfig(); c == nil || !c.SyncAlways {
+		return func() {}
+	}
+	if !slices.Contains(powerCutVersions, version) {
+		log.Warn(unshared, "reason", "shared syncs were not tested with this version of nats-server", "version", version, "tested", powerCutVersions)
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -40,7 +55,7 @@ func ShareSyncs(s *server.Server, log *slog.Logger) (stop func()) {
 		var streams map[unsafe.Pointer]tended
 		for more := true; more; more = sleep.For(ctx, tendInterval) {
 			if err := reach(func() { streams = tend(s, streams, log) }); err != nil {
-				log.Warn("the store syncs each write by itself, which is slower", "reason", err)
+				log.Warn(unshared, "reason", err)
 				return
 			}
 		}

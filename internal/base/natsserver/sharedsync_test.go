@@ -58,6 +58,21 @@ func startStream(t *testing.T, c jetstream.StreamConfig, log *slog.Logger) (*ser
 	return s, js
 }
 
+func TestOnlyVersionsThatHaveHadAPowerCutShareSyncs(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[string]bool{server.VERSION: true, server.VERSION + "0": false, server.VERSION + "-RC.1": false} {
+		s, js := startUntended(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew})
+		var logged strings.Builder
+		shareSyncs(s, version, slog.New(slog.NewTextHandler(&logged, nil)))() // it tends once before it stops
+		if _, err := js.Publish(t.Context(), "s", nil); err != nil {
+			t.Fatal(err)
+		}
+		if shares := !blocksOf(fileStreamsOf(s)[0].files, nil).syncAlways.Load(); shares != want || strings.Contains(logged.String(), unshared) == want {
+			t.Errorf("%s: shares syncs: %t, with the log %q; see powerCutVersions", version, shares, &logged)
+		}
+	}
+}
+
 func TestOnlyStreamsThatKeepTheirMessagesShareSyncs(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

@@ -273,3 +273,19 @@ func TestAPanicIsNoDeath(t *testing.T) {
 		s.Compute(func() { panic("bug") })
 	})
 }
+
+func TestADeathDoesNotCountWhileWorkHasLeftItsTurn(t *testing.T) {
+	for want, work := range []func(*process, turns.Leave){
+		func(p *process, leave turns.Leave) { leave(p.die) },
+		func(p *process, leave turns.Leave) { leave(func() {}); p.die() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := start(t, nil)
+			s, _ := p.Suspect(t.Context(), turns.Owner{}, "a")
+			s.Long(func(leave turns.Leave) { work(p, leave) })
+			if s, _ = p.next().Suspect(t.Context(), turns.Owner{}, "a"); s.Deaths() != want {
+				t.Errorf("got %d deaths, want %d", s.Deaths(), want)
+			}
+		})
+	}
+}

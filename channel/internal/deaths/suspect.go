@@ -30,7 +30,10 @@ func (s *Suspect) Deaths() int {
 }
 
 // Compute runs f in a turn, with a note that only a death leaves behind.
-func (s *Suspect) Compute(f func()) {
+func (s *Suspect) Compute(f func()) { s.Long(func(turns.Leave) { f() }) }
+
+// Long is Compute for work that leaves its turn now and then. A death does not count meanwhile, as others compute.
+func (s *Suspect) Long(f func(turns.Leave)) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	w, left := s.watch, false
@@ -39,23 +42,32 @@ func (s *Suspect) Compute(f func()) {
 			left = s.takeBack() != nil
 		}
 	}()
-	noted := func(deaths int, f func()) {
+	tried, written := false, false
+	note := func(deaths int) {
 		if w.isAway() {
-			f()
 			return
 		}
 		err := w.write(s.name, fmt.Appendf(nil, noteFormat, deaths, max(s.diedAt, s.computed)))
-		if err != nil {
+		if tried, written = true, written || err == nil; err != nil {
 			w.failed(err)
 		}
-		defer func() { left = s.takeBack() != nil && err == nil }() // also after an error, as the note may be there
-		f()
 	}
-	if s.computed++; !w.isAway() && (s.diedAt > 0 || w.mayBeAlone()) {
-		w.turns.Alone(s.owner, func() { noted(s.deaths+1, f) })
-	} else {
-		noted(s.deaths, func() { w.turns.Do(s.owner, f) })
+	end := func() { left = tried && s.takeBack() != nil && written } // also after an error, as the note may be there
+	if s.computed++; w.isAway() || s.diedAt == 0 && !w.mayBeAlone() {
+		defer end()
+		note(s.deaths)
+		w.turns.Long(s.owner, f)
+		return
 	}
+	w.turns.Alone(s.owner, func(leave turns.Leave) {
+		defer end()
+		note(s.deaths + 1)
+		f(func(meanwhile func()) {
+			note(s.deaths)
+			leave(meanwhile)
+			note(s.deaths + 1)
+		})
+	})
 }
 
 // takeBack keeps the earlier deaths until the work has got past them.

@@ -4,9 +4,9 @@
 //	              '-- workflow 2: w4          workflow that has had the least, and there to the run that came first.
 //	namespace b ----- workflow 3: w5
 //
-// That is start-time fair queueing (Goyal, Vin and Cheng, 1996): nobody saves up time by being idle. A turn cannot be
-// interrupted, so there are two places beyond the usual ones: one for a workflow that has no turn, and one for a namespace
-// that has none. So a small workflow does not wait for the end of a busy one's turn.
+// That is start-time fair queueing (Goyal, Vin and Cheng, 1996): nobody saves up time by being idle. Long work
+// leaves its turn now and then, but some of it cannot. So there are two places beyond the usual ones: one for a workflow that
+// has no turn, and one for a namespace that has none. A small workflow does not wait for the end of a busy one's turn.
 //
 // There are no goroutines: the end of a turn begins the next ones.
 package turns
@@ -77,10 +77,23 @@ func (q *Queue) Do(o Owner, f func()) {
 	f()
 }
 
-// Alone is Do, and there is no other turn while f runs.
-func (q *Queue) Alone(o Owner, f func()) {
-	defer q.end(q.begin(o, true))
-	f()
+// Leave ends a turn, calls meanwhile, which may wait for anything, and waits for another turn.
+type Leave func(meanwhile func())
+
+// Long is Do for work that leaves its turn now and then.
+func (q *Queue) Long(o Owner, f func(Leave)) { q.long(o, false, f) }
+
+// Alone is Long, and there is no other turn while f has one.
+func (q *Queue) Alone(o Owner, f func(Leave)) { q.long(o, true, f) }
+
+func (q *Queue) long(o Owner, alone bool, f func(Leave)) {
+	place := q.begin(o, alone)
+	defer func() { q.end(place) }()
+	f(func(meanwhile func()) {
+		q.end(place)
+		defer func() { place = q.begin(o, alone) }()
+		meanwhile()
+	})
 }
 
 func (q *Queue) begin(o Owner, alone bool) (place int) {

@@ -87,12 +87,12 @@ func TestTurnsAreBoundedAndSomeAreAlone(t *testing.T) {
 		var all sync.WaitGroup
 		for n := range 4 * leastCrowd {
 			all.Go(func() {
-				do, weight := q.Do, int64(1)
+				do, weight := q.Long, int64(1)
 				if n%10 == 0 {
 					do, weight = q.Alone, places+sparePlaces
 				}
 				time.Sleep(time.Duration(n) * time.Millisecond)
-				do(Owner{fmt.Sprint(n % 100), fmt.Sprint(n % 3)}, func() {
+				do(Owner{fmt.Sprint(n % 100), fmt.Sprint(n % 3)}, func(Leave) {
 					if taken := now.Add(weight); taken > places+sparePlaces {
 						t.Errorf("%d places are taken", taken)
 					}
@@ -114,7 +114,7 @@ func TestABusyWorkflowDoesNotStarveATurnAlone(t *testing.T) {
 		c.add(Owner{"b", "busy"}, 10, time.Second)
 		time.Sleep(time.Minute)
 		began := time.Now()
-		if c.q.Alone(Owner{"c", "w"}, func() {}); time.Since(began) > 2*time.Second {
+		if c.q.Alone(Owner{"c", "w"}, func(Leave) {}); time.Since(began) > 2*time.Second {
 			t.Errorf("it has waited for %v", time.Since(began))
 		}
 	})
@@ -126,7 +126,7 @@ func TestAPanicEndsItsTurn(t *testing.T) {
 		for range 5 {
 			func() {
 				defer func() { _ = recover() }()
-				q.Alone(Owner{}, func() { panic("bug") })
+				q.Alone(Owner{}, func(Leave) { panic("bug") })
 			}()
 		}
 	})
@@ -163,5 +163,27 @@ func TestAQueueIsStalledOnlyWhileAnEndlessTurnHoldsUpOthers(t *testing.T) {
 		after(time.Second, "a/hung has been computing for 1h1m0s; runs that wait for their turn: 1")
 		close(end)
 		after(time.Second, "<nil>")
+	})
+}
+
+func TestLongWorkInAllPlacesHoldsUpOthersForOneSlice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const slice = 50 * time.Millisecond
+		c := newCrowd(t, 2)
+		defer c.stop()
+		for n := range 30 {
+			c.all.Go(func() {
+				c.q.Long(Owner{Namespace: fmt.Sprint(n % 4)}, func(leave Leave) {
+					for ; c.ctx.Err() == nil; leave(func() {}) {
+						time.Sleep(slice)
+					}
+				})
+			})
+		}
+		time.Sleep(time.Second + slice/2)
+		began := time.Now()
+		if c.q.Do(Owner{Namespace: "small"}, func() {}); time.Since(began) > slice {
+			t.Errorf("it has waited for %v", time.Since(began))
+		}
 	})
 }

@@ -42,7 +42,7 @@ func (c *compiler) refuseUnrepeatable(n node) (end func()) {
 func (t forTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Items == nil {
-		in, err := at.evaluate(t.in, f.Input)
+		in, err := at.transform(t.in, f.Input, f.Input)
 		if err != nil {
 			return nil, err
 		}
@@ -51,16 +51,16 @@ func (t forTask) resume(at *activation) (*value, error) {
 		}
 		f.Items = in
 	}
-	items, _ := f.Items.data.([]any)
+	rounds := len(items(f.Items.data))
 	if t.parallel > 0 {
-		return t.resumeAtOnce(at, items)
+		return t.resumeAtOnce(at, rounds)
 	}
 	for round := f.only(f.Input); ; {
-		if round.Round == len(items) {
+		if round.Round == rounds {
 			return round.Raw, nil
 		}
 		inRound := *at
-		inRound.scope = t.scopeOf(at, items, round)
+		inRound.scope = t.scopeOf(at, round)
 		if f.Next == round.Round { // it has not begun
 			if goOn, err := inRound.holds(t.while, round.Raw, true); err != nil || !goOn {
 				return round.Raw, err
@@ -75,42 +75,48 @@ func (t forTask) resume(at *activation) (*value, error) {
 	}
 }
 
-func (t forTask) scopeOf(at *activation, items []any, round *frame) scope {
-	return at.scope.with(t.item, items[round.Round]).with(t.index, round.Round)
+// loopItem stands for the item of a round. The item itself would keep the former list in memory after a tidy.
+type loopItem struct {
+	list *value
+	at   int
+}
+
+func (t forTask) scopeOf(at *activation, round *frame) scope {
+	return at.scope.with(t.item, loopItem{at.frame.Items, round.Round}).with(t.index, round.Round)
 }
 
 // resumeAtOnce gives each round the loop's input, and returns their outputs in the order of the items.
-func (t forTask) resumeAtOnce(at *activation, items []any) (*value, error) {
+func (t forTask) resumeAtOnce(at *activation, rounds int) (*value, error) {
 	f := at.frame
 	if f.Outputs == nil {
-		f.Outputs = emptyList(len(items))
+		f.Outputs = emptyList(rounds)
+		at.enter(f.Outputs.memory)
 	}
-	outputs, _ := f.Outputs.data.([]any)
 	for i := 0; ; {
 		if i == len(f.Children) {
-			if i == t.parallel || f.Next == len(items) || at.Draining {
+			if i == t.parallel || f.Next == rounds || at.Draining {
 				break
 			}
 			f.Children = append(f.Children, &frame{Round: f.Next, Raw: f.Input})
 			f.Next++
 		}
 		round := f.Children[i]
-		switch output, err := at.runList(t.tasks, round, t.scopeOf(at, items, round)); {
+		switch output, err := at.runList(t.tasks, round, t.scopeOf(at, round)); {
 		case errors.Is(err, errWaiting):
 			i++
 		case err != nil:
 			return nil, err
 		default:
-			outputs[round.Round], f.Children = output.data, slices.Delete(f.Children, i, i+1)
-			if !f.Outputs.grow(output) {
-				return nil, TooLarge("the output of the loop")
+			f.Children = slices.Delete(f.Children, i, i+1)
+			if err := at.collect(f.Outputs, round.Round, output); err != nil {
+				return nil, err
 			}
 		}
 	}
-	if len(f.Children) > 0 || f.Next < len(items) {
+	if len(f.Children) > 0 || f.Next < rounds {
 		return nil, errWaiting
 	}
-	return at.keep(outputs, "the output of the loop")
+	return at.hold(f.Outputs.data, nil, "the output of the loop")
 }
 
 type forkTask struct {
@@ -136,19 +142,22 @@ func (t forkTask) resume(at *activation) (*value, error) {
 	if t.compete {
 		return t.firstSuccess(at)
 	}
-	outputs := make([]any, 0, len(t.branches))
+	waits := false
 	for i, branch := range f.Children {
-		output, err := at.runList(t.branches[i], branch, at.scope)
-		if err == nil {
-			outputs = append(outputs, output.data)
-		} else if !errors.Is(err, errWaiting) {
+		if _, err := at.runList(t.branches[i], branch, at.scope); errors.Is(err, errWaiting) {
+			waits = true
+		} else if err != nil {
 			return nil, err
 		}
 	}
-	if len(outputs) < len(t.branches) {
+	if waits {
 		return nil, errWaiting
 	}
-	return at.keep(outputs, "the output of the fork")
+	outputs := make([]any, len(f.Children))
+	for i, branch := range f.Children {
+		outputs[i] = branch.Raw.data
+	}
+	return at.hold(outputs, nil, "the output of the fork")
 }
 
 // firstSuccess returns the output of the first branch that succeeds, or the error of the last one that fails.

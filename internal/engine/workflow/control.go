@@ -14,7 +14,9 @@ func (t doTask) resume(at *activation) (*value, error) {
 
 type setTask struct{ to template }
 
-func (t setTask) resume(at *activation) (*value, error) { return at.evaluate(t.to, at.frame.Input) }
+func (t setTask) resume(at *activation) (*value, error) {
+	return at.transform(t.to, at.frame.Input, at.frame.Input)
+}
 
 type switchTask struct{ cases []switchCase }
 
@@ -131,7 +133,7 @@ func (c *compiler) functionCall(name, with node) body {
 func (t functionCall) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Children == nil {
-		arguments, err := at.evaluate(t.arguments, f.Input)
+		arguments, err := at.transform(t.arguments, f.Input, f.Input)
 		if err != nil {
 			return nil, err
 		}

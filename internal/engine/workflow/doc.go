@@ -34,7 +34,10 @@
 //	schema.go               compiles a JSON Schema; validation.go checks data against it
 //	loading.go, pattern.go  what compiling may use, and what a regular expression takes of that
 //	memory.go               the memory that data takes
-//	limits.go, jqguard.go   what a run may use, and how jq is held to that
+//	ledger.go, sharing.go   the size of a run, in which shared parts count once
+//	limits.go, meter.go     what a run may use, and when it gives way
+//	jqguard.go              holds jq to that, with jqbuiltins.go and jqcost.go
+//	jqlists.go              jq for large data, with jqregexp.go and jqshortcuts.go
 //
 // docs/workflows.md has the rules that we follow where the specification is unclear.
 package workflow

@@ -30,8 +30,9 @@ type member struct {
 type expression struct {
 	text      string
 	code      *gojq.Code
-	variables []string // that code wants, in this order
-	secrets   []string // that it reads
+	shortened *gojq.Code // nil if it has no shortcuts
+	variables []string   // that code wants, in this order
+	secrets   []string   // that it reads
 }
 
 var standardVariables = []string{"$context", "$input", "$output", "$task", "$workflow", "$runtime", secretsVariable}
@@ -138,10 +139,10 @@ func (c *compiler) compileOnce(e *expression) error {
 	name := [2]string{e.text, strings.Join(c.variables, " ")}
 	c.spend(cost{steps: (len(name[0]) + len(name[1])) / 8, bytes: ownBytes})
 	if same := c.expressions[name]; same != nil {
-		e.code, e.variables = same.code, same.variables
+		e.code, e.shortened, e.variables = same.code, same.shortened, same.variables
 		return nil
 	}
-	if err := e.compile(slices.Concat(standardVariables, c.variables), &c.loading); err != nil {
+	if err := e.compile(slices.Concat(standardVariables, c.variables), &c.loading, c.lines == nil); err != nil {
 		return err
 	}
 	if c.expressions == nil {
@@ -180,8 +181,18 @@ func (e *expression) fill(at *activation, input any) (result any, err error) {
 	for i, name := range e.variables {
 		values[i] = at.lookUp(name)
 	}
-	results := e.code.RunWithContext(&at.meter, input, values...)
-	at.meter.machine = results
+	if e.shortened != nil {
+		if result, err = e.run(e.shortened, at, input, values); at.meter.exceeded != noShortcut {
+			return result, err
+		}
+		at.meter.exceeded = nil
+	}
+	return e.run(e.code, at, input, values)
+}
+
+func (e *expression) run(code *gojq.Code, at *activation, input any, values []any) (result any, err error) {
+	results := code.RunWithContext(&at.meter, input, values...)
+	at.meter.machine, at.meter.lookups = results, lookups{}
 	for n := 0; ; n++ {
 		next, more := results.Next()
 		failure, failed := next.(error)
@@ -201,7 +212,22 @@ func (e *expression) fill(at *activation, input any) (result any, err error) {
 	}
 }
 
-// evaluate fills a template. Without one the result is the input.
+// transform fills a template whose result stays in the run, in place of before. Without one the result is the input.
+func (at *activation) transform(t template, input, before *value) (*value, error) {
+	if t == nil {
+		return input, nil
+	}
+	at.meter.tails = &at.ledger.tails // a loop may add to a list in each round
+	data, err := at.fill(t, input)
+	if err != nil {
+		at.enter(at.meter.made) // the tails may hold it
+		at.tidy(lightBytes / 2)
+		return nil, err
+	}
+	return at.hold(data, before.data, "the result of an expression")
+}
+
+// evaluate fills a template whose result may be written out. Without one the result is the input.
 func (at *activation) evaluate(t template, input *value) (*value, error) {
 	if t == nil {
 		return input, nil
@@ -229,16 +255,20 @@ func (at *activation) holds(e *expression, input *value, otherwise bool) (bool, 
 
 // fill counts all expressions of a template as one, since their results are in memory together.
 func (at *activation) fill(t template, input *value) (any, error) {
-	at.meter.beginExpression()
-	defer at.meter.endExpression()
+	at.meter.begin("an expression", expressionSteps)
+	defer at.meter.end()
 	return t.fill(at, input.data)
 }
 
 func (at *activation) lookUp(name string) any {
 	for v := at.scope.variables; v != nil; v = v.outer {
-		if v.name == name {
-			return v.data
+		if v.name != name {
+			continue
 		}
+		if item, is := v.data.(loopItem); is {
+			return items(item.list.data)[item.at]
+		}
+		return v.data
 	}
 	switch root := at.state.Root; name {
 	case meterVariable:

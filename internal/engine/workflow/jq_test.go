@@ -58,7 +58,7 @@ func TestAllBuiltinsExist(t *testing.T) {
 		if format, is := strings.CutPrefix(name, "_to"); is {
 			name = "@" + format
 		}
-		setting(t, name+strings.NewReplacer("p", `"`, ";", `";`, ")", `")`).Replace(parameters("p", n)))
+		setting(t, name+strings.NewReplacer("p0", `"g`, "p1", `"g`, "p2", `"g`, ";", `";`, ")", `")`).Replace(parameters("p", n)))
 	}
 }
 
@@ -71,7 +71,7 @@ func TestDearExpressionsFaultTheirRun(t *testing.T) {
 		`null | .[400000000] = 1`, `null | setpath([400000000]; 1)`, `null | pick(.[400000000])`, `null | .[400000000] |= 1`,
 		doubled, doubled + ` | tojson`, doubled + ` | . == .`, doubled + ` | flatten`, doubled + ` | sort`, doubled + ` | error`, doubled + ` | @csv`,
 		doubled + ` as $x | [1, 2] | sort_by($x)`, doubled + ` as $x | $x | IN($x)`, doubled + ` | try contains(.) catch 1`,
-		long + ` | . - .`, long + ` | join("x" * 100000)`, long + ` as $x | def f: $x[] | f; f`, `"a" * 100000 | gsub("a*b|a"; "")`,
+		long + ` | contains(.)`, long + ` | join("x" * 100000)`, long + ` as $x | def f: $x[] | f; f`, `"a" * 100000 | gsub("a*b|a"; "")`,
 		`("k" * 4e6) as $k | [$k + "a", $k + "b"] as $keys | {} | delpaths([range(20000) | [$keys[. % 2]]])`,
 		`def f: 1 + f; f`, `reduce range(200) as $i (1; [.])`,
 	} {
@@ -94,7 +94,7 @@ func TestNoBuiltinWalksDataUncharged(t *testing.T) {
 	for _, function := range slices.Sorted(maps.Keys(builtins)) {
 		name, arity, _ := strings.Cut(function, "/")
 		n, _ := strconv.Atoi(arity)
-		if rule := builtins[function]; strings.HasPrefix(rule.cost, "regexp") || slices.Contains([]string{"repeat", "while", "until", "recurse"}, name) {
+		if rule := builtins[function]; rule.searches || slices.Contains([]string{"repeat", "while", "until", "recurse"}, name) {
 			continue // they take only texts, or end by their steps
 		}
 		for _, pair := range [][2]string{{"list", "list"}, {"text", "objects"}, {"objects", "paths"}} {
@@ -108,16 +108,6 @@ func TestNoBuiltinWalksDataUncharged(t *testing.T) {
 				t.Errorf("%s: got %.100s, want a fault or nothing", call, step.Output)
 			}
 		}
-	}
-}
-
-func TestComputingIsLimitedInTime(t *testing.T) {
-	t.Parallel()
-	r, _ := setting(t, `[range(1000)]`).Start("run", Message{})
-	now := epoch
-	step := r.Advance(func() time.Time { now = now.Add(20 * time.Millisecond); return now })
-	if got := describe(step); !strings.Contains(got, "more than 1s") {
-		t.Errorf("got %.200s, want the limit of time", got)
 	}
 }
 

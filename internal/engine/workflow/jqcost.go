@@ -1,129 +1,42 @@
 package workflow
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"math/big"
 	"math/bits"
+	"slices"
 	"strings"
 
 	"github.com/itchyny/gojq"
-
-	"github.com/sidestep-dev/sidestep/internal/base/spelling"
 )
 
-// builtin says how a function of jq is charged. The zero value is for a function whose instructions are its whole cost.
-type builtin struct {
-	// cost is a case of costOf. It gets the function's input, and its first argument if that is a value.
-	cost string
-	// body replaces the usual definition. It has the parameters p0, p1, ..., and CALL is the function itself.
-	body string
+// cost is an estimate from above of the steps of an operation, of the bytes that its result may keep, and of those that it
+// needs only while it runs.
+type cost struct{ steps, bytes, scratch int }
+
+func (c cost) plus(d cost) cost {
+	return cost{c.steps + d.steps, c.bytes + d.bytes, c.scratch + d.scratch}
 }
-
-// builtins are the functions that expressions may call, by name and arity.
-var builtins = func() map[string]builtin {
-	deep, shallow := chargeCall("deep", "null", "null"), chargeCall("shallow", "null", "null")
-	all := map[string]builtin{}
-	for rule, functions := range map[builtin]string{
-		{}: `empty/0 not/0 type/0 length/0 utf8bytelength/0 select/1 has/1 in/1 first/0 first/1 last/0 last/1 nth/2 limit/2 skip/2
-			isempty/1 any/2 all/2 range/1 range/2 range/3 while/2 until/2 repeat/1 recurse/1 recurse/2 arrays/0 objects/0 iterables/0 booleans/0
-			numbers/0 strings/0 nulls/0 values/0 scalars/0 startswith/1 endswith/1 ltrimstr/1 rtrimstr/1 trimstr/1 trim/0 ltrim/0 rtrim/0
-			toboolean/0 abs/0 floor/0 ceil/0 round/0 trunc/0 fabs/0 sqrt/0 pow/2 exp/0 exp2/0 exp10/0 log/0 log2/0 log10/0 sin/0 cos/0 tan/0
-			asin/0 acos/0 atan/0 atan2/2 fmin/2 fmax/2 fmod/2 infinite/0 isinfinite/0 isnan/0 gmtime/0 mktime/0 todate/0
-			todateiso8601/0 strptime/1`,
-		{cost: "shallow"}: "keys/0 reverse/0 to_entries/0 from_entries/0 any/0 all/0 implode/0 ascii_downcase/0 ascii_upcase/0",
-		{cost: "deep"}: `tostring/0 tojson/0 error/0 flatten/0 flatten/1 min/0 max/0 recurse/0 paths/0 tostream/0 add/0
-			_tohtml/0 _touri/0 _tourid/0 _tocsv/0 _totsv/0 _tosh/0 _tobase64/0 _tobase64d/0`,
-		{cost: "sort"}:     "sort/0 unique/0",
-		{cost: "pieces"}:   "explode/0",
-		{cost: "parse"}:    "fromjson/0 tonumber/0",
-		{cost: "split"}:    "split/1",
-		{cost: "join"}:     "join/1",
-		{cost: "search"}:   "contains/1 inside/1 indices/1 index/1 rindex/1",
-		{cost: "strftime"}: "strftime/1",
-		{cost: "getpath"}:  "getpath/1",
-		{cost: "assign"}:   "delpaths/1",
-		{cost: "regexp"}:   "test/1 test/2 match/1 capture/1",
-		{cost: "regexps"}:  "match/2 capture/2 scan/1 scan/2 split/2 splits/1 splits/2",
-
-		{cost: "regexp", body: chargeCall("regexp", "p0", "null") + " | CALL(p0; p1 | " + deep + ")"}:       "sub/2",
-		{cost: "regexps", body: chargeCall("regexps", "p0", "null") + " | CALL(p0; p1 | " + deep + ")"}:     "gsub/2",
-		{cost: "regexps", body: chargeCall("regexps", "p0", "null") + " | CALL(p0; p1 | " + deep + "; p2)"}: "sub/3 gsub/3",
-
-		{body: shallow + " | CALL(p0)"}: "map/1 with_entries/1 any/1 all/1",
-		{body: deep + " | CALL(p0)"}:    "map_values/1 paths/1",
-		{body: shallow + " | CALL(p0 | " + chargeCall("sortkey", "null", "null") + ")"}:  "sort_by/1 group_by/1 unique_by/1 min_by/1 max_by/1",
-		{body: deep + " | CALL(p0 | " + shallow + ")"}:                                   "walk/1",
-		{body: "CALL(p0 | " + deep + ")"}:                                                "add/1 error/1 IN/1",
-		{body: chargeCall("assign", pathsOf("p0"), "null") + " | CALL(p0)"}:              "del/1 pick/1",
-		{body: "CALL(p0) | " + chargeCall("path", "null", "null")}:                       "path/1",
-		{body: "p0 as $p | " + chargeCall("assign", "[$p]", "null") + " | CALL($p; p1)"}: "setpath/2",
-		{body: nowVariable}: "now/0",
-		// Times of events and runs have fractions of a second, which jq refuses.
-		{body: `if type == "string" and .[19:20] == "." and endswith("Z") then .[:19] + "Z" end | CALL`}: "fromdate/0 fromdateiso8601/0",
-	} {
-		for _, function := range strings.Fields(functions) {
-			all[function] = rule
-		}
-	}
-	return all
-}()
-
-// definition returns jq that hides the builtin behind a function of the same name.
-func (b builtin) definition(name string, arity int) string {
-	all, body := parameters("p", arity), b.body
-	switch {
-	case body != "":
-	case arity == 0:
-		body = chargeCall(b.cost, "null", "null") + " | CALL"
-	default:
-		body = "p0 as $p | " + chargeCall(b.cost, "$p", "null") + " | CALL" + strings.Replace(all, "p0", "$p", 1)
-	}
-	return fmt.Sprintf("def _%s%s: %[1]s%[2]s; def %[1]s%[2]s: %s;", name, all, strings.ReplaceAll(body, "CALL", "_"+name))
-}
-
-func nearestBuiltin(function string) string {
-	if meant := spelling.Nearest(function, maps.Keys(builtins)); meant != "" {
-		return "; did you mean " + meant + "?"
-	}
-	return ""
-}
-
-// patterns are the regular expressions of an expression, by their texts.
-type patterns map[string]pattern
-
-// charge is the jq function _charge(meter; cost; a; b). It returns its input.
-func (ps patterns) charge(input any, args []any) any {
-	m, _ := args[0].(*meter)
-	name, _ := args[1].(string)
-	c, err := ps.costOf(name, input, args[2], args[3])
-	if err == nil {
-		err = m.spend(c.steps, c.bytes)
-	}
-	if err != nil {
-		return err
-	}
-	return input
-}
-
-// cost is an estimate from above of the steps of an operation, and of the bytes that it allocates.
-type cost struct{ steps, bytes int }
-
-func (c cost) plus(d cost) cost { return cost{c.steps + d.steps, c.bytes + d.bytes} }
 
 // times saturates far beyond every limit.
 func (c cost) times(n int) cost {
 	n = min(max(n, 0), 1<<30)
-	return cost{min(c.steps, 1<<30) * n, min(c.bytes, 1<<30) * n}
+	return cost{min(c.steps, 1<<30) * n, min(c.bytes, 1<<30) * n, min(c.scratch, 1<<30) * n}
 }
 
-func copying(bytes int) cost { return cost{1 + bytes/256, bytes} }
+func copying(bytes int) cost { return cost{steps: 1 + bytes/256, bytes: bytes} }
+
+// tooLarge is the cost of data that cannot even be measured.
+var tooLarge = cost{bytes: operationBytes + 1}
 
 // Sizes in memory, in bytes.
 const (
 	itemBytes   = 16
-	memberBytes = 64
+	memberBytes = 88
+	// collectedBytes is an item of a list that grows, with the box that its value is in.
+	collectedBytes = 40
 )
 
 // shallow is the cost of copying data without its items.
@@ -134,10 +47,10 @@ func shallow(data any) cost {
 	case []any:
 		return copying(itemBytes * len(v))
 	case map[string]any:
-		return cost{1 + len(v), memberBytes * len(v)}
+		return cost{steps: 1 + len(v), bytes: objectBytes(len(v))}
 	case *big.Int: // products of such numbers would double in length
 		if v.BitLen() > 3*maxDigits {
-			return cost{steps: expressionSteps + 1}
+			return cost{steps: operationSteps + 1}
 		}
 	}
 	return cost{}
@@ -147,22 +60,45 @@ func shallow(data any) cost {
 func deep(data any) cost {
 	e := measure(data, 2*MaxData)
 	if e.size() > 2*MaxData {
-		return cost{bytes: expressionBytes + 1}
+		return tooLarge
 	}
-	return cost{1 + e.nodes/2 + e.bytes/128, 3 * e.size()}
+	return cost{steps: 1 + e.nodes/2 + e.bytes/128, bytes: 3 * e.size(), scratch: 2 * e.digits}
 }
 
-// comparing allocates nothing, unless a value is too large to be measured: then it exceeds the limit.
-func comparing(a, b any) (c cost) {
-	if !isContainer(a) || !isContainer(b) {
-		return c
+// reading is the cost of reading all of data.
+func reading(data any) cost {
+	if c := deep(data); c != tooLarge {
+		return cost{steps: c.steps}
 	}
-	for _, side := range [...]cost{deep(a), deep(b)} {
-		if c.steps += 2 * side.steps; side.bytes > expressionBytes {
-			return side
-		}
+	return tooLarge
+}
+
+func comparing(a, b any) cost {
+	if isContainer(a) && isContainer(b) {
+		return reading(a).plus(reading(b)).times(2)
 	}
-	return c
+	x, _ := a.(string)
+	y, _ := b.(string)
+	return cost{steps: min(len(x), len(y)) / 1024}
+}
+
+// iterating is the cost of .[], which lists the items first, and sorts the keys of an object.
+func iterating(data any) cost {
+	members := len(object(data))
+	return copying(collectedBytes * (len(items(data)) + members)).plus(cost{steps: members * bits.Len(uint(members)) / 4})
+}
+
+// looseBytes is the memory of a number or a short text. Making one is free, and keeping it is not.
+func looseBytes(data any) int {
+	switch v := data.(type) {
+	case string:
+		return min(len(v), 32)
+	case json.Number:
+		return len(v)
+	case *big.Int:
+		return 64 + v.BitLen()/8
+	}
+	return 0
 }
 
 func isContainer(data any) bool {
@@ -174,18 +110,41 @@ func isContainer(data any) bool {
 }
 
 // costOf returns the cost of an operator with the operands a and b, or of a function with its input and the argument a.
-func (ps patterns) costOf(name string, input, a, b any) (cost, error) {
+func costOf(name string, input, a, b any) (cost, error) {
 	text, _ := input.(string)
-	items, _ := input.([]any)
+	list, members := items(input), object(input)
 	switch name {
+	case "item":
+		return cost{bytes: collectedBytes + looseBytes(input)}, nil
+	case "object":
+		c := shallow(input)
+		for _, member := range members {
+			c.bytes += itemBytes + looseBytes(member)
+		}
+		return c, nil
+	case "each":
+		return iterating(input), nil
 	case "shallow":
 		return shallow(input), nil
 	case "deep":
 		return deep(input), nil
-	case "sort":
-		return deep(input).plus(cost{steps: deep(input).steps}.times(bits.Len(uint(len(items))) / 2)), nil
-	case "sortkey":
-		return deep(input).plus(cost{steps: deep(input).steps}.times(8)), nil
+	case "read":
+		return reading(input), nil
+	case "add":
+		return summing(input), nil
+	case "entries":
+		return iterating(input).plus(cost{bytes: objectBytes(2)}.times(len(list) + len(members))), nil
+	case "members":
+		n := len(list) + len(members)
+		return cost{steps: n, bytes: objectBytes(n), scratch: n * (objectBytes(1) + collectedBytes)}, nil
+	case "transpose":
+		longest := 0
+		for _, row := range list {
+			longest = max(longest, len(items(row)))
+		}
+		return copying(listBytes(len(list)) + collectedBytes).times(1 + longest), nil
+	case "time":
+		return cost{steps: 8 + len(text)/16, bytes: listBytes(12)}, nil
 	case "pieces":
 		return copying(2 * itemBytes * len(text)), nil
 	case "parse":
@@ -193,21 +152,24 @@ func (ps patterns) costOf(name string, input, a, b any) (cost, error) {
 	case "split":
 		return splitting(input, a), nil
 	case "join":
-		return deep(input).plus(shallow(a).times(shallow(input).bytes / itemBytes)), nil
+		return deep(input).plus(shallow(a).times(len(list) + len(members))), nil
 	case "search":
 		return searching(input, a), nil
 	case "strftime": // each field of the format can be padded
 		return shallow(a).times(256), nil
-	case "regexp", "regexps":
-		written, _ := a.(string)
-		return ps[written].matching(text, name == "regexps"), nil
+	case "indices": // it may make a list of all characters or positions
+		return searching(input, a).plus(copying(itemBytes*len(text) + collectedBytes*len(list))), nil
 	case "path":
-		return naming(items), nil
+		return copying(collectedBytes + listBytes(2*len(list))), nil
+	case "leaf":
+		return copying(collectedBytes + listBytes(2*len(items(list[0])))), nil
 	case "key":
 		return cost{}, checkKeys(input)
 	case "getpath":
 		path, _ := a.([]any)
-		return shallow(a), checkKeys(path...)
+		return cost{steps: len(path)}, checkKeys(path...)
+	case "placed":
+		return placing(input, a.(int)), nil
 	case "assign":
 		return assigning(input, a)
 	}
@@ -216,15 +178,15 @@ func (ps patterns) costOf(name string, input, a, b any) (cost, error) {
 
 func operating(operator string, a, b any) cost {
 	switch operator {
-	case "+", "%":
+	case "%":
 		return shallow(a).plus(shallow(b))
-	case "-":
-		return shallow(a).plus(shallow(b)).plus(searching(a, b))
 	case "/":
 		return splitting(a, b).plus(shallow(b))
 	case "*":
 		if isContainer(a) {
-			return deep(a).plus(deep(b))
+			var c cost
+			c.addMerge(object(a), object(b), 0)
+			return c
 		}
 		for _, pair := range [][2]any{{a, b}, {b, a}} {
 			text, isText := pair[0].(string)
@@ -237,6 +199,47 @@ func operating(operator string, a, b any) cost {
 	return comparing(a, b)
 }
 
+func adding(a, b any) cost {
+	if n := len(object(a)) + len(object(b)); n > 0 {
+		return cost{steps: 1 + n, bytes: objectBytes(n)}
+	}
+	return shallow(a).plus(shallow(b))
+}
+
+// summing is the cost of add, whose sum grows in place.
+func summing(data any) cost {
+	c := cost{steps: iterating(data).steps}
+	add := func(part any) {
+		if members, is := part.(map[string]any); is {
+			c.steps, c.bytes = c.steps+len(members), max(c.bytes, objectBytes(1))+memberBytes*len(members)
+		} else {
+			c = c.plus(shallow(part).times(2))
+		}
+		c.steps++
+	}
+	for _, item := range items(data) {
+		add(item)
+	}
+	for _, member := range object(data) {
+		add(member)
+	}
+	return c
+}
+
+// addMerge adds the cost of a * b, which copies the objects that both have. Either may be nil.
+func (c *cost) addMerge(a, b map[string]any, depth int) {
+	switch {
+	case a == nil || b == nil || c.bytes > operationBytes:
+	case depth > maxDepth:
+		*c = tooLarge
+	default:
+		*c = c.plus(adding(a, b))
+		for key, member := range b {
+			c.addMerge(object(a[key]), object(member), depth+1)
+		}
+	}
+}
+
 func parsing(text string) (cost, error) {
 	digits := 0
 	for i := range len(text) {
@@ -246,7 +249,7 @@ func parsing(text string) (cost, error) {
 			return cost{}, fmt.Errorf("a number has more than %d digits", maxDigits)
 		}
 	}
-	return cost{len(text) / 4, max(itemBytes*len(text), surveyJSON([]byte(text)).memory)}, nil
+	return cost{steps: len(text) / 4, bytes: max(3*len(text), surveyJSON([]byte(text)).memory), scratch: 4 * len(text)}, nil
 }
 
 func splitting(input, separator any) cost {
@@ -264,30 +267,8 @@ func searching(a, b any) cost {
 	if !inText && !isContainer(a) {
 		return cost{}
 	}
-	x, y := deep(a), deep(b)
-	c := x.plus(y).plus(cost{steps: x.steps}.times(y.steps))
-	if inText { // indices makes a list of its characters
-		c = c.plus(shallow(a).times(itemBytes))
-	}
-	return c
-}
-
-// matching is the cost of a regular expression. Finding all matches may read the rest of the text for each of them.
-func (p pattern) matching(text string, all bool) cost {
-	c := cost{steps: (len(text)/8 + 8) * p.size * (1 + p.groups/64), bytes: 2*len(text) + 512*(p.groups/16*16)}
-	if all {
-		c = c.plus(cost{steps: len(text) / 16 * (len(text) / 64) * (1 + p.size/16), bytes: 256 * len(text) * (1 + p.groups)})
-	}
-	return c
-}
-
-// naming is the cost of a path. No data is as deep as a long one, but path(recurse(.a)) makes ever longer ones of null.
-func naming(path []any) cost {
-	const ownSteps = 6 // of asking for this cost: an ordinary path is free
-	if len(path) <= 2*maxDepth {
-		return cost{steps: -ownSteps}
-	}
-	return shallow(path)
+	x, y := reading(a), reading(b)
+	return x.plus(y).plus(cost{steps: x.steps}.times(y.steps))
 }
 
 func checkKeys(keys ...any) error {
@@ -301,43 +282,76 @@ func checkKeys(keys ...any) error {
 
 // assigning is the cost of setting the paths in data. Each container on a path is copied once, and a list grows to any index.
 func assigning(data, paths any) (c cost, err error) {
-	all, _ := paths.([]any)
-	if len(all) > 1 {
-		c = deep(data)
-	}
+	const callBytes = 512 // of the stack, for each key
+	var copies cost
+	var last []any
+	all := items(paths)
 	for _, one := range all {
 		path, isList := one.([]any)
 		if !isList { // delpaths would first compare it with the others, however large it is
 			return c, fmt.Errorf("a path is %s, want a list", kindOf(one))
 		}
-		if c.steps > expressionSteps {
+		if c.steps, c.scratch = c.steps+len(path), max(c.scratch, callBytes*len(path)); c.steps > operationSteps {
 			break
 		}
 		if err := checkKeys(path...); err != nil {
 			return c, err
 		}
-		c.steps += len(path)
-		for at := data; len(path) > 0 && c.steps <= expressionSteps; path = path[1:] {
-			items, _ := at.([]any)
-			members, _ := at.(map[string]any)
-			if len(all) == 1 {
-				c = c.plus(shallow(at))
+		at, copied := data, true // for the last path
+		for level, key := range path {
+			list, members := items(at), object(at)
+			if copied = copied && level < len(last) && (level == 0 || identical(path[level-1], last[level-1])); !copied {
+				copies = copies.plus(shallow(at))
+				c.bytes += itemBytes * (cap(list) - len(list)) // the copy of a slice has room for its whole
 			}
-			switch at = nil; key := path[0].(type) {
+			switch at = nil; key := key.(type) {
 			case string:
-				at, c = members[key], c.plus(cost{len(key) / 256, memberBytes})
+				if at, c = members[key], c.plus(cost{steps: len(key) / 256}); len(members) == 0 && !copied {
+					c.bytes += objectBytes(1)
+				} else if at == nil {
+					c.bytes += memberBytes
+				}
 			case map[string]any:
 				if len(all) > 1 {
 					return c, errors.New("cannot assign to several slices at once")
 				}
 			default:
-				if i, _ := gojq.ToInt(key); i >= len(items) {
-					c = c.plus(copying(2 * itemBytes).times(i - len(items) + 1))
-				} else if i >= -len(items) {
-					at = items[(i+len(items))%len(items)]
+				if i, _ := gojq.ToInt(key); i >= len(list) {
+					c = c.plus(copying(2 * itemBytes).times(min(i, 1<<30) - len(list) + 1))
+				} else if i >= -len(list) {
+					at = list[(i+len(list))%len(list)]
 				}
 			}
 		}
+		last = path
 	}
-	return c, nil
+	if len(all) > 1 && copies.bytes > MaxData { // the paths may go back and forth between containers
+		if e := measure(data, 2*MaxData); e.size() <= 2*MaxData {
+			copies = cost{steps: e.nodes, bytes: min(copies.bytes, e.memory)}
+		}
+	}
+	return c.plus(copies), nil
+}
+
+// copiesAssigned reports whether setting some paths may copy what it has set: a slice is spliced in, or a path leads into
+// the value at an earlier one.
+func copiesAssigned(paths []any) bool {
+	for i, path := range paths {
+		if slices.ContainsFunc(items(path), isContainer) || i > 0 && len(items(path)) > len(items(paths[i-1])) {
+			return true
+		}
+	}
+	return false
+}
+
+// placing is the cost of copying all containers of data for each of some paths.
+func placing(data any, paths int) cost {
+	if !isContainer(data) {
+		return cost{}
+	}
+	e := measure(data, 2*MaxData)
+	if e.size() > 2*MaxData {
+		return tooLarge
+	}
+	return cost{steps: e.nodes / 2}.plus(cost{bytes: e.memory - e.bytes}.times(paths))
 }

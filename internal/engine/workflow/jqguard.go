@@ -16,10 +16,11 @@ import (
 // never ends on a list that was doubled sixty times. So each expression is rewritten. Every operator and builtin that can
 // be dear is replaced by a function that first charges the meter with its cost (jqcost.go):
 //
-//	.a + .b | tojson   becomes   def _op_add(l; r): r as $r | l as $l | _charge($_meter; "+"; $l; $r) | $l + $r;
-//	                             def _tojson: tojson; def tojson: _charge($_meter; "deep"; null; null) | _tojson;
-//	                             _op_add(.a; .b) | tojson
+//	.a * .b | keys   becomes   def _op(l; r): r as $r | l as $l | _charge($_meter; "*"; $l; $r) | $l * $r;
+//	                           def _charged_keys: _charge($_meter; "each"; null; null) | keys; def keys: _charged_keys;
+//	                           _op(.a; .b) | keys
 //
+// Each item of a new list and each new object is charged as well, so steps alone fill no memory.
 // A builtin without a known cost is refused. So are names that begin with "_", which leaves them to us.
 
 const (
@@ -30,29 +31,31 @@ const (
 // guard rewrites one expression.
 type guard struct {
 	definitions map[string]string // to put before the expression, by name and arity
+	hiding      map[string]string // the same for the names of builtins; they come last, so the others see the builtins
 	variables   map[string]bool   // that it mentions
 	called      map[string]bool   // functions that are not among the builtins
 	defined     map[string]bool   // by the expression itself
 	patterns    patterns
 	loading     *loading
+	stored      bool // an earlier release may have accepted it, and its runs must go on
+	shortened   bool // it has been checked, and has names of ours now
 	err         error
 }
 
-func (e *expression) compile(known []string, l *loading) error {
+func (e *expression) compile(known []string, l *loading, stored bool) error {
 	if len(e.text) > maxExpression {
 		return fmt.Errorf("an expression has %d KiB at most", maxExpression>>10)
 	}
-	l.spend(cost{steps: 100 + 4*len(e.text) + len(e.text)*len(e.text)/4096})
-	query, err := gojq.Parse(e.text)
+	parse := func() (*gojq.Query, error) {
+		l.spend(cost{steps: 100 + 4*len(e.text) + len(e.text)*len(e.text)/4096})
+		return gojq.Parse(e.text)
+	}
+	query, err := parse()
 	if err != nil {
 		return fmt.Errorf("is not jq: %w", err)
 	}
-	g := guard{
-		definitions: map[string]string{}, variables: map[string]bool{}, called: map[string]bool{}, defined: map[string]bool{},
-		patterns: patterns{}, loading: l,
-	}
-	g.walk(reflect.ValueOf(query))
-	if err := g.prepend(query); err != nil {
+	g := guard{variables: map[string]bool{}, called: map[string]bool{}, defined: map[string]bool{}, patterns: patterns{}, loading: l, stored: stored}
+	if err := g.rewriteAll(query); err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(g.variables)) {
@@ -60,11 +63,29 @@ func (e *expression) compile(known []string, l *loading) error {
 			e.variables = append(e.variables, name)
 		}
 	}
-	e.code, err = gojq.Compile(query, gojq.WithVariables(e.variables), gojq.WithFunction("_charge", 4, 4, g.patterns.charge))
-	if err == nil {
-		l.spend(compiling(e.code).plus(cost{bytes: 2 * len(e.text)}))
+	if e.code, err = g.compile(query, e, known); err != nil || !strings.Contains(e.text, "reduce") && !strings.Contains(e.text, "IN") {
+		return err
+	}
+	if query, _ = parse(); !addShortcuts(query, g.defined, l) {
 		return nil
 	}
+	g.shortened = true
+	if err = g.rewriteAll(query); err == nil {
+		e.shortened, err = g.compile(query, e, known)
+	}
+	return err
+}
+
+func (g *guard) compile(query *gojq.Query, e *expression, known []string) (*gojq.Code, error) {
+	code, err := gojq.Compile(query, append(slices.Clip(natives), gojq.WithVariables(e.variables), gojq.WithFunction("_search", 4, 4, g.patterns.search))...)
+	if err != nil {
+		return nil, explain(err, known)
+	}
+	g.loading.spend(compiling(code).plus(cost{bytes: 2 * len(e.text)}))
+	return code, nil
+}
+
+func explain(err error, known []string) error {
 	switch name, unknown := strings.CutPrefix(err.Error(), "variable not defined: "); {
 	case name == "$authorization":
 		return errors.New("$authorization is not supported: a run does not see its logins; give each call its authentication")
@@ -74,8 +95,10 @@ func (e *expression) compile(known []string, l *loading) error {
 	return fmt.Errorf("is not jq: %w", err)
 }
 
-// prepend puts the definitions that the rewritten query needs in front of it.
-func (g *guard) prepend(query *gojq.Query) error {
+// rewriteAll rewrites a query, and puts the definitions that it then needs in front of it.
+func (g *guard) rewriteAll(query *gojq.Query) error {
+	g.definitions, g.hiding = map[string]string{}, map[string]string{}
+	eachNode(reflect.ValueOf(query), g.rewrite)
 	for _, function := range slices.Sorted(maps.Keys(g.called)) {
 		name, arity, _ := strings.Cut(function, "/")
 		if !g.defined[function] {
@@ -83,14 +106,16 @@ func (g *guard) prepend(query *gojq.Query) error {
 		}
 		// Outside of its own definition's scope, the name must not reach a builtin.
 		n, _ := strconv.Atoi(arity)
-		g.definitions[function] = "def " + name + parameters("p", n) + `: error("` + function + ` is not defined here");`
+		g.hiding[function] = "def " + name + parameters("p", n) + `: error("` + function + ` is not defined here");`
 	}
-	if g.err != nil || len(g.definitions) == 0 {
+	if g.err != nil || len(g.definitions)+len(g.hiding) == 0 {
 		return g.err
 	}
 	var text strings.Builder
-	for _, function := range slices.Sorted(maps.Keys(g.definitions)) {
-		text.WriteString(g.definitions[function])
+	for _, definitions := range []map[string]string{g.definitions, g.hiding} {
+		for _, function := range slices.Sorted(maps.Keys(definitions)) {
+			text.WriteString(definitions[function])
+		}
 	}
 	front, err := gojq.Parse(text.String() + " .")
 	if err != nil {
@@ -100,19 +125,19 @@ func (g *guard) prepend(query *gojq.Query) error {
 	return nil
 }
 
-// walk rewrites all nodes of a syntax tree, the inner ones first.
-func (g *guard) walk(v reflect.Value) {
+// eachNode visits all nodes of a syntax tree, the inner ones first.
+func eachNode(v reflect.Value, visit func(node any)) {
 	switch v.Kind() {
 	case reflect.Slice:
 		for i := range v.Len() {
-			g.walk(v.Index(i))
+			eachNode(v.Index(i), visit)
 		}
 	case reflect.Pointer:
 		if !v.IsNil() {
 			for i := range v.Elem().NumField() {
-				g.walk(v.Elem().Field(i))
+				eachNode(v.Elem().Field(i), visit)
 			}
-			g.rewrite(v.Interface())
+			visit(v.Interface())
 		}
 	}
 }
@@ -139,7 +164,11 @@ func (g *guard) rewrite(node any) {
 		}
 	case *gojq.String:
 		if n.Queries != nil {
-			g.format(n.Format)
+			g.interpolation(n)
+		}
+	case *gojq.Try:
+		if n.Catch != nil { // the text of an error may quote a whole input
+			n.Catch = pipe(g.charge("shallow"), n.Catch)
 		}
 	case *gojq.Func:
 		g.function(n)
@@ -152,7 +181,7 @@ func (g *guard) rewrite(node any) {
 
 // own refuses a name of ours.
 func (g *guard) own(name string) string {
-	if strings.HasPrefix(strings.TrimPrefix(name, "$"), "_") && name != "$_" {
+	if strings.HasPrefix(strings.TrimPrefix(name, "$"), "_") && name != "$_" && !g.shortened {
 		g.err = fmt.Errorf("%s: names that begin with '_' are reserved", name)
 	}
 	return name
@@ -173,7 +202,7 @@ func (g *guard) function(f *gojq.Func) {
 		return
 	}
 	g.use(g.own(f.Name), len(f.Args))
-	if rule := builtins[signature(f.Name, len(f.Args))]; rule.cost == "regexp" || rule.cost == "regexps" {
+	if builtins[signature(f.Name, len(f.Args))].searches {
 		g.checkPattern(f)
 	}
 }
@@ -183,43 +212,25 @@ func (g *guard) use(name string, arity int) {
 	function := signature(name, arity)
 	rule, isBuiltin := builtins[function]
 	switch {
+	case shortcuts[function] != "":
+		g.definitions[function] = shortcuts[function]
 	case !isBuiltin:
 		g.called[function] = true
 	case rule != builtin{}:
-		g.definitions[function] = rule.definition(name, arity)
+		g.definitions[function], g.hiding[function] = rule.definitions(name, arity)
 		if name == "now" {
 			g.variables[nowVariable] = true
 		}
 	}
 }
 
-// checkPattern wants a regular expression to be written out: gojq keeps each one that it has compiled.
-func (g *guard) checkPattern(f *gojq.Func) {
-	constants := f.Args
-	if strings.HasSuffix(f.Name, "sub") {
-		constants = slices.Delete(slices.Clone(f.Args), 1, 2)
-	}
-	for _, arg := range constants {
-		if t := arg.Term; t == nil || t.SuffixList != nil || t.Type != gojq.TermTypeNull && (t.Str == nil || t.Str.Queries != nil) {
-			g.err = fmt.Errorf("%s: want a regular expression and flags that are written out, not computed", f.Name)
-			return
-		}
-	}
-	written, flags := f.Args[0].Term.Str, ""
-	if written == nil {
-		return
-	}
-	if len(constants) > 1 && constants[1].Term.Str != nil && strings.Contains(constants[1].Term.Str.Str, "i") {
-		flags = "(?i)"
-	}
-	p, err := g.loading.pattern(flags, written.Str)
-	if err != nil {
-		g.err = fmt.Errorf("%s: %w", f.Name, err)
-		return
-	}
-	// gojq compiles it twice, when it is first used.
-	g.loading.spend(cost{steps: parsingPattern(flags+written.Str).steps + p.size, bytes: p.memory}.times(2))
-	written.Str, g.patterns[p.runnable] = p.runnable, p
+// interpolation charges each result of a text with \( ), by making it the only part of another.
+func (g *guard) interpolation(s *gojq.String) {
+	g.format(s.Format)
+	inner := &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeString, Str: new(*s)}}
+	charged := parenthesized(g.charged(inner, "shallow"))
+	charged.Term.Str = new(gojq.String) // gojq then takes it for a text, and does not call tostring, which an expression may define
+	*s = gojq.String{Queries: []*gojq.Query{charged}}
 }
 
 // format notes the function that gojq calls for @name, or for \( ) without a format.
@@ -244,25 +255,75 @@ func (g *guard) term(t *gojq.Term) {
 		g.use("recurse", 0)
 	case gojq.TermTypeFormat:
 		g.format(t.Format)
+	case gojq.TermTypeArray:
+		if !isConstant(t.Array.Query, true) {
+			t.Array.Query = pipe(t.Array.Query, g.charge("item"))
+		}
+	case gojq.TermTypeObject:
+		if slices.ContainsFunc(t.Object.KeyVals, isComputed) {
+			made := &gojq.Query{Term: &gojq.Term{Type: t.Type, Object: t.Object}}
+			*t = gojq.Term{Type: gojq.TermTypeQuery, Query: g.charged(made, "object"), SuffixList: t.SuffixList}
+		}
 	}
 	for i := 0; i < len(t.SuffixList); i++ {
 		if t.SuffixList[i].Iter { // .[] copies its list: a.b[].c becomes (a.b | charge)[].c
 			before := *t
 			before.SuffixList = t.SuffixList[:i:i]
-			*t = gojq.Term{Type: gojq.TermTypeQuery, Query: g.charged(&gojq.Query{Term: &before}, "shallow"), SuffixList: t.SuffixList[i:]}
+			*t = gojq.Term{Type: gojq.TermTypeQuery, Query: g.charged(&gojq.Query{Term: &before}, "each"), SuffixList: t.SuffixList[i:]}
 			i = 0
 		}
 	}
 }
 
+// isScalar reports whether q is a text, a number, a boolean or null that is written out.
+func isScalar(q *gojq.Query) bool {
+	t := q.Term
+	if t == nil || t.SuffixList != nil || q.FuncDefs != nil {
+		return false
+	}
+	switch t.Type {
+	case gojq.TermTypeNull, gojq.TermTypeTrue, gojq.TermTypeFalse, gojq.TermTypeNumber:
+		return true
+	case gojq.TermTypeUnary:
+		return t.Unary.Term.Type == gojq.TermTypeNumber && t.Unary.Term.SuffixList == nil
+	}
+	return t.Type == gojq.TermTypeString && t.Str.Queries == nil
+}
+
+// isConstant reports whether gojq makes the value of a rewritten query once, when it compiles it. In a list there may be several.
+func isConstant(q *gojq.Query, inList bool) bool {
+	switch {
+	case q == nil:
+		return inList
+	case q.FuncDefs != nil:
+		return false
+	case q.Op == gojq.OpComma:
+		return inList && isConstant(q.Right, false) && isConstant(q.Left, true)
+	case q.Term == nil || q.Term.SuffixList != nil:
+		return false
+	case q.Term.Array != nil: // other lists and objects have been given their charges
+		return q.Term.Array.Query == nil || q.Term.Array.Query.Op != gojq.OpPipe
+	}
+	return q.Term.Object != nil || isScalar(q)
+}
+
+func isComputed(m *gojq.ObjectKeyVal) bool {
+	return m.KeyQuery != nil || m.KeyString != nil && m.KeyString.Queries != nil || strings.HasPrefix(m.Key, "$") || !isConstant(m.Val, false)
+}
+
 // charged returns a query that charges a cost for each result of q, which may be nil.
 func (g *guard) charged(q *gojq.Query, cost string) *gojq.Query {
-	if q == nil || q.Term != nil && q.Term.Type == gojq.TermTypeNumber {
+	if q == nil || isScalar(q) {
 		return q
 	}
+	return pipe(q, g.charge(cost))
+}
+
+// charge returns a query that charges a cost for its input.
+func (g *guard) charge(cost string) *gojq.Query {
 	name := "_charge_" + cost
-	g.definitions[name] = "def " + name + "(f): f | " + chargeCall(cost, "null", "null") + ";"
-	return call(name, q)
+	g.definitions[name] = "def " + name + ": " + charging(cost) + ";"
+	return call(name)
 }
 
 func (g *guard) operator(q *gojq.Query) {
@@ -270,21 +331,58 @@ func (g *guard) operator(q *gojq.Query) {
 	if q.Op != 0 {
 		symbol = q.Op.String()
 	}
-	arithmetic := func(symbol string) string { return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r" }
 	var body string
 	switch symbol {
-	case "+", "-", "*", "/", "%", "==", "!=", "<", "<=", ">", ">=":
+	case "==", "!=", "<", "<=", ">", ">=":
+		if isScalar(q.Left) || isScalar(q.Right) || q.Right.Term != nil && q.Right.Term.Array != nil && q.Right.Term.Array.Query == nil {
+			return // the comparison ends with the side that is written out
+		}
+		fallthrough
+	case "+", "-", "*", "/", "%":
+		if symbol != "*" && isScalar(q.Right) && q.Right.Term.Type == gojq.TermTypeNumber && len(q.Right.Term.Number) <= maxDigits {
+			return // the result is a number that has hardly grown
+		}
 		body = "r as $r | l as $l | " + arithmetic(symbol)
-	case "=", "|=", "//=":
-		body = chargeCall("assign", pathsOf("l"), "null") + " | l " + symbol + " r"
+	case "|=":
+		body = assignment(pathsOf("l"), "1") + "l |= (r | " + placed + ")"
+	case "=", "//=":
+		body = "r as $r | " + assignment(pathsOf("l"), "length") + "l " + symbol + " ($r | " + placed + ")"
 	case "+=", "-=", "*=", "/=", "%=":
-		body = "r as $r | " + chargeCall("assign", pathsOf("l"), "null") + " | l |= (. as $l | " + arithmetic(symbol[:1]) + ")"
+		body = "r as $r | " + assignment(pathsOf("l"), "1") + "l |= (. as $l | " + arithmetic(symbol[:1]) + " | " + placed + ")"
 	default:
 		return
 	}
 	name := "_op" + strconv.Itoa(int(q.Op))
 	g.definitions[name] = "def " + name + "(l; r): " + body + ";"
 	*q = gojq.Query{FuncDefs: q.FuncDefs, Term: call(name, q.Left, q.Right).Term}
+}
+
+// arithmetic returns jq that charges an operator, and applies it to $l and $r.
+func arithmetic(symbol string) string {
+	if native := map[string]string{"+": "_sum", "-": "_difference"}[symbol]; native != "" {
+		return native + "($_meter; $l; $r) | if . then . else $l " + symbol + " $r end"
+	}
+	return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r"
+}
+
+// assignment returns the beginning of jq that sets a list of paths. Each value must then go through placed, and is set at so
+// many places.
+func assignment(paths, places string) string {
+	return paths + " as $paths | " + chargeCall("assign", "$paths", "null") + " | ($paths | if _copiesAssigned then " + places + " else false end) as $copies | "
+}
+
+var placed = "if $copies then " + chargeCall("placed", "$copies", "null") + " end"
+
+func pipe(from, to *gojq.Query) *gojq.Query {
+	return &gojq.Query{Left: parenthesized(from), Op: gojq.OpPipe, Right: to}
+}
+
+func parenthesized(q *gojq.Query) *gojq.Query {
+	return &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeQuery, Query: q}}
+}
+
+func number(n int) *gojq.Query {
+	return &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeNumber, Number: strconv.Itoa(n)}}
 }
 
 func call(name string, args ...*gojq.Query) *gojq.Query {
@@ -295,9 +393,12 @@ func chargeCall(cost, a, b string) string {
 	return "_charge(" + meterVariable + `; "` + cost + `"; ` + a + "; " + b + ")"
 }
 
+// charging returns jq that charges a cost for its input.
+func charging(cost string) string { return chargeCall(cost, "null", "null") }
+
 // pathsOf returns jq for the list of the paths of f.
 func pathsOf(f string) string {
-	return "[path(" + f + ") | " + chargeCall("path", "null", "null") + "]"
+	return "[path(" + f + ") | " + charging("path") + "]"
 }
 
 func signature(name string, arity int) string { return name + "/" + strconv.Itoa(arity) }

@@ -1,7 +1,6 @@
 package workflow
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -98,8 +97,8 @@ func (f *Filter) Name(event Message, clock func() time.Time, gate Gate) string {
 		return waitName(f, nil)
 	}
 	envelope, _ := event.envelope("the event") // without its data, if that cannot be read
-	now := clock()
-	at := activation{Run: &Run{now: now, meter: meter{Context: context.Background(), clock: clock, read: now, gate: gate}}}
+	at := activation{Run: &Run{Gate: gate}}
+	at.startMeter(clock)
 	defer at.meter.leaveGate()
 	for name, condition := range f.conditions {
 		if holds, err := at.holds(condition, &value{data: object(envelope)[name]}, true); err != nil || !holds {
@@ -227,9 +226,8 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		} else {
 			clear(names)
 		}
-		events[slot] = event
-		if !f.Outputs.grow(taken) {
-			return nil, TooLarge("the data of the events")
+		if err := at.collect(f.Outputs, slot, taken); err != nil {
+			return nil, err
 		}
 	}
 }

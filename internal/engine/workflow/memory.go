@@ -2,7 +2,7 @@ package workflow
 
 import (
 	"bytes"
-	"encoding/json"
+	"cmp"
 	"strings"
 )
 
@@ -14,14 +14,14 @@ func textBytes(length int) int { return 16 + keyBytes(length) }
 func listBytes(items int) int  { return 24 + itemBytes*items }
 
 func objectBytes(members int) int {
-	const empty, small, member = 48, 288, 88
+	const empty, small = 48, 288
 	switch {
 	case members == 0:
 		return empty
 	case members <= 8:
 		return empty + small
 	}
-	return empty + member*members
+	return empty + memberBytes*members
 }
 
 // surveyJSON returns the nodes and the memory of the data that a text would become. It does not check the text.
@@ -84,6 +84,9 @@ const frameBytes = 512
 // Memory returns about how many bytes the run holds. A large Program counts, a small one is shared by too many to matter.
 func (r *Run) Memory() int {
 	const sharedProgram = 1 << 20
+	if r.program == nil { // it only evaluates a filter
+		return r.entered
+	}
 	memory := max(r.valueMemory(), r.entered) + max(r.program.memory-sharedProgram, 0)
 	r.state.Root.walk(func(f *frame) {
 		if memory += frameBytes; f.effect != nil {
@@ -100,8 +103,13 @@ func (r *Run) Memory() int {
 	return memory
 }
 
-func (r *Run) valueMemory() (memory int) {
-	r.eachValue(func(v *value) { memory += v.memory })
+// valueMemory is that of the run's values and some others. For a run that is within its limit only by sharing, it is as of
+// the last census.
+func (r *Run) valueMemory(others ...*value) int {
+	size, memory := 0, 0
+	if r.eachValue(func(v *value) { size, memory = size+v.size, memory+v.memory }, others...); size > MaxData {
+		return r.ledger.counted.memory
+	}
 	return memory
 }
 
@@ -113,42 +121,26 @@ func (r *Run) detach(v *value) {
 	const slack = 8 << 10
 	made := r.meter.made
 	if made > 2*v.memory+slack {
-		v.data, made = clone(v.data), v.memory
+		v.data, made = (&census{copies: true}).add(v.data), v.memory
 	}
-	r.entered, r.meter.kept, r.meter.made = r.entered+made, r.meter.kept+made, 0
+	r.enter(made)
 }
 
-// tidy copies the values of a run that waits, if much more than they take has entered it.
-func (r *Run) tidy() {
-	const slack = 32 << 10
+// enter counts memory that the results of expressions may hold.
+func (r *Run) enter(bytes int) {
+	r.entered, r.meter.kept, r.meter.made = r.entered+bytes, r.meter.kept+bytes, 0
+}
+
+// tidy copies the values of a run and some others, if much more than they take has entered it.
+func (r *Run) tidy(slack int, others ...*value) {
 	if r.entered <= slack {
 		return
 	}
-	if memory := r.valueMemory(); r.entered > 2*memory+slack {
-		r.meter.needs(memory)
-		r.eachValue(func(v *value) { v.data = clone(v.data) })
-		r.entered = memory
+	if memory := r.valueMemory(others...); r.entered > 2*memory+slack {
+		r.meter.needs(cmp.Or(memory, r.entered))
+		told := r.entered - r.meter.kept
+		r.meter.steps += 2 * r.takeCensus(true, others...)
+		r.entered = r.ledger.counted.memory
+		r.meter.kept = max(r.entered-told, 0)
 	}
-}
-
-func clone(data any) any {
-	switch v := data.(type) {
-	case string:
-		return strings.Clone(v)
-	case json.Number:
-		return json.Number(strings.Clone(string(v)))
-	case []any:
-		items := make([]any, len(v))
-		for i, item := range v {
-			items[i] = clone(item)
-		}
-		return items
-	case map[string]any:
-		members := make(map[string]any, len(v))
-		for name, member := range v {
-			members[strings.Clone(name)] = clone(member)
-		}
-		return members
-	}
-	return data
 }

@@ -103,7 +103,7 @@ func TestASmallValueKeepsNoLargeOneInMemory(t *testing.T) {
 func TestOnlyARunThatNeedsMuchMemoryWaitsAtTheGate(t *testing.T) {
 	long := "1" + strings.Repeat("7", 100)
 	for expression, waits := range map[string]bool{
-		`[range(1000) | {a: .}]`: false, `[range(60000) | {a: {b: {c: .}}}] | 1`: true, `"x" * 3e7 | 1`: true,
+		`[range(1000) | {a: .}]`: false, `[range(60000) | {a: {b: {c: .}}}] | 1`: true, `"x" * 4e7 | 1`: true,
 		`reduce range(17) as $i ([` + long + `]; . + .)`: true,
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -148,7 +148,7 @@ func TestASecretIsHiddenAmongTooManyValues(t *testing.T) {
 func TestExpressionsThatFillTheMemoryByInstructionsFaultTheirRun(t *testing.T) {
 	for _, expression := range []string{
 		"def f: [f] | . as [" + each(2000, "$a#") + "] | 1; f", "null | [path(recurse(.a; true))]", "null | recurse(.a; true) |= 1", "null | del(recurse(.a; true))",
-		`"[" + "{\"\":{\"\":{\"\":{\"\":0}}}}," * 60000 + "0]" | fromjson | 1`, `"a" * 2000 | match("` + strings.Repeat("(a?)", 400) + `")`,
+		`"[" + "{\"\":{\"\":{\"\":{\"\":0}}}}," * 60000 + "0]" | fromjson | 1`, `"b" * 2000 | [match("` + strings.Repeat("(a?)", 400) + `"; "g")]`,
 	} {
 		p := setting(t, expression)
 		var step Step
@@ -163,7 +163,7 @@ func TestAProgramTellsItsMemory(t *testing.T) {
 		return header + "do: [a: {set: [" + each(n, "'${ "+expression+" }'") + "]}]"
 	}
 	for _, text := range []string{
-		set(2000, ".a#"), set(1000, ".a + #"), set(300, ".a[#] |= sort_by(.b) | paths"), set(100, `"a" | test("^\\pL{1,400}#$"), test("^[a-z]{1,50}#$"; "i")`),
+		set(2000, ".a#"), set(1000, ".a + #"), set(300, ".a[#] |= sort_by(.b) | paths"), set(100, `"a#" | [scan("^\\pL{1,400}#$"), scan("^[a-z]{1,50}#$"; "i")]`),
 		withSchema("{properties: {" + each(2000, "p#: {minimum: #}") + "}}"), withSchema("{properties: {" + each(100, `p#: {pattern: '^\pL{1,400}#$'}`) + "}}"),
 		withSchema("{properties: {" + each(100, `p#: {pattern: '^\w{1,99}#$'}`) + "}}"), withSchema("{properties: {" + each(500, `p#: {pattern: '^#[a-z]+$'}`) + "}}"),
 		header + "do: [a: {set: [" + each(5000, "{a: {b: '${ . }'}}") + "]}]",

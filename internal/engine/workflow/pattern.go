@@ -71,7 +71,7 @@ func (l *loading) pattern(flags, text string) (pattern, error) {
 	}
 	size, runes := sizeOfPattern(parsed)
 	p := pattern{runnable: text, size: size + 2, groups: parsed.MaxCap()}
-	if p.size > maxPattern || p.matchingBytes() > expressionBytes {
+	if p.size > maxPattern || p.matchingBytes() > patternBytes {
 		return pattern{}, errors.New(tooLarge)
 	}
 	// For a pattern that begins with ^, Go makes a table of all letters for each instruction: ^\pL{1,400}$ takes megabytes.
@@ -83,6 +83,14 @@ func (l *loading) pattern(flags, text string) (pattern, error) {
 	}
 	p.memory = 1024 + 88*p.size + 8*runes + tables
 	return p, nil
+}
+
+// compileWithin compiles a valid regular expression as a part of another.
+func compileWithin(before, text, after string) (*regexp.Regexp, error) {
+	if re, err := regexp.Compile(before + text + after); err == nil {
+		return re, nil
+	}
+	return regexp.Compile(before + text + `\E` + after) // it ends within a \Q
 }
 
 // sizeOfPattern returns how many instructions r becomes at most, and how many letters and ends of ranges are in it.

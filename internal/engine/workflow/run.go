@@ -17,11 +17,14 @@ type Run struct {
 	Began func(task string)
 	// Gate is passed when Advance or Save turns out to need much memory.
 	Gate Gate
+	// GiveWay, unless nil, is called every 50 ms of an Advance, and to wait for the Gate.
+	GiveWay GiveWay
 
 	program *Program
 	state   state
 	visits  int // walks over the values
 	entered int // bytes of data that the run has read or made, and that its values may still hold: see tidy
+	ledger  ledger
 
 	// These are for one Advance.
 	now     time.Time
@@ -29,7 +32,6 @@ type Run struct {
 	step    Step
 	waiting int    // branches
 	opening moment // when the letter was sent that is being opened; 0: none is
-	made    int    // bytes of new values since the run's size was checked
 }
 
 // Step is where a run stands after Advance. At most one of Output and Fault is set, and then nothing else is but Tasks.
@@ -71,9 +73,7 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 
 // Advance runs tasks until the run has ended, or all its branches wait. clock tells the time.
 func (r *Run) Advance(clock func() time.Time) Step {
-	began := clock()
-	r.now = began.Truncate(time.Millisecond)
-	r.meter = meter{Context: context.Background(), clock: clock, read: began, gate: r.Gate}
+	r.startMeter(clock)
 	defer r.meter.leaveGate()
 	r.dropLetters()
 	var output *value
@@ -86,9 +86,12 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	r.dropLetters()
 	if errors.Is(err, errWaiting) {
 		if err = r.checkSize(); err == nil {
-			r.tidy()
+			r.tidy(32 << 10)
 			return r.step
 		}
+	}
+	if err == nil {
+		err = output.checkWhole(MaxData, "the output")
 	}
 	var fault *Error
 	if !errors.As(err, &fault) {
@@ -98,7 +101,8 @@ func (r *Run) Advance(clock func() time.Time) Step {
 			return Step{Output: text}
 		}
 	}
-	r.state.Root.walk(func(f *frame) { // a run that goes on later has its time anew, and asks again for its answers
+	r.ledger.totals, r.ledger.tails = nil, tails{} // they may hold a result that was refused
+	r.state.Root.walk(func(f *frame) {             // a run that goes on later has its time anew, and asks again for its answers
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
 			f.forgetEffect()
 		}
@@ -108,6 +112,11 @@ func (r *Run) Advance(clock func() time.Time) Step {
 		return Step{Fault: fault}
 	}
 	return Step{Fault: fault, Tasks: []string{fault.task}}
+}
+
+func (r *Run) startMeter(clock func() time.Time) {
+	r.meter = meter{Context: context.Background(), clock: clock, read: clock(), run: r}
+	r.now = r.meter.read.Truncate(time.Millisecond)
 }
 
 // activation is a task at its frame, for the time of one Advance.
@@ -231,7 +240,7 @@ func (at *activation) begin() (wanted bool, err error) {
 	if err := at.validate(t.input.schema, f.Raw, "input"); err != nil {
 		return false, err
 	}
-	f.Input, err = at.evaluate(t.input.template, f.Raw)
+	f.Input, err = at.transform(t.input.template, f.Raw, f.Raw)
 	return true, err
 }
 
@@ -239,7 +248,7 @@ func (at *activation) begin() (wanted bool, err error) {
 func (at *activation) finish(raw *value) (_ *value, err error) {
 	t := at.task
 	at.rawOutput = raw
-	if at.output, err = at.evaluate(t.output.template, raw); err != nil {
+	if at.output, err = at.transform(t.output.template, raw, at.frame.Input); err != nil {
 		return nil, err
 	}
 	if err := at.validate(t.output.schema, at.output, "output"); err != nil {
@@ -247,7 +256,7 @@ func (at *activation) finish(raw *value) (_ *value, err error) {
 	}
 	exported := at.state.Context
 	if t.export.template != nil {
-		if exported, err = at.evaluate(t.export.template, at.output); err != nil {
+		if exported, err = at.transform(t.export.template, at.output, exported); err != nil {
 			return nil, err
 		}
 	}
@@ -303,24 +312,4 @@ func (at *activation) wait() error {
 		at.step.Tasks = append(at.step.Tasks, at.scope.task)
 	}
 	return errWaiting
-}
-
-// keep returns data as a value of the run. It checks the run's size whenever that may have doubled.
-func (r *Run) keep(data any, what string) (*value, error) {
-	v, err := newValue(data, what)
-	if err != nil {
-		return nil, err
-	}
-	r.meter.needs(writingCopies * v.memory) // it may be copied, or sent
-	if r.made += v.size; r.made > MaxData {
-		err = r.checkSize()
-	}
-	return v, cmp.Or(err, r.meter.spend(v.size/(8*nodeSize), 0))
-}
-
-func (r *Run) checkSize() error {
-	if r.made = 0; r.Size() > MaxData {
-		return TooLarge("the data of the run")
-	}
-	return nil
 }

@@ -149,7 +149,7 @@ func TestTasks(t *testing.T) {
 		{"several results are an error", "do: [a: {set: '1, 2'}]", ``, `400 task /do/0/a: Expression failed: 1, 2: has several results; put [ ] around it for a list`, ""},
 		{"variables of a URI are escaped", `do: [a: {call: http, with: {method: get, endpoint: "http://a/{x}?y={x}", query: {z: [1, 2]}}}]`, `{"x":"../a b&c"}`, `null`, "0 /..%2Fa%20b%26c?y=..%2Fa%20b%26c&z=1&z=2"},
 		{"a header has no line break", `do: [a: {call: http, with: {method: get, endpoint: "http://a", headers: {x: '${ . }'}}}]`, `"a\r\nb: c"`, `400 task /do/0/a: Expression failed: the header x has a line break or another control character`, ""},
-		{"no try catches a limit", "do: [a: {try: [b: {set: 'last(repeat(1))'}], catch: {}}]", ``, `500 task /do/0/a/try/0/b: Limit exceeded: an expression needs more than 1000000 steps`, ""},
+		{"no try catches a limit", "do: [a: {try: [b: {set: 'last(repeat(1))'}], catch: {}}]", ``, `500 task /do/0/a/try/0/b: Limit exceeded: an expression needs more than 50000000 steps`, ""},
 		{"a catch without retry ends the error", "do: [a: {try: [b: {" + post("/status/500", "1") + "}], catch: {}}]", `7`, `7`, "0 /status/500"},
 		{"times may have fractions", "do: [a: {set: 'map(fromdate)'}]", `["1970-01-01T00:01:00.25Z","1970-01-01T00:00:01Z"]`, `[60,1]`, ""},
 		{"a workflow that is only started leaves the data", "do: [a: {input: {from: .order}, run: {await: false, workflow: {namespace: shop, name: inner, version: 1.0.0, input: {id: '${ .id }'}}}}]", `{"order":{"id":7,"total":30}}`, `{"id":7,"total":30}`, "0 event"},

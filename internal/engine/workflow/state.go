@@ -104,18 +104,22 @@ func (s *state) eachReference(visit func(**value)) {
 	})
 }
 
-// eachValue visits each value once.
-func (r *Run) eachValue(visit func(*value)) {
+// eachValue visits each value of the run once, and some others, which may be nil.
+func (r *Run) eachValue(visit func(*value), others ...*value) {
 	r.visits++
-	r.state.eachReference(func(field **value) {
-		if v := *field; v.visit != r.visits {
+	once := func(v *value) {
+		if v != nil && v.visit != r.visits {
 			v.visit = r.visits
 			visit(v)
 		}
-	})
+	}
+	r.state.eachReference(func(field **value) { once(*field) })
+	for _, v := range others {
+		once(v)
+	}
 }
 
-// Size returns about how many bytes the run's data has as JSON.
+// Size returns about how many bytes the run's data has as JSON, with its shared parts written out.
 func (r *Run) Size() (size int) {
 	r.eachValue(func(v *value) { size += v.size })
 	return size
@@ -129,12 +133,16 @@ type saved struct {
 	Definition json.RawMessage   `json:"definition"`
 	// Kinds has the result of kindsOf for the values that need it, by their positions.
 	Kinds map[int]string `json:"kinds,omitempty"`
+	// Repeats are the shared parts of the Values: see sharing.go.
+	Repeats []byte `json:"repeats,omitempty"`
 }
 
 // The formats of a saved run: see exact.go.
 const (
 	plainFormat   = 1
 	escapedFormat = 2
+	// foldedFormat is escapedFormat with null for each repeat. It is only for runs that releases without it fail as too large.
+	foldedFormat = 3
 )
 
 // MaxSaved bounds the result of Save, in bytes. JSON may need six bytes for one of a text.
@@ -151,22 +159,29 @@ func (v *value) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, &
 // Save returns the run as JSON, with its definition: a run ends by the definition with which it began.
 func (r *Run) Save() []byte {
 	s := saved{Format: plainFormat, state: r.state, Definition: json.RawMessage(r.program.Text), Kinds: map[int]string{}}
-	saving := meter{gate: r.Gate}
-	defer saving.leaveGate()
-	saving.needs(writingCopies * r.valueMemory())
+	r.startMeter(func() time.Time { return r.now })
+	defer r.meter.leaveGate()
+	r.meter.needs(writingCopies * max(r.valueMemory(), r.entered))
 	var values []any
-	r.eachValue(func(v *value) {
-		v.number, values = len(values), append(values, v.data)
+	r.eachValue(func(v *value) { v.number, values = len(values), append(values, v.data) })
+	if size := r.Size(); size > MaxData/16 { // a small run loses little with its sharing
+		f := folding{omits: size > MaxData, first: map[identity]int{}}
+		eachPart(values, f.fold, true)
+		if s.Repeats = f.repeats; f.omits && f.repeats != nil {
+			s.Format = foldedFormat
+		}
+	}
+	for i, data := range values {
 		var lost loss
-		if lost.add(v.data); lost.content {
-			s.Format = escapedFormat
+		if lost.add(data); lost.content {
+			s.Format = max(s.Format, escapedFormat)
 		}
 		if lost.kinds {
-			s.Kinds[v.number] = ""
+			s.Kinds[i] = ""
 		}
-	})
+	}
 	for i, data := range values {
-		if s.Format == escapedFormat {
+		if values[i] = nil; s.Format >= escapedFormat {
 			data = escape(data)
 		}
 		if _, needed := s.Kinds[i]; needed {
@@ -188,30 +203,44 @@ func Restore(text []byte, program func(text string) (*Program, error)) (*Run, er
 	if err := json.Unmarshal(text, &s); err != nil {
 		return nil, fmt.Errorf("read stored run: %w", err)
 	}
-	if s.Format != plainFormat && s.Format != escapedFormat {
+	if s.Format < plainFormat || s.Format > foldedFormat {
 		return nil, fmt.Errorf("the run was stored in format %d, by a newer release: redrive it there", s.Format)
 	}
 	p, err := program(string(s.Definition))
 	if err != nil {
 		return nil, fmt.Errorf("compile the definition of a stored run: %w", err)
 	}
-	values := make([]*value, len(s.Values))
+	all := make([]any, len(s.Values))
 	for i, text := range s.Values {
-		data, err := decode(text)
+		data, err := decodeAll(text)
 		if err != nil {
 			return nil, fmt.Errorf("read stored run: %w", err)
 		}
 		if kinds := s.Kinds[i]; kinds != "" {
 			data = withKinds(data, kinds)
 		}
-		if s.Format == escapedFormat {
+		if s.Format >= escapedFormat {
 			data = unescape(data)
 		}
-		e := measure(data, MaxSaved)
-		values[i] = &value{data: data, size: e.size(), memory: e.memory}
+		all[i] = data
+	}
+	if s.Repeats != nil {
+		unfold(all, s.Repeats)
+	}
+	values := make([]*value, len(all))
+	for i, data := range all {
+		values[i] = &value{data: data}
 	}
 	s.eachReference(func(field **value) { *field = values[(*field).number] })
 	r := &Run{program: p, state: s.state}
-	r.entered = r.valueMemory()
+	if s.Repeats != nil {
+		r.takeCensus(false)
+		r.entered = r.ledger.counted.memory
+		return r, nil
+	}
+	for _, v := range values {
+		e := measure(v.data, MaxSaved)
+		v.size, v.memory, r.entered = e.size(), e.memory, r.entered+e.memory
+	}
 	return r, nil
 }

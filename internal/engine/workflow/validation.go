@@ -24,6 +24,11 @@ func (at *activation) validate(s *jsonschema.Schema, v *value, what string) erro
 	if s == nil {
 		return nil
 	}
+	if err := v.checkWhole(4*MaxData, "the "+what); err != nil { // comparing two items cannot give way
+		return err
+	}
+	at.meter.begin("the check of a schema", briefSteps)
+	defer at.meter.end()
 	check := validation{meter: &at.meter}
 	switch wrong := check.apply(s, v.data, nil); {
 	case at.meter.exceeded != nil:
@@ -161,8 +166,8 @@ func (v *validation) anyType(s *jsonschema.Schema, data any) *mismatch {
 	if s.Format.Name == "regex" { // the library would compile it
 		check, price = func(any) error { _, err := parsePattern(text); return err }, parsingPattern(text)
 	}
-	if price.bytes > expressionBytes {
-		v.exceeded = cmp.Or(v.exceeded, LimitError("a regular expression needs more than %d MiB of memory", expressionBytes>>20))
+	if price.bytes > patternBytes {
+		v.exceeded = cmp.Or(v.exceeded, LimitError("a regular expression needs more than %d MiB of memory", patternBytes>>20))
 	}
 	if v.spend(price.steps, 0) != nil {
 		return stopped()

@@ -125,7 +125,7 @@ func signs(length int) string {
 
 // It is not parallel, as it counts what the process allocates.
 func TestValidationTakesLittleMemoryAndEnds(t *testing.T) {
-	const limit = "computes for more than 5000000 steps"
+	const limit = "a schema needs more than 5000000 steps"
 	list := func(item string, n int) string { return "[" + strings.Repeat(item+",", n-1) + item + "]" }
 	long := strings.Repeat("k", 40_000)
 	fanOut := `{$defs: {a: {anyOf: ` + list("{type: string}", 40) + `}, b: {oneOf: ` + list("{$ref: '#/$defs/a'}", 40) + `}}, items: {not: {$ref: '#/$defs/b'}}}`

@@ -13,9 +13,10 @@ import (
 
 // value is JSON data as jq has it, with its size. Frames share a value by its address, so that it counts, and is saved, once.
 type value struct {
-	data   any
-	size   int // for MaxData
-	memory int // that it takes, if it shares nothing
+	data    any
+	size    int  // if it shared nothing
+	memory  int  // likewise
+	counted bool // in the run's ledger
 
 	number int // its position in a saved run
 	visit  int // the last walk that has seen it
@@ -25,6 +26,7 @@ type value struct {
 type extent struct {
 	nodes, bytes int
 	memory       int
+	digits       int // of long numbers, which the size leaves out
 	limit        int // of size
 	unfit        bool
 }
@@ -49,28 +51,17 @@ func (e *extent) add(data any, depth int) (goOn bool) {
 	if e.unfit || e.size() > e.limit {
 		return false
 	}
+	e.addOwn(data)
 	switch v := data.(type) {
-	case string:
-		e.bytes, e.memory = e.bytes+len(v), e.memory+textBytes(len(v))
-	case json.Number: // exact arithmetic on a long number, or on its exponent, takes minutes
-		exponent := strings.IndexAny(string(v), "eE")
-		e.unfit = len(v) > maxDigits || exponent >= 0 && len(v)-exponent > len("e+308")
-		e.memory += textBytes(len(v))
-	case *big.Int:
-		e.unfit, e.memory = v.BitLen() > 3*maxDigits, e.memory+textBytes(maxDigits)
-	case int, float64:
-		e.memory += 8
 	case []any:
-		e.memory += listBytes(min(cap(v), 2*len(v)))
 		for _, item := range v {
 			if !e.add(item, depth+1) {
 				return false
 			}
 		}
 	case map[string]any:
-		e.memory += objectBytes(len(v))
 		for key, member := range v {
-			if e.bytes, e.memory = e.bytes+len(key), e.memory+keyBytes(len(key)); !e.add(member, depth+1) {
+			if e.addKey(key); !e.add(member, depth+1) {
 				return false
 			}
 		}
@@ -78,11 +69,39 @@ func (e *extent) add(data any, depth int) (goOn bool) {
 	return !e.unfit
 }
 
+// addOwn adds the bytes and the memory of data, without its items, keys and members.
+func (e *extent) addOwn(data any) {
+	switch v := data.(type) {
+	case string:
+		e.bytes, e.memory = e.bytes+len(v), e.memory+textBytes(len(v))
+	case json.Number: // exact arithmetic on a long number, or on its exponent, takes minutes
+		exponent := strings.IndexAny(string(v), "eE")
+		e.unfit = len(v) > maxDigits || exponent >= 0 && len(v)-exponent > len("e+308")
+		e.memory, e.digits = e.memory+textBytes(len(v)), e.digits+max(len(v)-nodeSize, 0)
+	case *big.Int:
+		e.unfit, e.memory, e.digits = v.BitLen() > 3*maxDigits, e.memory+textBytes(maxDigits), e.digits+v.BitLen()/3
+	case int, float64:
+		e.memory += 8
+	case []any:
+		e.memory += listBytes(min(cap(v), 2*len(v)))
+	case map[string]any:
+		e.memory += objectBytes(len(v))
+	}
+}
+
+func (e *extent) addKey(key string) {
+	e.bytes, e.memory = e.bytes+len(key), e.memory+keyBytes(len(key))
+}
+
+func unfitError(what string) error {
+	return LimitError("%s is nested more than %d deep, or has a number of more than %d digits", what, maxDepth, maxDigits)
+}
+
 // newValue returns data as a value, or the limit that it exceeds. what names the data for that error.
 func newValue(data any, what string) (*value, error) {
 	switch e := measure(data, MaxData); {
 	case e.unfit:
-		return nil, LimitError("%s is nested more than %d deep, or has a number of more than %d digits", what, maxDepth, maxDigits)
+		return nil, unfitError(what)
 	case e.size() > MaxData:
 		return nil, TooLarge(what)
 	default:
@@ -95,10 +114,15 @@ func emptyList(n int) *value {
 	return &value{data: make([]any, n), size: nodeSize * (1 + n), memory: listBytes(n)}
 }
 
-// grow counts an item that has replaced a null in a list. It reports whether the list is still within MaxData.
-func (v *value) grow(item *value) bool {
-	v.size, v.memory = v.size+item.size-nodeSize, v.memory+item.memory
-	return v.size <= MaxData
+// collect puts an item in place of a null of an emptyList.
+func (r *Run) collect(list *value, at int, item *value) error {
+	r.count(list, list.size)
+	r.count(item, item.size)
+	id, _ := identityOf(list.data)
+	delete(r.ledger.totals, id)
+	items(list.data)[at] = item.data
+	list.size, list.memory = min(list.size+item.size-nodeSize, hugeTotal), min(list.memory+item.memory, hugeTotal)
+	return r.checkGrowth()
 }
 
 // TooLarge is the error of data beyond MaxData.
@@ -116,6 +140,11 @@ func decode(text []byte) (data any, err error) {
 		}
 		return nil, errTooManyValues
 	}
+	return decodeAll(text)
+}
+
+// decodeAll is decode for a text that is known to be within the limits.
+func decodeAll(text []byte) (data any, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	if err := d.Decode(&data); err != nil {

@@ -1,0 +1,211 @@
+package workflow
+
+import (
+	"hash/maphash"
+	"slices"
+	"unsafe"
+
+	"github.com/itchyny/gojq"
+)
+
+// These functions replace some of gojq's that take quadratic time in everyday use, or could not give way. They have the
+// same results.
+
+// shortList is the length below which it does not pay to remember anything about a list.
+const shortList = 16
+
+// weight returns the steps of comparing data with other data, and charges them once.
+func (m *meter) weight(data any) (int, error) {
+	c := reading(data)
+	return c.steps, m.charge(c)
+}
+
+// sorted is sort_by, group_by or unique_by, with a key for each item.
+func (m *meter) sorted(list, keys []any, function any) any {
+	type entry struct{ at, weight int }
+	if err := m.spend(0, 4*itemBytes*len(list)); err != nil {
+		return err
+	}
+	entries := make([]entry, len(list))
+	for i, key := range keys {
+		weight, err := m.weight(key)
+		if err != nil {
+			return err
+		}
+		entries[i] = entry{i, weight}
+	}
+	compare := func(a, b entry) int {
+		if m.spend(a.weight+b.weight, 0) != nil {
+			return 0
+		}
+		return gojq.Compare(keys[a.at], keys[b.at])
+	}
+	slices.SortStableFunc(entries, compare)
+	all := make([]any, len(list))
+	for i, e := range entries {
+		all[i] = list[e.at]
+	}
+	if function == "sort" {
+		return all
+	}
+	groups := []any{}
+	for first, next := 0, 1; first < len(all); next++ {
+		switch {
+		case next < len(all) && compare(entries[first], entries[next]) == 0:
+		case function == "unique":
+			groups, first = append(groups, all[first]), next
+		default:
+			groups, first = append(groups, all[first:next:next]), next
+		}
+	}
+	return groups
+}
+
+// lookups is what an expression remembers to find items quickly.
+type lookups struct {
+	tables map[identity]table    // nil for a list that has been searched only once
+	lists  map[any]candidateList // by the number of an IN: see jqshortcuts.go
+}
+
+// table has the first position of each item of a list, under its hash or the next free number.
+type table map[uint64]int
+
+// position returns the first position of wanted in a list, nil if it is not there, or an error.
+func (m *meter) position(list []any, wanted any) any {
+	weight, err := m.weight(wanted)
+	if err != nil {
+		return err
+	}
+	if t := m.tableOf(list); t != nil {
+		if i, found := t[m.slot(t, list, wanted, weight)]; found {
+			return i
+		}
+		return nil
+	}
+	for i, item := range list {
+		if err := m.spend(weight, 0); err != nil {
+			return err
+		}
+		if gojq.Compare(item, wanted) == 0 {
+			return i
+		}
+	}
+	return nil
+}
+
+// tableOf returns nil until a list is searched for the second time.
+func (m *meter) tableOf(list []any) table {
+	const entryBytes = 48
+	if len(list) < shortList {
+		return nil
+	}
+	if m.lookups.tables == nil {
+		m.lookups.tables = map[identity]table{}
+	}
+	id, _ := identityOf(list)
+	t, searched := m.lookups.tables[id]
+	if searched && t == nil && m.spend(0, entryBytes*len(list)) == nil {
+		t = make(table, len(list))
+		for i, item := range slices.Backward(list) {
+			weight, err := m.weight(item)
+			if err != nil {
+				return nil
+			}
+			t[m.slot(t, list, item, weight)] = i
+		}
+	} else if !searched && m.spend(0, 2*entryBytes) != nil {
+		return nil
+	}
+	m.lookups.tables[id] = t
+	return t
+}
+
+// slot returns the number under which data is in the table of a list, or would be.
+func (m *meter) slot(t table, list []any, data any, weight int) uint64 {
+	for h := hashOf(data); ; h++ {
+		if i, taken := t[h]; m.spend(2*weight, 0) != nil || !taken || gojq.Compare(list[i], data) == 0 {
+			return h
+		}
+	}
+}
+
+// hashOf is the same for data that is equal in jq, where a fraction is as exact as a float64.
+func hashOf(data any) (h uint64) {
+	mix := func(a, b uint64) uint64 { return maphash.Comparable(hashSeed, [2]uint64{a, b}) }
+	switch v := data.(type) {
+	case nil, bool, string:
+		return maphash.Comparable(hashSeed, v)
+	case []any:
+		for _, item := range v {
+			h = mix(h, hashOf(item))
+		}
+	case map[string]any:
+		for name, member := range v { // a sum has no order
+			h += mix(maphash.String(hashSeed, name), hashOf(member))
+		}
+	default:
+		rounded, _ := gojq.ToFloat64(v)
+		whole, _ := gojq.ToInt(v) // ids of 64 bits may differ only here
+		h = mix(maphash.Comparable(hashSeed, rounded), uint64(whole))
+	}
+	return h
+}
+
+// minus returns a - b for lists. For other data it only charges that, and returns nil.
+func (m *meter) minus(a, b any) any {
+	list, isList := a.([]any)
+	others, areList := b.([]any)
+	if err := m.charge(shallow(a)); err != nil || !isList || !areList {
+		return err
+	}
+	return slices.DeleteFunc(slices.Clone(list), func(item any) bool { return m.exceeded != nil || m.position(others, item) != nil })
+}
+
+// tails are the lists and texts that + has made, by their beginnings, with the room behind them. The first + that extends
+// one writes into that room, which no value can see. So building a list item by item does not copy it each time.
+type tails struct {
+	lists map[*any][]any
+	texts map[*byte][]byte
+}
+
+// plus returns a + b for long lists and texts. For other data it only charges that, and returns nil.
+func (m *meter) plus(a, b any) any {
+	list, more := items(a), items(b)
+	text, _ := a.(string)
+	rest, _ := b.(string)
+	areLists, areTexts := len(list) >= shortList && len(more) > 0, len(text) >= shortList*itemBytes && rest != ""
+	if !areLists && !areTexts {
+		return m.charge(adding(a, b))
+	}
+	if m.tails == nil {
+		m.tails = new(tails)
+	}
+	if areLists {
+		return extend(m, &m.tails.lists, list, more, itemBytes)
+	}
+	bytesOf := func(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) } // they are only read
+	whole := extend(m, &m.tails.texts, bytesOf(text), bytesOf(rest), 1)
+	return unsafe.String(unsafe.SliceData(whole), len(whole)) // these bytes are never written again
+}
+
+// extend returns a and b as one slice, whose elements have so many bytes each; nil if the meter has met a limit.
+func extend[T any](m *meter, known *map[*T][]T, a, b []T, each int) []T {
+	const entryBytes = 96
+	whole, length := (*known)[&a[0]], len(a)+len(b)
+	if isTail := len(whole) == len(a); !isTail || length > cap(whole) {
+		if isTail {
+			length += length / 2
+			delete(*known, &a[0])
+		}
+		if m.charge(copying(entryBytes+each*length)) != nil {
+			return nil
+		}
+		whole = append(make([]T, 0, length), a...)
+	}
+	if *known == nil {
+		*known = map[*T][]T{}
+	}
+	whole = append(whole, b...)
+	(*known)[&whole[0]] = whole
+	return slices.Clip(whole)
+}

@@ -1,0 +1,302 @@
+package workflow
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/itchyny/gojq"
+)
+
+// gojq finds all matches in one call, which may read the rest of the text for each of them. Nothing tells that from an
+// ordinary gsub beforehand. So jq's searches are made here, and are charged for what they do read.
+
+// patternFlags are those of jq's flags that gojq has.
+const patternFlags = "gim"
+
+// patterns are the regular expressions of an expression, by their texts and flags.
+type patterns map[[2]any]*jqPattern
+
+// jqPattern is compiled when it is first used.
+type jqPattern struct {
+	pattern
+	// first searches a whole text. next skips one byte, so that ^ and \b see what is before a match, which is its first group.
+	first, next func() (*regexp.Regexp, error)
+}
+
+// checkPattern wants a regular expression to be written out, so that its cost is known at load.
+func (g *guard) checkPattern(f *gojq.Func) {
+	constants := f.Args
+	if strings.HasSuffix(f.Name, "sub") {
+		constants = slices.Delete(slices.Clone(f.Args), 1, 2)
+	}
+	var written [2]any
+	for i, arg := range constants {
+		switch t := arg.Term; {
+		case t == nil || t.SuffixList != nil || t.Type != gojq.TermTypeNull && (t.Str == nil || t.Str.Queries != nil):
+			g.err = fmt.Errorf("%s: want a regular expression and flags that are written out, not computed", f.Name)
+			return
+		case t.Str != nil:
+			written[i] = t.Str.Str
+		}
+	}
+	text, isText := written[0].(string)
+	flags, _ := written[1].(string)
+	if err := checkFlags(flags); err != nil && !g.stored {
+		g.err = fmt.Errorf("%s: %w", f.Name, err)
+		return
+	}
+	if !isText || g.patterns[written] != nil {
+		return
+	}
+	modes := ""
+	if strings.Contains(flags, "i") {
+		modes += "(?i)"
+	}
+	if strings.Contains(flags, "m") {
+		modes += "(?s)"
+	}
+	p, err := g.loading.pattern(modes, text)
+	if err != nil {
+		g.err = fmt.Errorf("%s: %w", f.Name, err)
+		return
+	}
+	g.loading.spend(cost{steps: parsingPattern(modes+text).steps + p.size, bytes: p.memory}.times(2))
+	g.patterns[written] = &jqPattern{
+		pattern: p,
+		first:   sync.OnceValues(func() (*regexp.Regexp, error) { return regexp.Compile(modes + p.runnable) }),
+		next:    sync.OnceValues(func() (*regexp.Regexp, error) { return compileWithin(`(?s:.)(`, modes+text, `)`) }),
+	}
+}
+
+func checkFlags(flags string) error {
+	for _, flag := range flags {
+		if !strings.ContainsRune(patternFlags, flag) {
+			return fmt.Errorf("the flag %q is not supported: there are g (all matches), i (ignore case) and m (a dot matches line breaks)", flag)
+		}
+	}
+	return nil
+}
+
+// search goes through the matches in a text.
+type search struct {
+	*jqPattern
+	meter *meter
+	text  string
+	all   bool
+	names []string // of the groups
+
+	from  int   // where the next match may begin
+	found []int // the present match, and its groups
+	after int   // the end of the match before it
+
+	results  []*strings.Builder // of sub: one for each result of the replacement
+	replaced int                // results for the present match
+}
+
+// search is the jq function _search(meter; function; pattern; flags), whose result is for the other functions of this file.
+func (ps patterns) search(input any, args []any) any {
+	function, p := args[1].(string), ps[[2]any{args[2], args[3]}]
+	text, isText := input.(string)
+	flags, _ := args[3].(string)
+	if !isText || p == nil {
+		return fmt.Errorf("%s(%s; %s) cannot be applied to: %s", function, gojq.Preview(args[2]), gojq.Preview(args[3]), preview(input))
+	}
+	if err := checkFlags(flags); err != nil {
+		return err
+	}
+	re, err := p.first()
+	if err != nil {
+		return err
+	}
+	all := strings.Contains(flags, "g") || slices.Contains([]string{"gsub", "scan", "splits"}, function)
+	return &search{jqPattern: p, meter: args[0].(*meter), text: text, all: all, names: re.SubexpNames()}
+}
+
+// preview shows data as the errors of gojq do.
+func preview(data any) string {
+	if data == nil {
+		return "null"
+	}
+	return gojq.TypeOf(data) + " (" + gojq.Preview(data) + ")"
+}
+
+// advance finds the next match.
+func (s *search) advance() (found bool) {
+	if s.found != nil {
+		s.after, s.found, s.replaced = s.found[1], nil, 0
+	}
+	if s.from > len(s.text) {
+		return false
+	}
+	if s.found = s.find(); s.found == nil || !s.all {
+		s.from = len(s.text) + 1
+	} else if s.from = s.found[1]; s.from == s.found[0] {
+		_, width := utf8.DecodeRuneInString(s.text[s.from:])
+		s.from += max(width, 1)
+	}
+	return s.found != nil && s.meter.exceeded == nil
+}
+
+func (s *search) find() []int {
+	compile, begin := s.first, 0
+	if s.from > 0 {
+		compile, begin = s.next, s.from-1
+	}
+	re, err := compile()
+	if err != nil { // with one more group it is nested too deeply
+		s.meter.exceeded = LimitError("a regular expression is too large to find all its matches")
+	}
+	// An eighth of a step for each instruction and letter: all of them may be at work, and copy their groups.
+	rate, steps := (8+s.size*(1+s.groups/16))*matchesPerStep/8, 8
+	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // Go is much quicker without a reader
+	if isShort {
+		steps += rate * len(s.text) / matchesPerStep
+	}
+	if s.meter.charge(cost{steps: steps, scratch: s.matchingBytes()}) != nil {
+		return nil
+	}
+	if isShort {
+		return re.FindStringSubmatchIndex(s.text)
+	}
+	text := meteredText{rest: s.text[begin:], size: rate, meter: s.meter}
+	s.meter.bytes += s.matchingBytes() // it holds these while it gives way
+	found := re.FindReaderSubmatchIndex(&text)
+	if s.meter.spend(text.owed/matchesPerStep, -s.matchingBytes()) != nil || found == nil || s.from == 0 {
+		return found
+	}
+	for i := range found {
+		if found[i] >= 0 {
+			found[i] += begin
+		}
+	}
+	return found[2:]
+}
+
+// group returns the text of a group of the present match, or nil.
+func (s *search) group(i int) any {
+	if s.found[2*i] < 0 {
+		return nil
+	}
+	return s.text[s.found[2*i]:s.found[2*i+1]]
+}
+
+// results is a gojq.Iter.
+type results func() (any, bool)
+
+// Next implements gojq.Iter.
+func (r results) Next() (any, bool) { return r() }
+
+// each yields a result of so many bytes for each match.
+func (s *search) each(bytes int, result func() any) gojq.Iter {
+	return results(func() (any, bool) {
+		if !s.advance() || s.meter.spend(bytes/64, bytes) != nil {
+			return nil, false
+		}
+		return result(), true
+	})
+}
+
+// matches yields the results of match, whose offsets count letters.
+func (s *search) matches() gojq.Iter {
+	counted, offset := 0, 0
+	describe := func(i int) map[string]any {
+		text, matched := s.group(i).(string)
+		if !matched {
+			return map[string]any{"offset": -1, "length": 0, "string": nil}
+		}
+		return map[string]any{"offset": offset + utf8.RuneCountInString(s.text[counted:s.found[2*i]]), "length": utf8.RuneCountInString(text), "string": text}
+	}
+	return s.each((objectBytes(4)+64)*len(s.names), func() any {
+		offset, counted = offset+utf8.RuneCountInString(s.text[counted:s.found[0]]), s.found[0]
+		match, captures := describe(0), make([]any, s.groups)
+		for i, name := range s.names[1:] {
+			capture := describe(i + 1)
+			if capture["name"], captures[i] = nil, capture; name != "" {
+				capture["name"] = name
+			}
+		}
+		match["captures"] = captures
+		return match
+	})
+}
+
+// captures yields the results of capture.
+func (s *search) captures() gojq.Iter {
+	bytes := objectBytes(0)
+	if slices.Max(s.names) != "" {
+		bytes = objectBytes(s.groups) + itemBytes*s.groups
+	}
+	return s.each(bytes, func() any {
+		named := map[string]any{}
+		for i, name := range s.names {
+			if name != "" && (s.found[2*i] >= 0 || named[name] == nil) {
+				named[name] = s.group(i)
+			}
+		}
+		return named
+	})
+}
+
+// scanned yields the results of scan.
+func (s *search) scanned() gojq.Iter {
+	return s.each(listBytes(2*s.groups), func() any {
+		if s.groups == 0 {
+			return s.group(0)
+		}
+		groups := make([]any, s.groups)
+		for i := range groups {
+			groups[i] = s.group(i + 1)
+		}
+		return groups
+	})
+}
+
+// pieces yields the results of splits.
+func (s *search) pieces() gojq.Iter {
+	ended := false
+	return results(func() (any, bool) {
+		if ended {
+			return nil, false
+		}
+		if ended = !s.advance(); ended {
+			return s.text[s.after:], true
+		}
+		return s.text[s.after:s.found[0]], true
+	})
+}
+
+// replace takes one result of sub's replacement for the present match.
+func (s *search) replace(by any) error {
+	before := s.text[s.after:s.found[0]]
+	text, isText := by.(string)
+	if !isText && by != nil {
+		return fmt.Errorf("cannot add: %s and %s", preview(before), preview(by))
+	}
+	c := copying(2 * (len(before) + len(text)))
+	if s.replaced++; s.replaced > len(s.results) {
+		s.results, c.bytes = append(s.results, new(strings.Builder)), c.bytes+64
+	}
+	if err := s.meter.charge(c); err != nil {
+		return err
+	}
+	s.results[s.replaced-1].WriteString(before)
+	s.results[s.replaced-1].WriteString(text)
+	return nil
+}
+
+// substituted yields the results of sub, once all matches are replaced.
+func (s *search) substituted() gojq.Iter {
+	if len(s.results) == 0 || s.meter.charge(copying(len(s.text)-s.after).times(len(s.results))) != nil {
+		return gojq.NewIter(s.text)
+	}
+	texts := make([]string, len(s.results))
+	for i, result := range s.results {
+		result.WriteString(s.text[s.after:])
+		texts[i] = result.String()
+	}
+	return gojq.NewIter(texts...)
+}

@@ -1,0 +1,313 @@
+package workflow
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"unsafe"
+
+	"github.com/itchyny/gojq"
+)
+
+// Two everyday forms take quadratic time in gojq. An expression with either is compiled a second time, with shortcuts:
+//
+//	reduce .[] as $x ({}; .[$x.id] = $x)   changes its object in place, for as long as nothing else refers to that
+//	map(select(.id | IN($ids[])))          lists the ids once, and looks each one up
+//
+// A shortcut covers only the usual case. When it meets another, such as an update with two results, the expression begins
+// anew without shortcuts.
+
+// noShortcut ends a run of the code with shortcuts.
+var noShortcut = new(Error)
+
+func (m *meter) leaveShortcuts() error {
+	m.exceeded = cmp.Or(m.exceeded, noShortcut)
+	return m.exceeded
+}
+
+const ownerVariable = "$_owner"
+
+// shortcuts are the definitions of the functions that addShortcuts puts into a query, by name and arity. o is an owner.
+var shortcuts = func() map[string]string {
+	one := func(f string) string { return "_only(o; [" + f + " | " + charging("item") + "])" }
+	place := "_only(o; " + pathsOf("l") + ") as $p | "
+	all := map[string]string{
+		"_newOwner/0": "def _newOwner: _owner($_meter);",
+		"_one/2":      "def _one(o; f): " + one("f") + " as $v | $v;",
+		"_whether/2":  "def _whether(o; f): " + one("if f then true else false end") + ";",
+		"_among/3": "def _among(n; v; s): . as $x | (_listed($_meter; n; v) | if . then . else try [s | " + charging("item") +
+			"] catch _leave($_meter) | _list($_meter; n; v) end | _position($_meter; $x)) as $i | $i != null;",
+	}
+	operands := one("r") + " as $r | " + place + "getpath($p) as $l | "
+	for operator, value := range map[gojq.Operator]string{
+		gojq.OpAssign:    one("r") + " as $r | " + place + "$r",
+		gojq.OpModify:    place + one("first(getpath($p) | r)"),
+		gojq.OpUpdateAlt: operands + "($l // $r)",
+		gojq.OpUpdateAdd: operands + "(_merge(o; $l; $r) | if . then . else " + arithmetic("+") + " end)",
+		gojq.OpUpdateSub: operands + "(" + arithmetic("-") + ")",
+	} {
+		all[inPlace(operator)+"/3"] = "def " + inPlace(operator) + "(o; l; r): " + value + " as $v | _put(o; $p; $v);"
+	}
+	return all
+}()
+
+func inPlace(operator gojq.Operator) string { return "_inPlace" + strconv.Itoa(int(operator)) }
+
+// addShortcuts rewrites a query that has passed the guard, and reports whether it has found any. own are the functions that it defines.
+func addShortcuts(query *gojq.Query, own map[string]bool, l *loading) bool {
+	s := shortening{own: own, loading: l, changing: map[string]bool{}}
+	s.visit(query, func(node any) {
+		if t, is := node.(*gojq.Term); is && t.Reduce != nil {
+			s.reduce(t)
+		}
+	})
+	s.visit(query, func(node any) {
+		if f, is := node.(*gojq.Func); is && f.Name == "IN" && !own[signature(f.Name, len(f.Args))] {
+			s.lookUp(f)
+		}
+	})
+	return s.found > 0
+}
+
+type shortening struct {
+	own      map[string]bool
+	loading  *loading
+	changing map[string]bool // variables that may hold an object which is changed in place
+	found    int
+}
+
+func (s *shortening) visit(tree any, visit func(node any)) {
+	eachNode(reflect.ValueOf(tree), func(node any) {
+		s.loading.spend(cost{steps: 1})
+		visit(node)
+	})
+}
+
+func (s *shortening) reduce(t *gojq.Term) {
+	r, changes := t.Reduce, false
+	if start := r.Start.Term; len(r.Patterns) != 1 || start != nil && start.SuffixList == nil &&
+		slices.Contains([]gojq.TermType{gojq.TermTypeNumber, gojq.TermTypeString, gojq.TermTypeArray}, start.Type) {
+		return
+	}
+	update := s.update(r.Update, &changes)
+	if !changes {
+		return
+	}
+	s.visit(r.Update, func(node any) {
+		switch n := node.(type) {
+		case *gojq.Pattern:
+			s.changing[n.Name] = true
+		case *gojq.PatternObject:
+			s.changing[n.Key] = true
+		}
+	})
+	r.Update, s.found = update, s.found+1
+	*t = gojq.Term{Type: gojq.TermTypeQuery, SuffixList: t.SuffixList, Query: &gojq.Query{
+		Left: call("_newOwner"), Op: gojq.OpPipe, Patterns: []*gojq.Pattern{{Name: ownerVariable}},
+		Right: &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeReduce, Reduce: r}},
+	}}
+}
+
+// update returns q as stages that each have one result, so that jq never goes back to an object that has been changed.
+// changes says whether an earlier stage may have changed one.
+func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
+	if q == nil || isIdentity(q) {
+		return q
+	}
+	o := call(ownerVariable)
+	switch t := q.Term; {
+	case q.FuncDefs != nil:
+	case q.Op == gojq.OpPipe && q.Patterns == nil:
+		return &gojq.Query{Left: s.update(q.Left, changes), Op: q.Op, Right: s.update(q.Right, changes)}
+	case q.Op == gojq.OpPipe && len(q.Patterns) == 1 && q.Patterns[0].Name != "":
+		return &gojq.Query{Left: call("_one", o, q.Left), Op: q.Op, Patterns: q.Patterns, Right: s.update(q.Right, changes)}
+	case q.Op == gojq.OpAdd && isIdentity(q.Left):
+		*changes = true
+		return call(inPlace(gojq.OpUpdateAdd), o, q.Left, q.Right)
+	case shortcuts[inPlace(q.Op)+"/3"] != "":
+		*changes = true
+		return call(inPlace(q.Op), o, q.Left, q.Right)
+	case t == nil || t.SuffixList != nil:
+	case t.Type == gojq.TermTypeQuery:
+		return parenthesized(s.update(t.Query, changes))
+	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "select/1" && !s.own["select/1"] && !*changes:
+		return call("select", call("_whether", o, t.Func.Args[0])) // a round without a result must leave the object as it was
+	case t.If != nil:
+		choice := &gojq.If{Cond: call("_whether", o, t.If.Cond), Then: s.update(t.If.Then, changes), Else: s.update(t.If.Else, changes)}
+		for _, other := range t.If.Elif {
+			choice.Elif = append(choice.Elif, &gojq.IfElif{Cond: call("_whether", o, other.Cond), Then: s.update(other.Then, changes)})
+		}
+		return &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeIf, If: choice}}
+	}
+	return call("_one", o, q)
+}
+
+func isIdentity(q *gojq.Query) bool {
+	return q.Term != nil && q.Term.Type == gojq.TermTypeIdentity && q.Term.SuffixList == nil
+}
+
+// lookUp rewrites an IN whose candidates depend on nothing but one variable.
+func (s *shortening) lookUp(f *gojq.Func) {
+	candidates := f.Args[len(f.Args)-1]
+	source, others := sourceOf(candidates), -1
+	if source == "" || s.changing[source] || len(s.changing) > 0 && len(s.own) > 0 || s.own["any/2"] {
+		return // a function of the expression may be given a changing object, too
+	}
+	s.visit(candidates, func(node any) {
+		switch n := node.(type) {
+		case *gojq.Func:
+			endless := slices.Contains([]string{"range", "repeat", "recurse", "while", "until"}, n.Name)
+			if endless || strings.HasPrefix(n.Name, "$") || s.own[signature(n.Name, len(n.Args))] {
+				others++
+			}
+		case *gojq.ObjectKeyVal:
+			others += strings.Count(n.Key, "$")
+		case *gojq.Term:
+			others += len(n.Break)
+		}
+	})
+	if others > 0 {
+		return
+	}
+	s.found++
+	among := call("_among", number(s.found), call(source), candidates)
+	if len(f.Args) == 2 {
+		among = call("any", f.Args[0], among)
+	}
+	*f = *among.Term.Func
+}
+
+// sourceOf returns the variable with which q begins, if q does not read its input; else "".
+func sourceOf(q *gojq.Query) string {
+	readsInput := func(s *gojq.Suffix) bool {
+		i := s.Index
+		return i != nil && (i.Str != nil && i.Str.Queries != nil || i.Start != nil && !isScalar(i.Start) || i.End != nil && !isScalar(i.End))
+	}
+	switch t := q.Term; {
+	case q.Op == gojq.OpPipe && q.Patterns == nil:
+		return sourceOf(q.Left)
+	case t == nil || slices.ContainsFunc(t.SuffixList, readsInput):
+	case t.Type == gojq.TermTypeQuery:
+		return sourceOf(t.Query)
+	case t.Func != nil && strings.HasPrefix(t.Func.Name, "$"):
+		return t.Func.Name
+	}
+	return ""
+}
+
+// candidateList has the candidates of an IN for one value of their variable.
+type candidateList struct{ source, candidates any }
+
+// listed returns the candidates of the IN with a number, or nil.
+func (m *meter) listed(number, source any) any {
+	if last := m.lookups.lists[number]; identical(last.source, source) {
+		return last.candidates
+	}
+	return nil
+}
+
+func (m *meter) list(number, source, candidates any) any {
+	if m.lookups.lists == nil {
+		m.lookups.lists = map[any]candidateList{}
+	}
+	m.lookups.lists[number] = candidateList{source, candidates}
+	return candidates
+}
+
+// owner knows the objects that one reduce may change: it has made them, and each is in only one place of its state.
+type owner struct {
+	meter *meter
+	owned map[unsafe.Pointer]bool
+	free  map[unsafe.Pointer]int // how many of the first items or members are known to hold no owned object
+	looks int                    // that release has left
+}
+
+// only returns the only one of some results. That may be kept anywhere, so nothing in it is changed from now on.
+func (o *owner) only(results []any) any {
+	const mostLooks = 4096
+	if len(results) != 1 {
+		return o.meter.leaveShortcuts()
+	}
+	o.looks = mostLooks
+	if o.release(results[0]); o.looks <= 0 {
+		o.owned = nil
+	}
+	if err := o.meter.spend((mostLooks-o.looks)/4, 0); err != nil {
+		return err
+	}
+	return results[0]
+}
+
+// release gives up the objects in data, until it has no looks left.
+func (o *owner) release(data any) {
+	if o.looks--; !isContainer(data) {
+		return
+	}
+	id, _ := identityOf(data)
+	list, members := items(data), object(data)
+	length, known := len(list)+len(members), o.free[id.address]
+	if delete(o.owned, id.address); known >= length {
+		return
+	}
+	for i := known; i < len(list) && o.looks > 0; i++ {
+		o.release(list[i])
+	}
+	for _, member := range members {
+		if o.looks <= 0 {
+			break
+		}
+		o.release(member)
+	}
+	if length >= shortList {
+		o.free[id.address] = length
+	}
+}
+
+// own returns the object, or a copy that may be changed.
+func (o *owner) own(members map[string]any) map[string]any {
+	if o.owned[reflect.ValueOf(members).UnsafePointer()] {
+		return members
+	}
+	copied := map[string]any{}
+	if o.meter.charge(cost{steps: 1 + len(members), bytes: objectBytes(len(members) + 1)}) == nil {
+		maps.Copy(copied, members)
+	}
+	if o.owned == nil {
+		o.owned = map[unsafe.Pointer]bool{}
+	}
+	o.owned[reflect.ValueOf(copied).UnsafePointer()] = true
+	return copied
+}
+
+// put is setpath for a path through objects. Its result means nothing if the meter has an error.
+func (o *owner) put(data any, path []any, member any) any {
+	if len(path) == 0 {
+		return member
+	}
+	members, isObject := data.(map[string]any)
+	key, isKey := path[0].(string)
+	if !isKey || !isObject && data != nil || len(path) > maxDepth {
+		return o.meter.leaveShortcuts()
+	}
+	members = o.own(members)
+	before, has := members[key]
+	if !has && o.meter.spend(1, memberBytes) != nil {
+		return nil
+	}
+	members[key] = o.put(before, path[1:], member)
+	return members
+}
+
+// merge returns a + b for objects, and else nil.
+func (o *owner) merge(a, b any) any {
+	members, more := object(a), object(b)
+	if members == nil || more == nil || o.meter.charge(cost{steps: len(more), bytes: memberBytes * len(more)}) != nil {
+		return nil
+	}
+	members = o.own(members)
+	maps.Copy(members, more)
+	return members
+}

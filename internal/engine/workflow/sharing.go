@@ -1,0 +1,176 @@
+package workflow
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"unsafe"
+)
+
+// jq copies only what it changes, so the values of a run share most of their parts. A shared part counts once, and stays
+// shared when the run is copied or stored.
+
+// identity is where a list, an object or a text is in memory. It keeps that alive.
+type identity struct {
+	address unsafe.Pointer
+	length  int // of a list or a text: a slice begins where its whole does
+}
+
+// sharedText is the length from which a text can count as shared.
+const sharedText = 64
+
+// identityOf reports false for data that is too small for its sharing to matter.
+func identityOf(data any) (_ identity, matters bool) {
+	switch v := data.(type) {
+	case string:
+		return identity{unsafe.Pointer(unsafe.StringData(v)), len(v)}, len(v) >= sharedText
+	case []any:
+		return identity{unsafe.Pointer(unsafe.SliceData(v)), len(v)}, len(v) > 0
+	case map[string]any:
+		return identity{reflect.ValueOf(data).UnsafePointer(), -1}, len(v) > 0
+	}
+	return identity{}, false
+}
+
+// identical reports whether a and b are one value, without reading them.
+func identical(a, b any) bool {
+	x, _ := identityOf(a)
+	y, _ := identityOf(b)
+	return x == y && reflect.TypeOf(a) == reflect.TypeOf(b) && (isContainer(a) || a == b)
+}
+
+// census measures data, and each shared part once.
+type census struct {
+	extent
+	copies bool
+	seen   map[identity]any
+}
+
+// add returns data, or a copy of it that holds no other memory.
+func (c *census) add(data any) any {
+	id, matters := identityOf(data)
+	if c.nodes++; matters {
+		if seen, is := c.seen[id]; is {
+			return seen
+		}
+	}
+	if c.copies {
+		data = cloneTop(data)
+	}
+	c.addOwn(data)
+	switch v := data.(type) {
+	case []any:
+		for i, item := range v {
+			if item = c.add(item); c.copies {
+				v[i] = item
+			}
+		}
+	case map[string]any:
+		for key, member := range v {
+			c.addKey(key)
+			if member = c.add(member); c.copies {
+				v[key] = member
+			}
+		}
+	}
+	if matters {
+		if c.seen == nil {
+			c.seen = map[identity]any{}
+		}
+		c.seen[id] = data
+	}
+	return data
+}
+
+// cloneTop copies data without its items and members.
+func cloneTop(data any) any {
+	switch v := data.(type) {
+	case string:
+		return strings.Clone(v)
+	case json.Number:
+		return json.Number(strings.Clone(string(v)))
+	case []any:
+		return append(make([]any, 0, len(v)), v...)
+	case map[string]any:
+		members := make(map[string]any, len(v))
+		for name, member := range v {
+			members[strings.Clone(name)] = member
+		}
+		return members
+	}
+	return data
+}
+
+// A stored run lists its repeats: the places with a part that an earlier place has too. Places are numbered in the order of
+// the text, without those within a repeat. Each repeat is two varints: how far it is from the last one, and the earlier place.
+
+// folding finds the repeats.
+type folding struct {
+	omits       bool // a repeat becomes null
+	first       map[identity]int
+	place, last int
+	repeats     []byte
+}
+
+func (f *folding) fold(data any) any {
+	f.place++
+	id, matters := identityOf(data)
+	if !matters {
+		return data
+	}
+	if first, is := f.first[id]; is {
+		f.repeats, f.last = binary.AppendUvarint(binary.AppendUvarint(f.repeats, uint64(f.place-f.last)), uint64(first)), f.place
+		if f.omits {
+			return nil
+		}
+		return data
+	}
+	f.first[id] = f.place
+	if f.omits && isContainer(data) {
+		data = cloneTop(data)
+	}
+	eachPart(data, f.fold, f.omits)
+	return data
+}
+
+// unfold puts the earlier parts at the repeats in some values that have just been read.
+func unfold(values []any, repeats []byte) {
+	next := func() int {
+		n, length := binary.Uvarint(repeats) // 0 at the end
+		repeats = repeats[length:]
+		return int(n)
+	}
+	places, repeat := []any{nil}, next()
+	var visit func(any) any
+	visit = func(data any) any {
+		if places = append(places, data); len(places)-1 == repeat {
+			data = places[next()]
+			repeat += next()
+		} else {
+			eachPart(data, visit, true)
+		}
+		return data
+	}
+	eachPart(values, visit, true)
+}
+
+// eachPart visits the items or members of data in order, and may replace them with the results.
+func eachPart(data any, visit func(any) any, replaces bool) {
+	switch v := data.(type) {
+	case []any:
+		for i, item := range v {
+			if item = visit(item); replaces {
+				v[i] = item
+			}
+		}
+	case map[string]any:
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			if member := visit(v[key]); replaces {
+				v[key] = member
+			}
+		}
+	}
+}

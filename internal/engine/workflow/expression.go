@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/base/version"
 )
 
 // template is data of a definition that may have expressions in it.
@@ -289,7 +291,7 @@ func (at *activation) lookUp(name string) any {
 	case "$workflow":
 		return map[string]any{"id": at.state.ID, "definition": at.program.definition, "input": root.Raw.data, "startedAt": root.Started.data()}
 	case "$runtime":
-		return map[string]any{"name": "Sidestep", "metadata": map[string]any{}}
+		return map[string]any{"name": "Sidestep", "version": version.Number(), "metadata": map[string]any{}}
 	}
 	return nil // the compiler has seen to it that there is no other name
 }

@@ -152,6 +152,7 @@ func TestTasks(t *testing.T) {
 		{"no try catches a limit", "do: [a: {try: [b: {set: 'last(repeat(1))'}], catch: {}}]", ``, `500 task /do/0/a/try/0/b: Limit exceeded: an expression needs more than 50000000 steps`, ""},
 		{"a catch without retry ends the error", "do: [a: {try: [b: {" + post("/status/500", "1") + "}], catch: {}}]", `7`, `7`, "0 /status/500"},
 		{"times may have fractions", "do: [a: {set: 'map(fromdate)'}]", `["1970-01-01T00:01:00.25Z","1970-01-01T00:00:01Z"]`, `[60,1]`, ""},
+		{"the runtime has a version", "do: [a: {set: '$runtime.version | length > 0'}]", ``, `true`, ""},
 		{"a workflow that is only started leaves the data", "do: [a: {input: {from: .order}, run: {await: false, workflow: {namespace: shop, name: inner, version: 1.0.0, input: {id: '${ .id }'}}}}]", `{"order":{"id":7,"total":30}}`, `{"id":7,"total":30}`, "0 event"},
 		{"an endless loop ends", "do: [a: {switch: [b: {then: a}]}]", ``, `500 task /do/0/a: Limit exceeded: the run has begun more than 100000 tasks`, ""},
 	} {

@@ -337,7 +337,7 @@ func (p *process) life() replica.Life {
 		Run: []func(context.Context){
 			p.reconciler.run, p.brokers.run,
 			func(ctx context.Context) { p.brokers.pool.Watch(ctx, func() {}) },
-			func(ctx context.Context) { p.scheduler.Run(ctx, p.replica.Dispatcher.StartScheduled) },
+			func(ctx context.Context) { p.scheduler.Run(ctx, p.replica.Dispatcher) },
 			func(ctx context.Context) { p.claims.Run(ctx, p.reconciler.oldest) },
 		},
 		// Print only then: a reader of an address may use it at once.

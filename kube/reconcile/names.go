@@ -24,12 +24,14 @@ func (w *work) runsOnce() {
 	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionRunsOnce) // fails only for a part of Ready
 }
 
-// takesNames reports whether a channel deduplicates, or has a workflow that starts at set times.
+// takesNames reports whether a channel deduplicates, or has a workflow that starts by the clock.
 func takesNames(c *v1alpha1.SidestepChannel) bool {
 	if c.Spec.Deduplicate != "" && !sequence.IsInner(c.Name) {
 		return true
 	}
-	var definition struct{ Schedule struct{ Cron, Every any } }
+	var definition struct {
+		Schedule struct{ Cron, Every, After any }
+	}
 	return c.Spec.Workflow != nil && json.Unmarshal([]byte(c.Spec.Workflow.Definition), &definition) == nil &&
-		(definition.Schedule.Cron != nil || definition.Schedule.Every != nil)
+		(definition.Schedule.Cron != nil || definition.Schedule.Every != nil || definition.Schedule.After != nil)
 }

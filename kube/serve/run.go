@@ -256,7 +256,7 @@ func (p *process) serve(ctx context.Context) error {
 			func(ctx context.Context) { p.renewSlipKey(ctx, r) },
 			func(ctx context.Context) { p.followOlderRelease(ctx, r.Dispatcher) },
 			p.eventTypes.run,
-			func(ctx context.Context) { schedules.Run(ctx, r.Dispatcher.StartScheduled) },
+			func(ctx context.Context) { schedules.Run(ctx, r.Dispatcher) },
 			func(ctx context.Context) { signing.Follow(ctx, signing.Read, p.KeyFile, p.keys, p.useKeys, p.Logger) },
 		},
 	})

@@ -152,7 +152,8 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 				}
 			})
 		},
-		replyKey: func(v value) { w.reply = d.destination(v, nil) },
+		workflow.OverlapKey: ignored, // it is part of the Schedule
+		replyKey:            func(v value) { w.reply = d.destination(v, nil) },
 		channelKey: func(v value) {
 			w.spec = d.sidestepSpec(v)
 			for _, field := range []string{"ordering", "join", "retain", "awaitFlows"} {

@@ -88,7 +88,7 @@ type waitTask struct{ length *span }
 func (t waitTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Until == 0 {
-		d, err := at.duration(t.length)
+		d, err := at.durationBy(timeLeft, t.length)
 		if err != nil {
 			return nil, err
 		}

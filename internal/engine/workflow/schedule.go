@@ -2,10 +2,7 @@ package workflow
 
 import (
 	"cmp"
-	"strings"
 	"time"
-
-	"github.com/robfig/cron/v3"
 )
 
 // Schedule says what starts runs, beside requests.
@@ -13,26 +10,35 @@ type Schedule struct {
 	// On is set if events of the Broker do. An event must have all attributes of one of the Filters; without Filters, all do.
 	On      *Place
 	Filters []map[string]string
+	// After is the time from the end of a scheduled run to the start of the next; 0: the schedule is not of that kind.
+	After time.Duration
+	// SkipsOverlap: a time of Next starts no run while that of an earlier time lasts.
+	SkipsOverlap bool
 
 	read  string
-	cron  cron.Schedule
+	cron  *crontab
 	every time.Duration
 }
+
+// OverlapKey in document.metadata sets Schedule.SkipsOverlap.
+const OverlapKey = "sidestep.dev/overlap"
 
 // minEvery is the shortest time between scheduled runs.
 const minEvery = 100 * time.Millisecond
 
 func (c *compiler) schedule(n node) (s Schedule) {
 	n.only("every", "cron", "on", "read", "after")
-	n.get("after").refuse("use every, or end the run with a wait and a then that leads to its beginning")
-	if every := n.get("every"); every.given {
-		known := len(c.problems)
-		if s.every = c.span(every).fixed; s.every < minEvery && len(c.problems) == known {
-			every.problem("want a fixed duration of at least %v", minEvery)
-		}
-	}
+	s.every, s.After = c.interval(n.get("every")), c.interval(n.get("after"))
 	if field := n.get("cron"); field.text() != "" || field.isString() {
 		s.cron = c.cron(field)
+	}
+	timed := n.get("every").given || n.get("cron").given
+	if timed && s.After > 0 {
+		n.get("after").problem("cannot be combined with cron or every; to keep their runs apart, set %s: skip in document.metadata", OverlapKey)
+	}
+	overlap := c.root.get("document").get("metadata").get(OverlapKey)
+	if s.SkipsOverlap = overlap.oneOf("allow", "skip") == "skip"; overlap.given && !timed {
+		overlap.problem("is only for schedule.cron and schedule.every")
 	}
 	on := n.get("on").only("one", "any", "all", "until")
 	if s.read = n.get("read").oneOf("envelope", "data", "raw"); s.read != "" && !on.given {
@@ -56,40 +62,17 @@ func (c *compiler) schedule(n node) (s Schedule) {
 	return s
 }
 
-func (c *compiler) cron(n node) cron.Schedule {
-	spec := strings.TrimSpace(n.text())
-	if !strings.Contains(spec, "TZ=") {
-		spec = "TZ=UTC " + spec
+// interval reads a time between runs.
+func (c *compiler) interval(n node) time.Duration {
+	if !n.given {
+		return 0
 	}
-	fields := strings.Fields(spec)
-	if len(fields) == 6 {
-		fields[5] = sundayAsZero(fields[5])
+	known := len(c.problems)
+	d := c.span(n).fixed
+	if d < minEvery && len(c.problems) == known {
+		n.problem("want a fixed duration of at least %v", minEvery)
 	}
-	s, err := cron.ParseStandard(strings.Join(fields, " ") + " ") // it panics on a zone without a space behind it
-	switch {
-	case err != nil && strings.Contains(err.Error(), "bad location"):
-		n.problem("want a known time zone, such as TZ=Europe/Rome, got %.40s", fields[0])
-	case err != nil:
-		n.problem("want five fields, such as '0 3 * * *': %s", shorten(err.Error()))
-	case strings.Contains(spec, "@every"):
-		n.problem("use schedule.every")
-	case s.Next(time.Unix(0, 0)).IsZero():
-		n.problem("there is no such day")
-	}
-	return s
-}
-
-// sundayAsZero rewrites days of the week with a 7, which is Sunday in a crontab and unknown to the parser.
-func sundayAsZero(days string) string {
-	items := strings.Split(days, ",")
-	for i, item := range items {
-		if from, isRange := strings.CutSuffix(item, "-7"); item == "7" || from == "7" {
-			items[i] = "0"
-		} else if isRange {
-			items[i] = from + "-6,0"
-		}
-	}
-	return strings.Join(items, ",")
+	return d
 }
 
 func (c *compiler) eventFilter(n node) map[string]string {
@@ -114,7 +97,7 @@ func (c *compiler) eventFilter(n node) map[string]string {
 // that all processes agree on the times, also after a restart.
 func (s *Schedule) Next(t time.Time) (next time.Time) {
 	if s.cron != nil {
-		next = s.cron.Next(t)
+		next = s.cron.next(t)
 	}
 	if tick := t.Truncate(s.every).Add(s.every); s.every > 0 && (next.IsZero() || tick.Before(next)) {
 		next = tick

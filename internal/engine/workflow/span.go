@@ -4,7 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/itchyny/gojq"
@@ -44,21 +47,41 @@ func (c *compiler) span(n node) *span {
 var errDuration = errors.New("want a duration such as PT30S or {seconds: 30}")
 
 func durationOf(data any) (time.Duration, error) {
+	d, err := signedDuration(data)
+	if d < 0 {
+		return 0, fmt.Errorf("%w, got the negative %.40s", errDuration, encode(data))
+	}
+	return d, err
+}
+
+// timeLeft is durationOf for a wait, which is often computed as a deadline minus now, and may be over already.
+func timeLeft(data any) (time.Duration, error) {
+	d, err := signedDuration(data)
+	return max(d, 0), err
+}
+
+// negativeISO matches -PT5S, and PT-5S as an expression makes it of a negative number.
+var negativeISO = regexp.MustCompile(`^(PT?)?-`)
+
+func signedDuration(data any) (time.Duration, error) {
 	var sum float64
 	switch v := data.(type) {
 	case string:
-		d, err := duration.ParseISO(v)
-		if err != nil || d < 0 {
+		text, sign := v, 1.0
+		if negativeISO.MatchString(v) {
+			text, sign = strings.ReplaceAll(v, "-", ""), -1
+		}
+		d, err := duration.ParseISO(text)
+		if err != nil {
 			return 0, fmt.Errorf("%w, got %.40q", errDuration, v)
 		}
-		sum = float64(d)
+		sum = sign * float64(d)
 	case map[string]any:
 		for unit, amount := range v {
 			n, isNumber := gojq.ToFloat64(amount)
-			if !isNumber || !(n >= 0) || units[unit] == 0 {
+			if sum += n * float64(units[unit]); !isNumber || math.IsNaN(sum) || units[unit] == 0 {
 				return 0, fmt.Errorf("%w, got %.40s: %.40s", errDuration, unit, encode(amount))
 			}
-			sum += n * float64(units[unit])
 		}
 	default:
 		return 0, fmt.Errorf("%w, got %s", errDuration, kindOf(data))
@@ -66,11 +89,13 @@ func durationOf(data any) (time.Duration, error) {
 	if sum > float64(MaxLife) {
 		return 0, fmt.Errorf("want %d days at most", MaxLife/units["days"])
 	}
-	return time.Duration(sum), nil
+	return time.Duration(max(sum, -float64(MaxLife))), nil
 }
 
 // duration evaluates s, which may be nil.
-func (at *activation) duration(s *span) (time.Duration, error) {
+func (at *activation) duration(s *span) (time.Duration, error) { return at.durationBy(durationOf, s) }
+
+func (at *activation) durationBy(read func(any) (time.Duration, error), s *span) (time.Duration, error) {
 	switch {
 	case s == nil:
 		return 0, nil
@@ -81,7 +106,7 @@ func (at *activation) duration(s *span) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	d, err := durationOf(v.data)
+	d, err := read(v.data)
 	if err != nil {
 		return 0, expressionError("%v", err)
 	}

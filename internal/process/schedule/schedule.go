@@ -1,7 +1,7 @@
-// Package schedule starts the runs of workflows that have schedule.cron or schedule.every.
+// Package schedule starts the runs of workflows that have schedule.cron, schedule.every or schedule.after.
 //
 // Every dispatcher follows every schedule, and the engine lets one of their events go on. So there is no leader whose
-// end could cost a run. As with cron, a time at which no dispatcher runs is skipped.
+// end could cost a run. What has to outlast a restart is in notes of the payload store.
 //
 // # Goroutines
 //
@@ -11,145 +11,162 @@ package schedule
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
-// Start stores the event of the run that is due in a workflow's log; Dispatcher.StartScheduled does.
-type Start func(ctx context.Context, log string, due, next time.Time) error
+// engine is a channel.Dispatcher.
+type engine interface {
+	StartScheduled(ctx context.Context, log string, due, next time.Time) error
+	Runs(context.Context, channel.RunChoice) ([]channel.StoredRun, error)
+}
+
+// version is a workflow as a table has it. One that is deleted and made again has another uid.
+type version struct{ namespace, name, uid, definition string }
+
+func (v *version) log() string { return v.namespace + "/" + v.name }
 
 // Scheduler follows the schedules of a table.
 type Scheduler struct {
 	logger *slog.Logger
-	edited chan map[string]string // has the newest definitions by their logs, until Run has taken them
+	edited chan map[string]version // has the newest versions by their logs, until Run has taken them
 }
 
 // New makes a Scheduler without schedules.
 func New(logger *slog.Logger) *Scheduler {
-	return &Scheduler{logger: logger, edited: make(chan map[string]string, 1)}
+	return &Scheduler{logger: logger, edited: make(chan map[string]version, 1)}
 }
 
 // Use replaces the schedules by those of a table that was applied. One goroutine at a time calls it.
 func (s *Scheduler) Use(t *channel.Table) {
-	definitions := make(map[string]string)
+	versions := make(map[string]version)
 	for _, c := range t.Channels {
 		if c.IsWorkflow() && !c.Draining && !c.Closed {
-			definitions[c.LogName()] = c.Subscriptions[0].Workflow.Definition
+			versions[c.LogName()] = version{c.Namespace, c.Name, c.Subscriptions[0].UID, c.Subscriptions[0].Workflow.Definition}
 		}
 	}
 	select {
 	case <-s.edited:
 	default:
 	}
-	s.edited <- definitions
+	s.edited <- versions
 }
 
-var errEdited = errors.New("the workflow was edited or removed")
+var (
+	errEdited  = errors.New("the workflow was edited")
+	errRemoved = fmt.Errorf("%w: it is removed", errEdited)
+)
 
-// follower is the goroutine of one definition.
+// follower is the goroutine of one version.
 type follower struct {
-	definition string
-	stop       context.CancelCauseFunc
+	version
+	schedule workflow.Schedule
+	engine   engine
+	notes    *claimcheck.Checkroom // nil: there is no payload store
+	logger   *slog.Logger
+	stop     context.CancelCauseFunc
 	// handled gets the time up to which it has started runs, when it ends. So an edit skips no run and repeats none.
 	handled chan time.Time
 }
 
 // Run starts runs until ctx ends.
-func (s *Scheduler) Run(ctx context.Context, start Start) {
+func (s *Scheduler) Run(ctx context.Context, d *channel.Dispatcher) {
+	var notes *claimcheck.Checkroom
+	if d.Claims != nil {
+		notes = d.Claims.Room()
+	}
+	s.run(ctx, d, notes)
+}
+
+func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkroom) {
 	var following sync.WaitGroup
 	defer following.Wait()
 	followers := make(map[string]*follower)
 	for {
-		var definitions map[string]string
+		var versions map[string]version
 		select {
-		case definitions = <-s.edited:
+		case versions = <-s.edited:
 		case <-ctx.Done():
 			return
 		}
 		for log, f := range followers {
-			if definitions[log] != f.definition {
+			if v, exists := versions[log]; !exists {
+				f.stop(errRemoved)
+				delete(followers, log)
+			} else if v != f.version {
 				f.stop(errEdited)
 			}
-			if definitions[log] == "" {
-				delete(followers, log)
-			}
 		}
-		for log, definition := range definitions {
+		for log, v := range versions {
 			former := followers[log]
-			if former != nil && former.definition == definition {
+			if former != nil && former.version == v {
 				continue
 			}
 			current, stop := context.WithCancelCause(ctx)
-			f := &follower{definition: definition, stop: stop, handled: make(chan time.Time, 1)}
+			f := &follower{version: v, engine: e, notes: notes, logger: s.logger.With("workflow", log), stop: stop, handled: make(chan time.Time, 1)}
 			followers[log] = f
-			following.Go(func() { f.handled <- s.takeOver(current, former, log, definition, start) })
+			following.Go(func() { f.handled <- f.takeOver(current, former) })
 		}
 	}
 }
 
-// takeOver follows a definition from where former has ended, which may be nil. It returns the zero time if there is no schedule.
-func (s *Scheduler) takeOver(ctx context.Context, former *follower, log, definition string, start Start) (handled time.Time) {
-	since, logger := time.Now(), s.logger.With("workflow", log)
+// takeOver follows the schedule from where former has ended, which may be nil. It returns the zero time unless there are set times.
+func (f *follower) takeOver(ctx context.Context, former *follower) (handled time.Time) {
+	var since time.Time
 	if former != nil {
-		if until := <-former.handled; !until.IsZero() {
-			since = until
-		}
+		since = <-former.handled
 	}
-	if err := panics.Contain(logger, func() error {
-		p, err := workflow.Compile(definition)
+	if err := panics.Contain(f.logger, func() error {
+		p, err := workflow.Compile(f.definition)
 		if err != nil {
 			return err
 		}
-		schedule := p.Schedule
-		handled = follow(ctx, logger, since, schedule.Next, func(due time.Time) error {
-			return start(context.WithoutCancel(ctx), log, due, schedule.Next(due))
-		})
+		if f.schedule = p.Schedule; !f.schedule.Next(time.Now()).IsZero() {
+			handled = f.followTimes(ctx, since)
+			return nil
+		}
+		if !since.IsZero() {
+			f.note(ctx, progress{})
+		}
+		if f.schedule.After > 0 {
+			f.followEnds(ctx)
+		}
 		return nil
 	}); err != nil {
-		logger.Error("the workflow's schedule cannot be followed", "error", err)
+		f.logger.Error("the workflow's schedule cannot be followed", "error", err)
 	}
 	return handled
 }
 
-// follow starts a run at each time of a schedule after since. A run that cannot be stored is tried again until the next one is due.
-func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func(time.Time) time.Time, start func(due time.Time) error) (handled time.Time) {
-	var failed time.Time
-	for due := next(since); !due.IsZero(); {
-		if now := time.Now(); ctx.Err() != nil && now.Before(due) {
-			return now
-		} else if ctx.Err() != nil {
-			if failed.Equal(due) && !errors.Is(context.Cause(ctx), errEdited) {
-				logger.Error("stopping before a scheduled run was stored: it is skipped, unless another dispatcher stores it", "due", due)
-			}
-			return due.Add(-time.Nanosecond)
-		}
-		if pause := time.Until(due); pause > 0 {
-			sleep.For(ctx, min(pause, time.Minute)) // the wall clock may be set, or the machine sleep
-			continue
-		}
-		first, skipped := due, 0
-		for later := next(due); !later.IsZero() && !later.After(time.Now()); later = next(due) {
-			due, skipped = later, skipped+1
-		}
-		if skipped > 0 {
-			logger.Error("scheduled runs are skipped, as a later one is due", "runs", skipped, "first", first)
-		}
-		err := start(due)
-		if err == nil {
-			due = next(due)
-			continue
-		}
-		if !failed.Equal(due) {
-			logger.Warn("a scheduled run cannot be stored, and is tried again until the next one is due", "due", due, "error", err)
-		}
-		failed = due
-		sleep.For(ctx, time.Second)
+// Limits of one request to the payload store, and of one search for runs.
+const (
+	noteTimeout   = 5 * time.Second
+	searchTimeout = time.Minute
+)
+
+// lasts reports whether a run is unfinished that the schedule has started for a time before t. A dead letter has ended.
+func (f *follower) lasts(ctx context.Context, t time.Time) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+	choice := channel.RunChoice{
+		Namespace: f.namespace, Source: "/" + f.log(), Limit: 1,
+		Of: func(_ *channel.Channel, s *channel.Subscription) bool { return s.UID == f.uid },
+		Fits: func(r *channel.StoredRun) bool {
+			due, err := time.Parse(time.RFC3339Nano, r.Run.ID)
+			return err == nil && due.Before(t) && r.Waits != channel.AsDeadLetter
+		},
 	}
-	return time.Time{}
+	for range 2 { // one search misses a run that moves to a log which it has read already
+		if runs, err := f.engine.Runs(ctx, choice); err != nil || len(runs) > 0 {
+			return len(runs) > 0, err
+		}
+	}
+	return false, nil
 }

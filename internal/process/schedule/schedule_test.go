@@ -52,15 +52,23 @@ func TestAStopTellsOfTheRunThatItSkips(t *testing.T) {
 	})
 }
 
+// starter shows each start, also one that the engine would take for a repeat.
+type starter struct {
+	engine
+	start func(due time.Time)
+}
+
+func (s starter) StartScheduled(_ context.Context, _ string, due, _ time.Time) error {
+	s.start(due)
+	return nil
+}
+
 // On a cluster any object's change brings a new table, also at the very time that a run is due.
 func TestEditsSkipNoRunAndRepeatNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		s, started, midnight := New(slog.New(slog.DiscardHandler)), make(chan int, 100), time.Now()
-		go s.Run(ctx, func(_ context.Context, _ string, due, _ time.Time) error {
-			started <- int(due.Sub(midnight).Minutes())
-			return nil
-		})
+		go s.run(ctx, starter{start: func(due time.Time) { started <- int(due.Sub(midnight).Minutes()) }}, nil)
 		use := func(version int, every string, removed bool) {
 			definition := fmt.Sprintf(`{"document": {"dsl": "1.0.3", "namespace": "n", "name": "w", "version": "%d"},
 				"schedule": {"every": %q}, "do": [{"a": {"set": {"a": 1}}}]}`, version, every)

@@ -1,0 +1,102 @@
+package workflow
+
+import (
+	"strings"
+	"time"
+	_ "time/tzdata" // the release images and Windows have no files of time zones
+
+	"github.com/robfig/cron/v3"
+)
+
+// crontab is the times of schedule.cron.
+type crontab struct {
+	// wall matches what the zone's clocks show, written as a time in UTC.
+	wall cron.Schedule
+	zone *time.Location
+	// fixed: neither minute nor hour begins with *. As in cron(8), such a time counts once when the clocks change: right after
+	// they jump over it, or the first time that they show it.
+	fixed bool
+}
+
+func (c *compiler) cron(n node) *crontab {
+	spec := strings.TrimSpace(n.text())
+	if !strings.Contains(spec, "TZ=") {
+		spec = "TZ=UTC " + spec
+	}
+	fields := strings.Fields(spec)
+	if len(fields) == 6 {
+		fields[5] = sundayAsZero(fields[5])
+	}
+	s, err := cron.ParseStandard(strings.Join(fields, " ") + " ") // it panics on a zone without a space behind it
+	switch {
+	case err != nil && strings.Contains(err.Error(), "bad location"):
+		n.problem("want a known time zone, such as TZ=Europe/Rome, got %.40s", fields[0])
+	case err != nil:
+		n.problem("want five fields, such as '0 3 * * *': %s", shorten(err.Error()))
+	case strings.Contains(spec, "@every"):
+		n.problem("use schedule.every")
+	case s.Next(time.Unix(0, 0)).IsZero():
+		n.problem("there is no such day")
+	}
+	wall, ok := s.(*cron.SpecSchedule)
+	if !ok {
+		return nil
+	}
+	tab := &crontab{wall: wall, zone: wall.Location, fixed: fields[1] != "@hourly"}
+	if len(fields) == 6 {
+		tab.fixed = !strings.ContainsAny(fields[1][:1]+fields[2][:1], "*?")
+	}
+	wall.Location = time.UTC
+	return tab
+}
+
+// sundayAsZero rewrites days of the week with a 7, which is Sunday in a crontab and unknown to the parser.
+func sundayAsZero(days string) string {
+	items := strings.Split(days, ",")
+	for i, item := range items {
+		if from, isRange := strings.CutSuffix(item, "-7"); item == "7" || from == "7" {
+			items[i] = "0"
+		} else if isRange {
+			items[i] = from + "-6,0"
+		}
+	}
+	return strings.Join(items, ",")
+}
+
+// next returns the first time after t, or the zero time. It goes through the periods in which the zone has one offset.
+func (c *crontab) next(t time.Time) time.Time {
+	shown := t.Add(c.offset(t))
+	if began, _ := t.In(c.zone).ZoneBounds(); c.fixed && !began.IsZero() {
+		last := began.Add(-time.Nanosecond)
+		shown = laterOf(shown, last.Add(c.offset(last))) // the clocks may have gone back
+	}
+	for {
+		match := c.wall.Next(shown.UTC())
+		if match.IsZero() {
+			return match
+		}
+		due := laterOf(t, match.Add(-c.offset(t)))
+		_, end := t.In(c.zone).ZoneBounds()
+		if !end.IsZero() && !end.After(t) { // ZoneBounds ends a leap year a day early
+			end = end.Add(24 * time.Hour)
+		}
+		if end.IsZero() || due.Before(end) {
+			return due
+		}
+		if t = end; !c.fixed {
+			shown = t.Add(c.offset(t) - time.Nanosecond)
+		}
+	}
+}
+
+func (c *crontab) offset(t time.Time) time.Duration {
+	_, seconds := t.In(c.zone).Zone()
+	return time.Duration(seconds) * time.Second
+}
+
+func laterOf(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

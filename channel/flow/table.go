@@ -66,6 +66,8 @@ type Channel struct {
 	Carry string `json:",omitempty"`
 	// Deduplicate is how long events from outside with one source and id are one run; 0: each is a run. See Deduplicates.
 	Deduplicate time.Duration `json:",omitempty"`
+	// Webhook is set on the channel of a workflow that takes only signed posts.
+	Webhook *Webhook `json:",omitempty"`
 	// NoAnswers: neither a caller nor an outer flow gets the answer to an event of the channel.
 	NoAnswers bool `json:",omitempty"`
 	// Join is set on all channels of a Parallel whose branches are joined, and on the channel of a

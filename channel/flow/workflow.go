@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
 )
 
 // Workflow is a step that the dispatcher interprets: a file of the Open Workflow Specification. A run keeps the Definition with
@@ -22,6 +23,9 @@ type Workflow struct {
 	// Hosts may be called: each is a host name or *.domain, with a port or else for the ports 80 and 443.
 	Hosts []string `json:",omitempty"`
 }
+
+// Webhook has the Scheme by which posts are signed, and the name of their Secret.
+type Webhook = webhook.Spec
 
 // IsWorkflow reports whether the events of the channel start runs of a Workflow.
 func (c *Channel) IsWorkflow() bool {

@@ -6,13 +6,16 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"reflect"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // Defaults of a Handler.
@@ -75,6 +78,8 @@ type Handler struct {
 	//
 	// Deprecated: have the Dispatcher's Observer implement Observer.
 	Stored func(c *channel.Channel, e *event.Event, start time.Time)
+
+	secretLogged atomic.Int64 // the second in which the log was last told of a webhook's secret
 }
 
 func (h *Handler) isStopping() bool { return h.Stopping != nil && h.Stopping() }
@@ -142,8 +147,19 @@ type answer struct {
 	page bool
 	// repeat is the RepeatHeader.
 	repeat bool
+	// run is the RunHeader.
+	run string
+	// exact: no end of line follows the text.
+	exact bool
 	// waiter, if set, makes the response in place of all the above.
 	waiter *waiter
+}
+
+func (a *answer) body() string {
+	if a.exact {
+		return a.text
+	}
+	return a.text + "\n"
 }
 
 const allowed = http.MethodPost + ", " + http.MethodOptions
@@ -165,6 +181,7 @@ type exchange struct {
 	waiter  *waiter          // nil unless the client wants the flow's answer
 	remark  string           // why its preference is ignored
 	repeat  bool             // the event has been accepted before
+	run     string           // the RunHeader
 }
 
 // handle makes the answer to a request.
@@ -217,11 +234,14 @@ func (x *exchange) serve() (a answer) {
 		if x.waiter != nil {
 			x.waiter.close()
 		}
+		if text := challenge(""); errors.As(err, &text) {
+			return answer{status: http.StatusOK, text: string(text), exact: true}
+		}
 		a = x.refuse(err)
 		a.repeat = x.repeat
 		return a
 	}
-	return answer{status: http.StatusAccepted, text: x.remark, repeat: x.repeat, waiter: x.waiter}
+	return answer{status: http.StatusAccepted, text: x.remark, repeat: x.repeat, run: x.run, waiter: x.waiter}
 }
 
 // accept returns nil when the event is durable.
@@ -233,6 +253,9 @@ func (x *exchange) accept() error {
 	allows, err := x.admit()
 	if err != nil {
 		return err
+	}
+	if x.channel.Webhook != nil {
+		return x.acceptWebhook(allows)
 	}
 	if err := x.Dispatcher.Room(x.channel); err != nil {
 		return err
@@ -246,10 +269,18 @@ func (x *exchange) accept() error {
 		return err
 	}
 	defer b.free()
+	if err := x.inflate(b); err != nil {
+		return err
+	}
 	e, err := x.event(b)
 	if err != nil {
 		return err
 	}
+	return x.enter(e, b, wish, allows)
+}
+
+// enter stores the event of a body, if its sender may send it.
+func (x *exchange) enter(e *event.Event, b *body, w wish, allows func(*event.Event) error) error {
 	if allows != nil {
 		if err := allows(e); err != nil {
 			return err
@@ -258,10 +289,13 @@ func (x *exchange) accept() error {
 	if err := x.fit(e, b); err != nil {
 		return err
 	}
-	entering, err := x.withContext(e, wish)
+	entering, err := x.withContext(e, w)
 	if err != nil {
 		x.Dispatcher.Discard(e)
 		return err
+	}
+	if x.channel.IsWorkflow() {
+		x.nameRun(e.ID)
 	}
 	return x.publish(entering)
 }
@@ -311,6 +345,10 @@ func (x *exchange) admit() (func(*event.Event) error, error) {
 // limits returns how many bytes of a request's body may be in memory, and how many are accepted at all.
 func (x *exchange) limits() (memory int, all int64) {
 	memory = cmp.Or(x.MaxBodyBytes, x.MaxEventBytes)
+	if !x.atLink && (x.channel.Webhook != nil || x.inflates()) { // nothing of these is stored unread
+		memory = min(memory, workflow.MaxData)
+		return memory, int64(memory)
+	}
 	length := x.request.Length()
 	if x.Payloads == nil || length >= 0 && length <= int64(x.Payloads.Threshold()) {
 		return memory, int64(memory)
@@ -341,7 +379,10 @@ func (x *exchange) publish(e *event.Event) error {
 	c := x.channel
 	if view != x.view {
 		var err error
-		if c, err = x.resolve(view, x.request); err != nil {
+		if c, err = x.resolve(view, x.request); err == nil && !reflect.DeepEqual(c.Webhook, x.channel.Webhook) {
+			err = errWebhookEdited
+		}
+		if err != nil {
 			x.Dispatcher.Discard(e)
 			return err
 		}

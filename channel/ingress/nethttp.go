@@ -49,9 +49,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	header.Set("X-Content-Type-Options", "nosniff")
 	// So that the client knows where the answer ends while we linger.
-	header.Set("Content-Length", strconv.Itoa(len(a.text)+1))
+	header.Set("Content-Length", strconv.Itoa(len(a.body())))
 	w.WriteHeader(a.status)
-	_, _ = io.WriteString(w, a.text+"\n")
+	_, _ = io.WriteString(w, a.body())
 	if a.closing && r.ProtoMajor == 1 && http.NewResponseController(w).Flush() == nil {
 		linger(r.Body, n.ReadUntil)
 	}
@@ -88,6 +88,9 @@ func (a *answer) fields(yield func(name, value string) bool) {
 		return
 	}
 	if a.repeat && !yield(RepeatHeader, "true") {
+		return
+	}
+	if a.run != "" && !yield(RunHeader, a.run) {
 		return
 	}
 	if a.retryAfter > 0 && !yield("Retry-After", strconv.Itoa(int(a.retryAfter/time.Second))) {

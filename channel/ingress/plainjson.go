@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -17,6 +18,19 @@ import (
 
 // PlainJSONType is the type of the event that a workflow makes of a request without one.
 const PlainJSONType = workflow.InputType
+
+// RunHeader has the id of the run, in the response to a post that a workflow has accepted. An id with other characters than
+// printable ASCII is percent-encoded.
+const RunHeader = "Sidestep-Run"
+
+func (x *exchange) nameRun(id string) {
+	if strings.ContainsFunc(id, func(r rune) bool { return r < ' ' || r > '~' }) {
+		id = url.PathEscape(id)
+	}
+	if x.run = strings.Clone(id); x.waiter != nil { // the id may be a part of the body, which is reused
+		x.waiter.run = x.run
+	}
+}
 
 // workflowEvent decodes a request to a workflow, which also takes plain JSON. data is nil if it has yet to be read.
 func (x *exchange) workflowEvent(data []byte) (*event.Event, error) {
@@ -37,7 +51,15 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	if r.Field("Origin") != "" && !workflow.IsJSON(r.Field("Content-Type")) {
 		return nil, refusal{status: http.StatusUnsupportedMediaType, text: "want Content-Type: application/json, or a CloudEvent"}
 	}
-	contentType := workflow.JSONType(r.Field("Content-Type")) // data that has yet to be read keeps its charset
+	return x.jsonEvent(idHeaderOf(r.Field("Idempotency-Key")), workflow.JSONType(r.Field("Content-Type")), data)
+}
+
+// jsonEvent makes an event of JSON. id is written as in ce-id; "": a random one. Data that has yet to be read keeps its charset.
+func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event, error) {
+	r := x.request
+	if coding := r.Field("Content-Encoding"); coding != "" && !strings.EqualFold(coding, "identity") {
+		return nil, refusal{status: http.StatusUnsupportedMediaType, text: fmt.Sprintf("Content-Encoding is %.32q: want gzip, or none", coding)}
+	}
 	if data != nil {
 		text, readable := (&workflow.Message{ContentType: contentType, Data: data}).Text()
 		if !readable {
@@ -50,7 +72,7 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	}
 	fields := []event.Attribute{
 		{Name: "ce-specversion", Value: "1.0"},
-		{Name: "ce-id", Value: cmp.Or(idHeaderOf(r.Field("Idempotency-Key")), rand.Text())},
+		{Name: "ce-id", Value: cmp.Or(id, rand.Text())},
 		{Name: "ce-source", Value: "/" + x.channel.LogName()},
 		{Name: "ce-type", Value: PlainJSONType},
 		{Name: "content-type", Value: contentType},

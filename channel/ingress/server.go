@@ -106,7 +106,7 @@ func (h *Handler) containFast(ctx *fasthttp.RequestCtx) {
 func writeAnswer(ctx *fasthttp.RequestCtx, a *answer) {
 	ctx.SetStatusCode(a.status)
 	if a.text != "" {
-		writeText(ctx, a.text)
+		writeText(ctx, a.body())
 	}
 	for name, value := range a.fields {
 		ctx.Response.Header.Set(name, value)
@@ -141,14 +141,14 @@ func refuseRequest(ctx *fasthttp.RequestCtx, err error) {
 		r = refusal{status: http.StatusRequestTimeout, text: "the request's header came too slowly"}
 	}
 	ctx.SetStatusCode(r.status)
-	writeText(ctx, r.text)
+	writeText(ctx, r.text+"\n")
 	lingerOn(ctx)
 }
 
 func writeText(ctx *fasthttp.RequestCtx, text string) {
 	ctx.Response.Header.Set("Content-Type", "text/plain; charset=utf-8")
 	ctx.Response.Header.Set("X-Content-Type-Options", "nosniff")
-	ctx.SetBodyString(text + "\n")
+	ctx.SetBodyString(text)
 }
 
 // Serve takes connections until Shutdown, and then returns nil; at once if
@@ -227,7 +227,7 @@ func (h *Handler) expect(ctx *fasthttp.RequestCtx) (status int) {
 	x := exchange{Handler: h, request: (*fastRequest)(ctx)}
 	_, limit := x.limits()
 	if length := x.request.Length(); length > limit {
-		writeText(ctx, tooLarge(length, limit).text)
+		writeText(ctx, tooLarge(length, limit).text+"\n")
 		lingerOn(ctx) // it may not have waited for the answer, and be sending
 		return http.StatusRequestEntityTooLarge
 	}

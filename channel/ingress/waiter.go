@@ -21,10 +21,11 @@ type waiter struct {
 	wait       time.Duration // as it was granted; negative: none was asked for
 	deadline   time.Time
 	location   string
-	structured bool // the answer is wanted in structured mode
-	named      bool // the client has chosen the token
-	repeat     bool // the answer is that of an earlier post
-	asks       bool // the request is a GET of the location
+	run        string // the RunHeader
+	structured bool   // the answer is wanted in structured mode
+	named      bool   // the client has chosen the token
+	repeat     bool   // the answer is that of an earlier post
+	asks       bool   // the request is a GET of the location
 
 	answer callers.Answer
 	err    error // why there is no answer
@@ -64,6 +65,9 @@ func (w *waiter) response(ctx context.Context) *http.Response {
 	r := w.outcome(ctx)
 	if w.wait >= 0 && waited {
 		r.Header.Set("Preference-Applied", "wait="+strconv.Itoa(int(w.wait/time.Second)))
+	}
+	if w.run != "" {
+		r.Header.Set(RunHeader, w.run)
 	}
 	if w.repeat {
 		r.Header.Set(RepeatHeader, "true")

@@ -45,7 +45,7 @@ func newCluster(t *testing.T, objects ...client.Object) *cluster {
 		t.Fatal(err)
 	}
 	c := &cluster{t: t, events: events.NewFakeRecorder(10), api: fake.NewClientBuilder().WithScheme(s).WithObjects(objects...).
-		WithStatusSubresource(&eventingv1.Broker{}, &eventingv1.Trigger{}, &v1alpha1.SidestepChannel{}).Build()}
+		WithStatusSubresource(&eventingv1.Broker{}, &eventingv1.Trigger{}, &v1alpha1.SidestepChannel{}, &v1alpha1.SidestepWorkflow{}).Build()}
 	shared := func() Shared {
 		return Shared{
 			Client: c.api, Direct: c.api, Refs: NewRefs(&informertest.FakeInformers{Scheme: s}), Events: c.events,

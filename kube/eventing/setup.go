@@ -33,6 +33,17 @@ const workers = 8
 // Add has a manager reconcile Brokers of our class, their Triggers, and workflows. direct reads from the API
 // server, domain is the cluster's, and features returns the enabled features.
 func Add(m ctrl.Manager, direct client.Reader, domain string, features func(context.Context) (feature.Flags, error)) error {
+	return AddWith(m, direct, domain, features, Options{})
+}
+
+// Options are for AddWith.
+type Options struct {
+	// Upgraded fails unless all dispatchers know webhooks and schedule.after; nil: they do.
+	Upgraded func(context.Context) error
+}
+
+// AddWith is Add with Options.
+func AddWith(m ctrl.Manager, direct client.Reader, domain string, features func(context.Context) (feature.Flags, error), o Options) error {
 	// Referenced objects get their own cache, as the manager's cache has only our objects.
 	var refs []*Refs
 	named, err := cache.New(m.GetConfig(), cache.Options{
@@ -53,7 +64,7 @@ func Add(m ctrl.Manager, direct client.Reader, domain string, features func(cont
 			Sinks: sink.Resolver{Reader: direct, Domain: domain},
 		}
 	}
-	brokers, triggers, flows := &Brokers{shared()}, &Triggers{shared()}, &workflows{shared()}
+	brokers, triggers, flows := &Brokers{shared()}, &Triggers{shared()}, &workflows{shared(), o}
 	return errors.Join(m.Add(named), m.Add(brokers.Refs), m.Add(triggers.Refs), m.Add(flows.Refs),
 		brokers.SetupWithManager(m), triggers.SetupWithManager(m), flows.begin(m, "workflow", &v1alpha1.SidestepWorkflow{}, flows.all).Complete(flows))
 }

@@ -203,7 +203,7 @@ func outcome(ctx context.Context, err error) (ctrl.Result, error) {
 		return ctrl.Result{RequeueAfter: again / 50}, nil
 	case errors.Is(err, errUnresolved):
 		return ctrl.Result{RequeueAfter: resolveAgain}, nil
-	case errors.Is(err, errDraining), apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+	case errors.Is(err, errDraining), errors.Is(err, errAwaitsUpgrade), apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
 		return ctrl.Result{RequeueAfter: again}, nil
 	}
 	return ctrl.Result{}, err

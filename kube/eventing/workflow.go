@@ -2,6 +2,7 @@ package eventing
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -12,12 +13,16 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // workflows reconciles SidestepWorkflows.
-type workflows struct{ Shared }
+type workflows struct {
+	Shared
+	Options
+}
 
 // Reconcile implements reconcile.Reconciler.
 func (r *workflows) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
@@ -79,6 +84,10 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	} else {
 		manage.MarkTrue(v1alpha1.ConditionReferencesResolved)
 	}
+	if err := w.awaitUpgrade(ctx, c, want); err != nil {
+		manage.MarkFalse(v1alpha1.ConditionChannelReady, "AwaitsUpgrade", "%v%s", err, goesOn)
+		return err
+	}
 	ready, err := w.apply(ctx, want, broker, &c)
 	if err != nil {
 		manage.MarkFalse(v1alpha1.ConditionChannelReady, reasonOf(err), "%v", err)
@@ -86,6 +95,26 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	}
 	follow(manage, v1alpha1.ConditionChannelReady, ready)
 	return missing
+}
+
+var errAwaitsUpgrade = errors.New("a webhook or schedule.after waits until all dispatchers are known to support it")
+
+// awaitUpgrade keeps a definition from older dispatchers. They would take unsigned posts for a webhook, and fail each run of a
+// workflow with schedule.after. is may be nil.
+func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
+	if w.Upgraded == nil || !needsUpgrade(want) || is != nil && needsUpgrade(is) {
+		return nil
+	}
+	if err := w.Upgraded(ctx); err != nil {
+		return fmt.Errorf("%w: %w", errAwaitsUpgrade, err)
+	}
+	return nil
+}
+
+func needsUpgrade(c *v1alpha1.SidestepChannel) bool {
+	var file struct{ Schedule struct{ After any } }
+	text := c.Spec.Workflow.Definition
+	return webhook.In(text) != nil || json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
 }
 
 // ownChannel returns the workflow's channel as it is, or nil.

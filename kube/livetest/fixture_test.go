@@ -332,7 +332,7 @@ func (w *world) controller() {
 		w.t.Fatal(err)
 	}
 	features := func(ctx context.Context) (feature.Flags, error) { is, err := s.Settings(ctx); return is.Features, err }
-	if err := eventing.Add(m, w.client, "cluster.local", features); err != nil {
+	if err := eventing.AddWith(m, w.client, "cluster.local", features, eventing.Options{Upgraded: dispatchers.Upgraded}); err != nil {
 		w.t.Fatal(err)
 	}
 	stop := w.inBackground(func(ctx context.Context) error {

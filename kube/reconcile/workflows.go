@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -20,6 +21,26 @@ func (w *work) mayRunWorkflow() error {
 		return errBehind // they are being asked
 	case f.former != "":
 		return fmt.Errorf("%w: %s", errOlderRelease, f.former)
+	}
+	return nil
+}
+
+// Upgraded fails unless all dispatchers say that they know webhooks and schedule.after.
+func (r *Dispatchers) Upgraded(ctx context.Context) error {
+	replicas, err := r.replicas(ctx)
+	if err != nil {
+		return fmt.Errorf("list dispatchers: %w", err)
+	}
+	if len(replicas) == 0 {
+		return errors.New("no dispatcher runs")
+	}
+	for _, a := range r.ask(ctx, replicas, nil) {
+		if a.err != nil {
+			return fmt.Errorf("dispatcher %s does not answer", a.replica)
+		}
+		if !a.answer.Webhooks {
+			return fmt.Errorf("dispatcher %s is of an older release", a.replica)
+		}
 	}
 	return nil
 }

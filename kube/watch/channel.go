@@ -198,7 +198,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	} else if name := b.lackingFilter(c); name != "" {
 		out.Refuses = "its Subscription " + name + " is missing or not ready"
 	}
-	out.Broker = c.Spec.Broker != nil
+	out.Broker, out.Webhook = c.Spec.Broker != nil, webhookOf(c)
 	if t := c.Spec.Trigger; t != nil {
 		out.Hosts = nil     // it has no Service
 		f, _ := b.filter(c) // CheckSubscriber tells of it
@@ -302,7 +302,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 		in.Name = *s.Name
 	}
 	from := b.identity(c, s)
-	in.Subscriber, err = b.destination(s.SubscriberURI, s.SubscriberCACerts, s.SubscriberAudience, from)
+	in.Subscriber, err = b.destination(c.Namespace, s.SubscriberURI, s.SubscriberCACerts, s.SubscriberAudience, from)
 	if err != nil && c.Spec.Trigger != nil {
 		// As with Knative's own Brokers events for it become dead letters.
 		in.Subscriber, err = &channel.Destination{Target: egress.Target{URL: s.SubscriberURI.String()}}, nil
@@ -311,12 +311,12 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 		return nil, fmt.Errorf("subscriberUri: %w", err)
 	}
 	in.Subscriber = cmp.Or(b.ownWorkflow(c), in.Subscriber)
-	if in.Reply, err = b.destination(s.ReplyURI, s.ReplyCACerts, s.ReplyAudience, from); err != nil {
+	if in.Reply, err = b.destination(c.Namespace, s.ReplyURI, s.ReplyCACerts, s.ReplyAudience, from); err != nil {
 		return nil, fmt.Errorf("replyUri: %w", err)
 	}
 	if d := s.Delivery; d != nil && d.DeadLetterSink != nil {
 		sink := d.DeadLetterSink
-		if in.DeadLetter, err = b.destination(sink.URI, sink.CACerts, sink.Audience, from); err != nil {
+		if in.DeadLetter, err = b.destination(c.Namespace, sink.URI, sink.CACerts, sink.Audience, from); err != nil {
 			return nil, fmt.Errorf("delivery.deadLetterSink.uri: %w", err)
 		}
 	}
@@ -324,7 +324,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 		out := b.build(c).Subscription(decodeChannel(c), in)
 		out.Step = in.Name
 		out.Paused = b.Admits != nil && !b.Anonymous && from == "" // OIDC was turned on just now: calls without its account would fail
-		out.Workflow, err = b.workflow(w, from)
+		out.Workflow, err = b.workflow(c.Namespace, w, from)
 		return out, err
 	}
 	if in.Subscriber == nil && in.Reply == nil {
@@ -403,14 +403,14 @@ func (b *builder) identity(c *v1alpha1.SidestepChannel, s *eventingduckv1.Subscr
 }
 
 // destination returns where u leads, nil for nowhere.
-func (b *builder) destination(u *apis.URL, caCerts, audience *string, identity string) (*channel.Destination, error) {
+func (b *builder) destination(namespace string, u *apis.URL, caCerts, audience *string, identity string) (*channel.Destination, error) {
 	if u.IsEmpty() {
 		return nil, nil
 	}
 	if u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 		return nil, fmt.Errorf("want an absolute http or https URL, got %q", u.URL().Redacted())
 	}
-	if c := b.ours(u.URL()); c != nil && (b.Admits == nil || b.Admits(c, identity)) {
+	if c := b.ours(u.URL()); c != nil && !wantsSignature(c, namespace) && (b.Admits == nil || b.Admits(c, identity)) {
 		return &channel.Destination{Channel: Key(c.Namespace, c.Name)}, nil
 	}
 	t := egress.Target{URL: u.String()}

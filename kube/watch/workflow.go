@@ -8,6 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -27,7 +28,7 @@ func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
 }
 
 // workflow returns the step of a workflow's channel. Only its targets get tokens of the identity.
-func (b *builder) workflow(w *v1alpha1.WorkflowOfChannel, identity string) (*flow.Workflow, error) {
+func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, identity string) (*flow.Workflow, error) {
 	step := &flow.Workflow{Definition: w.Definition, Hosts: w.Hosts, Broker: w.Broker, Listens: Listens(w)}
 	step.Targets, step.Refusals = make(map[string]flow.Destination, len(w.Targets)), make(map[string]string)
 	if broker := b.byKey[w.Broker]; broker != nil && b.Admits != nil && !b.Admits(broker, identity) {
@@ -36,7 +37,7 @@ func (b *builder) workflow(w *v1alpha1.WorkflowOfChannel, identity string) (*flo
 		step.Refusals[w.Broker] = "the workflow's Broker is gone"
 	}
 	for name, address := range w.Targets {
-		to, err := b.destination(address.URL, address.CACerts, address.Audience, identity)
+		to, err := b.destination(namespace, address.URL, address.CACerts, address.Audience, identity)
 		if to == nil && err == nil {
 			err = errors.New("has no URL")
 		}
@@ -46,6 +47,9 @@ func (b *builder) workflow(w *v1alpha1.WorkflowOfChannel, identity string) (*flo
 		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" { // its ingress would give no answer
 			to = &channel.Destination{Channel: Key(inner.Namespace, inner.Name)}
 			step.Refusals[to.Channel] = notAdmitted(inner)
+			if wantsSignature(inner, namespace) {
+				step.Refusals[to.Channel] = "the workflow " + to.Channel + " takes only signed webhooks, and events of its own namespace"
+			}
 		} else if inner == nil {
 			annotated := b.stepAt(to.Target.URL)
 			annotated.Apply(&to.Target)
@@ -53,6 +57,18 @@ func (b *builder) workflow(w *v1alpha1.WorkflowOfChannel, identity string) (*flo
 		step.Targets[name] = *to
 	}
 	return step, nil
+}
+
+func webhookOf(c *v1alpha1.SidestepChannel) *flow.Webhook {
+	if c.Spec.Workflow == nil {
+		return nil
+	}
+	return webhook.In(c.Spec.Workflow.Definition)
+}
+
+// wantsSignature reports whether the flows of a namespace are strangers to the webhook of c. Their events must not go past its ingress.
+func wantsSignature(c *v1alpha1.SidestepChannel, namespace string) bool {
+	return c.Namespace != namespace && webhookOf(c) != nil
 }
 
 func notAdmitted(c *v1alpha1.SidestepChannel) string {

@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -153,6 +154,7 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 			})
 		},
 		workflow.OverlapKey: ignored, // it is part of the Schedule
+		webhook.MetadataKey: checkWebhook,
 		replyKey:            func(v value) { w.reply = d.destination(v, nil) },
 		channelKey: func(v value) {
 			w.spec = d.sidestepSpec(v)
@@ -170,6 +172,25 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 			v.problem("unknown key; known are %s%s", wordList(slices.Sorted(maps.Keys(known)), "and"), suggestion(key, known))
 		}
 	})
+}
+
+var secretName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,251}[a-zA-Z0-9])?$`)
+
+// checkWebhook keeps nothing: a table takes the webhook from the definition, as on a cluster.
+func checkWebhook(v value) {
+	if v.null() {
+		v.problem("want a scheme and a secret, such as {scheme: stripe, secret: NAME}")
+		return
+	}
+	v.object(fields{
+		"scheme": func(v value) { v.oneOf(webhook.Stripe, webhook.GitHub, webhook.Slack, webhook.Standard) },
+		"secret": func(v value) {
+			if name := v.word("the name of a secret"); isString(v.node) && !secretName.MatchString(name) {
+				v.problem("want the name of a secret, of letters, digits, '-' and '.'; the signing secret goes into its key %q", webhook.SecretKey)
+			}
+		},
+	})
+	v.require("scheme", "secret")
 }
 
 // workflowTarget reads a step or flow that "call: event" may name.
@@ -246,6 +267,7 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 			step.Targets[name] = *to
 		}
 		c.Subscriptions[0].Workflow, c.Subscriptions[0].Step = step, w.Name
+		c.Webhook = webhook.In(w.Text)
 	}
 	return nil
 }

@@ -62,3 +62,18 @@ func TestAWorkflowOfTheFormerLanguageIsRecognised(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestMistakesInAWebhook(t *testing.T) {
+	for spec, want := range map[string]string{
+		"{scheme: strip, secret: s}":       "want stripe, github, slack or standard",
+		"{scheme: stripe}":                 "secret: is required",
+		"{scheme: stripe, secret: ../b/s}": "want the name of a secret",
+		"stripe":                           "want an object",
+		"null":                             "want a scheme and a secret",
+	} {
+		_, err := Parse("f", []byte(workflowHeader+"  metadata: {sidestep.dev/webhook: "+spec+"}\ndo: [a: {wait: PT1S}]"))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", spec, err, want)
+		}
+	}
+}

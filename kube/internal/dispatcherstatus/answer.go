@@ -48,6 +48,8 @@ type Answer struct {
 	EarlySteps bool `json:"earlySteps,omitempty"`
 	// Workflows: the replica runs the channels of workflows. Older releases leave it out.
 	Workflows bool `json:"workflows,omitempty"`
+	// Webhooks: the replica checks the signatures of webhooks, and follows schedule.after. Older releases leave it out.
+	Webhooks bool `json:"webhooks,omitempty"`
 	// NotBesideFormer is why programs of an older release cannot run beside the replica, "" if
 	// they can. Releases that know nothing of it leave it out.
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`

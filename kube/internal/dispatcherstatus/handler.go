@@ -107,7 +107,7 @@ func (r *Handler) Answer(c *Call) *Answer {
 	// The epochs are read after the channels, so that they are never older than the table
 	// that the channels are from.
 	a := &Answer{
-		Partitions: true, EarlySteps: true, Workflows: true,
+		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true,
 		Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),
 		Channels: make(map[string]Channel, len(found)),
 	}

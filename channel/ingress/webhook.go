@@ -1,0 +1,108 @@
+package ingress
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
+)
+
+// challenge ends a post that only tests the address of a webhook. It is the text of the answer.
+type challenge string
+
+func (challenge) Error() string { return "the post is a challenge" }
+
+// acceptWebhook is accept for a channel with a Webhook. The signature comes first, so that a stranger learns nothing of the channel.
+func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
+	signature, err := webhook.Parse(x.channel.Webhook.Scheme, x.request.Field, x.start)
+	if err != nil {
+		return refusal{status: http.StatusUnauthorized, text: err.Error()}
+	}
+	b, err := x.read()
+	if err != nil {
+		return err
+	}
+	defer b.free()
+	if err := x.verify(signature, b.bytes); err != nil {
+		return err
+	}
+	if err := x.inflate(b); err != nil {
+		return err
+	}
+	if err := b.charge(int64(len(b.bytes))); err != nil { // for what is read from it
+		return err
+	}
+	delivery, err := signature.Open(x.request.Field("Content-Type"), b.bytes)
+	switch {
+	case err != nil:
+		return refusal{status: http.StatusBadRequest, text: err.Error()}
+	case delivery.Challenge != "":
+		return challenge(delivery.Challenge)
+	}
+	if err := x.Dispatcher.Room(x.channel); err != nil {
+		return err
+	}
+	wish, err := x.wishForAnswer()
+	if err != nil {
+		return err
+	}
+	// Headers are not signed, so none may set an attribute.
+	x.request = without{x.request, "ce-"}
+	e, err := x.jsonEvent(idEscapes.Replace(delivery.ID), "application/json", delivery.Data)
+	if err != nil {
+		return err
+	}
+	return x.enter(e, b, wish, allows)
+}
+
+var errNoSecrets = errors.New("this process has no secrets; give it a folder of them with --secrets")
+
+// verify refuses a post with 503 if the secret is at fault: the provider then sends it again.
+func (x *exchange) verify(signature *webhook.Signature, body []byte) error {
+	name, err := strings.ToLower(x.channel.Webhook.Secret), errNoSecrets
+	if read := x.Dispatcher.Secrets; read != nil {
+		var keys map[string]string
+		if keys, err = read(x.request.Context(), x.channel.Namespace, name); err == nil {
+			err = signature.Verify(keys[webhook.SecretKey], body)
+		}
+	}
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, webhook.ErrMismatch):
+		return refusal{status: http.StatusUnauthorized, text: err.Error()}
+	}
+	// Anyone can post, and must not fill the log.
+	if second := x.start.Unix(); x.secretLogged.Swap(second) != second {
+		x.Dispatcher.Logger.Error("webhooks are refused, as their secret cannot be used", "workflow", x.channel.LogName(), "secret", name, "error", err)
+	}
+	return refusal{
+		status: http.StatusServiceUnavailable, retryAfter: retryAfterFull,
+		text: "the signature cannot be checked, as the webhook's secret cannot be used; the dispatcher's log says why",
+	}
+}
+
+var errWebhookEdited = refusal{status: http.StatusServiceUnavailable, retryAfter: retryAfter, text: "the webhook was edited just now; send the event again"}
+
+// without is a request that lacks the headers whose names begin with a prefix.
+type without struct {
+	request
+	prefix string
+}
+
+func (w without) hides(name string) bool {
+	return len(name) >= len(w.prefix) && strings.EqualFold(name[:len(w.prefix)], w.prefix)
+}
+
+func (w without) Field(name string) string {
+	if w.hides(name) {
+		return ""
+	}
+	return w.request.Field(name)
+}
+
+func (w without) Fields(yield func(name, value string) bool) {
+	w.request.Fields(func(name, value string) bool { return w.hides(name) || yield(name, value) })
+}

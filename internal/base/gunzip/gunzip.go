@@ -1,0 +1,46 @@
+// Package gunzip inflates data from outside, which can be a thousand times as large as it looks.
+package gunzip
+
+import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// Errors of Bytes.
+var (
+	ErrTooLarge = errors.New("the inflated data is too large")
+	ErrInvalid  = errors.New("the data is not in gzip, as its Content-Encoding says")
+)
+
+// Is reports whether a Content-Encoding is gzip.
+func Is(coding string) bool {
+	return strings.EqualFold(coding, "gzip") || strings.EqualFold(coding, "x-gzip")
+}
+
+// Bytes inflates data to most bytes or fewer. It counts them first, so that reserve can refuse the memory before it is taken.
+func Bytes(data []byte, most int, reserve func(bytes int) error) ([]byte, error) {
+	if len(data) == 0 {
+		return data, nil
+	}
+	var size int64
+	z, err := gzip.NewReader(bytes.NewReader(data))
+	if err == nil {
+		size, err = io.Copy(io.Discard, io.LimitReader(z, int64(most)+1))
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	case size > int64(most):
+		return nil, ErrTooLarge
+	}
+	if err := errors.Join(reserve(int(size)), z.Reset(bytes.NewReader(data))); err != nil {
+		return nil, err
+	}
+	inflated := make([]byte, size)
+	_, err = io.ReadFull(z, inflated)
+	return inflated, err
+}

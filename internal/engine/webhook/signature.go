@@ -1,0 +1,101 @@
+package webhook
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Tolerance is how far the time of a signature may be from now. The providers' libraries allow the same.
+const Tolerance = 5 * time.Minute
+
+// mostSums limits the signatures of one post. It has several while its secret is being replaced.
+const mostSums = 16
+
+// ErrMismatch says that a signature was not made of this body with this secret.
+var ErrMismatch = errors.New("the signature does not match: want one of the unchanged body, made with the webhook's secret")
+
+// Signature is what the headers of a post claim about its body.
+type Signature struct {
+	scheme string
+	prefix string // is signed in front of the body
+	sums   [][]byte
+	id     string // of the delivery, if a header has it
+}
+
+// Parse reads a signature from the headers of a post, and checks its age. The error is for the sender.
+func Parse(scheme string, header func(name string) string, now time.Time) (*Signature, error) {
+	s := &Signature{scheme: scheme}
+	var at, want string
+	switch scheme {
+	case GitHub:
+		want, s.id = "the header X-Hub-Signature-256", header("X-GitHub-Delivery")
+		s.add(header("X-Hub-Signature-256"), "sha256=", hex.DecodeString)
+	case Slack:
+		want, at = "the headers X-Slack-Signature and X-Slack-Request-Timestamp", header("X-Slack-Request-Timestamp")
+		s.add(header("X-Slack-Signature"), "v0=", hex.DecodeString)
+		s.prefix = "v0:" + at + ":"
+	case Standard:
+		want, at, s.id = "the headers webhook-id, webhook-timestamp and webhook-signature (v1)", header("Webhook-Timestamp"), header("Webhook-Id")
+		for item := range strings.FieldsSeq(header("Webhook-Signature")) {
+			s.add(item, "v1,", base64.StdEncoding.DecodeString)
+		}
+		s.prefix = s.id + "." + at + "."
+	case Stripe:
+		want = "the header Stripe-Signature, with t and v1"
+		for item := range strings.SplitSeq(header("Stripe-Signature"), ",") {
+			if t, isTime := strings.CutPrefix(item, "t="); isTime {
+				at = t
+			}
+			s.add(item, "v1=", hex.DecodeString)
+		}
+		s.prefix = at + "."
+	default:
+		return nil, fmt.Errorf("this dispatcher cannot check signatures of the scheme %.40q", scheme)
+	}
+	seconds, err := strconv.ParseInt(at, 10, 48) // more bits could overflow a time
+	switch timed := scheme != GitHub; {
+	case len(s.sums) == 0, timed && err != nil, scheme == Standard && s.id == "":
+		return nil, errors.New("this workflow takes only signed webhooks: want " + want)
+	case timed && now.Sub(time.Unix(seconds, 0)).Abs() > Tolerance:
+		return nil, fmt.Errorf("the time of the signature is more than %v minutes from now", Tolerance.Minutes())
+	}
+	return s, nil
+}
+
+func (s *Signature) add(item, version string, decode func(string) ([]byte, error)) {
+	if text, known := strings.CutPrefix(item, version); known && len(s.sums) < mostSums {
+		if sum, err := decode(text); err == nil && len(sum) == sha256.Size {
+			s.sums = append(s.sums, sum)
+		}
+	}
+}
+
+// Verify checks the body as it was sent. An error other than ErrMismatch is the fault of the secret, and has no part of it.
+func (s *Signature) Verify(secret string, body []byte) (err error) {
+	secret = strings.TrimRight(secret, "\r\n") // editors and echo end a file so
+	key := []byte(secret)
+	if s.scheme == Standard {
+		if key, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "=")); err != nil {
+			return fmt.Errorf("its key %q is not in base64: want whsec_..., as the provider shows it", SecretKey)
+		}
+	}
+	if len(key) == 0 { // anyone could sign with that
+		return fmt.Errorf("its key %q is missing or empty", SecretKey)
+	}
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte(s.prefix))
+	mac.Write(body)
+	right := mac.Sum(nil)
+	if !slices.ContainsFunc(s.sums, func(sum []byte) bool { return hmac.Equal(sum, right) }) {
+		return ErrMismatch
+	}
+	return nil
+}

@@ -1,0 +1,50 @@
+package eventing
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/reconcile"
+)
+
+func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
+	const head = "do: [a: {wait: PT1S}]\ndocument:\n  {dsl: 1.0.3, namespace: n, name: w, version: 1.0.0"
+	for word, rest := range map[string]string{"webhook": ", metadata: {sidestep.dev/webhook: {scheme: github, secret: s}}}", "after": "}\nschedule: {after: PT1M}"} {
+		var answer atomic.Value
+		answer.Store(`{"workflows": true}`)
+		dispatcher := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, answer.Load().(string)) }))
+		t.Cleanup(dispatcher.Close)
+		host, port, _ := net.SplitHostPort(dispatcher.Listener.Addr().String())
+		pod := &corev1.Pod{ObjectMeta: meta("d"), Status: corev1.PodStatus{
+			PodIP: host, Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}},
+		}}
+		w := &v1alpha1.SidestepWorkflow{ObjectMeta: meta("w"), Spec: v1alpha1.SidestepWorkflowSpec{Definition: head + "}"}}
+		c := newCluster(t, pod, w)
+		r := &workflows{c.brokers.Shared, Options{Upgraded: reconcile.NewDispatchers(c.api, pod.Namespace, nil, port, slog.Default()).Upgraded}}
+		applied := func() bool {
+			c.run(r, "w")
+			c.get(w, "w")
+			return strings.Contains(c.channel("w").Spec.Workflow.Definition, word)
+		}
+		applied()
+		w.Spec.Definition = head + rest
+		if err := c.api.Update(t.Context(), w); err != nil {
+			t.Fatal(err)
+		}
+		if applied() || !strings.Contains(w.Conditions().GetTopLevelCondition().Message, "dispatcher d is of an older release") {
+			t.Errorf("%s does not wait for the upgrade: %+v", word, w.Status)
+		}
+		if answer.Store(`{"workflows": true, "webhooks": true}`); !applied() {
+			t.Errorf("%s waits after the upgrade: %+v", word, w.Status)
+		}
+	}
+}

@@ -1,9 +1,11 @@
 package flow
 
 import (
+	"cmp"
 	"encoding/base64"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/base/scope"
 	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
 )
 
@@ -30,6 +32,27 @@ type Webhook = webhook.Spec
 // IsWorkflow reports whether the events of the channel start runs of a Workflow.
 func (c *Channel) IsWorkflow() bool {
 	return len(c.Subscriptions) > 0 && c.Subscriptions[0].Workflow != nil
+}
+
+// WorkflowID returns the $workflow.id of a run at s, or "" unless s is a workflow. It needs no Step, as the runs of a removed
+// workflow have none, or one in another channel.
+func (s *Subscription) WorkflowID(r Run) string {
+	if s == nil || s.Workflow == nil {
+		return ""
+	}
+	return r.Key(scope.Of(s.FullName(), s.Name), "")
+}
+
+// AnswerSubject returns the subject of a workflow's answer to e: the one that its channel or an outer flow carries, or else
+// the id of the run.
+func AnswerSubject(c *Channel, e *event.Event) string {
+	subject := new(event.Event).Inherit(e, c.Carry).Get("subject")
+	for outer := ContextIn(e).Returns; subject == "" && outer != ""; {
+		var to Return
+		to, outer = outer.Pop()
+		subject = (&event.Event{Attributes: to.Carried}).Get("subject")
+	}
+	return cmp.Or(subject, RunOf(e).ID)
 }
 
 // StoredRunType is the type of an event whose data is a workflow's run on its way. It has the id, source and Context of

@@ -221,6 +221,7 @@ func (st *Store) letterOf(rec *backend.Delivery, log *letterLog) Letter {
 	if run := flow.RunOf(e); run.ID != e.ID || run.Source != e.Source {
 		l.RunID, l.RunSource = run.ID, run.Source
 	}
+	l.WorkflowID = log.sub.WorkflowID(flow.RunOf(e))
 	dest, _ := egress.FailureOf(e)
 	l.Destination = egress.Display(dest)
 	p, err := st.Codec.Signer.Progress(&entered, e, log.sub.UID)

@@ -18,6 +18,8 @@ type DeadLetter struct {
 	// RunID and RunSource are the id and source that the sender gave the event, if a step has given it others since.
 	RunID     string `json:"runId,omitempty"`
 	RunSource string `json:"runSource,omitempty"`
+	// WorkflowID is the run's $workflow.id, if the step is a workflow.
+	WorkflowID string `json:"workflowId,omitempty"`
 	// Time is when it was given up.
 	Time time.Time `json:"time"`
 	// Attempts were made; the last one had this Status, 0 for no answer, and failed for this Reason.

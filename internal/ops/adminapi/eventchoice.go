@@ -145,7 +145,7 @@ func (c *Choice) MeansHop(h *Hop) bool {
 		subscription = h.Namespace + "/" + h.Subscription
 	}
 	return c.Has(h.Namespace+"/"+flow, h.Namespace+"/"+h.Channel, subscription) &&
-		(c.ID == "" || c.ID == h.ID || c.ID == h.AnswerID || c.ID == h.RunID) &&
+		(c.ID == "" || c.ID == h.ID || c.ID == h.AnswerID || c.ID == h.RunID || c.ID == h.WorkflowID) &&
 		(c.Source == "" || c.Source == h.Source || c.Source == h.RunSource) &&
 		(c.Type == "" || c.Type == h.Type) &&
 		(c.Reason == "" || strings.Contains(strings.ToLower(h.Error), strings.ToLower(c.Reason))) &&
@@ -159,7 +159,7 @@ func (c *EventChoice) means(h *Hop) bool {
 
 func (c *EventChoice) finds(h *Hop) bool {
 	wanted := strings.ToLower(traceOf(c.Find))
-	for _, text := range []string{h.ID, h.Type, h.Source, h.Trace, h.AnswerID, h.RunID} {
+	for _, text := range []string{h.ID, h.Type, h.Source, h.Trace, h.AnswerID, h.RunID, h.WorkflowID} {
 		if strings.Contains(strings.ToLower(text), wanted) {
 			return true
 		}

@@ -28,6 +28,8 @@ type Hop struct {
 	// RunID and RunSource are the id and source that the sender gave the event, if a step has given it others since.
 	RunID     string `json:"runId,omitempty"`
 	RunSource string `json:"runSource,omitempty"`
+	// WorkflowID is the run's $workflow.id, if the step is a workflow.
+	WorkflowID string `json:"workflowId,omitempty"`
 	// Trace is the ID of the trace that the event travels with, "" if there is none.
 	Trace string `json:"trace,omitempty"`
 	// Bytes of data, handed over by Reference or by value.

@@ -17,7 +17,8 @@ func (o *operator) attempts(c adminapi.Choice) (all []adminapi.Attempt) {
 	o.Dispatcher.UnderWay(func(u *channel.UnderWay) {
 		e := u.Event
 		if u.Leg != channel.ToStep || now.Sub(u.Start) < c.OlderThan || !chosen(&c, u.Channel, u.Subscription) ||
-			c.ID != "" && c.ID != e.ID || c.Source != "" && c.Source != e.Source || c.Type != "" && c.Type != e.Type {
+			c.ID != "" && c.ID != e.ID && c.ID != u.Subscription.WorkflowID(flow.RunOf(e)) ||
+			c.Source != "" && c.Source != e.Source || c.Type != "" && c.Type != e.Type {
 			return
 		}
 		one := adminapi.Attempt{

@@ -43,7 +43,8 @@ func letterChoice(c *adminapi.Choice) channel.LetterChoice {
 
 func fits(c *adminapi.Choice, l *channel.Letter, before time.Time) bool {
 	is := func(want, got string) bool { return want == "" || want == got }
-	named := is(c.ID, l.ID) && is(c.Source, l.Source) || l.RunID != "" && is(c.ID, l.RunID) && is(c.Source, l.RunSource)
+	has := func(id, source string) bool { return (is(c.ID, id) || c.ID == l.WorkflowID) && is(c.Source, source) }
+	named := has(l.ID, l.Source) || l.RunID != "" && has(l.RunID, l.RunSource)
 	return named && is(c.Type, l.Type) &&
 		(is(c.Reason, string(l.Cause)) || strings.Contains(strings.ToLower(l.Reason), strings.ToLower(c.Reason))) &&
 		(c.OlderThan == 0 || !l.Time.After(before))

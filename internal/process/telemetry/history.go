@@ -192,7 +192,7 @@ func (s *History) attempts(namespace string) (all []adminapi.Hop) {
 			Subscription: u.Subscription.Name, Step: u.Subscription.StepName(), Task: u.Task, Began: begunOf(u.Began),
 			Dest: u.Dest, Attempt: u.Attempt, UnderWay: true, Timeout: u.Timeout, Steps: u.Steps,
 		}
-		nameRun(&h, u.Event)
+		nameRun(&h, u.Subscription, u.Event)
 		if !u.Called.IsZero() {
 			at := u.Called.UTC()
 			h.Called = &at

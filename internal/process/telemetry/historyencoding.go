@@ -39,11 +39,11 @@ func wholeNames(names string) string {
 
 // texts returns the strings of a hop in the order in which they are written: first the fields that
 // identify the event and its namespace.
-func texts(h *adminapi.Hop) [22]*string {
+func texts(h *adminapi.Hop) [23]*string {
 	return [...]*string{
 		&h.Namespace, &h.Source, &h.ID, &h.Type, &h.Leg, &h.Travel, &h.Channel, &h.Subscription, &h.Dest,
 		&h.Error, &h.AnswerID, &h.AnswerSource, &h.Pod, &h.Spilled, &h.Trace, &h.Answer, &h.Step, &h.For, &h.Ending,
-		&h.Task, &h.RunID, &h.RunSource,
+		&h.Task, &h.RunID, &h.RunSource, &h.WorkflowID,
 	}
 }
 

@@ -49,7 +49,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Task: h.Task, Began: begunOf(h.Began), Dest: h.Dest, Attempt: h.Result.Attempts, Status: h.Result.Status,
 		Pod: h.Pod, Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
-	nameRun(&l, h.Event)
+	nameRun(&l, h.Subscription, h.Event)
 	switch h.Halt { // nothing has failed, and the subscription may have another step by now
 	case flow.StepLeftOut:
 		l.Step, l.Status = adminapi.RemovedStep, http.StatusOK
@@ -81,9 +81,10 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	return l
 }
 
-// nameRun adds the sender's name for the event of a hop, if the event has another one.
-func nameRun(h *adminapi.Hop, e *event.Event) {
-	if run := &flow.ContextIn(e).Run; run.ID != e.ID || run.Source != e.Source {
+// nameRun adds the sender's name for the event of a hop, if the event has another one, and its $workflow.id.
+func nameRun(h *adminapi.Hop, s *channel.Subscription, e *event.Event) {
+	run := &flow.ContextIn(e).Run
+	if h.WorkflowID = s.WorkflowID(*run); run.ID != e.ID || run.Source != e.Source {
 		h.RunID, h.RunSource = run.ID, run.Source
 	}
 }

@@ -345,7 +345,7 @@ func (x *exchange) admit() (func(*event.Event) error, error) {
 // limits returns how many bytes of a request's body may be in memory, and how many are accepted at all.
 func (x *exchange) limits() (memory int, all int64) {
 	memory = cmp.Or(x.MaxBodyBytes, x.MaxEventBytes)
-	if !x.atLink && (x.channel.Webhook != nil || x.inflates()) { // nothing of these is stored unread
+	if x.channel != nil && !x.atLink && (x.channel.Webhook != nil || x.inflates()) { // nothing of these is stored unread
 		memory = min(memory, workflow.MaxData)
 		return memory, int64(memory)
 	}

@@ -38,7 +38,7 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 		Leg: "step", Travel: "stored", Namespace: "n", Channel: "c", Subscription: "u", Dest: "d",
 		Attempt: 2, Status: 503, Error: "e", Pause: time.Minute, Answered: true, AnswerID: "a", AnswerSource: "b", Pod: "p", Spilled: "because",
 		Trace: "f", Answer: "not today", Slow: true, Step: "s", Final: true, Onward: true, For: "n/a,n/b", Ending: "dropped", Why: "answered 503",
-		RunID: "r", RunSource: "o", Late: true, Task: "a/b", Began: []adminapi.Begun{{Task: "a", Times: 1}, {Task: "a/b", Times: 300}}, Abandoned: true,
+		RunID: "r", RunSource: "o", WorkflowID: "w", Late: true, Task: "a/b", Began: []adminapi.Begun{{Task: "a", Times: 1}, {Task: "a/b", Times: 300}}, Abandoned: true,
 	}
 	due := h.Start.Add(time.Hour)
 	h.Due = &due
@@ -54,6 +54,7 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 	}
 	h.Began = slices.Repeat([]adminapi.Begun{{Task: strings.Repeat("x", 120), Times: 100_000}}, 256)
 	h.Leg, h.Travel, h.Spilled, h.Ending = "step", "stored", "", ""
+	h.WorkflowID = h.WorkflowID[:36] // a UUID
 	if n := len(encodeHop(nil, &h)); n > chunkBytes-16 {
 		t.Errorf("a hop with long texts takes %d bytes, more than there is room for", n)
 	}

@@ -28,7 +28,9 @@ var update = flag.Bool("update", false, "write the transcripts of the stories an
 
 // TestStories compares each attempt, each stored record and each ending of a scenario with its transcript.
 func TestStories(t *testing.T) {
-	for name, scenario := range stories {
+	all := maps.Clone(stories)
+	maps.Copy(all, workflowStories)
+	for name, scenario := range all {
 		bubble(t, name, func(t *testing.T) {
 			s := newStory(t)
 			scenario(s)
@@ -71,11 +73,13 @@ const (
 
 func newStory(t *testing.T) *story {
 	s := &story{pod: &pods{hold: map[string][]string{}}, refusals: map[string]error{}}
-	s.payloadWorld = newPayloadWorld(t, func(c *channel.Config) {
-		c.Backend, c.Observer, c.Pods = storyBackend{c.Backend.(*membackend.Backend), s}, s, s.pod
-	})
+	s.payloadWorld = newPayloadWorld(t, s.configure)
 	s.pod.w = s.world
 	return s
+}
+
+func (s *story) configure(c *channel.Config) {
+	c.Backend, c.Observer, c.Pods = storyBackend{c.Backend.(*membackend.Backend), s}, s, s.pod
 }
 
 func (s *story) note(rank int, text string) {
@@ -84,8 +88,8 @@ func (s *story) note(rank int, text string) {
 	s.lines = append(s.lines, storyLine{time.Now(), rank, text})
 }
 
-// madeUpID matches the ids of joined events, which differ from run to run.
-var madeUpID = regexp.MustCompile(`[0-9a-f]{24}`)
+// madeUpID matches the ids of joined events, which differ from run to run, and those of a workflow's calls.
+var madeUpID = regexp.MustCompile(`[0-9a-f]{24,32}`)
 
 func (s *story) transcript() string {
 	slices.SortStableFunc(s.lines, func(a, b storyLine) int {
@@ -142,6 +146,9 @@ func (s *story) refuseOnce(log string, err error) {
 }
 
 func (s *story) Hop(h *channel.Hop) {
+	if h.Subscription.Workflow != nil && h.Late && h.Result.Reply != nil {
+		time.Sleep(100 * time.Millisecond) // a run wakes while the task that has brought its mail ends, in either order
+	}
 	text := fmt.Sprintf("%s, %s: %s to %s (%s), attempt %d: %d", h.Subscription.UID, h.Leg, h.Event.ID, h.Dest, h.Travel, h.Attempt, h.Result.Status)
 	add := func(is bool, format string, args ...any) {
 		if is {
@@ -154,6 +161,7 @@ func (s *story) Hop(h *channel.Hop) {
 	if h.Halt == flow.WayEnded {
 		text = fmt.Sprintf("%s: %s has no step left", h.Subscription.UID, h.Event.ID)
 	}
+	add(h.Task != "", " at task %s", h.Task)
 	add(h.Pod != "", " in %s", h.Pod)
 	add(h.Result.Err != nil, ", %q", h.Result.Err)
 	add(h.Final, ", the last attempt")

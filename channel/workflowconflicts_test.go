@@ -58,12 +58,16 @@ func bankWorld(t *testing.T, b *bank, tasks string) (*payloadWorld, *channel.Cha
 	return w, c
 }
 
-func (w *payloadWorld) crashAndStart(c *channel.Channel) {
+func (w *payloadWorld) crash() {
 	w.backend.(*membackend.Backend).Kill()
 	dead, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = w.d.Close(dead)
 	w.backend = w.store.Connect()
+}
+
+func (w *payloadWorld) crashAndStart(c *channel.Channel) {
+	w.crash()
 	w.start(func(c *channel.Config) { c.Claims = w.claims })
 	w.apply(c)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
 // world is a dispatcher on a backend in memory, with steps that are functions.
@@ -22,7 +23,8 @@ type world struct {
 	store   *membackend.Store
 	backend backend.Backend
 	d       *channel.Dispatcher
-	pods    channel.Pods // nil: none
+	pods    channel.Pods        // nil: none
+	rooms   func(*engine.Rooms) // edits those of each process; may be nil
 
 	mu     sync.Mutex
 	steps  map[string]func(*egress.Request) egress.Result // by URL
@@ -58,7 +60,12 @@ func (w *world) start(edit ...func(*channel.Config)) {
 		e(&c)
 	}
 	var err error
-	if w.d, err = channel.New(c); err != nil {
+	if w.rooms == nil {
+		w.d, err = channel.New(c)
+	} else {
+		w.d, err = channel.NewWith(c, w.rooms)
+	}
+	if err != nil {
 		w.t.Fatal(err)
 	}
 }

@@ -7,27 +7,18 @@ import (
 	"testing/synctest"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
-
-// RunLocal implements channel.LocalSteps.
-func (w *world) RunLocal(step string, e *event.Event) egress.Result {
-	w.mu.Lock()
-	f := w.steps[step]
-	w.mu.Unlock()
-	return f(&egress.Request{Event: e})
-}
 
 // Every other step is of a kind that the engine's files do not know.
 func TestANewKindOfStepKeepsAllPromisesInAnySimulatedHistory(t *testing.T) {
 	simulate(t, payloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
+		s.rooms = s.addLocalKind
 		for i, c := range s.table {
 			if sub := c.Subscriptions[0]; (i+int(seed/3))%2 == 0 {
 				c.URL = fmt.Sprint("http://s", i) // which its dead letters name
-				sub.Builtin, sub.Step, sub.Subscriber = channel.Local, c.URL, nil
+				sub.Builtin, sub.Step, sub.Subscriber = local, c.URL, nil
 			}
 		}
 		s.run()
@@ -35,7 +26,7 @@ func TestANewKindOfStepKeepsAllPromisesInAnySimulatedHistory(t *testing.T) {
 }
 
 func TestANewKindOfStepTakesNoShortCut(t *testing.T) {
-	c := sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Builtin, s.Subscriber = channel.Local, nil })
+	c := sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Builtin, s.Subscriber = local, nil })
 	v, err := flow.NewView(1, &channel.Table{Channels: c}, nil)
 	if err != nil {
 		t.Fatal(err)

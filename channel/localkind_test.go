@@ -1,42 +1,37 @@
-package channel
+package channel_test
 
 import (
 	"math/rand/v2"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
 // This file is all that a new kind of step takes. The kind exists only in tests.
 
-// Local is the kind of a step that is a function of the Observer.
-const Local flow.Kind = "local"
+// local is the kind of a step that is a function of the world.
+const local flow.Kind = "local"
 
-func init() { kinds[Local] = (*task).runLocal }
-
-// LocalSteps is an Observer that has the functions of Local steps.
-type LocalSteps interface {
-	RunLocal(step string, e *event.Event) egress.Result
-}
+func (w *world) addLocalKind(rooms *engine.Rooms) { rooms.Kinds[local] = w.runLocal }
 
 // runLocal answers by itself, fails, or has the event wait first.
-func (t *task) runLocal(s *flow.Step) outcome {
-	if o := t.at.beforeAttempt(s); o.verdict != undecided {
+func (w *world) runLocal(t engine.Task, s *flow.Step) engine.Outcome {
+	if o := t.BeforeAttempt(s); o.Verdict != engine.Undecided {
 		return o
 	}
 	if rand.IntN(8) == 0 {
-		return waitFor(action{wait: rand.N(5 * time.Second)})
+		return engine.WaitFor(rand.N(5 * time.Second))
 	}
-	t.in.keepAttempts(&t.at)
-	t.chain.started = time.Now()
-	h := t.hops.call(s, ToStep, s.Step, t.at.event)
-	res := t.r.d.Observer.(LocalSteps).RunLocal(s.Step, t.at.event)
-	h.Result = &res
-	t.r.d.end(h, nil)
-	if res.Err != nil {
-		return t.at.afterAttempt(s, res)
+	w.mu.Lock()
+	step := w.steps[s.Step]
+	w.mu.Unlock()
+	at := t.At()
+	attempt := t.Begin(s, s.Step, "", "", at.Tried.Attempts+1)
+	res := step(&egress.Request{Event: at.Event})
+	if attempt.End(&res); res.Err != nil {
+		return at.AfterAttempt(s, res)
 	}
-	return answeredWith(res.Reply)
+	return engine.AnsweredWith(res.Reply)
 }

@@ -64,7 +64,7 @@ func grow(delay time.Duration, n int, b Backoff) time.Duration {
 // Retryable reports whether another attempt may turn out better: there was no response, or
 // Knative's channels retry its status (404, 408, 409, 429, and 500 and above). A 2xx with an
 // unusable body is not retried, because the step has run. Attempts are counted, and the next one is
-// made or not, in channel/retry.go.
+// made or not, in channel/internal/engine/retry.go.
 func Retryable(r Result) bool {
 	switch s := r.Status; s {
 	case 0, http.StatusNotFound, http.StatusRequestTimeout, http.StatusConflict, http.StatusTooManyRequests:

@@ -2,7 +2,7 @@ package flow
 
 import "github.com/sidestep-dev/sidestep/channel/egress"
 
-// Kind is what a step is. The engine has the work of each kind in its list: see kinds.go in package channel.
+// Kind is what a step is. The work of each kind is listed in dispatcher.go of package channel.
 type Kind string
 
 // The kinds that follow from a Subscription's Subscriber, Calls and Workflow.

@@ -42,3 +42,6 @@ func ParseList(header string) (all []string, _ error) {
 	}
 	return all, nil
 }
+
+// Attribute has the choice that a person has made, on the event that then goes on.
+const Attribute = "answer"

@@ -61,7 +61,7 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
 			id := strconv.FormatInt(next.Add(1), 36)
-			c := &Claim{Namespace: "default", Name: scope.Of(id), Entry: "n0123456789abcdef-" + id, At: time.Now(), Window: 24 * time.Hour, Proof: scope.Of(id)}
+			c := &Bid{Namespace: "default", Name: scope.Of(id), Entry: "n0123456789abcdef-" + id, At: time.Now(), Window: 24 * time.Hour, Proof: scope.Of(id)}
 			if first, err := names.First(b.Context(), c); err != nil || first != nil {
 				b.Error(first, err)
 			}

@@ -1,11 +1,11 @@
 // Package once decides which of several stored records goes on, where they stand for the same thing: an event that was
 // posted twice, or a nested flow that returns twice.
 //
-//	store the record with a Claim --> First --+-- its own Claim --> the event goes on
+//	store the record with a Bid --> First --+-- its own Bid --> the event goes on
 //	                                          '-- another ------> the record is settled
 //
 // Only a stored record takes a name, so no crash leaves a name without a run. A record that comes again finds its own
-// claim. The names are notes in the payload store, as no log can be asked by key on every backend.
+// bid. The names are notes in the payload store, as no log can be asked by key on every backend.
 package once
 
 import (
@@ -25,12 +25,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/scope"
 )
 
-// Claim is a record's bid for a name. No text has a semicolon.
-type Claim struct {
+// Bid is how a record asks for a name. No text has a semicolon.
+type Bid struct {
 	Namespace, Name string
 	// Entry tells the record from the others of the name.
 	Entry string
-	// At is when the event was accepted. Claims meet if less than Window is between them, however late they are read.
+	// At is when the event was accepted. Bids meet if less than Window is between them, however late they are read.
 	At     time.Time
 	Window time.Duration
 	// Caller is the id of the event's caller, or "". Proof is a hash that a repeat has to match to get that caller's answer.
@@ -39,10 +39,10 @@ type Claim struct {
 	Optional bool
 }
 
-// header has the Claim of a record. Older releases ignore it, and let every record go on.
+// header has the Bid of a record. Older releases ignore it, and let every record go on.
 const header = "sidestep-once"
 
-func (c *Claim) String() string {
+func (c *Bid) String() string {
 	return strings.Join([]string{
 		c.Namespace, c.Name, c.Entry, strconv.FormatInt(c.At.UnixMilli(), 10), strconv.FormatInt(c.Window.Milliseconds(), 10),
 		c.Caller, c.Proof, strconv.FormatBool(c.Optional),
@@ -50,22 +50,22 @@ func (c *Claim) String() string {
 }
 
 // AppendTo adds the header with c, unless c is nil.
-func (c *Claim) AppendTo(headers []backend.Header) []backend.Header {
+func (c *Bid) AppendTo(headers []backend.Header) []backend.Header {
 	if c == nil {
 		return headers
 	}
 	return append(headers, backend.Header{Name: header, Value: c.String()})
 }
 
-// Of returns the Claim of a record, or nil.
-func Of(r *backend.Record) *Claim {
+// Of returns the Bid of a record, or nil.
+func Of(r *backend.Record) *Bid {
 	if text := flow.HeaderValue(r, header); text != "" {
 		return parse(text)
 	}
 	return nil
 }
 
-func parse(text string) *Claim {
+func parse(text string) *Bid {
 	f := strings.Split(text, ";")
 	if len(f) < 8 || claimcheck.ValidName(f[0]) != nil {
 		return nil
@@ -75,7 +75,7 @@ func parse(text string) *Claim {
 	if badAt != nil || badWindow != nil {
 		return nil
 	}
-	return &Claim{
+	return &Bid{
 		Namespace: f[0], Name: f[1], Entry: f[2], At: time.UnixMilli(at), Window: time.Duration(window) * time.Millisecond,
 		Caller: f[5], Proof: f[6], Optional: f[7] == "true",
 	}
@@ -96,11 +96,11 @@ type Names struct {
 
 	asking         singleflight.Group
 	mu             sync.Mutex
-	recent, former map[string]*Claim // by the name and entry that have asked
+	recent, former map[string]*Bid // by the name and entry that have asked
 }
 
-// First returns the Claim that c repeats, or nil if the record of c is to go on. That record must be stored.
-func (n *Names) First(ctx context.Context, c *Claim) (*Claim, error) {
+// First returns the Bid that c repeats, or nil if the record of c is to go on. That record must be stored.
+func (n *Names) First(ctx context.Context, c *Bid) (*Bid, error) {
 	key := c.Name + c.Entry
 	first, err, _ := n.asking.Do(key, func() (_ any, err error) {
 		defer panics.AsError(&err)
@@ -115,11 +115,11 @@ func (n *Names) First(ctx context.Context, c *Claim) (*Claim, error) {
 	if err != nil && !c.Optional {
 		return nil, fmt.Errorf("ask whether the event is a repeat: %w", err)
 	}
-	repeated, _ := first.(*Claim)
+	repeated, _ := first.(*Bid)
 	return repeated, nil
 }
 
-func (n *Names) ask(ctx context.Context, c *Claim) (*Claim, error) {
+func (n *Names) ask(ctx context.Context, c *Bid) (*Bid, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // others may wait for this answer
 	defer cancel()
 	text, err := n.Room.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+slack, func(text []byte) bool {
@@ -136,7 +136,7 @@ func (n *Names) ask(ctx context.Context, c *Claim) (*Claim, error) {
 	return held, nil
 }
 
-func (n *Names) recall(key string) (first *Claim, known bool) {
+func (n *Names) recall(key string) (first *Bid, known bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if first, known = n.recent[key]; !known {
@@ -145,11 +145,11 @@ func (n *Names) recall(key string) (first *Claim, known bool) {
 	return first, known
 }
 
-func (n *Names) remember(key string, first *Claim) {
+func (n *Names) remember(key string, first *Bid) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.recent == nil || len(n.recent) >= remembered {
-		n.recent, n.former = make(map[string]*Claim), n.recent
+		n.recent, n.former = make(map[string]*Bid), n.recent
 	}
 	n.recent[key] = first
 }

@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-// The engine's legState says what an event does next. By convention it is always called at.
+// The engine's LegState says what an event does next. By convention it is always called at.
 func TestOnlyRouteSetsTheLeg(t *testing.T) {
 	t.Parallel()
-	files, err := filepath.Glob("../../../channel/*.go")
+	files, err := filepath.Glob("../../../channel/internal/engine/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,11 +23,11 @@ func TestOnlyRouteSetsTheLeg(t *testing.T) {
 		case filepath.Base(name) == "route.go":
 			inRoute = len(writes)
 		case len(writes) > 0 && !strings.HasSuffix(name, "_test.go"):
-			t.Errorf("the state of the leg is written at %v\n\tinstead: return an outcome, and have channel/route.go act on it", writes)
+			t.Errorf("the state of the leg is written at %v\n\tinstead: return an outcome, and have engine/route.go act on it", writes)
 		}
 	}
 	if inRoute == 0 {
-		t.Error("channel/route.go sets no leg: the rule sees nothing")
+		t.Error("engine/route.go sets no leg: the rule sees nothing")
 	}
 }
 
@@ -35,12 +35,12 @@ func TestTheRuleOfTheLegSeesWrites(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[string]int{
 		"func f(t *task) { t.at.leg = ToSpill }":               1,
-		"func f(t *task) { t.at = legState{} }":                1,
+		"func f(t *task) { t.at = LegState{} }":                1,
 		"func f(s *sender) { s.at.tried.Attempts++ }":          1,
 		"func f(t *task) { x, t.at.part = 1, nil }":            1,
 		"func f(t *task) { p := &t.at.tried }":                 1,
-		"func (l *legState) f() { *l = legState{} }":           1,
-		"func f(l *legState) { l.uid = uid }":                  1,
+		"func (l *LegState) f() { *l = LegState{} }":           1,
+		"func f(l *LegState) { l.uid = uid }":                  1,
 		"func f(t *task) { at := &t.at; at.leg = ToReply }":    1,
 		"func f(t *task) { at := t.at.tried; at.Attempts++ }":  0,
 		"func f(t *task) { g(&t.at, &t.at.failed.result) }":    0,
@@ -52,7 +52,7 @@ func TestTheRuleOfTheLegSeesWrites(t *testing.T) {
 	}
 }
 
-// legWrites returns where a file assigns to a legState, or gives a pointer into one a name.
+// legWrites returns where a file assigns to a LegState, or gives a pointer into one a name.
 func legWrites(t *testing.T, name string, source any) (found []string) {
 	t.Helper()
 	positions := token.NewFileSet()
@@ -60,7 +60,7 @@ func legWrites(t *testing.T, name string, source any) (found []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var pointers []string // to a legState, in the function at hand
+	var pointers []string // to a LegState, in the function at hand
 	check := func(e ast.Expr) {
 		if isInLegState(e, pointers) {
 			found = append(found, positions.Position(e.Pos()).String())
@@ -71,7 +71,7 @@ func legWrites(t *testing.T, name string, source any) (found []string) {
 		case *ast.FuncDecl:
 			pointers = nil
 		case *ast.Field:
-			if p, ok := n.Type.(*ast.StarExpr); ok && isName(p.X, "legState") {
+			if p, ok := n.Type.(*ast.StarExpr); ok && isName(p.X, "LegState") {
 				for _, id := range n.Names {
 					pointers = append(pointers, id.Name)
 				}

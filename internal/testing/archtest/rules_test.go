@@ -51,6 +51,21 @@ func floorRule(floor int) rule {
 	}
 }
 
+// rooms are the engine and the packages around it, from the lowest up.
+var rooms = []string{
+	"channel/internal/engine", "channel/internal/rollback", "channel/internal/links", "channel/internal/waits",
+	"channel/internal/runs", "channel/internal/workflows",
+}
+
+// roomRule keeps one of the rooms from importing those above it.
+func roomRule(room int) rule {
+	return rule{
+		name:    rooms[room] + " imports no room above it",
+		instead: "declare an interface, and wire it in channel/dispatcher.go",
+		of:      rooms[room : room+1], deep: true, never: rooms[room+1:],
+	}
+}
+
 var rules = []rule{
 	floorRule(0), floorRule(1), floorRule(2), floorRule(3), floorRule(4), floorRule(5), floorRule(6),
 	{
@@ -150,10 +165,26 @@ var rules = []rule{
 		}),
 	},
 	{
-		name:    "the rooms of the engine do not know it",
+		name:    "the parts of the Dispatcher do not know it",
 		instead: "ask the engine through a small interface, as letters.Engine does",
 		of:      []string{"channel/payload", "channel/letters", "channel/sidelog", "channel/shadow", "channel/internal/..."}, deep: true,
 		never: slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
+	},
+	roomRule(0), roomRule(1), roomRule(2), roomRule(3), roomRule(4),
+	{
+		name:    "the engine imports nothing of workflows or joins",
+		instead: "put it into a room, and ask that through engine.Rooms",
+		of:      rooms[:1], never: []string{"channel/join", "internal/engine/workflow", "channel/internal/deaths", "channel/internal/turns"},
+	},
+	{
+		name:    "only the room of workflows knows their language",
+		instead: "ask through an interface, as waits.Recipient does",
+		of:      rooms[:len(rooms)-1], deep: true, never: []string{"internal/engine/workflow"},
+	},
+	{
+		name:    "only package channel and the rooms import the engine or a room",
+		instead: "use the released names of package channel",
+		of:      []string{"channel/..."}, except: append([]string{"channel", "channel/internal/engine/enginetest"}, rooms...), never: rooms,
 	},
 	{
 		name:    "event and egress do not know the engine",
@@ -257,7 +288,7 @@ var rules = []rule{
 	},
 	{
 		name:    "the workflow interpreter has no I/O, and does not know the engine",
-		instead: "return an Effect, and perform it in channel/workflowcalls.go",
+		instead: "return an Effect, and perform it in channel/internal/workflows",
 		of:      []string{"internal/engine/workflow"}, never: slices.Concat(dataPlane, []string{"os/...", "net/http/...", "log/...", "math/rand/...", "crypto/rand"}),
 		unless: []string{"internal/base/duration", "internal/base/spelling", "internal/base/version"},
 	},
@@ -309,12 +340,12 @@ var rules = []rule{
 		instead: "import it from a _test.go file",
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
-			"claimcheck/storetest/...", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // which asks whether it is in a test binary
+			"channel/internal/engine/enginetest", "claimcheck/storetest/...", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // which asks whether it is in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await", "internal/testing/envoy",
-			"testing", "net/http/httptest", "go.uber.org/goleak",
+			"channel/internal/engine/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},
 }

@@ -1,0 +1,106 @@
+package engine
+
+import (
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/payload"
+)
+
+// Check is a question that is asked before each leg. An Undecided outcome lets the leg be done.
+type Check struct {
+	Name string
+	Ask  Work
+}
+
+// The checks are asked in the order firstChecks, Rooms.Checks, lastChecks. The first that decides has the last word.
+var (
+	firstChecks = []Check{
+		{"is the step still there?", own((*task).checkStep)},
+		{"may it go on before its record is stored?", own((*task).checkHeadStart)},
+		{"is an early attempt still wanted?", own((*task).checkRelay)},
+	}
+	lastChecks = []Check{
+		{"is an answer owed to the caller?", own((*task).storeOwedAnswer)},
+		{"has one of our keys signed it?", own((*task).checkKey)},
+		{"does an edit send it elsewhere?", own((*task).leaveAfterEdit)},
+		{"is the step of another namespace?", own((*task).leaveNamespace)},
+	}
+)
+
+// own returns a method of task as Work.
+func own(method func(*task, *flow.Step) Outcome) Work {
+	return func(t Task, s *flow.Step) Outcome { return method(t.t, s) }
+}
+
+// do does the work of the leg that the task stands at, unless a check decides otherwise.
+func (t *task) do(s *flow.Step) Outcome {
+	for _, check := range t.r.eng.checks {
+		if o := check.Ask(Task{t}, s); o.Verdict != Undecided {
+			return o
+		}
+	}
+	switch t.at.Leg {
+	case flow.ToStep:
+		return t.afterStep(s, t.toStep(s))
+	case flow.ToReply:
+		return t.toReply(s)
+	case flow.ToSpill:
+		return t.toSpill(s)
+	}
+	return t.toDeadLetter(s)
+}
+
+// checkStep is the only check that may get no step. A removed step stays in the table while it drains, so without s that
+// time is over.
+func (t *task) checkStep(s *flow.Step) Outcome {
+	switch {
+	case t.r.work.Err() != nil:
+		return EndAs(flow.GivenBack)
+	case s != nil:
+		return Outcome{}
+	case t.at.uid == t.in.trigger:
+		return EndAs(flow.Completed) // the record is a Broker's, and other Triggers may still need it
+	case t.at.uid == t.r.uid:
+		return EndAs(flow.GivenBack) // the record is the removed subscription's own: its remover keeps or deletes it
+	}
+	return Outcome{Verdict: StepGone}
+}
+
+func (t *task) checkHeadStart(s *flow.Step) Outcome {
+	if t.in.ahead != nil && !t.at.mayGoAhead(s) {
+		return waitFor(action{}) // for its record: see proceed
+	}
+	return Outcome{}
+}
+
+func (t *task) checkRelay(s *flow.Step) Outcome {
+	if t.sender.relay.leadsTo(s, &t.at) {
+		return Outcome{}
+	}
+	if t.sender.relay.abort(&t.out.stored); t.at.needsPassedData() {
+		return Outcome{Verdict: InputNotKept}
+	}
+	return Outcome{}
+}
+
+func (t *task) storeOwedAnswer(*flow.Step) Outcome {
+	if t.caller.owed != nil && t.in.ahead == nil {
+		t.caller.storeEarly()
+	}
+	return Outcome{}
+}
+
+func (t *task) checkKey(*flow.Step) Outcome {
+	if err := OtherKey(t.at.Event); err != nil && t.at.Leg != flow.ToDeadLetter {
+		return RefusedAt("", 0, err)
+	}
+	return Outcome{}
+}
+
+// OtherKey returns an error if the Context or the payload of e was signed with a key that this process does not have.
+func OtherKey(e *event.Event) error {
+	if flow.ContextIn(e).Unverified != nil {
+		return flow.ErrOtherKey
+	}
+	return payload.OtherKey(e.Payload)
+}

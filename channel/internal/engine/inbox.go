@@ -1,0 +1,121 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// Inbox is a side log that a room reads by itself, and for whose records it starts tasks. Its runner is found, started and
+// paused like that of any side log.
+type Inbox struct{ r *runner }
+
+// startInbox has the inbox of the subscription read, unless it is read already. It is called with eng.mu held.
+func (r *runner) startInbox() {
+	if r.sides[sidelog.JoinInbox] != nil || r.eng.closed || r.suspended.Load() || r.eng.Sides.IsShut() {
+		return
+	}
+	side := r.eng.newRunner(r.uid, r.log, r.namespace, r.eng.Window)
+	side.source, side.sideLog, side.inbox = backend.SideLog(r.log, r.uid, sidelog.JoinInbox), true, true
+	if r.sides == nil {
+		r.sides = make(map[string]*runner)
+	}
+	r.sides[sidelog.JoinInbox] = side
+	r.eng.running.Go(func() {
+		defer side.stop()
+		r.eng.rooms.ReadInbox(Inbox{side})
+	})
+}
+
+// HasInbox reports whether this process reads an inbox for a subscription, and whether it has yet to look for one.
+func (eng *Engine) HasInbox(uid string) (has, unknown bool) {
+	eng.mu.Lock()
+	defer eng.mu.Unlock()
+	r := eng.runners[uid]
+	return r != nil && r.sides[sidelog.JoinInbox] != nil, r != nil && !r.sidesFound
+}
+
+// Name returns the name of the side log.
+func (in Inbox) Name() string { return in.r.source }
+
+// Read calls read with a subscription, and after each error with a new one, until the runner is stopped. ErrNotOurs is not logged.
+func (in Inbox) Read(read func(context.Context, backend.Subscription) error) {
+	r := in.r
+	subscribed := func() (err error) {
+		// With one record more than the window takes, the reader sees that the inbox has a backlog.
+		if r.sub, err = r.eng.Backend.Subscribe(r.fetch, r.source, r.uid, backend.Options{Window: cap(r.slots) + 1, Buffer: fetchBuffer}); err != nil {
+			return err
+		}
+		defer r.sub.Close()
+		return read(r.fetch, r.sub)
+	}
+	for r.fetch.Err() == nil {
+		switch err := r.contained(subscribed); {
+		case r.fetch.Err() != nil:
+		case errors.Is(err, ErrNotOurs):
+			sleep.For(r.fetch, subscribePause)
+		case errors.Is(err, backend.ErrNotFound):
+			r.leave()
+		default:
+			r.failed(err)
+		}
+	}
+}
+
+// Serve runs some loops side by side, which may call Start. The first that returns or panics calls end, which must end ctx. Serve
+// returns when all have returned and their tasks have ended.
+func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ...func() error) {
+	in.r.backoff.Reset()
+	in.r.session = ctx
+	var all sync.WaitGroup
+	for _, loop := range loops {
+		all.Go(func() { end(in.r.contained(loop)) })
+	}
+	all.Wait()
+	in.r.tasks.Wait()
+}
+
+// Job is a task that a room wants to start.
+type Job struct {
+	Record *backend.Delivery
+	// Detour is where the task begins. If it is a Lease, Record is in no log, and only gives names to the records that the task stores.
+	Detour Detour
+	// Admitted is called just before the task begins, and Done at its end. Both may be nil.
+	Admitted, Done func()
+}
+
+// Start starts a task as soon as the window and the budget have room.
+func (in Inbox) Start(job *Job) error {
+	r := in.r
+	first := input{sub: r.sub, rec: job.Record, job: job, charged: int64(job.Record.Size() + recordOverhead)}
+	if lease, is := job.Detour.(Lease); is {
+		first.sub, first.lease = noRecord{}, lease
+	}
+	if err := r.admit(); err != nil {
+		return err
+	}
+	if err := r.charge(first.charged); err != nil {
+		<-r.slots
+		return err
+	}
+	if job.Admitted != nil {
+		job.Admitted()
+	}
+	r.take(r.newTask(first))
+	return nil
+}
+
+// IsFull reports whether Start would wait for the window.
+func (in Inbox) IsFull() bool { return in.r.isFull() }
+
+// IsStuck reports whether that may take long, as many tasks wait for a sink or for the backend.
+func (in Inbox) IsStuck() bool { return in.r.tooManyStuck() }
+
+// noRecord is the subscription of a task that has nothing to settle.
+type noRecord struct{ backend.Subscription }
+
+func (noRecord) Ack(*backend.Delivery) error { return nil }

@@ -1,0 +1,210 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/letters"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+)
+
+// toDeadLetter sends the event that entered the step to the dead letter sink. The record is settled
+// only when the sink has accepted it. After all attempts of the policy the task still tries, with
+// longer pauses.
+func (t *task) toDeadLetter(s *flow.Step) Outcome {
+	switch {
+	case s.DeadLetter == nil, t.awaitsKey(s):
+		return t.withoutSink(s)
+	case s.DeadLetterBroker != nil:
+		return t.deadLetterToBroker(s)
+	case s.DeadLetterChannel != nil:
+		return t.published(s.DeadLetterChannel, t.out.publish(s, flow.ToDeadLetter, s.DeadLetterChannel, t.at.failed.letter))
+	case s.DeadLetter.Channel != "":
+		return Outcome{Verdict: OthersAway}
+	}
+	if o := t.at.BeforeAttempt(s); o.Verdict != Undecided {
+		return o
+	}
+	o, res := t.sender.send(s, flow.ToDeadLetter, &s.DeadLetter.Target, t.at.failed.letter, nil)
+	if o.Verdict == AttemptFailed && errors.Is(res.Err, event.ErrPayloadGone) {
+		o.Verdict, o.Failure = PayloadLost, t.withoutPayload(res.Err).Failure
+	}
+	return o
+}
+
+// awaitsKey reports whether the dead letter is kept although s has a sink: a sink would get neither the data nor the
+// context that another key has signed, and could not send the event on when the key is back.
+func (t *task) awaitsKey(s *flow.Step) bool {
+	eng := t.r.eng
+	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
+}
+
+// deadLetter returns e with attributes that say why it failed. If its data is lost, only the
+// attributes remain.
+func deadLetter(e *event.Event, f *Failure) *event.Event {
+	res := f.Result
+	lost := errors.Is(res.Err, event.ErrPayloadGone)
+	if lost && len(res.Body) == 0 {
+		res.Body = []byte(res.Err.Error())
+	}
+	if f.Task != "" {
+		e = flow.AtTasks(e, f.Task)
+	} else if e.Type != flow.StoredRunType || f.Unsealed {
+		e = flow.AtTasks(e) // remove a task that its sender has named
+	}
+	letter := egress.DeadLetter(e, f.Dest, res)
+	if lost {
+		letter.Payload = nil // DeadLetter made it: it is ours
+	}
+	return letter
+}
+
+// withoutPayload goes on with a dead letter whose data has turned out to be lost.
+func (t *task) withoutPayload(err error) Outcome {
+	f := *t.at.failed
+	t.r.eng.Logger.Error("the payload of a dead letter is lost; it is sent without",
+		"log", t.r.log, "subscription", t.r.uid, "event", t.at.Event.ID, "source", t.at.Event.Source, "error", err)
+	f.Result.Err = err
+	f.letter = deadLetter(t.at.Event, &f)
+	return Outcome{Verdict: PayloadLost, Failure: &f}
+}
+
+// An event that failed for good, and for which there is no dead letter sink, is kept in a side log
+// of its subscription until an operator deals with it:
+//
+//	failed --> publish to <log>//<uid>/dead-letters --> settle its record
+//
+// From there on it is package letters' affair.
+
+var errKeepNone = errors.New("the settings have none kept")
+
+// withoutSink ends an event that failed for good and has no dead letter sink.
+func (t *task) withoutSink(s *flow.Step) Outcome {
+	err := errKeepNone
+	if t.r.eng.Letters.Keeps(s.Channel) {
+		err = t.out.keepLetter(s)
+	}
+	switch {
+	case err == nil:
+		t.r.eng.Letters.Kept(s, t.at.Event, t.at.failed.Dest, &t.at.failed.Result)
+		return EndAs(flow.Kept)
+	case t.r.work.Err() != nil:
+		return EndAs(flow.GivenBack)
+	case errors.Is(err, event.ErrPayloadGone):
+		return t.withoutPayload(err)
+	case t.r.eng.neverKept(t.r.work, err):
+		t.sayDropped(s, err)
+		return EndAs(flow.Dropped)
+	}
+	return Outcome{Verdict: OthersAway} // also while the disk is full: only an event that can never be kept is dropped
+}
+
+// neverKept reports whether a dead letter that could not be kept, for the reason err, never can be.
+func (eng *Engine) neverKept(ctx context.Context, err error) bool {
+	if errors.Is(err, errors.ErrUnsupported) && eng.Sides.Possible() {
+		_, err = eng.Sides.List(ctx) // a backend that is made of others may have had none yet when it was asked
+	}
+	return errors.Is(err, errKeepNone) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, backend.ErrTooLarge)
+}
+
+// sayDropped logs an event that is not kept. The Observer counts all of them.
+func (t *task) sayDropped(s *flow.Step, err error) {
+	level, f := slog.LevelDebug, t.at.failed
+	if errors.Is(err, backend.ErrTooLarge) {
+		level = slog.LevelError // nobody has chosen that
+	}
+	t.r.eng.Logger.Log(t.r.work, level, "event dropped: it failed for good and there is no dead letter sink",
+		"channel", s.Channel.LogName(), "subscription", s.FullName(),
+		"event", t.at.Event.ID, "source", t.at.Event.Source,
+		"destination", egress.Display(f.Dest), "status", f.Result.Status, "error", f.Result.Err, "not kept", err)
+}
+
+// keepLetter stores the dead letter.
+func (out *writer) keepLetter(s *flow.Step) error {
+	eng, f := out.r.eng, out.at.failed
+	h := out.hops.write(s, flow.ToDeadLetter, sidelog.Name(s, sidelog.DeadLetters), f.letter)
+	span := eng.BeginHop(h)
+	out.hops.begins(h, 0, 0)
+	defer out.hops.ends()
+	p := flow.Progress{Leg: flow.ToDeadLetter}
+	p.Tried.Attempts, p.Tried.Last, p.Tried.NotBefore = f.Result.Attempts, f.Result, h.Start
+	cause := letters.CauseHeader(letters.CauseOf(&f.Result))
+	// If it is the answer that failed, it is kept as well: sent again, the step need not run again.
+	err := out.storeInSideLog(s, sidelog.DeadLetters, h.Event, out.at.Reply, &p, cause)
+	if out.at.Reply != nil && (errors.Is(err, backend.ErrTooLarge) || errors.Is(err, event.ErrPayloadGone)) {
+		err = out.storeInSideLog(s, sidelog.DeadLetters, h.Event, nil, &p, cause)
+	}
+	if errors.Is(err, backend.ErrTooLarge) {
+		err = out.storeInSideLog(s, sidelog.DeadLetters, out.at.Event, nil, nil) // without the failure's details it fits, as it did before
+	}
+	EndPublish(h, err)
+	eng.EndHop(h, span)
+	return err
+}
+
+// Dead letters without a sink, and delivered events, are in package letters. Here are the ways between it and the
+// engine.
+
+// lettersEngine implements letters.Engine.
+type lettersEngine struct{ eng *Engine }
+
+func (e lettersEngine) PauseFull(uid string, why *letters.DeadLettersError) error {
+	return e.eng.pauseFull(uid, why)
+}
+
+func (e lettersEngine) IsCancelled(s *flow.Step, of *event.Event) bool {
+	return e.eng.rooms.Cancellations.IsCancelled(s, of)
+}
+
+// Reopen leaves a workflow alone, which has dealt with the failure of the flow that it called.
+func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
+	caller := flow.ContextIn(of).Caller
+	if caller.ID != "" && !caller.Workflow && e.eng.Answers != nil {
+		if failure := e.eng.Answers.Reopen(ctx, caller); failure != nil {
+			return func() {
+				e.eng.Answers.TryPut(ctx, &callers.Owed{Caller: caller, Answer: callers.Answer{Failure: failure}})
+			}
+		}
+	}
+	return func() {}
+}
+
+// Post uses the shadows' connections if there are any, so that a replay does not slow the steps.
+func (e lettersEngine) Post(ctx context.Context, s *flow.Step, req *egress.Request) egress.Result {
+	sender := e.eng.ShadowSender
+	if sender == nil {
+		sender = e.eng.Sender
+	}
+	return sender.Send(ctx, req, s.Policy.Format, e.eng.Timeout(s))
+}
+
+// retain keeps the event with which the chain began at s, if the chain has ended well. steps are the flow's steps
+// when s was called.
+func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
+	if ending != flow.Completed && ending != flow.Replied && ending != flow.Spilled {
+		return
+	}
+	if s == nil || s.Channel.Retain <= 0 || out.r.broker || out.r.inbox || out.in.trigger != "" || out.chain.Replay != "" || len(out.chain.Ran) == 0 {
+		return
+	}
+	head := out.in.head
+	if out.in.steps == "" && s.Part.Number == 0 && flow.WayOf(head).Order() != steps {
+		head = flow.Way{}.On(head) // it had only entered when its flow was edited, so it has passed no step of the former order
+	}
+	out.r.eng.Letters.Retain(out.r.work, s, &letters.Delivery{
+		Event: out.in.head, From: out.in.rec, OwnsPayload: out.stored.Owns(out.in.head.Payload),
+		Encode: func(headers ...backend.Header) (backend.Record, error) {
+			return out.recordFor(s, head, steps.AppendTo(headers)...)
+		},
+	})
+}
+
+func (e lettersEngine) WithNewest(ctx context.Context, s *flow.Step, of *event.Event) (*event.Event, error) {
+	return e.eng.rooms.WithNewest(ctx, s, of)
+}

@@ -1,0 +1,168 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+)
+
+// This file has all that the engine asks of the rooms. taskforrooms.go and inbox.go have what it offers them.
+
+// Rooms are the capabilities beyond a plain event. With the zero value there are none.
+type Rooms struct {
+	// Kinds has the work of each further kind of step. A kind takes no short cuts until flow.Step.Can allows them.
+	Kinds map[flow.Kind]Work
+	// Checks are asked before each leg, in their order: see checks.go.
+	Checks []Check
+
+	Waits         Waits
+	Cancellations Cancellations
+
+	// OfferLink returns the link for an attempt at a step that may answer late, or nil.
+	OfferLink func(Task, *flow.Step) StepLink
+	// ReadInbox reads the inbox of a subscription, and returns when Inbox.Read has.
+	ReadInbox func(Inbox)
+	// WakeCaller brings the answer of a flow to a caller that is a stored run. It is repeated until it succeeds.
+	WakeCaller func(Task, *callers.Owed) error
+	// WithNewest returns a dead letter as a redrive with the newest definition of its step sends it.
+	WithNewest func(context.Context, *flow.Step, *event.Event) (*event.Event, error)
+	// LastDeathAfter returns when a process last died after a time, or zero.
+	LastDeathAfter func(time.Time) time.Time
+}
+
+// Work does something with the event of a task at a step.
+type Work func(Task, *flow.Step) Outcome
+
+// Detour is work that a room has to do before the next leg. The room's Check finds it in the LegState.
+type Detour interface {
+	// Host returns the UID of the subscription whose stored state the work changes.
+	Host() string
+}
+
+// Lease is the sole right to go on with something that a room has stored, such as the parts of a join. The task settles it just
+// before its own record, so after a crash both come back.
+type Lease interface {
+	Detour
+	// ID sets the records that the task stores apart from those that it would store with another lease.
+	ID() string
+	// Since returns when the lease became due, if the task was started for it, and since when this process could take it.
+	Since() (due, led time.Time)
+	// Settle notes that the outcome is safe. It is repeated until it succeeds.
+	Settle(flow.Ending) error
+	// Release gives the lease back, unless it is settled.
+	Release()
+}
+
+// Link is a URL for a late answer that goes out with one attempt.
+type Link interface {
+	Attach(*egress.Request)
+	// Detach removes the link from the answer or the error, which others may read.
+	Detach(egress.Result) egress.Result
+}
+
+// StepLink is the Link of a step.
+type StepLink interface {
+	Link
+	// Promised returns the outcome of an attempt that has got 202.
+	Promised(*egress.Result) Outcome
+}
+
+// Waits is told where events enter and leave steps, as something may wait for them there.
+type Waits interface {
+	// AddEntry adds headers to a record that enters a channel.
+	AddEntry(*flow.Channel, *backend.Record)
+	// HeardHeaders returns the headers of a Broker's event for a step that listens. IsHeard reports whether a record has them: it
+	// goes to the step's inbox.
+	HeardHeaders(*event.Event) []backend.Header
+	IsHeard(*flow.Channel, *backend.Record) bool
+	// TakenBy returns the Context of an event that s hands to a nested flow.
+	TakenBy(s *flow.Step, e *event.Event) flow.Context
+	// CloseLink returns e as it leaves s.
+	CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event
+	// BranchAnswered is Undecided unless a join takes the answer of s to e, which may be nil.
+	BranchAnswered(s *flow.Step, e, answer *event.Event) Outcome
+	// BranchLeftOut returns the outcome of an event whose branch was removed.
+	BranchLeftOut(ctx context.Context, s *flow.Step, e *event.Event) Outcome
+	// Failed returns f as it goes on after it has failed for good at s.
+	Failed(ctx context.Context, v *flow.View, s *flow.Step, f Failing, last egress.Result) Failing
+	// Count returns how many runs wait at a subscription, as in Status.
+	Count(uid string) (unanswered, unjoined int64)
+}
+
+// Failing is an event that becomes a dead letter, with the step's answer if that could not be passed on.
+type Failing struct {
+	Event, Reply *event.Event
+	// InBranch: a join hears of the failure, by Detour or earlier, and so the caller does not.
+	InBranch bool
+	Detour   Detour
+}
+
+// Cancellations knows the runs that must not go on.
+type Cancellations interface {
+	IsCancelled(*flow.Step, *event.Event) bool
+	// Ended is told of each event that ends for that reason.
+	Ended(context.Context, *flow.Step, *event.Event)
+}
+
+// withDefaults adds the engine's own kinds of step, and fills each gap with something that does nothing.
+func (r Rooms) withDefaults() Rooms {
+	kinds := map[flow.Kind]Work{
+		flow.CallsURL:  own((*task).callURL),
+		flow.CallsFlow: own((*task).callFlow),
+		flow.PassesOn:  func(t Task, _ *flow.Step) Outcome { return AnsweredWith(t.At().Event) },
+	}
+	maps.Copy(kinds, r.Kinds)
+	r.Kinds, r.Waits, r.Cancellations = kinds, cmp.Or[Waits](r.Waits, noRoom{}), cmp.Or[Cancellations](r.Cancellations, noRoom{})
+	if r.OfferLink == nil {
+		r.OfferLink = func(Task, *flow.Step) StepLink { return nil }
+	}
+	if r.ReadInbox == nil {
+		r.ReadInbox = func(Inbox) {}
+	}
+	if r.WakeCaller == nil {
+		r.WakeCaller = func(Task, *callers.Owed) error { return nil }
+	}
+	if r.WithNewest == nil {
+		r.WithNewest = func(_ context.Context, _ *flow.Step, e *event.Event) (*event.Event, error) { return e, nil }
+	}
+	if r.LastDeathAfter == nil {
+		r.LastDeathAfter = func(time.Time) time.Time { return time.Time{} }
+	}
+	return r
+}
+
+// noRoom is Waits and Cancellations where nothing waits and nothing is cancelled.
+type noRoom struct{}
+
+func (noRoom) AddEntry(*flow.Channel, *backend.Record) {}
+
+func (noRoom) HeardHeaders(*event.Event) []backend.Header { return nil }
+
+func (noRoom) IsHeard(*flow.Channel, *backend.Record) bool { return false }
+
+func (noRoom) TakenBy(_ *flow.Step, e *event.Event) flow.Context { return flow.ContextOf(e) }
+
+func (noRoom) CloseLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event { return e }
+
+func (noRoom) BranchAnswered(_ *flow.Step, _, _ *event.Event) Outcome { return Outcome{} }
+
+func (noRoom) BranchLeftOut(context.Context, *flow.Step, *event.Event) Outcome {
+	return AnsweredWith(nil)
+}
+
+func (noRoom) Failed(_ context.Context, _ *flow.View, _ *flow.Step, f Failing, _ egress.Result) Failing {
+	return f
+}
+
+func (noRoom) Count(string) (_, _ int64) { return 0, 0 }
+
+func (noRoom) IsCancelled(*flow.Step, *event.Event) bool { return false }
+
+func (noRoom) Ended(context.Context, *flow.Step, *event.Event) {}

@@ -1,0 +1,166 @@
+package engine
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+)
+
+// Task is what a room may see of a task, and do with it. Each room declares an interface with the methods that it needs. A
+// room cannot choose the next leg: it returns an Outcome.
+type Task struct{ t *task }
+
+// Context ends when the work has to stop. Any goroutine may call it.
+func (t Task) Context() context.Context { return t.t.r.work }
+
+// Fetching ends sooner, when no more records are taken. From then on the task should make its work safe, and not begin more.
+func (t Task) Fetching() context.Context { return t.t.r.fetch }
+
+// View returns the table that the leg works from.
+func (t Task) View() *flow.View { return t.t.view }
+
+// At returns where the task stands.
+func (t Task) At() LegState { return t.t.at }
+
+// SetEvent replaces the event at hand by the same event with another Context.
+func (t Task) SetEvent(e *event.Event) { t.t.setEvent(e) }
+
+// Input describes the task's record.
+func (t Task) Input() Input { return t.t.in.view() }
+
+// Received returns when the task began.
+func (t Task) Received() time.Time { return t.t.received }
+
+// AwaitRecord waits until the record of a task with a head start is stored. After false the task has to end as GivenBack.
+func (t Task) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
+
+// Chain is the work that a task has done since its record was stored, and that a crash would repeat.
+type Chain struct {
+	Ran         []string  // UIDs of the steps that answered
+	Started     time.Time // the work at risk counts from here
+	RepliesLeft int       // how often the current event may still go back to a Broker
+	Replay      string    // the event's letters.ReplayAttribute, "" for nearly all
+}
+
+// Chain returns the task's Chain, for the room to keep up to date.
+func (t Task) Chain() *Chain { return &t.t.chain.Chain }
+
+// BeforeAttempt is Undecided if the step is to be called now: see retry.go.
+func (t Task) BeforeAttempt(s *flow.Step) Outcome { return t.t.beforeStep(s) }
+
+// Workspace is what a kind of step keeps in memory while its task waits for a moment.
+type Workspace interface {
+	// Release is called after the last leg.
+	Release()
+}
+
+// Workspace returns the variable that has the task's Workspace.
+func (t Task) Workspace() *Workspace { return &t.t.workspace }
+
+// Holder returns a new holder of memory in the share that s has of the budget.
+func (t Task) Holder(s *flow.Step) *growth.Holder {
+	return &growth.Holder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
+}
+
+// Grow waits for n more bytes of the budget. The caller then passes them to Charge.
+func (t Task) Grow(n int64) error {
+	return t.t.r.eng.Budget.Grow(t.t.r.session, t.t.in.charged+t.t.sender.replies.Held(), n)
+}
+
+// Charge adds n to the bytes that the task gives back to the budget at its end.
+func (t Task) Charge(n int64) {
+	t.t.r.held.Add(n)
+	t.t.in.charged += n
+}
+
+// Payloads knows which payloads are to be deleted once the record is settled.
+func (t Task) Payloads() *payload.Tracker { return &t.t.out.stored }
+
+// RecordFor returns e as a record for a side log of s, and e with the payload of that record.
+func (t Task) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header) (rec backend.Record, _ *event.Event, err error) {
+	if e, err = t.t.out.rehome(s.Channel, e); err == nil {
+		rec, err = t.t.out.recordFor(s, e, headers...)
+	}
+	return rec, e, err
+}
+
+// StoreReply stores the answer of s to e in a side log, from where another task takes it to the reply of s.
+func (t Task) StoreReply(s *flow.Step, e, answer *event.Event) error {
+	return t.t.out.storeInSideLog(s, sidelog.Retry(0), e, answer, &flow.Progress{Leg: flow.ToReply})
+}
+
+// Emit stores e for the Triggers of a Broker that want it. key tells it from the other events that the task emits, and name
+// is as Hop.Task. With an error the Outcome is Failed, or says how to wait.
+func (t Task) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (Outcome, error) {
+	t.t.in.effect, t.t.hops.emitting = key, name
+	wanted, err := t.t.out.publishToTriggers(s, flow.ToReply, b, e)
+	if t.t.in.effect, t.t.hops.emitting = "", ""; err == nil && !wanted {
+		t.t.r.eng.routed(&flow.Route{Broker: b.Channel, Event: e, Start: time.Now()})
+	}
+	return t.t.published(b.Channel, err), err
+}
+
+// Hop returns a hop of e to dest, for the room to complete and report. It is valid until the task's next hop.
+func (t Task) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
+	return t.t.hops.call(s, leg, dest, e)
+}
+
+// Tell reports a hop that the room has made up by itself.
+func (t Task) Tell(h flow.Hop) {
+	t.t.hops.hop = h
+	t.t.r.eng.Observer.Hop(&t.t.hops.hop)
+}
+
+// Passes adds a name to the Hop.Began of the next hop.
+func (t Task) Passes(name string) { t.t.hops.taskBegins(name) }
+
+// Attempt is a call of a room that is under way. A task may have several at once, each in a goroutine.
+type Attempt interface {
+	Hop() *flow.Hop
+	// Called is as in egress.Request, for a call that is not made by Send.
+	Called() *atomic.Int64
+	// Send makes the call as that of a step is made. link may be nil.
+	Send(ctx context.Context, req *egress.Request, link Link) egress.Result
+	// End reports the result, unless that is nil. It may be called again with nil.
+	End(*egress.Result)
+}
+
+// Begin begins an Attempt of s. name, method and number are as Hop.Task, Hop.Method and Hop.Attempt.
+func (t Task) Begin(s *flow.Step, dest, name, method string, number int) Attempt {
+	a := &attempt{step: s, hops: reporter{r: t.t.r, at: &t.t.at, in: &t.t.in, began: t.t.hops.takeBegan()}}
+	h := a.hops.call(s, flow.ToStep, dest, t.t.at.Event)
+	h.Task, h.Method, h.Attempt = name, method, number
+	a.span = t.t.r.eng.BeginHop(h)
+	a.hops.begins(h, t.t.r.eng.Timeout(s), 0)
+	return a
+}
+
+type attempt struct {
+	step *flow.Step
+	hops reporter
+	span Span
+}
+
+func (a *attempt) Hop() *flow.Hop { return &a.hops.hop }
+
+func (a *attempt) Called() *atomic.Int64 { return &a.hops.underWay.called }
+
+func (a *attempt) Send(ctx context.Context, req *egress.Request, link Link) egress.Result {
+	return a.hops.send(ctx, a.step, req, link)
+}
+
+func (a *attempt) End(res *egress.Result) {
+	if h := a.Hop(); res != nil {
+		res.Attempts, h.Took, h.Result = h.Attempt, time.Since(h.Start), res
+		a.hops.r.eng.EndHop(h, a.span)
+	}
+	a.hops.ends()
+}

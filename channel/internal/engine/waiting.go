@@ -1,0 +1,202 @@
+package engine
+
+import (
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// An event that has to wait does so in its task if that is short, and not many do. Otherwise it is
+// stored in a side log, with the attempts so far (see flow/progress.go), and its record is settled.
+// So waiting events hold up nothing, however many they are:
+//
+//	leg --> action wait --> leaveWindow -- in a side log ---> the task ends
+//	 ^                            '------- in memory -------> await --+-- over ---> leg
+//	 |                                                                '-- fetching has ended ---> leave
+//
+// A step with a rate gets the next event when its turn has come. A task that waits for a turn holds no View,
+// and so sees a rate that was changed.
+const (
+	// ShortWait is the longest wait in memory.
+	ShortWait = time.Second
+	// waitShare is the share of the window that may wait in memory.
+	waitShare = 8
+	// sideLogAgain is when a task tries again to store its event in a side log.
+	sideLogAgain = 10 * time.Second
+)
+
+// Pauses of a task that waits for the backend, or for a dead letter sink that has refused all
+// attempts of its policy. They grow up to a maximum, and the task never gives up. Pauses for a sink
+// may be longer, as many tasks may wait for the same one.
+const (
+	stuckPauseLeast = 200 * time.Millisecond
+	stuckPauseMost  = 30 * time.Second
+	sinkPauseMax    = 4 * time.Minute
+)
+
+// leaveWindow has a task that has to wait do so in a side log, if it can: its slot of the window is then free.
+func (t *task) leaveWindow(s *flow.Step, a action) action {
+	if a.stays || a.turnAt != nil || !t.in.movable(&t.at) {
+		return a
+	}
+	if err := t.r.eng.Sides.Takes(sidelog.Retry(a.wait)); err != nil {
+		if errors.Is(err, backend.ErrUnavailable) {
+			a.wait = min(a.wait, sideLogAgain)
+		}
+		return a
+	}
+	if a.wait <= ShortWait && t.r.waiting.Load() < int64(max(1, cap(t.r.slots)/waitShare)) && !t.in.holdsUp() {
+		return a
+	}
+	err := t.storeWaiting(s, a.wait)
+	if err == nil {
+		t.r.warnedInMemory.Store(false)
+		return EndAs(flow.SetAside).action
+	}
+	if !Gone(err) && !errors.Is(err, ErrNotOurs) && !t.r.warnedInMemory.Swap(true) {
+		t.r.eng.Logger.Warn("events that wait for their next attempt cannot be stored in side logs: they wait in memory, and may hold up others",
+			"log", t.r.log, "subscription", t.r.uid, "error", err)
+	}
+	a.wait = min(a.wait, sideLogAgain)
+	if errors.Is(err, ErrNotOurs) {
+		a.wait = min(a.wait, letGoAfter)
+	}
+	return a
+}
+
+// holdsUp reports whether this event may be holding up others of its key while more than half of
+// the window is in use.
+func (in *input) holdsUp() bool {
+	return in.r.keyTasks != nil && in.rec.Key != "" && len(in.r.slots) > cap(in.r.slots)/2
+}
+
+// movable reports whether the event may wait elsewhere.
+func (in *input) movable(at *LegState) bool {
+	switch {
+	case in.r.fetch.Err() != nil && in.trigger == "" && !in.r.suspended.Load() && !at.unrepeatable:
+		return false // its record is left unsettled
+	case in.r.keyTasks != nil && in.rec.Key != "" && (in.r.session.Err() != nil || !in.r.order.able()):
+		return false // and so are the records of its key that wait behind it
+	case at.Leg == flow.ToSpill, at.inputUnknown:
+		return false
+	}
+	return true
+}
+
+// storeWaiting stores the event in a side log, where it waits out a pause.
+func (t *task) storeWaiting(s *flow.Step, pause time.Duration) error {
+	p := flow.Progress{Tried: t.at.Tried, Leg: t.at.legInSideLog(), Pauses: t.at.Pauses}
+	p.Tried.NotBefore = time.Now().Add(pause)
+	e, answer := t.at.Event, t.at.Reply
+	if p.Leg == flow.ToDeadLetter {
+		e = t.at.failed.letter
+	}
+	if p.Leg != flow.ToReply {
+		answer = nil
+	}
+	if t.r.order != nil && t.in.rec.Key != "" && s.UID == t.r.uid {
+		return t.queue.storeFirst(s, e, answer, &p)
+	}
+	purpose := sidelog.Retry(pause)
+	if p.Leg == flow.ToStep && UntilDue(t.at.Event) > 0 {
+		purpose = sidelog.Later(pause)
+	}
+	return t.out.storeInSideLog(s, purpose, e, answer, &p)
+}
+
+// storeInSideLog stores e in a side log of s, with how far it has come, and with the step's answer,
+// if these are not nil.
+func (out *writer) storeInSideLog(s *flow.Step, purpose string, e, reply *event.Event, p *flow.Progress, extra ...backend.Header) error {
+	if err := out.r.eng.Sides.Takes(purpose); err != nil {
+		return err
+	}
+	steps := out.at.Steps
+	if s.UID != out.at.uid { // after an edit
+		steps = s.Steps()
+	}
+	headers := steps.AppendTo(repliesLeftHeader(out.chain.RepliesLeft))
+	if p != nil {
+		headers = append(headers, out.r.eng.Signer.Header(e, s.UID, p))
+	}
+	isWaiting := purpose != sidelog.DeadLetters && UntilDue(e) == 0
+	if isWaiting {
+		headers = append(headers, sidelog.SinceHeader(sidelog.Since(out.in.rec, e)))
+	}
+	rec, err := out.recordFor(s, e, append(headers, extra...)...)
+	if err != nil {
+		return err
+	}
+	if reply != nil {
+		answer, err := out.recordFor(s, reply)
+		if err != nil {
+			return err
+		}
+		flow.Enclose(&rec, &answer)
+	}
+	rec.Dedup = out.in.dedup(s, out.at.legInSideLog(), e.Payload)
+	if sidelog.HasQueues(purpose) {
+		rec.Key, rec.Dedup = out.in.rec.Key, out.r.eng.Nonces.Next() // a new Dedup: its key's queue relies on this record being stored
+	}
+	err = out.r.eng.Sides.Publish(out.r.work, s, purpose, &rec)
+	if err == nil && isWaiting && p != nil {
+		out.r.eng.overdue.Add(s.UID, sidelog.Since(out.in.rec, e), p.Tried.NotBefore)
+	}
+	if err == nil && purpose == sidelog.DeadLetters {
+		out.r.eng.Letters.Stored(s, &rec)
+	}
+	return err
+}
+
+// recordFor returns e as a record for a side log of s.
+func (out *writer) recordFor(s *flow.Step, e *event.Event, extra ...backend.Header) (backend.Record, error) {
+	e, err := out.rehome(s.Channel, e)
+	if err != nil {
+		return backend.Record{}, err
+	}
+	rec, err := out.r.eng.Codec.Encode(out.r.work, s.Channel, e, out.chain.returned.AppendTo(extra)...)
+	if err == nil {
+		out.stored.Publishing(e.Payload)
+	}
+	return rec, err
+}
+
+// await waits as an action says, and reports whether the task may go on here.
+func (t *task) await(a action) bool {
+	if a.turnAt == nil {
+		t.r.waiting.Add(1)
+		defer t.r.waiting.Add(-1)
+		return sleep.For(t.r.session, a.wait)
+	}
+	pacer, _ := t.r.eng.Sender.(egress.Pacer)
+	t.turn = pacer.Turn(t.r.session, a.turnAt)
+	return t.turn || t.r.session.Err() == nil
+}
+
+// leave ends a task that waits when nothing is fetched any more. If that is for a pause, or the step must
+// not run twice, the attempts so far and the step's answer are kept; else the record's next owner begins
+// anew, and may as well do the waiting.
+func (t *task) leave(a action) flow.Ending {
+	if !t.r.suspended.Load() && !t.at.unrepeatable || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
+		a.turnAt != nil && t.at.Tried.None() {
+		return flow.GivenBack
+	}
+	v := t.r.eng.Hold()
+	defer v.Release()
+	if s := v.Step(t.at.uid); s != nil && t.storeWaiting(s, a.wait) == nil {
+		return flow.SetAside
+	}
+	return flow.GivenBack
+}
+
+// StuckPause returns the nth pause of an event that waits for as long as it takes, with jitter.
+func StuckPause(n int, most time.Duration) time.Duration {
+	d := sleep.Doubled(stuckPauseLeast, n-1, most)
+	return d/2 + rand.N(d/2)
+}

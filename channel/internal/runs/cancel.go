@@ -1,0 +1,248 @@
+package runs
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/join"
+)
+
+// A log cannot give up one record. So the cancellation is stored by itself (cancellations.go), and each task looks for it:
+//
+//	Cancel --+--> a task, before each leg and after each call --> its record is settled
+//	         +--> the leader of a join -------------------------> the run's parts are withdrawn
+//	         '--> notes for the run's links and its caller -----> 410
+//
+// A record that waits stays in its log until it is due, unless it holds up others of its key.
+
+// Errors of Cancel.
+var (
+	ErrNoRun                = errors.New("no such run is stored")
+	ErrTooManyCancellations = fmt.Errorf("%d cancelled runs are remembered, each for %d days or more, and no more can be",
+		MaxCancellations, KeepCancellations/(24*time.Hour))
+)
+
+// SeveralRunsError says that a choice is true of more than one run. Runs has one place of each, or of the first ones.
+type SeveralRunsError struct{ Runs []StoredRun }
+
+func (e *SeveralRunsError) Error() string { return fmt.Sprintf("%d runs have this id", len(e.Runs)) }
+
+// mostCancelledWaits limits Cancellation.Waits. Further waits stay until their time is up, and go on no more.
+const mostCancelledWaits = 64
+
+// Cancel cancels the one run that has the Namespace, ID, Source and Entry of c. From then on this process begins no
+// step for it; other processes learn of that by LearnCancellation or WatchCancellations. If the run is cancelled
+// already, Cancel does again what an error may have left undone.
+func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error) {
+	if room.Claims == nil {
+		return Cancellation{}, fmt.Errorf("cancel a run without a payload store: %w", errors.ErrUnsupported)
+	}
+	if c.ID == "" && c.Entry == "" {
+		return Cancellation{}, errors.New("cancel a run: want its id or its entry")
+	}
+	q := &runSearch{room: room, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
+	places, err := q.find(ctx)
+	if err != nil {
+		return Cancellation{}, err
+	}
+	if places, err = room.oneRun(places); err != nil {
+		return room.cancelledBefore(&c, err)
+	}
+	cancelled, err := room.putCancellation(ctx, c.Namespace, places)
+	if err != nil {
+		return Cancellation{}, err
+	}
+	// The run may have gone on to another wait before the cancellation was there.
+	q.ID, q.Source, q.Entry = "", "", cancelled.Entry
+	if run := places[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source { // only one of its events has that name
+		q.logs = nil
+	}
+	later, err := q.round(ctx)
+	places = append(places, later...)
+	if err = errors.Join(err, room.endWaits(ctx, waitsOf(places)), room.tellCancelled(ctx, places)); err != nil {
+		err = fmt.Errorf("the run is cancelled, but its links or its caller may not say so: cancel it again: %w", err)
+	}
+	return *cancelled, err
+}
+
+// oneRun returns the places of the only run among some places. A cancelled run counts only if there is no other.
+func (room *Room) oneRun(places []StoredRun) ([]StoredRun, error) {
+	open := slices.DeleteFunc(slices.Clone(places), func(r StoredRun) bool { return room.known.of(r.Run.Entry, r.Step, r.context) != nil })
+	var runs []StoredRun
+	seen := make(map[string]bool)
+	for _, r := range open {
+		if !seen[r.Run.Entry] {
+			runs, seen[r.Run.Entry] = append(runs, r), true
+		}
+	}
+	switch {
+	case len(places) == 0:
+		return nil, ErrNoRun
+	case len(runs) > 1:
+		return nil, &SeveralRunsError{Runs: runs}
+	}
+	entry := append(runs, places[0])[0].Run.Entry
+	return slices.DeleteFunc(places, func(r StoredRun) bool { return r.Run.Entry != entry }), nil
+}
+
+// cancelledBefore returns the last cancellation that fits c if no such run is stored any more, and else err.
+func (room *Room) cancelledBefore(c *RunChoice, err error) (Cancellation, error) {
+	for _, cancelled := range slices.Backward(room.Cancellations()) {
+		if errors.Is(err, ErrNoRun) && cancelled.Fits(c) {
+			return cancelled, nil
+		}
+	}
+	return Cancellation{}, err
+}
+
+// Fits reports whether c is about a run with the Namespace, ID, Source and Entry of a choice.
+func (c *Cancellation) Fits(choice *RunChoice) bool {
+	is := func(want, got string) bool { return want == "" || join.Short(want) == got }
+	namespace, _, _ := strings.Cut(c.Channel, "/")
+	return is(choice.Namespace, namespace) && is(choice.ID, c.ID) && is(choice.Source, c.Source) && is(choice.Entry, c.Entry)
+}
+
+// putCancellation stores the cancellation of the run that has some places, unless it has one.
+func (room *Room) putCancellation(ctx context.Context, namespace string, places []StoredRun) (*Cancellation, error) {
+	first := &places[0]
+	if c := room.known.of(first.Run.Entry, first.Step, first.context); c != nil {
+		return c, nil
+	}
+	others := 0
+	for _, c := range room.known.byName() {
+		if c.Namespace == namespace {
+			others++
+		}
+	}
+	if others >= MaxCancellations {
+		return nil, ErrTooManyCancellations
+	}
+	waits := waitsOf(places)
+	c := &Cancellation{
+		Namespace: namespace, Entry: strings.Clone(first.Run.Entry), Time: time.Now(),
+		Source: strings.Clone(join.Short(first.Run.Source)), ID: strings.Clone(join.Short(first.Run.ID)),
+		Channel: first.Step.Channel.LogName(), Subscription: first.Step.FullName(), Step: first.stepName(),
+		Waits: waits[:min(len(waits), mostCancelledWaits)],
+	}
+	if trigger := first.Step.Channel.Trigger; trigger != nil {
+		c.Broker = trigger.Broker
+	}
+	text, err := json.Marshal(c)
+	if err == nil {
+		err = room.Claims.Room().PutNotice(ctx, c.name(), text)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the payload store does not confirm the cancellation, so the run may go on: cancel it again: %w", err)
+	}
+	room.known.change(func(all map[string]*Cancellation) { all[c.name()] = c })
+	room.engine.HurryOrders()
+	room.Logger.Info("a run is cancelled", "id", c.ID, "source", c.Source, "entry", c.Entry, "subscription", c.Subscription)
+	return c, nil
+}
+
+func waitsOf(places []StoredRun) (all []CancelledWait) {
+	for i := range places {
+		if w := (CancelledWait{Host: places[i].Step.UID, Key: places[i].Key}); w.Key != "" && !slices.Contains(all, w) {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// tellCancelled has the links and the caller of a run say that it is cancelled.
+func (room *Room) tellCancelled(ctx context.Context, places []StoredRun) (err error) {
+	told := make(map[flow.Caller]bool)
+	for i := range places {
+		r := &places[i]
+		err = errors.Join(err, links.In(room.Claims).Cancel(ctx, r.Step, r.context.Late.Key))
+		links.In(room.Claims).Close(ctx, r.Step, r.links, links.LinkCancelled)
+		if caller := r.context.Caller; caller.ID != "" && !told[caller] {
+			told[caller] = true
+			_, failed := room.Answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: engine.CancelledAt(cmp.Or(r.stepName(), waits.RemovedBranch))})
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// stepName returns the name of the step that the run is stored for; "" if that was removed.
+func (r *StoredRun) stepName() string {
+	if r.For == nil {
+		return ""
+	}
+	return r.For.StepName()
+}
+
+// endWaits withdraws the parts of cancelled runs from the waits in the joins that this process leads.
+func (room *Room) endWaits(ctx context.Context, all []CancelledWait) (err error) {
+	for _, w := range all {
+		err = errors.Join(err, room.waits.WithdrawCancelled(ctx, w.Host, w.Key))
+	}
+	return err
+}
+
+// TellCancelled tells the links and callers of those parts of a wait that are of cancelled runs.
+func (room *Room) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
+	var places []StoredRun
+	for _, part := range parts {
+		if r, ok := room.storedRun(&runLog{step: host}, &backend.Delivery{Record: *part}); ok && room.IsCancelled(host, r.Event) {
+			places = append(places, r)
+		}
+	}
+	return room.tellCancelled(ctx, places)
+}
+
+// IsCancelled reports whether the run of an event at s is cancelled.
+func (room *Room) IsCancelled(s *flow.Step, e *event.Event) bool {
+	if room.known.now.Load() == nil {
+		return false
+	}
+	run := flow.ContextOf(e)
+	return room.known.of(run.Run.Entry, s, run) != nil
+}
+
+// Check is Undecided unless the task's run is cancelled.
+func (room *Room) Check(t Task, s *flow.Step) engine.Outcome {
+	m := &room.known
+	if m.now.Load() == nil {
+		return engine.Outcome{}
+	}
+	if in := t.Input(); in.Lease != nil || in.Record.Stored.Before(m.began) && !in.Ahead {
+		select {
+		case <-m.read:
+		default:
+			select {
+			case <-m.read:
+			case <-t.Fetching().Done():
+				return engine.EndAs(flow.GivenBack)
+			}
+		}
+	}
+	// The parts of a lease may be of several runs, so package waits asks for each.
+	if _, joining := t.At().Detour.(engine.Lease); joining || !room.IsCancelled(s, t.At().Event) {
+		return engine.Outcome{}
+	}
+	return engine.Outcome{Verdict: engine.Cancelled}
+}
+
+// Ended tells the links of an event that its run is cancelled.
+func (room *Room) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
+	notes := links.In(room.Claims)
+	_ = notes.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
+	if keys := links.OfRun(e); keys != "" && room.Signer.IsStoredRun(s.Channel, e) {
+		notes.Close(ctx, s, keys, links.LinkCancelled)
+	}
+}

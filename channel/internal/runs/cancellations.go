@@ -1,0 +1,303 @@
+package runs
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// Each process has the Cancellations of all runs in memory. They are notices in the payload store, which no edit of a
+// flow and no move of a backend touches.
+const (
+	// CancellationsPoll is how often WatchCancellations looks for the cancellations of other processes.
+	CancellationsPoll = 2 * time.Second
+	// MaxCancellations limits the cancellations that are remembered for one namespace.
+	MaxCancellations = 10_000
+	// KeepCancellations is how long a cancellation is remembered at least. It also stays while its run has a record.
+	KeepCancellations = 30 * 24 * time.Hour
+
+	// storeAwaited is how long the records of an earlier process wait at the start while the payload store is away.
+	storeAwaited = time.Minute
+	readTimeout  = 5 * time.Minute
+	pruneEvery   = time.Hour
+)
+
+// Cancellation says that a run goes on no further. It is a stored format.
+type Cancellation struct {
+	// Namespace is where it holds, with the flows that are called from there; "": everywhere.
+	Namespace string `json:"namespace,omitempty"`
+	// Entry, Source and ID are the run's. Long names are cut.
+	Entry  string    `json:"entry"`
+	Source string    `json:"source"`
+	ID     string    `json:"id"`
+	Time   time.Time `json:"time"`
+	// Channel, Subscription and Step name a place at which the run was stored, and Broker the channel of a Trigger's Broker.
+	Broker       string `json:"broker,omitempty"`
+	Channel      string `json:"channel,omitempty"`
+	Subscription string `json:"subscription,omitempty"`
+	Step         string `json:"step,omitempty"`
+	// Waits are the run's waits in joins, for their leaders to end.
+	Waits []CancelledWait `json:"waits,omitempty"`
+}
+
+// CancelledWait is a key of the join that the subscription with the UID Host has.
+type CancelledWait struct {
+	Host string `json:"host"`
+	Key  string `json:"key"`
+}
+
+func noticeName(namespace, entry string) string {
+	return "cancelled-" + join.KeyOf(namespace, entry).String()
+}
+
+func (c *Cancellation) name() string { return noticeName(c.Namespace, c.Entry) }
+
+// holdsFor reports whether c stops an event with a Context at s. An operator of one namespace must not stop the flows of another.
+func (c *Cancellation) holdsFor(s *flow.Step, run flow.Context) bool {
+	for namespace := s.Channel.Namespace; c.Namespace != "" && c.Namespace != namespace; {
+		if run.Returns == "" {
+			return false
+		}
+		var outer flow.Return
+		outer, run.Returns = run.Returns.Pop()
+		namespace = outer.Namespace
+	}
+	return true
+}
+
+// registry has the cancellations that this process knows.
+type registry struct {
+	// now is nil while there are none, so that a hop pays one load.
+	now atomic.Pointer[snapshot]
+
+	began   time.Time
+	read    chan struct{} // closed when the store was read, or has been away for storeAwaited
+	opening sync.Once
+
+	mu      sync.Mutex // held while now is replaced
+	reading sync.Mutex // held while the store is read; guards version
+	version string
+}
+
+// snapshot is the cancellations at one moment. It does not change.
+type snapshot struct {
+	byName  map[string]*Cancellation
+	byEntry map[string][]*Cancellation
+	waits   map[string]bool // by their keys
+}
+
+// of returns the cancellation of the run with an entry, for an event with a Context at s, or nil.
+func (m *registry) of(entry string, s *flow.Step, run flow.Context) *Cancellation {
+	if set := m.now.Load(); set != nil {
+		for _, c := range set.byEntry[entry] {
+			if c.holdsFor(s, run) {
+				return c
+			}
+		}
+	}
+	return nil
+}
+
+// CancelledWaits returns the keys of the waits that cancellations name. Nobody may change the result.
+func (room *Room) CancelledWaits() map[string]bool {
+	if set := room.known.now.Load(); set != nil {
+		return set.waits
+	}
+	return nil
+}
+
+func (m *registry) byName() map[string]*Cancellation {
+	if set := m.now.Load(); set != nil {
+		return set.byName
+	}
+	return nil
+}
+
+// change has edit change a copy of the cancellations by their names.
+func (m *registry) change(edit func(map[string]*Cancellation)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	set := &snapshot{byName: make(map[string]*Cancellation), byEntry: make(map[string][]*Cancellation), waits: make(map[string]bool)}
+	maps.Copy(set.byName, m.byName())
+	edit(set.byName)
+	for _, c := range set.byName {
+		set.byEntry[c.Entry] = append(set.byEntry[c.Entry], c)
+		for _, w := range c.Waits {
+			set.waits[w.Key] = true
+		}
+	}
+	select {
+	case <-m.read:
+		if len(set.byName) == 0 {
+			set = nil
+		}
+	default: // tasks have to come and wait
+	}
+	m.now.Store(set)
+}
+
+// open lets the tasks go on that wait for the first reading.
+func (m *registry) open() {
+	m.opening.Do(func() {
+		close(m.read)
+		m.change(func(map[string]*Cancellation) {})
+	})
+}
+
+// Start reads the cancellations in the background.
+func (room *Room) Start() {
+	m := &room.known
+	m.began, m.read = time.Now(), make(chan struct{})
+	if room.Claims == nil {
+		m.open()
+		return
+	}
+	m.now.Store(new(snapshot))
+	room.engine.Loop("cancellations", func(ctx context.Context) {
+		late := time.AfterFunc(storeAwaited, func() {
+			room.Logger.Error("cannot read from the payload store which runs are cancelled: until it is back, cancelled runs may go on")
+			m.open()
+		})
+		defer late.Stop()
+		for pauses := 1; room.readCancellations(ctx) != nil; pauses++ {
+			if !sleep.For(ctx, engine.StuckPause(pauses, CancellationsPoll)) {
+				return
+			}
+		}
+		m.open()
+	})
+}
+
+// readCancellations learns the cancellations that other processes have stored.
+func (room *Room) readCancellations(ctx context.Context) (err error) {
+	defer panics.AsError(&err)
+	m, store := &room.known, room.Claims.Room()
+	m.reading.Lock()
+	defer m.reading.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	version, away := store.NoticesVersion(ctx)
+	if version == m.version {
+		return away
+	}
+	known := m.byName()
+	texts, err := store.Notices(ctx, func(name string) bool { return known[name] != nil })
+	if err == nil {
+		m.version = version
+	}
+	return errors.Join(away, err, room.learn(ctx, texts))
+}
+
+// learn takes on the cancellations among some notices, and ends their waits in the joins that this process leads.
+func (room *Room) learn(ctx context.Context, notices map[string][]byte) (err error) {
+	found := make(map[string]*Cancellation)
+	for name, text := range notices {
+		if c := new(Cancellation); json.Unmarshal(text, c) == nil && c.name() == name {
+			found[name] = c
+		}
+	}
+	room.known.change(func(all map[string]*Cancellation) { maps.Copy(all, found) })
+	if len(found) > 0 {
+		room.engine.HurryOrders()
+	}
+	for _, c := range found {
+		err = errors.Join(err, room.endWaits(ctx, c.Waits))
+	}
+	return err
+}
+
+// LearnCancellation has this process know at once of a cancellation that another one has made. ErrNoRun: there is none.
+func (room *Room) LearnCancellation(ctx context.Context, namespace, entry string) error {
+	if room.Claims == nil {
+		return ErrNoRun
+	}
+	name := noticeName(namespace, entry)
+	text, err := room.Claims.Room().Notice(ctx, name)
+	switch {
+	case err == nil:
+		err = room.learn(ctx, map[string][]byte{name: text})
+	case errors.Is(err, claimcheck.ErrNotFound): // it may hold for another namespace, or for all
+		err = room.readCancellations(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("read the cancellation: %w", err)
+	}
+	if set := room.known.now.Load(); set == nil || set.byEntry[entry] == nil {
+		return ErrNoRun
+	}
+	return nil
+}
+
+// Cancellations returns the cancellations that this process knows, the oldest first.
+func (room *Room) Cancellations() (all []Cancellation) {
+	for _, c := range room.known.byName() {
+		all = append(all, *c)
+	}
+	slices.SortFunc(all, func(a, b Cancellation) int { return a.Time.Compare(b.Time) })
+	return all
+}
+
+// WatchCancellations learns the cancellations of other processes, and removes old ones, until ctx ends.
+func (room *Room) WatchCancellations(ctx context.Context) {
+	if room.Claims == nil {
+		return
+	}
+	var unused map[string]bool
+	for pruned, failed := time.Now(), false; sleep.For(ctx, CancellationsPoll); {
+		err := room.readCancellations(ctx)
+		if err != nil && !failed && ctx.Err() == nil {
+			room.Logger.Warn("cannot read from the payload store which runs are cancelled; trying again", "error", err)
+		}
+		if failed = err != nil; time.Since(pruned) >= pruneEvery {
+			unused, pruned = room.prune(ctx, unused), time.Now()
+		}
+	}
+}
+
+// prune returns the entries of the old cancellations whose runs have no record. It removes those that were unused
+// the last time as well: one search may miss a record that moves.
+func (room *Room) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
+	unused = make(map[string]bool)
+	for _, c := range room.known.byName() {
+		if time.Since(c.Time) > KeepCancellations {
+			unused[c.Entry] = true
+		}
+	}
+	if len(unused) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	stored, err := (&runSearch{room: room, RunChoice: RunChoice{entries: unused}}).find(ctx)
+	if err != nil {
+		return nil // they stay until the next time
+	}
+	for i := range stored {
+		delete(unused, stored[i].Run.Entry)
+	}
+	var removed []string
+	for name, c := range room.known.byName() {
+		if unused[c.Entry] && before[c.Entry] && room.Claims.Room().RemoveNotice(ctx, name) == nil {
+			removed = append(removed, name)
+		}
+	}
+	room.known.change(func(all map[string]*Cancellation) {
+		for _, name := range removed {
+			delete(all, name)
+		}
+	})
+	return unused
+}

@@ -1,0 +1,38 @@
+package runs
+
+import (
+	"context"
+
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+)
+
+// Room finds and cancels runs. It implements engine.Cancellations.
+type Room struct {
+	*engine.Parts
+	engine Engine
+	waits  Waits
+	known  registry
+}
+
+// Engine is what the room needs of the engine, which describes the methods.
+type Engine interface {
+	Loop(name string, run func(context.Context))
+	HurryOrders()
+}
+
+// Waits ends the waits of cancelled runs.
+type Waits interface {
+	WithdrawCancelled(ctx context.Context, host, key string) error
+}
+
+// Task is what the room needs of a task of the engine.
+type Task interface {
+	Fetching() context.Context
+	Input() engine.Input
+	At() engine.LegState
+}
+
+// New returns a Room. Tasks wait until Start has read the cancellations.
+func New(parts *engine.Parts, e Engine, w Waits) *Room {
+	return &Room{Parts: parts, engine: e, waits: w}
+}

@@ -1,0 +1,184 @@
+package runs
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+)
+
+// storedRun tells why a record of a log waits. It returns false if the record is no run's, or is for no step.
+func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) {
+	entered, _, _ := flow.Disclose(&rec.Record)
+	e, err := room.Codec.Decode(&entered, l.step.Channel.LogName())
+	if err != nil {
+		return StoredRun{}, false
+	}
+	r := StoredRun{
+		Run: flow.RecordedRun(rec), Event: e, Step: l.step, Waits: ForTurn, Since: sidelog.SinceOf(rec),
+		Cursor: runCursor{l.key(), rec.Position()}.String(), context: flow.ContextOf(e),
+	}
+	steps := flow.RecordedSteps(&entered)
+	part, isPart := join.PartOf(&rec.Record)
+	if part.Role == join.RunRole {
+		r.links = links.OfRun(e)
+	}
+	if isPart {
+		steps = flow.Steps(r.context.Late.Steps)
+	}
+	if l.held {
+		r.For = l.step // its flow may come back in any shape
+	} else if r.For, err = l.step.StepFor(steps, r.context.Run.Way); r.For == nil && err == nil && l.Purpose != sidelog.DeadLetters {
+		return r, false // the branch is newer than the event
+	}
+	if p, _ := room.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // the task ignores a forged one, too
+		r.Progress = p
+	}
+	// Any sender can write the attribute. A run in its mailbox may be read without its data, and so without a seal that fits.
+	if l.step.Workflow != nil && (l.Purpose == sidelog.DeadLetters || part.Role == join.RunRole || r.Progress != nil && r.Progress.Leg == flow.ToDeadLetter ||
+		e.Type == flow.StoredRunType && room.Signer.IsStoredRun(l.step.Channel, e)) {
+		r.Tasks = flow.TasksOf(e)
+	}
+	switch {
+	case isPart && (part.IsAnswer() || part.Role != "" && part.Role != join.RunRole && part.Role != join.EventRole):
+		return r, false
+	case l.held && isPart:
+		r.Waits, r.Since, r.Key = ForFlow, part.Since, part.Key.String()
+	case l.held:
+		r.Waits = ForFlow
+	case isPart && part.AwaitsAnswer() && l.answered[part.Key]:
+		r.Waits, r.Since, r.Key = ForResume, part.Since, part.Key.String()
+	case isPart:
+		r.Waits, r.Since, r.Until, r.Key, r.Subject = ForParts, part.Since, part.Deadline, part.Key.String(), part.Subject
+		if part.AwaitsAnswer() {
+			r.Waits = ForAnswer
+		}
+	case l.Purpose == sidelog.DeadLetters:
+		r.Letter = room.Letters.LetterOf(l.step, rec)
+		r.Waits, r.Since = AsDeadLetter, r.Letter.Time
+	case engine.UntilDue(e) > 0:
+		r.Waits, r.Until = ForDelay, e.DeliverAt()
+	case l.step.Paused || l.step.Full() != nil:
+		r.Waits = ForResume
+	case r.Progress != nil:
+		r.Waits, r.Until = ForRetry, r.Progress.Tried.NotBefore
+	}
+	return r, true
+}
+
+// readAnswered sets l.answered. Nobody takes the answers out of the inbox of a paused step.
+func (room *Room) readAnswered(ctx context.Context, l *runLog) error {
+	l.answered = nil
+	if l.held || l.Purpose != sidelog.JoinJournal && l.Purpose != sidelog.JoinInbox || !l.step.Paused && l.step.Full() == nil {
+		return nil
+	}
+	l.answered = make(map[join.Key]bool)
+	for rec, err := range records.All(ctx, room.Backend, sidelog.Name(l.step, sidelog.JoinInbox), backend.Position{}) {
+		if err != nil {
+			return backend.IgnoreNotFound(err)
+		}
+		if p, ok := join.PartOf(&rec.Record); ok && p.IsAnswer() {
+			l.answered[p.Key] = true
+			for mailbox := range p.Keys.All() {
+				l.answered[mailbox] = true
+			}
+		}
+	}
+	return nil
+}
+
+// journalBatch limits how many waits one reading of a journal has in memory.
+const journalBatch = 4096
+
+// readJournal is readLog for the journal of a join. Only its end tells which parts have gone on.
+func (q *runSearch) readJournal(ctx context.Context, l *runLog) (all []StoredRun, _ error) {
+	if q.ID+q.Entry != "" && l.read.Incarnation != "" && !q.namedBehind(ctx, l) {
+		return nil, nil
+	}
+	for {
+		some, more, err := q.surveyJournal(ctx, l)
+		if all = append(all, some...); err != nil || !more || q.Limit > 0 && len(all) >= q.Limit {
+			return all, err
+		}
+	}
+}
+
+// namedBehind reports whether a journal may have got a record of the chosen run since it was read.
+func (q *runSearch) namedBehind(ctx context.Context, l *runLog) bool {
+	for rec, err := range records.All(ctx, q.room.Backend, l.Name, l.read) {
+		if err != nil || q.names(rec) {
+			return true
+		}
+	}
+	return false
+}
+
+// surveyJournal reads a whole journal, and returns the next chosen waits behind l.read. There may be more.
+func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredRun, more bool, _ error) {
+	var survey join.Survey
+	var parts []join.Part
+	branches := make(map[join.Key]flow.Steps) // that the Parallel had, by the first part of a chosen wait that knows them
+	after := l.read
+	for rec, err := range records.All(ctx, q.room.Backend, l.Name, backend.Position{}) {
+		if err != nil {
+			return nil, false, err
+		}
+		isNew := rec.Incarnation != after.Incarnation || rec.Offset > after.Offset
+		if more = more || len(all) == journalBatch; isNew && !more {
+			l.read = rec.Position()
+		}
+		if survey.SeeMark(&rec.Record) {
+			continue
+		}
+		named := q.names(rec)
+		if !named && l.step.Channel.Trigger == nil {
+			continue // only a Trigger joins the events of several runs
+		}
+		p, isPart := join.PartOf(&rec.Record)
+		if were, chosen := branches[p.Key]; chosen && were == "" {
+			branches[p.Key] = flow.RecordedSteps(&rec.Record)
+		}
+		if isPart && survey.SeePart(&p) && named && isNew && !more {
+			if !q.Events {
+				rec.Record = *join.WithoutData(&rec.Record)
+			}
+			if r, ok := q.room.storedRun(l, rec); ok && q.takes(&r) {
+				all, parts, branches[p.Key] = append(all, r), append(parts, p), flow.RecordedSteps(&rec.Record)
+			}
+		}
+	}
+	waiting := all[:0]
+	for i, r := range all {
+		if survey.Waits(&parts[i]) {
+			r.Missing = missingNames(l.step, &parts[i], branches[parts[i].Key], survey.Missing(&parts[i]))
+			waiting = append(waiting, r)
+		}
+	}
+	return waiting, more, nil
+}
+
+// missingNames returns the names of the slots that the key of a part at a host waits for.
+func missingNames(host *flow.Step, p *join.Part, branches flow.Steps, slots []int) (names []string) {
+	if p.AwaitsAnswer() {
+		return nil
+	}
+	if p.Role == join.EventRole {
+		return []string{"a run that listens"}
+	}
+	known := waits.SlotNames(host, []join.Piece{{Part: *p, Branches: string(branches)}})
+	for _, slot := range slots {
+		name := strconv.Itoa(slot) // the join was edited
+		if len(known) == p.ID.Slots() {
+			name = host.Join.DisplayName(known[slot], slot)
+		}
+		names = append(names, name)
+	}
+	return names
+}

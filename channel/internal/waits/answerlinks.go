@@ -1,0 +1,257 @@
+package waits
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// This file serves the holder of a link, at any dispatcher. The first answer in the inbox counts, and the leader notes its
+// verdict before it settles that record. So a dispatcher that has stored an answer can tell whether it counts, even
+// while nobody leads:
+//
+//	store the answer --> wait for the verdict --none--> is an earlier answer in the inbox? --no--> a verdict by now? --no--> it counts
+
+// verdictWait is how long a request waits for the leader's verdict.
+const verdictWait = time.Second
+
+// Link is where somebody gives the late answer of a step.
+type Link struct {
+	// Channel has the wait, and Step is the step's name.
+	Channel *flow.Channel
+	Step    string
+	State   links.LinkState
+	// Text is the step's text for the link's page.
+	Text string
+
+	choices string // as in join.Part.Reason
+	token   string // the link's signed text
+	key     join.Key
+	host    *flow.Step
+	within  time.Duration // the step's AnswersWithin
+	wait    *links.Wait   // may be nil
+}
+
+// OpenLink returns the Link of a path that begins with LateAnswerPath.
+func (room *Room) OpenLink(ctx context.Context, path string) (*Link, error) {
+	if room.Claims == nil {
+		return nil, links.ErrNoLink
+	}
+	token, err := room.Claims.Room().ParseToken(strings.TrimPrefix(path, links.LateAnswerPath))
+	if err != nil || len(token) < keyLength {
+		return nil, links.ErrNoLink
+	}
+	return room.linkOf(ctx, token)
+}
+
+// keyLength is the length of the key with which a link's token begins. The UID of a subscription follows.
+const keyLength = 2 * len(join.Key{})
+
+func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error) {
+	l = &Link{token: token}
+	l.key, _ = join.ParseKey(token[:keyLength]) // it is signed
+	// The wait note is read first, as it is closed after the verdict was stored.
+	if l.wait, err = links.In(room.Claims).Wait(ctx, l.key); err != nil {
+		return nil, err
+	}
+	v, over := room.Tables.Current(), l.wait.IsOver() || l.wait == nil && links.NeedsWaitNote(token[:keyLength])
+	if l.host = l.wait.Host(v); l.host == nil && (over || l.wait == nil) {
+		l.host = v.Step(token[keyLength:])
+	}
+	switch {
+	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // the second: its event was dropped
+		return nil, links.ErrLinkGone
+	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
+		verdict, err := links.In(room.Claims).VerdictIn(ctx, l.wait.Namespace(), l.key)
+		if err == nil && verdict.State == links.LinkAnswered {
+			return nil, links.ErrLinkAnswered
+		}
+		return nil, cmp.Or(err, links.ErrLinkGone)
+	case l.host == nil:
+		return nil, links.ErrLinkAway
+	}
+	verdict, err := links.In(room.Claims).Verdict(ctx, l.host, l.key)
+	if err != nil {
+		return nil, err
+	}
+	if room.Runs.CancelledWaits()[l.key.String()] { // a cancellation is remembered for longer than a verdict
+		verdict.State = links.LinkCancelled
+	}
+	if l.State = verdict.State; l.State == links.LinkUnused || l.State == links.LinkOpen && over {
+		l.State = links.LinkOver
+	}
+	l.Channel, l.Step, l.within = l.host.Channel, l.host.StepName(), l.host.AnswersWithin
+	if l.wait == nil {
+		return l, nil
+	}
+	if l.State == links.LinkOpen {
+		l.Text, l.choices = l.wait.Text, strings.Join(l.wait.Choices, ",")
+	}
+	if step, _ := l.host.For(l.wait.Steps); step != nil && !l.wait.Displaced && l.wait.Mailbox == "" {
+		l.Step, l.within = step.StepName(), step.AnswersWithin
+	} else { // a workflow's task, or a step that was removed: its wait goes on
+		l.Step, l.within = cmp.Or(l.wait.Task, RemovedBranch), l.wait.Within
+	}
+	return l, nil
+}
+
+// Err returns ErrLinkAnswered or ErrLinkOver unless the link is open.
+func (l *Link) Err() error {
+	switch l.State {
+	case links.LinkOpen:
+		return nil
+	case links.LinkAnswered:
+		return links.ErrLinkAnswered
+	case links.LinkCancelled:
+		return links.ErrLinkCancelled
+	}
+	return links.ErrLinkOver
+}
+
+// Early reports whether the step has yet to say 202. An answer is then stored, and dropped if the step does not.
+func (l *Link) Early() bool { return l.wait != nil && l.wait.Until.IsZero() }
+
+// Choices returns the only answers that the link takes, or nil if it takes any.
+func (l *Link) Choices() []string {
+	if l.choices == "" {
+		return nil
+	}
+	return strings.Split(l.choices, ",")
+}
+
+// Choice returns the answer that lets the event go on as the step got it, with the attribute ChoiceAttribute unless
+// choice is "".
+func (l *Link) Choice(choice string) *event.Event {
+	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: links.LateAnswerPath, Type: links.ChoiceType, Data: []byte(choice)}
+}
+
+// Plain returns the answer for data that was posted without a CloudEvent.
+func (l *Link) Plain(contentType string, data []byte) *event.Event {
+	return &event.Event{
+		SpecVersion: "1.0", ID: l.key.String(), Source: links.LateAnswerPath, Type: links.PlainAnswerType, DataContentType: contentType, Data: data,
+	}
+}
+
+// Answer is TryAnswer, but it returns nil for an answer that comes too late, too.
+func (room *Room) Answer(ctx context.Context, l *Link, e *event.Event) error {
+	if err := room.TryAnswer(ctx, l, e); !errors.Is(err, links.ErrLinkAnswered) && !errors.Is(err, links.ErrLinkOver) {
+		return err
+	}
+	return nil
+}
+
+// TryAnswer stores e as the late answer that a link stands for. nil: e is durable, and is the answer that counts. After
+// ErrLinkUnknown, or one of the errors of Publish, it may or may not count.
+func (room *Room) TryAnswer(ctx context.Context, l *Link, e *event.Event) error {
+	return room.postToLink(ctx, l, e, func(*join.Part) {})
+}
+
+// ReportFailure is TryAnswer for a step whose work has failed: its event becomes a dead letter with that reason.
+func (room *Room) ReportFailure(ctx context.Context, l *Link, reason string) error {
+	return room.postToLink(ctx, l, l.Choice(""), func(p *join.Part) { p.AsFailure(reason) })
+}
+
+func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit func(*join.Part)) error {
+	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
+	defer cancel()
+	l, err := room.linkOf(ctx, l.token) // a large answer may have taken long to come
+	if err == nil {
+		err = l.Err()
+	}
+	if err != nil {
+		room.Discard(e)
+		return err
+	}
+	// The step may have lost its annotation since it gave the link away.
+	part := join.AnswerPart(l.key, room.Nonces.Next(), time.Now(), max(l.within, time.Hour))
+	if edit(&part); l.wait != nil {
+		part.Keys = join.Keys(l.wait.Mailbox)
+	}
+	if part.Keys != "" && !l.Early() {
+		part.Deadline = part.Since.Add(mailWait)
+	}
+	rec, err := room.Codec.Encode(ctx, l.Channel, e, part.Header())
+	if err != nil {
+		room.Discard(e)
+		return err
+	}
+	rec.Key, rec.Dedup = "", part.Subject
+	err = room.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
+	if engine.Refused(err) {
+		room.Discard(e)
+	}
+	for backend.Transient(err) && sleep.For(ctx, engine.PublishMaxPause) {
+		err = room.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
+	}
+	if err != nil {
+		return err
+	}
+	switch v, err := room.awaitVerdict(ctx, l, part.Subject); {
+	case err != nil:
+		return err
+	case v.State != links.LinkAnswered:
+		return links.ErrLinkOver
+	case v.Answer != part.Subject:
+		return links.ErrLinkAnswered
+	}
+	return nil
+}
+
+// awaitVerdict returns the verdict on a link for which an answer was just stored.
+func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (links.Verdict, error) {
+	notes, backoff := links.In(room.Claims), sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
+	j := room.terms.led(l.host.UID)
+	inVain := l.host.Paused || j != nil && j.inbox.IsFull()
+	for end := time.Now().Add(verdictWait); !inVain && time.Now().Before(end) && backoff.Wait(ctx); {
+		if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != links.LinkOpen {
+			return v, err
+		}
+	}
+	subject, err := room.inboxes.firstAnswer(ctx, room.Backend, sidelog.Name(l.host, sidelog.JoinInbox), l.key, answer)
+	if err != nil {
+		return links.Verdict{}, fmt.Errorf("look for an earlier answer: %w", err)
+	}
+	if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != links.LinkOpen {
+		return v, err
+	}
+	first := links.Verdict{State: links.LinkAnswered, Answer: subject}
+	return first, notes.PutVerdict(ctx, l.host, l.key, first)
+}
+
+// GiveTime has the wait of a link last for a time from now, at most the step's AnswersWithin, and returns its end. It
+// never shortens a wait.
+func (room *Room) GiveTime(ctx context.Context, l *Link, within time.Duration) (until time.Time, err error) {
+	if err := l.Err(); err != nil {
+		return until, err
+	}
+	if l.wait == nil || l.wait.Until.IsZero() {
+		return until, links.ErrNoDeadline
+	}
+	notes, longer := links.In(room.Claims), *l.wait
+	if longer.Until = time.Now().Add(min(within, l.within)); !longer.Until.After(l.wait.Until) {
+		return l.wait.Until, nil
+	}
+	if err := notes.PutWait(ctx, l.key, &longer, time.Until(longer.Until)); err != nil {
+		return until, err
+	}
+	v, err := notes.Verdict(ctx, l.host, l.key)
+	switch ended := (&Link{State: v.State}).Err(); {
+	case ended != nil: // the leader may have closed the note just before
+		return until, cmp.Or(notes.DeleteWait(ctx, l.key), ended)
+	case l.wait.IsOver(): // the leader may have read the note just before
+		return until, links.ErrLinkOver
+	}
+	return longer.Until, err
+}

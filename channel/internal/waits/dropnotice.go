@@ -1,0 +1,144 @@
+package waits
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+)
+
+const (
+	// dropNoticeTime limits DropNotice.Tell, which holds up the removal of a channel.
+	dropNoticeTime = 10 * time.Second
+	noticesAtOnce  = 32
+)
+
+// DropNotice tells the callers and links of a removed flow's events that these are dropped. No task sees such events again,
+// so their locations would say "no answer yet", and their links would take answers once the flow is back.
+type DropNotice struct {
+	Backend backend.Backend
+	// Claims may be nil: then there are no callers and links.
+	Claims *payload.Claims
+	Signer *flow.Signer
+}
+
+// DropNotice returns the DropNotice with the backend, payload store and keys of this process.
+func (room *Room) DropNotice() DropNotice { return DropNotice{room.Backend, room.Claims, &room.Signer} }
+
+// Tell reads the records that a group has left, just before its log is deleted. step is the name that callers hear.
+func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) error {
+	if n.Claims == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, dropNoticeTime)
+	defer cancel()
+	empty, err := flow.NewView(0, new(flow.Table), nil)
+	if err != nil {
+		return err
+	}
+	answers := &callers.Notes{Codec: &payload.Codec{Claims: n.Claims, Signer: n.Signer, Tables: new(flow.Tables), Logger: slog.New(slog.DiscardHandler)}}
+	answers.Codec.Tables.Replace(empty)
+	failure := callers.Answer{Failure: &callers.Failure{Step: step, Reason: "dropped after its flow was removed"}}
+	telling, ctx := errgroup.WithContext(ctx)
+	telling.SetLimit(noticesAtOnce)
+	err = n.eachRecord(ctx, g, func(rec *backend.Record) {
+		run := n.contextOf(rec)
+		key, hasLink := join.ParseKey(run.Late.Key)
+		var ofRun join.Keys
+		if p, _ := join.PartOf(rec); p.Role == join.RunRole {
+			if e, err := event.FromRecord(rec); err == nil {
+				ofRun = links.OfRun(e)
+			}
+		}
+		if !hasLink && ofRun == "" && run.Caller.ID == "" {
+			return
+		}
+		telling.Go(func() (err error) {
+			defer panics.AsError(&err)
+			if hasLink {
+				err = links.In(n.Claims).PutOver(ctx, key, run.Late.Key, new(links.Wait))
+			}
+			for key := range ofRun.All() {
+				err = errors.Join(err, links.In(n.Claims).DeleteWait(ctx, key))
+			}
+			if err == nil && run.Caller.ID != "" {
+				_, err = answers.Put(ctx, &callers.Owed{Caller: run.Caller, Answer: failure})
+			}
+			if err == nil && run.Caller.Workflow {
+				err = n.wakeDropped(ctx, run.Caller, failure)
+			}
+			return err
+		})
+	})
+	if err = errors.Join(telling.Wait(), err); err != nil {
+		return fmt.Errorf("tell the callers and links of step %s that their events are dropped: %w", step, err)
+	}
+	return nil
+}
+
+// contextOf returns the Context of a record, which is empty unless it is signed.
+func (n DropNotice) contextOf(rec *backend.Record) (run flow.Context) {
+	entered, _, _ := flow.Disclose(rec)
+	if flow.HeaderValue(&entered, flow.ContextHeader) == "" {
+		return run
+	}
+	if e, err := event.FromRecord(&entered); err == nil {
+		run, _ = n.Signer.RecordedContext(&entered, e)
+	}
+	return run
+}
+
+// eachRecord shows the records of a group that wait. Dead letters are left out, as their callers and links know of them.
+func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*backend.Record)) error {
+	sides := sidelog.New(ctx, n.Backend, func(string) {})
+	sources, err := sides.Sources(ctx, []records.Group{g})
+	if err != nil {
+		return err
+	}
+	sources = slices.DeleteFunc(sources, func(s sidelog.Source) bool { return s.Purpose == sidelog.DeadLetters })
+	var journal join.Survey
+	if i := slices.IndexFunc(sources, func(s sidelog.Source) bool { return s.Purpose == sidelog.JoinJournal }); i >= 0 {
+		for rec, err := range sides.Unsettled(ctx, sources[i], backend.Position{}) { // only its end tells which parts have gone on
+			if err != nil {
+				return err
+			}
+			journal.SeeMark(&rec.Record)
+		}
+	}
+	for _, source := range sources {
+		for rec, err := range sides.Unsettled(ctx, source, backend.Position{}) {
+			if err != nil {
+				return err
+			}
+			if p, isPart := join.PartOf(&rec.Record); !isPart || journal.Waits(&p) {
+				show(&rec.Record)
+			}
+		}
+	}
+	return nil
+}
+
+// wakeDropped is WakeCaller for a flow whose events are dropped after its removal.
+func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure callers.Answer) error {
+	key := links.KeyOf(caller)
+	note, err := links.In(n.Claims).Wait(ctx, key)
+	if err != nil || note == nil || note.IsOver() {
+		return err
+	}
+	return sendToRemoved(ctx, n.Backend, note, key, failure)
+}

@@ -1,0 +1,198 @@
+package waits
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/letters"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// Two edits leave parts where nothing meets them any more. The leader hands such parts in anew, and then marks them as
+// gone on. After a crash in between they are handed in twice, and the journal ignores the duplicates.
+//
+//	a flow is shortened, and the host is removed  --> waits for late answers go to their flow.Step.Home
+//	the types or the key of a Trigger are edited  --> parts get the key and slot that they have now
+//
+// Other edits move nothing: a wait stays with its host, and finds its step when it ends.
+const (
+	movesAtOnce = 32
+	// After a search of the journal comes a pause searchShare times as long.
+	searchShare = 4
+)
+
+// followEdits moves parts until the term is over.
+func (j *term) followEdits() error {
+	var searched *join.Spec // the Trigger's at the last search
+	failed := false
+	for pause := time.Duration(0); sleep.For(j.ctx, pause); {
+		pause = joinTick
+		host, err := j.host()
+		if keys, _ := j.Waiting(); err != nil || keys == 0 {
+			continue
+		}
+		began := time.Now()
+		switch {
+		case isJoiningTrigger(host):
+			if spec := host.Join.Spec; !j.misplaced.Swap(false) && searched != nil && spec.By == searched.By && slices.Equal(spec.Types, searched.Types) {
+				continue
+			}
+			if searched, err = host.Join.Spec, j.moveEach(host, j.hasFormerKey, j.rekey); err != nil {
+				searched = nil
+			}
+		case host.Removed() && j.room.Claims != nil:
+			err = j.moveEach(host, func(_ *flow.Step, p *join.Part, _ *backend.Record) bool { return p.IsLate() }, j.moveLateWait)
+			pause = time.Second
+		default:
+			continue
+		}
+		if err != nil && !failed && j.ctx.Err() == nil {
+			j.room.Logger.Warn("cannot move waiting parts after an edit; trying again", "log", j.Log, "error", err)
+		}
+		if failed = err != nil; failed {
+			pause = joinTrim
+		}
+		pause = max(pause, searchShare*time.Since(began))
+	}
+	return engine.ErrNotOurs
+}
+
+func isJoiningTrigger(s *flow.Step) bool { return s.Join != nil && s.Channel.Trigger != nil }
+
+// moveEach calls move with the parts of each key that has a wanted part. move returns the parts that it has handed in anew.
+func (j *term) moveEach(
+	host *flow.Step, want func(*flow.Step, *join.Part, *backend.Record) bool, move func(*flow.Step, []join.Piece) ([]join.ID, error),
+) error {
+	var all errgroup.Group
+	all.SetLimit(movesAtOnce)
+	err := j.Each(j.ctx, func(p *join.Part, r *backend.Record) bool { return want(host, p, r) }, func(k join.Key) bool {
+		all.Go(func() (err error) {
+			defer panics.AsError(&err)
+			return j.moveKey(host, k, move)
+		})
+		return j.holds()
+	})
+	return errors.Join(err, all.Wait())
+}
+
+func (j *term) moveKey(host *flow.Step, k join.Key, move func(*flow.Step, []join.Piece) ([]join.ID, error)) error {
+	c := j.Take(k)
+	if c == nil {
+		return nil // its wait is ending
+	}
+	defer j.Release(c)
+	_, size, _ := c.Size()
+	if err := j.room.Budget.Grow(j.ctx, 0, size); err != nil {
+		return err
+	}
+	defer j.room.Budget.Release(size)
+	recs, err := j.Read(j.ctx, c)
+	if err != nil {
+		return err
+	}
+	pieces := make([]join.Piece, len(recs))
+	for i, r := range recs {
+		pieces[i] = j.room.pieceFor(host, r)
+	}
+	moved, err := move(host, pieces)
+	if err == nil && len(moved) > 0 {
+		err = j.Moved(j.ctx, c, moved)
+	}
+	if j.Release(c); err == nil && !pieces[0].IsLate() && len(moved) < len(pieces) {
+		j.EndByHand(k, join.Edited)
+	}
+	return err
+}
+
+// handInAnew stores a part in the inbox of a host.
+func (j *term) handInAnew(host *flow.Step, p *join.Piece) error {
+	rec, err := j.room.Codec.Encode(j.ctx, host.Channel, p.Event, p.Header())
+	if err != nil {
+		return err
+	}
+	rec.Key = ""
+	return j.room.Sides.Publish(j.ctx, host, sidelog.JoinInbox, &rec)
+}
+
+// hasFormerKey reports whether a part of a Trigger would get another key now.
+func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bool {
+	if p.IsLate() || p.Key == triggerKey(host.Join.Spec, p.Subject, "") { // which saves decoding nearly all
+		return false
+	}
+	e := j.room.pieceFor(host, r).Event
+	return p.Key != triggerKey(host.Join.Spec, host.Join.KeyOf(e), e.Get(letters.ReplayAttribute))
+}
+
+// rekey hands in the parts of a Trigger that it still joins. They keep their deadline.
+func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ error) {
+	for _, p := range pieces {
+		former, slot, value := p.ID, slices.Index(host.Join.Types, p.Name), host.Join.KeyOf(p.Event)
+		if slot < 0 || value == "" {
+			continue
+		}
+		p.ID = join.MovedID(slot, len(host.Join.Types), &p.Part)
+		p.Key, p.Subject = triggerKey(host.Join.Spec, value, p.Event.Get(letters.ReplayAttribute)), value
+		if err := j.handInAnew(host, &p); err != nil {
+			return nil, err
+		}
+		moved = append(moved, former)
+	}
+	return moved, nil
+}
+
+// moveLateWait hands the event or the early answer of a link to its new home. The first to move
+// writes that into the wait note, and the other follows the note. Hosts are removed from the end of a flow, so a wait
+// never returns to a journal that has marked it.
+func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
+	p, notes := &pieces[0], links.In(j.room.Claims)
+	if len(pieces) > 1 {
+		return nil, nil // it is complete
+	}
+	run := flow.ContextOf(p.Event)
+	to, steps, way := host.Home(flow.Steps(run.Late.Steps), run.Run.Way)
+	if !p.IsAnswer() && to == host {
+		return nil, nil // it is the wait of a removed branch
+	}
+	n, err := notes.Wait(j.ctx, p.Key)
+	if err != nil {
+		return nil, err
+	}
+	switch noted := n.Host(j.room.Tables.Current()); {
+	case noted != nil && noted.UID != host.UID && (p.IsAnswer() || !noted.Removed()):
+		to = noted
+	case p.IsAnswer() && noted == nil:
+		return nil, nil // no event is to come
+	case p.IsAnswer(): // its event may wait for another attempt for longer than the host drains
+		if to, steps, _ = host.Home(n.Steps, flow.Way{}); to == host {
+			return nil, nil
+		}
+		n.MoveTo(to, steps)
+		err = notes.PutWait(j.ctx, p.Key, n, max(time.Until(n.Until), to.AnswersWithin))
+	default:
+		n = cmp.Or(n, new(links.Wait))
+		n.MoveTo(to, steps)
+	}
+	if !p.IsAnswer() {
+		if n.Until.IsZero() {
+			n.Until = p.Deadline
+		}
+		err = notes.PutWait(j.ctx, p.Key, n, time.Until(n.Until))
+		run.Late.Steps, run.Run.Way = string(n.Steps), way
+		p.Event = run.On(p.Event)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return []join.ID{p.ID}, j.handInAnew(to, p)
+}

@@ -1,0 +1,257 @@
+package waits
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+)
+
+// This file reads the parts of a wait, and makes the data of the joined event. The budget is charged before a part is
+// read. Parts that have no room together are read one at a time, and twice:
+//
+//	first   for their attributes, and for the length of the joined event
+//	second  while the payload store takes the joined event
+
+// partCopies is how often the data of a part is in memory while it is joined: in its record, and in the joined event.
+const partCopies = 2
+
+// readWhole reads the parts of the task's wait.
+func (t visit) readWhole(s *flow.Step) (w *join.Whole, err error) {
+	t.releaseParts(t.lease().charged) // of an attempt that has failed
+	parts, size, largest := t.lease().Size()
+	need := partCopies * size
+	spare := budget.Replies{Budget: t.room.Budget}
+	switch claims := t.room.Claims; {
+	// One at a time saves nothing with two parts, and a late answer needs the data of both, as a workflow does of all.
+	// So do parts that go on one by one.
+	case claims == nil, parts <= 2, s.Workflow != nil, isUnjoined(s), size <= int64(claims.Threshold()):
+		if err := t.chargeParts(need); err != nil {
+			return nil, err
+		}
+	case spare.Take(need):
+		t.countParts(need)
+	default:
+		return t.readAttributes(s, parts, largest)
+	}
+	recs, err := t.lease().term.Read(t.Context(), t.lease().Claim)
+	if err != nil {
+		t.releaseParts(need)
+		return nil, err
+	}
+	return t.room.assemble(s, recs), nil
+}
+
+// readAttributes is readWhole for parts whose data stays in the journal until the joined event is stored.
+func (t visit) readAttributes(s *flow.Step, parts int, largest int64) (*join.Whole, error) {
+	if err := t.chargeParts(partCopies * largest); err != nil {
+		return nil, err
+	}
+	defer t.releaseParts(partCopies * largest)
+	pieces := make([]join.Piece, parts)
+	var text []byte
+	for i := range pieces {
+		r, err := t.lease().term.ReadPart(t.Context(), t.lease().Claim, i)
+		if err != nil {
+			return nil, err
+		}
+		headers := join.WithoutData(r)
+		t.room.Budget.Force(int64(headers.Size()))
+		t.countParts(int64(headers.Size()))
+		p := &pieces[i]
+		if *p = t.room.pieceFor(s, r); p.Outcome == join.Arrived && p.Event.Payload == nil {
+			text = event.AppendStructured(text[:0], p.Event)
+			*p = t.room.pieceFor(s, headers)
+			p.Event.Payload = nil // a claim that is ignored beside data would count as lost without it
+			p.Structured, p.StructuredSize = t.structuredPart(s, i), int64(len(text))
+		}
+	}
+	return wholeFor(s, pieces), nil
+}
+
+// structuredPart returns the event of one part of the task's wait in structured mode. It is read with the first Read.
+func (t visit) structuredPart(s *flow.Step, i int) *journalPart {
+	c := t.lease()
+	return &journalPart{read: func() ([]byte, error) {
+		rec, err := c.term.ReadPart(t.Context(), c.Claim, i)
+		if err != nil {
+			return nil, err
+		}
+		return event.AppendStructured(nil, t.room.pieceFor(s, rec).Event), nil
+	}}
+}
+
+// journalPart yields the text that read returns, and keeps it only up to its end. After that it begins anew.
+type journalPart struct {
+	read func() ([]byte, error)
+	text *bytes.Reader
+}
+
+func (p *journalPart) Read(b []byte) (int, error) {
+	if p.text == nil {
+		text, err := p.read()
+		if err != nil {
+			return 0, err
+		}
+		p.text = bytes.NewReader(text)
+	}
+	n, err := p.text.Read(b)
+	if err != nil {
+		p.text = nil
+	}
+	return n, err
+}
+
+// chargeParts waits for n more bytes of the budget.
+func (t visit) chargeParts(n int64) error {
+	err := t.Grow(n)
+	if err == nil {
+		t.countParts(n)
+	}
+	return err
+}
+
+func (t visit) releaseParts(n int64) {
+	if n > 0 {
+		t.room.Budget.Release(n)
+		t.countParts(-n)
+	}
+}
+
+func (t visit) countParts(n int64) {
+	t.Charge(n)
+	t.lease().charged += n
+}
+
+// fill sets the data of a joined event. It reports true if a part has turned out to be lost, and has that Outcome now.
+func (t visit) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool, err error) {
+	var sources []*partData
+	var inJournal bool
+	for i := range w.Pieces {
+		switch p := &w.Pieces[i]; {
+		case p.Structured != nil:
+			inJournal = true
+		case p.Outcome == join.Arrived && p.Event.Payload != nil:
+			data := &partData{ctx: t.Context(), piece: p}
+			p.Data, sources = data, append(sources, data)
+			defer data.close()
+		}
+	}
+	data, length := w.Data()
+	if len(sources) == 0 && !inJournal || t.room.Claims == nil {
+		e.Data = make([]byte, length)
+		_, err = io.ReadFull(data, e.Data)
+	} else {
+		e.Payload, err = t.storeJoined(event.Incoming{Owner: s.ReplyOwner(), ContentType: e.DataContentType, Rest: data, Length: length})
+	}
+	if i := slices.IndexFunc(sources, func(d *partData) bool { return d.lost }); i >= 0 {
+		sources[i].piece.Outcome = join.Lost
+		return true, nil
+	}
+	if err != nil { // the task may wait for long, and reads its parts anew
+		t.releaseParts(t.lease().charged)
+	}
+	return false, err
+}
+
+// storeJoined puts the data of a joined event into the payload store.
+func (t visit) storeJoined(data event.Incoming) (event.Payload, error) {
+	_, _, largest := t.lease().Size()
+	need := partCopies*largest + t.room.Claims.Memory(data.Length)
+	if err := t.chargeParts(need); err != nil {
+		return nil, err
+	}
+	defer t.releaseParts(need)
+	p, err := t.room.Claims.StoreAccepted(t.Context(), data)
+	if err == nil {
+		t.Payloads().Answered(nil, p)
+	}
+	return p, err
+}
+
+// partData reads the payload of a part, which is open from the first Read to the last one.
+type partData struct {
+	ctx   context.Context
+	piece *join.Piece
+	from  io.ReadCloser
+	ended bool
+	lost  bool
+}
+
+func (d *partData) Read(p []byte) (n int, err error) {
+	if d.ended {
+		return 0, io.EOF
+	}
+	if d.from == nil {
+		d.from, err = d.piece.Event.Payload.Open(d.ctx)
+	}
+	if err == nil {
+		n, err = d.from.Read(p)
+	}
+	if d.ended = err == io.EOF; d.ended { // not errors.Is: a wrapped io.EOF is an error
+		d.close()
+	}
+	d.lost = errors.Is(err, event.ErrPayloadGone)
+	return n, err
+}
+
+func (d *partData) close() {
+	if d.from != nil {
+		d.from.Close()
+		d.from = nil
+	}
+}
+
+// assemble returns the whole of the records of some parts, for the host s.
+func (room *Room) assemble(s *flow.Step, recs []*backend.Record) *join.Whole {
+	pieces := make([]join.Piece, len(recs))
+	for i, r := range recs {
+		pieces[i] = room.pieceFor(s, r)
+	}
+	return wholeFor(s, pieces)
+}
+
+// pieceFor is pieceOf for the host s. A record that is no event is a lost part.
+func (room *Room) pieceFor(s *flow.Step, r *backend.Record) join.Piece {
+	p, err := room.pieceOf(r, s.Channel.LogName())
+	if err != nil {
+		p.Event, p.Outcome, p.Reason = new(event.Event), join.Lost, err.Error()
+	}
+	return p
+}
+
+func wholeFor(s *flow.Step, pieces []join.Piece) *join.Whole {
+	return join.Assemble(pieces, SlotNames(s, pieces))
+}
+
+// SlotNames returns the names of the branches or types that some parts wait for at the host s; nil if they are not known.
+func SlotNames(s *flow.Step, pieces []join.Piece) []string {
+	if s.Join == nil || pieces[0].IsLate() {
+		return nil
+	}
+	names := s.Join.Names
+	if i := slices.IndexFunc(pieces, func(p join.Piece) bool { return p.Branches != "" }); i >= 0 && s.Steps().Len() == len(names) {
+		if were := flow.Steps(pieces[i].Branches); were != s.Steps() {
+			names = slices.Repeat([]string{RemovedBranch}, were.Len())
+			for slot := range names {
+				if now, ok := were.Find(slot, s.Steps()); ok {
+					names[slot] = s.Join.Names[now]
+				}
+			}
+			return names
+		}
+	}
+	for i := range pieces { // a number is better than another branch's name
+		if slot := pieces[i].ID.Slot(); slot >= len(names) || join.Short(names[slot]) != pieces[i].Name {
+			return nil
+		}
+	}
+	return names
+}

@@ -1,0 +1,126 @@
+package workflows
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// This file brings late answers to a workflow's run. A call with a link may promise an answer, as a step does; and a flow
+// does so by taking longer than ShortWait. Either way a wait note (package links) leads to the run's mailbox, to which
+// package waits brings the answer.
+
+// LinkHeader has the link for the late answer to a workflow's HTTP call.
+const LinkHeader = "sidestep-answer-link"
+
+// promise is the result of a call whose answer is to come later.
+type promise struct {
+	until   time.Time
+	choices []string
+}
+
+// linkKey returns the key under which the run waits for the late answer to an effect.
+func (w *stint) linkKey(e *workflow.Effect) join.Key {
+	return links.KeyOf(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
+}
+
+// callerOf returns the caller that a workflow's call with an Idempotency-Key is to the flow that has a log. It is the
+// same when the call is made again, after a stop, a crash or a redrive: so the flow runs once.
+func callerOf(log string, run flow.Run, key string) flow.Caller {
+	namespace, _, _ := strings.Cut(log, "/")
+	caller := callers.Of(namespace, run.Entry+" "+key) // no request can show a token with a space
+	caller.Named, caller.Workflow = true, true
+	return caller
+}
+
+// Wait returns the note that leads the call's late answer to its run.
+func (c *call) waitNote() *links.Wait {
+	n := &links.Wait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
+	n.PlaceAt(c.step)
+	return n
+}
+
+// makeWithLink makes an attempt that may end with a promise.
+func (c *call) makeWithLink(ctx context.Context) {
+	if c.room.Claims == nil {
+		c.refuse(workflow.ConfigurationError("late answers need a payload store"))
+		return
+	}
+	l := &links.Offer{Key: c.linkKey, Wait: *c.waitNote()}
+	if err := links.In(c.room.Claims).Offer(ctx, c.room.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
+		c.putOff(err) // without its note a link leads nowhere
+		return
+	}
+	c.link = links.New(c.room.Parts, c.step, strings.ToUpper(l.Key.String()))
+	c.dispatch(ctx)
+	if c.result.Body = c.link.Mask(c.result.Body); c.result.Err != nil {
+		c.outcome.Data = c.link.Mask(c.outcome.Data[:min(len(c.outcome.Data), egress.MaxErrorBody)])
+	}
+	if !links.IsPromise(&c.result) {
+		return
+	}
+	if c.effect.Request != nil {
+		for _, name := range links.TermFields {
+			c.result.Fields = append(c.result.Fields, c.outcome.Header[name])
+		}
+	}
+	within, err := links.ReadTerms(c.room.Parts, c.step, c.effect.AnswersWithin, &c.result, &l.Wait)
+	if err != nil {
+		c.outcome = workflow.Outcome{Err: workflow.AnswerError(http.StatusBadGateway, "Invalid terms", err.Error())}
+		return
+	}
+	if !l.Settled || l.Wait.Until.IsZero() {
+		l.Wait.Until = time.Now().Add(within)
+	}
+	if !l.Settled {
+		_ = links.In(c.room.Claims).PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
+	}
+	c.promise = &promise{l.Wait.Until, l.Wait.Choices}
+}
+
+// putOff ends a call that was not made, and is to be tried again.
+func (c *call) putOff(why error) {
+	c.result = egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrNoPlace, why), Busy: true}
+}
+
+// awaitLater ends the waiting in memory for a flow. The flow stores its answer before it reads the note, and this writes the
+// note before it looks for the answer: so either the flow finds the note, or the call finds the answer.
+func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers.Answer, found bool) {
+	if answer, found := waiting.Leave(); found {
+		return answer, true
+	}
+	if err := links.In(c.room.Claims).PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
+		c.putOff(err)
+		return callers.Answer{}, false
+	}
+	c.noted = true
+	answer, err := waiting.Look(ctx)
+	switch {
+	case err == nil:
+	case callers.IsNoAnswer(err):
+		c.result.Status, c.promise = http.StatusAccepted, new(promise)
+	default:
+		c.putOff(err)
+	}
+	return answer, err == nil
+}
+
+// errorOfFlow returns the error of a task whose flow has failed.
+func errorOfFlow(f *callers.Failure) *workflow.Error {
+	fault := new(workflow.Error)
+	if json.Unmarshal([]byte(f.Error), fault) != nil {
+		return workflow.AnswerError(http.StatusBadGateway, "Answered 502", "step "+f.Step+": "+f.Reason)
+	}
+	fault.Instance = "" // it points into another file
+	return fault
+}

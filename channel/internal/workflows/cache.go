@@ -1,0 +1,53 @@
+package workflows
+
+import (
+	"maps"
+	"sync"
+	"weak"
+)
+
+// Bytes of memory that each cache of workflows keeps.
+const (
+	programsKept  = 48 << 20
+	documentsKept = 32 << 20
+	filtersKept   = 8 << 20
+	tokensKept    = 8 << 20
+)
+
+// cache lets go of everything when it is full. It still finds an entry that something else holds, so that runs share
+// one Program however often that happens.
+type cache[K comparable, V any] struct {
+	most int // bytes
+
+	mu      sync.Mutex
+	entries map[K]weak.Pointer[V]
+	kept    []*V
+	bytes   int
+}
+
+// cacheEntry is the memory of an entry without its value.
+const cacheEntry = 1 << 10
+
+func (c *cache[K, V]) get(key K) *V {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.entries[key].Value()
+}
+
+// put adds an entry whose key and value take so many bytes.
+func (c *cache[K, V]) put(key K, v *V, bytes int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries == nil {
+		c.entries = map[K]weak.Pointer[V]{}
+	}
+	if bytes += cacheEntry; c.bytes+bytes > c.most {
+		maps.DeleteFunc(c.entries, func(_ K, v weak.Pointer[V]) bool { return v.Value() == nil })
+		if bytes <= c.most {
+			c.kept, c.bytes = nil, 0
+		}
+	}
+	if c.entries[key] = weak.Make(v); bytes <= c.most {
+		c.kept, c.bytes = append(c.kept, v), c.bytes+bytes
+	}
+}

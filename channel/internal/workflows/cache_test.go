@@ -1,0 +1,28 @@
+package workflows
+
+import (
+	"runtime"
+	"testing"
+)
+
+func TestACacheKeepsItsSizeAndFindsWhatIsInUse(t *testing.T) {
+	t.Parallel()
+	type entry [64]byte
+	c, inUse := cache[int, entry]{most: 10 << 20}, new(entry)
+	c.put(0, inUse, 1<<20)
+	for key := 1; key <= 30; key++ {
+		c.put(key, new(entry), 1<<20)
+	}
+	c.put(31, new(entry), 11<<20)
+	runtime.GC()
+	found := 0
+	for key := 1; key <= 30; key++ {
+		if c.get(key) != nil {
+			found++
+		}
+	}
+	if c.get(0) != inUse || c.get(30) == nil || c.get(31) != nil || found >= 10 {
+		t.Errorf("it has %d entries of 1 MiB; the one in use: %t, the last: %t, the one that is too large: %t",
+			found, c.get(0) != nil, c.get(30) != nil, c.get(31) != nil)
+	}
+}

@@ -1,0 +1,362 @@
+package workflows
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// call is one attempt at an effect of a workflow. Beside other calls it has a goroutine, which touches nothing of
+// the stint but its step, its computer and its memory.
+type call struct {
+	*computer
+	room    *Room
+	step    *flow.Step
+	effect  *workflow.Effect
+	key     string
+	event   *event.Event // for a target
+	replies int          // see engine.Chain.RepliesLeft
+	memory  reservation
+
+	// These are for a call whose answer may come late: see answers.go.
+	mailbox, linkKey join.Key
+	link             links.URL // without a Text for most calls
+	noted            bool      // there may be a note under linkKey
+	promise          *promise
+
+	attempt   engine.Attempt
+	cancel    context.CancelFunc
+	abandoned bool
+
+	result  egress.Result
+	outcome workflow.Outcome
+}
+
+// perform starts effects, and returns when one has ended or the run is to wake.
+func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome {
+	for _, e := range ready {
+		emits := e.Request == nil && e.Target == ""
+		if (emits || e.Once) && !w.AwaitRecord() {
+			return engine.EndAs(flow.GivenBack)
+		}
+		if emits {
+			w.emit(e)
+			return engine.Outcome{}
+		}
+		c, err := w.newCall(e)
+		switch {
+		case err != nil:
+			w.deliver(e, workflow.Outcome{Err: err})
+			return engine.Outcome{}
+		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero(): // as most calls: there is nothing else to wait for
+			defer c.attempt.End(nil) // after a panic
+			c.make(w.Context())
+			w.settle(c)
+			return engine.Outcome{}
+		}
+		w.startBeside(c)
+	}
+	var woken <-chan time.Time
+	if !wake.IsZero() {
+		woken = time.After(time.Until(wake))
+	}
+	select {
+	case c := <-w.results:
+		w.settle(c)
+	case <-woken:
+	}
+	return engine.Outcome{}
+}
+
+func (w *stint) startBeside(c *call) {
+	if w.calls == nil {
+		w.calls, w.results = map[*workflow.Effect]*call{}, make(chan *call, workflow.MaxCalls)
+	}
+	ctx, cancel := context.WithCancel(w.Context())
+	w.calls[c.effect], c.cancel = c, cancel
+	go func() {
+		defer func() { w.results <- c }()
+		defer cancel()
+		defer panics.AsError(&c.outcome.Err)
+		c.make(ctx)
+	}()
+}
+
+func (c *call) abandon() {
+	c.abandoned = true
+	c.cancel()
+}
+
+// endCalls cancels and awaits the calls that are still under way.
+func (w *stint) endCalls() {
+	for _, c := range w.calls {
+		c.abandon()
+	}
+	for len(w.calls) > 0 {
+		w.settle(<-w.results)
+	}
+}
+
+// newCall checks that an effect is allowed, and begins its hop.
+func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
+	c = &call{
+		computer: &w.computer, room: w.room, step: w.step, effect: e, key: w.key(e.Key), replies: w.Chain().RepliesLeft, memory: reservation{of: w.memory},
+	}
+	var dest, method string
+	switch to, known := w.step.Workflow.Targets[e.Target]; {
+	case e.Request != nil:
+		method = e.Request.Method
+		if dest, err = w.destinationOf(e.Request); err != nil {
+			return nil, err
+		}
+	case !known:
+		return nil, workflow.ConfigurationError("the workflow no longer has the target %s", e.Target)
+	case w.step.Workflow.Refusals[to.Channel] != "":
+		return nil, workflow.ConfigurationError("%s", w.step.Workflow.Refusals[to.Channel])
+	default:
+		if dest = to.Channel; dest == "" {
+			dest = to.Target.Display()
+		}
+		if c.event, err = w.eventOf(e); err != nil {
+			return nil, err
+		}
+	}
+	if e.AnswersWithin > 0 || c.flow() != "" {
+		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.room.Claims != nil
+	}
+	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried.Attempts+1)
+	return c, nil
+}
+
+// settle reports a call that has ended, and gives the run its outcome unless it is to be tried again.
+func (w *stint) settle(c *call) {
+	e, h, res := c.effect, c.attempt.Hop(), &c.result
+	delete(w.calls, e)
+	w.ranOnce = w.ranOnce || e.Once && !engine.NotSent(*res)
+	if c.noted {
+		w.links = w.links.With(c.linkKey)
+	}
+	later := w.afterConflict(c)
+	if later.Retry == nil && c.mayTryAgain() {
+		later = w.afterAttempt(*res)
+	}
+	if later.Retry != nil {
+		h.Pause = later.Retry.Pause
+	}
+	switch {
+	case c.abandoned, w.Context().Err() != nil:
+	case later.Retry != nil && !later.Retry.Final:
+		w.tryAgain(e, later)
+	case c.promise != nil:
+		w.run.Promise(e, c.linkKey.String(), c.promise.until, c.promise.choices)
+		w.effectEnded(true)
+	default:
+		w.deliver(e, c.outcome)
+	}
+	if c.abandoned && errors.Is(res.Err, context.Canceled) {
+		res.Err = flow.ErrAbandoned
+	}
+	c.memory.release()
+	c.attempt.End(res)
+}
+
+// mayTryAgain reports whether the call has failed in a way that a rollout causes, and that the workflow does not deal with.
+func (c *call) mayTryAgain() bool {
+	switch res := c.result; {
+	case errors.Is(res.Err, egress.ErrNoPlace):
+		return true
+	case c.effect.Guarded:
+		return false
+	case engine.NotSent(res), res.Status == http.StatusTooManyRequests:
+		return true
+	default: // the server may have done the work, also if a proxy answers 503
+		return !c.effect.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable)
+	}
+}
+
+// afterConflict notes a call with an unknown outcome. It is undecided unless the server says that it still works on such a call.
+// The workflow must not hear of that, whatever it deals with itself: a retry of its own would have a new key.
+func (w *stint) afterConflict(c *call) engine.Outcome {
+	if c.result.Err == nil || c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
+		return engine.Outcome{}
+	}
+	if c.result.Resent || engine.OutcomeUnknown(c.result) {
+		w.run.Doubt(c.effect)
+	}
+	if c.result.Status == http.StatusConflict {
+		if since, again := w.run.Conflict(c.effect, time.Now()); again {
+			return engine.WhileAtWork(w.step, &engine.Retry{Tried: w.tried, Pauses: w.pauses}, since)
+		}
+	}
+	return engine.Outcome{}
+}
+
+// AfterAttempt counts a failed call as a step's is counted. All calls share the count, which begins anew when any of them ends.
+func (w *stint) afterAttempt(res egress.Result) engine.Outcome {
+	return (&engine.LegState{Leg: flow.ToStep, Tried: w.tried}).AfterAttempt(w.step, res)
+}
+
+func (w *stint) tryAgain(e *workflow.Effect, o engine.Outcome) {
+	if w.putOff == nil {
+		w.putOff = map[*workflow.Effect]engine.Outcome{}
+	}
+	w.putOff[e] = o
+}
+
+func (w *stint) deliver(e *workflow.Effect, o workflow.Outcome) {
+	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // else the next turn gives the record back
+	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
+}
+
+func (w *stint) effectEnded(succeeded bool) {
+	w.tried, w.pauses, w.unsaved, w.succeeded = flow.Tried{}, 0, true, w.succeeded || succeeded
+}
+
+// emit stores the event of an effect for the Triggers that want it.
+func (w *stint) emit(effect *workflow.Effect) {
+	e, err := w.eventOf(effect)
+	if why := w.step.Workflow.Refusals[w.step.Workflow.Broker]; why != "" {
+		err = workflow.ConfigurationError("%s", why)
+	}
+	if broker := w.View().Broker(w.step.Workflow.Broker); err == nil && broker != nil {
+		switch o, refused := w.Emit(w.step, broker, e, w.key(effect.Key), effect.Task); {
+		case o.Verdict == engine.Failed:
+			err = workflow.LimitError("the event cannot be stored: %v", refused)
+		case refused != nil:
+			w.tryAgain(effect, o)
+			return
+		}
+	}
+	w.ranOnce = w.ranOnce || effect.Once
+	w.deliver(effect, workflow.Outcome{Err: err})
+}
+
+// make makes the attempt, and sets result and outcome.
+func (c *call) make(ctx context.Context) {
+	if c.effect.AnswersWithin > 0 && c.flow() == "" {
+		c.makeWithLink(ctx)
+	} else {
+		c.dispatch(ctx)
+	}
+}
+
+// flow returns the channel of the call's target if that is a flow, else "".
+func (c *call) flow() string { return c.step.Workflow.Targets[c.effect.Target].Channel }
+
+func (c *call) dispatch(ctx context.Context) {
+	switch e := c.effect; {
+	case e.Operation != nil:
+		c.callOperation(ctx)
+	case e.Request != nil:
+		c.callHTTP(ctx, e.Request, c.key)
+	case c.flow() != "":
+		c.callFlow(ctx, c.flow())
+	default:
+		c.callStep(ctx, c.step.Workflow.Targets[e.Target].Target)
+	}
+	switch res := c.result; {
+	case c.outcome.Err != nil || res.Err == nil || c.outcome.Status >= http.StatusMultipleChoices:
+	case errors.Is(res.Err, egress.ErrAnswerTooLarge):
+		c.outcome.Err = workflow.TooLarge("the answer")
+	default:
+		c.outcome.Err, c.outcome.TimedOut = res.Err, !engine.NotSent(res) && engine.ReasonOf(res) == flow.TimedOut
+	}
+}
+
+// refuse ends a call that cannot be made.
+func (c *call) refuse(why error) {
+	c.result, c.outcome = egress.Result{Err: why}, workflow.Outcome{Err: why}
+}
+
+func (c *call) callStep(ctx context.Context, target egress.Target) {
+	c.event.Continue(c.attempt.Hop().Event)
+	queue, leave := context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)
+	defer leave()
+	req := egress.Request{
+		Target: &target, Event: c.event, IdempotencyKey: c.key, PreferReply: true, Once: c.effect.Once, ReplyOwner: c.step.Channel.LogName(), Queue: queue,
+	}
+	var link engine.Link
+	if c.link.Text != "" {
+		link = c.link
+	}
+	c.result = c.attempt.Send(ctx, &req, link)
+	c.result.Busy = c.result.Busy || errors.Is(c.result.Err, egress.ErrNoPlace)
+	c.outcome = workflow.Outcome{Status: c.result.Status}
+	if reply := c.result.Reply; reply != nil {
+		defer c.room.Discard(reply)
+		c.takeAnswer(ctx, reply)
+	} else if c.result.Err != nil {
+		c.outcome.Data = c.result.Body
+	}
+}
+
+func (c *call) takeAnswer(ctx context.Context, e *event.Event) {
+	data, err := readData(ctx, e, workflow.MaxData, &c.memory)
+	c.outcome.Message, c.result.Err = messageOf(e.Drop(links.LinkAttribute), data), err
+}
+
+// callFlow is a caller of a flow, as a request with a token is. A later call with the same key gets the same answer.
+func (c *call) callFlow(ctx context.Context, log string) {
+	view := c.room.Hold()
+	defer view.Release()
+	inner, run := view.ByLog(log), flow.ContextOf(c.event)
+	caller := callerOf(log, run.Run, c.key)
+	c.attempt.Called().Store(time.Now().UnixNano())
+	switch {
+	case inner == nil:
+		c.refuse(workflow.ConfigurationError("there is no flow %s", log))
+		return
+	case c.effect.Detached:
+		c.result.Status = http.StatusAccepted
+		if err := c.enter(ctx, inner, c.event, caller); err != nil {
+			c.putOff(err)
+		}
+		return
+	case !inner.Answers() || inner.NoAnswers || c.room.Callers == nil:
+		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
+		return
+	}
+	waiting := c.room.Callers.Expect(caller)
+	defer waiting.Close()
+	run.Caller = caller
+	if err := c.enter(ctx, inner, run.On(c.event), caller); err != nil {
+		c.putOff(err)
+		return
+	}
+	answer, found := waiting.Await(ctx, time.Now().Add(engine.ShortWait))
+	if !found {
+		answer, found = c.awaitLater(ctx, waiting)
+	}
+	switch {
+	case !found:
+	case answer.Failure != nil:
+		c.result = egress.Result{Status: http.StatusBadGateway, Body: []byte("step " + answer.Failure.Step + ": " + answer.Failure.Reason), Err: egress.ErrStatus}
+		c.outcome.Err = errorOfFlow(answer.Failure)
+	case answer.Event != nil:
+		c.result.Status = http.StatusOK
+		c.takeAnswer(ctx, answer.Event)
+	default:
+		c.result.Status = http.StatusNoContent
+	}
+}
+
+// enter stores the event in the first channel of a flow, where it is one run for each caller.
+func (c *call) enter(ctx context.Context, inner *flow.Channel, e *event.Event, caller flow.Caller) error {
+	bid := &once.Bid{
+		Namespace: inner.Namespace, Name: caller.ID, Entry: c.room.Nonces.Next(),
+		At: time.Now().Truncate(time.Millisecond), Window: claimcheck.NoteTTL, Optional: true,
+	}
+	return c.room.engine.Forward(ctx, c.step, inner, e, bid, c.replies-1)
+}

@@ -1,0 +1,166 @@
+package workflows
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"net/http"
+	"net/url"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/engine/trap"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// destinationOf checks that a request is allowed, and returns its URL as it may be shown.
+func (w *stint) destinationOf(r *workflow.Request) (string, error) {
+	return withoutQuery(r.URL), checkHost(w.step.Workflow.Hosts, r.URL)
+}
+
+func checkHost(allowed []string, u *url.URL) error {
+	if !workflow.Allows(allowed, u) {
+		return workflow.ConfigurationError("the host %s is not allowed: add it to sidestep.dev/allow-hosts in document.metadata", u.Host)
+	}
+	return nil
+}
+
+// withoutQuery returns a URL as it may be shown: a query may have a key in it.
+func withoutQuery(u *url.URL) string { return u.Scheme + "://" + u.Host + u.EscapedPath() }
+
+func (c *call) callHTTP(ctx context.Context, r *workflow.Request, key string) {
+	if r.Credentials == nil {
+		c.send(ctx, r, key)
+	} else if access, err := c.resolve(ctx, r.Credentials); err != nil {
+		c.failBefore(err)
+	} else {
+		c.sendWith(ctx, access, r, key)
+	}
+}
+
+// sendWith adds credentials to a request, and keeps them out of all that is told of the call.
+func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *workflow.Request, key string) {
+	for refused := ""; ; {
+		var token string
+		var isOld bool
+		var err error
+		if access.NeedsToken() {
+			if token, isOld, err = c.token(ctx, access, refused); err != nil {
+				c.failBefore(err)
+				return
+			}
+			access.UseToken(token)
+		}
+		r, err := access.Apply(open)
+		if err != nil {
+			c.failBefore(err)
+			return
+		}
+		c.send(ctx, r, key)
+		if c.result.Status != http.StatusUnauthorized || !isOld || refused != "" {
+			c.outcome.Request = open
+			c.hide(&access.Mask)
+			return
+		}
+		refused = token // it may have been revoked before its time, and the server has done nothing
+	}
+}
+
+// send makes a request as it is, and sets result and outcome.
+func (c *call) send(ctx context.Context, r *workflow.Request, key string) {
+	var link []event.Attribute
+	if c.link.Text != "" && key != "" { // without a key it fetches a document
+		link = []event.Attribute{{Name: LinkHeader, Value: c.link.Text}}
+	}
+	var response *egress.Response
+	response, c.result = c.exchange(ctx, r, &egress.Call{
+		MaxAnswer: workflow.MaxData, Lane: c.step.UID + c.effect.Task,
+		Reserve: func(n int) error { return c.memory.take(ctx, n) },
+		Request: egress.Request{IdempotencyKey: key, Once: c.effect.Once, Called: c.attempt.Called(), Extra: link},
+	})
+	if c.outcome = (workflow.Outcome{Status: c.result.Status, Request: r}); response != nil {
+		c.outcome.Header, c.outcome.ContentType, c.outcome.Data = response.Header, response.Header["content-type"], response.Body
+	}
+}
+
+// exchange makes a request with some options.
+func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egress.Call) (*egress.Response, egress.Result) {
+	caller, able := c.room.Sender.(egress.Caller)
+	if !able {
+		return nil, egress.Result{Err: workflow.ConfigurationError("this program's Sender makes no plain HTTP calls")}
+	}
+	options.Method, options.URL, options.Header, options.Body = r.Method, r.URL, r.Header, r.Body
+	options.Extra = append(options.Extra, traceFields(c.attempt.Hop().Event.Transport)...)
+	response, res := caller.Call(ctx, options, c.room.Timeout(c.step))
+	if errors.Is(res.Err, egress.ErrForbidden) {
+		res.Err = workflow.ConfigurationError("workflows may not call %s: %v", r.URL.Host, res.Err)
+	}
+	return response, res
+}
+
+// traceFields leaves out the sender's other fields, such as baggage: the server may be a stranger's.
+func traceFields(transport []event.Attribute) (fields []event.Attribute) {
+	for _, field := range transport {
+		if field.Name == "traceparent" || field.Name == "tracestate" {
+			fields = append(fields, field)
+		}
+	}
+	return fields
+}
+
+// callOperation fetches the OpenAPI document unless that is known, and makes the request that it describes.
+func (c *call) callOperation(ctx context.Context) {
+	fetch, access, err := c.effect.Request, new(workflow.Access), error(nil)
+	if fetch.Credentials != nil {
+		if access, err = c.resolve(ctx, fetch.Credentials); err != nil {
+			c.failBefore(err)
+			return
+		}
+	}
+	name := documentName{c.step.UID, c.step.Workflow.Definition, fetch.URL.String(), access.Identity()}
+	document := c.room.documents.get(name)
+	if document == nil {
+		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil {
+			return
+		}
+		if err := c.memory.take(ctx, workflow.MemoryToParse(c.outcome.Data)/textCopies); err != nil {
+			c.failBefore(err)
+			return
+		}
+		c.compute(func() { document, err = workflow.ParseDocument(c.outcome.UTF8(), fetch.URL) })
+		if c.memory.release(); err != nil {
+			c.refuse(err)
+			return
+		}
+		c.room.documents.put(name, document, len(name.url)+document.Memory())
+	}
+	var request *workflow.Request
+	if c.compute(func() { request, err = document.Request(c.effect.Operation) }); err == nil {
+		err = c.checkServer(request)
+	}
+	if err != nil {
+		c.refuse(err)
+		return
+	}
+	c.callHTTP(ctx, request, c.key)
+}
+
+// checkServer is checkHost for the request of an operation.
+func (c *call) checkServer(r *workflow.Request) error {
+	listed, err := workflow.CheckServer(c.step.Workflow.Hosts, c.effect.Request, r)
+	if err == nil && !listed {
+		c.logTrap(trap.UnlistedServer, trap.UnlistedServerText(c.effect.Task, r.URL.Host))
+	}
+	return err
+}
+
+// logTrap is for a trap that only the answer of a server shows. It is named once for each task.
+func (c *call) logTrap(k trap.Kind, text string) {
+	c.room.LogTrap(c.step, c.effect.Task, k, text, c.attempt.Hop().Event)
+}
+
+// documentName says for which workflow an OpenAPI document was fetched, and how. An edit of the workflow fetches it anew.
+type documentName struct {
+	uid, definition, url string
+	login                [sha256.Size]byte
+}

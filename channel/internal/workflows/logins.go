@@ -1,0 +1,210 @@
+package workflows
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/engine/trap"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// Secrets returns the keys and values of a secret that is granted to the workflows of a namespace. name is in lower case. It is
+// called for each call that reads the secret, from any goroutine, and nobody changes its result. The error is shown to the
+// workflow's callers, and ends the call unless it is ErrSecretsAway.
+type Secrets func(ctx context.Context, namespace, name string) (map[string]string, error)
+
+// ErrSecretsAway is in the error of Secrets that cannot be read for now.
+var ErrSecretsAway = errors.New("secrets cannot be read for now")
+
+// unsentError is why a call was not made, for a reason that may pass.
+type unsentError struct{ error }
+
+func (e unsentError) Unwrap() []error { return []error{e.error, egress.ErrNotSent} }
+
+// failBefore ends a call that has failed before its request.
+func (c *call) failBefore(why error) {
+	c.result, c.outcome = egress.Result{Err: why, Busy: errors.Is(why, egress.ErrNoPlace)}, workflow.Outcome{}
+}
+
+// resolve computes the credentials of a request with the secrets as they are now.
+func (c *call) resolve(ctx context.Context, credentials *workflow.Credentials) (access *workflow.Access, err error) {
+	secrets := map[string]map[string]string{}
+	for _, name := range credentials.Secrets() {
+		if secrets[name], err = c.secret(ctx, name); err != nil {
+			return nil, err
+		}
+	}
+	c.compute(func() { access, err = credentials.Resolve(secrets, time.Now) })
+	return access, err
+}
+
+func (c *call) secret(ctx context.Context, name string) (map[string]string, error) {
+	newest, err := c.room.program(c.step.Workflow.Definition)
+	switch {
+	case err != nil:
+		return nil, workflow.ConfigurationError("%v", err)
+	case !slices.Contains(newest.Secrets, name): // the run has an older definition
+		return nil, workflow.ConfigurationError("the workflow no longer has the secret %s in use.secrets", name)
+	case c.room.secrets == nil:
+		return nil, workflow.ConfigurationError("the secret %s is not granted: this process has no secrets; give it a folder of them with --secrets", name)
+	}
+	keys, err := c.room.secrets(ctx, c.step.Channel.Namespace, strings.ToLower(name))
+	switch {
+	case errors.Is(err, ErrSecretsAway), ctx.Err() != nil:
+		return nil, unsentError{errors.Join(err, ctx.Err())}
+	case err != nil:
+		return nil, workflow.ConfigurationError("the secret %s is not granted: %v", name, err)
+	}
+	trimmed := make(map[string]string, len(keys))
+	for key, value := range keys {
+		trimmed[key] = strings.TrimRight(value, "\r\n") // editors and echo end a file so
+	}
+	return trimmed, nil
+}
+
+// tokens are the access tokens of workflows. The calls that need a token at the same time share one request.
+type tokens struct {
+	mu      sync.Mutex
+	fetches cache[tokenName, tokenFetch]
+}
+
+type tokenName struct {
+	uid   string
+	login [sha256.Size]byte
+}
+
+// usualToken is the size that the cache assumes for a token, in bytes.
+const usualToken = 4 << 10
+
+// tokenFetch is one request for a token. Its other fields are set when done is closed.
+type tokenFetch struct {
+	done chan struct{}
+
+	token   string
+	renewAt time.Time
+	err     error // nil without a token: the call that has asked was cancelled
+}
+
+// fetch returns the request that has a token other than the refused one, or is about to. If there is none, the caller has to make
+// the request that it gets.
+func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if f = t.fetches.get(name); f != nil {
+		select {
+		case <-f.done:
+			if f.token != refused && time.Now().Before(f.renewAt) {
+				return f, false, true
+			}
+		default:
+			return f, false, false
+		}
+	}
+	f = &tokenFetch{done: make(chan struct{})}
+	t.fetches.put(name, f, usualToken)
+	return f, true, false
+}
+
+// token returns a token other than the refused one, and whether that is from before this call.
+func (c *call) token(ctx context.Context, access *workflow.Access, refused string) (token string, isOld bool, err error) {
+	for ctx.Err() == nil {
+		f, isNew, isDone := c.room.tokens.fetch(tokenName{c.step.UID, access.Identity()}, refused)
+		if isNew {
+			c.fetchToken(ctx, access, f)
+		}
+		select {
+		case <-f.done:
+			if f.token != "" || f.err != nil {
+				return f.token, isDone, f.err
+			}
+		case <-ctx.Done():
+		}
+	}
+	return "", false, unsentError{ctx.Err()}
+}
+
+func (c *call) fetchToken(ctx context.Context, access *workflow.Access, f *tokenFetch) {
+	defer close(f.done)
+	asked := time.Now()
+	token, err := access.FetchToken(func(r *workflow.Request) (*workflow.Outcome, error) { return c.askAuthority(ctx, access, r) })
+	if issuer, isOther := access.OtherIssuer(); isOther {
+		c.logTrap(trap.OtherIssuer, trap.OtherIssuerText(c.effect.Task, issuer))
+	}
+	if err == nil {
+		f.token, f.renewAt = token.Text, asked.Add(token.UseFor)
+	} else if ctx.Err() == nil {
+		f.err = err
+	}
+}
+
+// maxAuthorityAnswer needs no reservation of memory.
+const maxAuthorityAnswer = 64 << 10
+
+// askAuthority makes a request on the way to a token, under the rules of any call.
+func (c *call) askAuthority(ctx context.Context, access *workflow.Access, r *workflow.Request) (*workflow.Outcome, error) {
+	if err := checkHost(c.step.Workflow.Hosts, r.URL); err != nil {
+		return nil, err
+	}
+	response, res := c.exchange(ctx, r, &egress.Call{MaxAnswer: maxAuthorityAnswer, Lane: c.step.UID + " token"})
+	mayPass := egress.ServerGone(res) || errors.Is(res.Err, egress.ErrNoPlace) ||
+		res.Status == http.StatusTooManyRequests || res.Status == http.StatusServiceUnavailable
+	switch fault := (*workflow.Error)(nil); {
+	case errors.As(res.Err, &fault):
+		return nil, fault
+	case errors.Is(res.Err, egress.ErrAnswerTooLarge):
+		return nil, workflow.LimitError("the answer of %s is larger than %d KiB", withoutQuery(r.URL), maxAuthorityAnswer>>10)
+	case response != nil && !mayPass:
+		return &workflow.Outcome{Status: res.Status, Message: workflow.Message{Data: response.Body}}, nil
+	}
+	err := fmt.Errorf("get a token from %s: %w", withoutQuery(r.URL), masked(res.Err, &access.Mask))
+	if mayPass {
+		return nil, unsentError{err}
+	}
+	return nil, err
+}
+
+// maskedError is an error with another text.
+type maskedError struct {
+	text string
+	err  error
+}
+
+func (e maskedError) Error() string { return e.text }
+func (e maskedError) Unwrap() error { return e.err }
+
+// masked returns the error of a request without secrets. It ends before any quotation: a parser quotes the piece of a response
+// that it cannot read, which may have a piece of a secret.
+func masked(err error, mask *workflow.Mask) error {
+	text, _, _ := strings.Cut(err.Error(), `"`)
+	return maskedError{mask.Text(strings.TrimRight(text, " :=")), err}
+}
+
+// hide takes the secrets out of the result and the outcome.
+func (c *call) hide(mask *workflow.Mask) {
+	o, res := &c.outcome, &c.result
+	if mask.IsEmpty() {
+		return
+	}
+	c.compute(func() { mask.Answer(&o.Message) })
+	header := make(map[string]string, len(o.Header))
+	for name, value := range o.Header {
+		header[mask.Text(name)] = mask.Text(value)
+	}
+	o.Header = header
+	switch {
+	case res.Err == nil:
+	case res.Status != 0:
+		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)]) // the former body may end within a secret
+	default:
+		res.Err = masked(res.Err, mask)
+		res.Body = []byte(res.Err.Error())
+	}
+}

@@ -1,0 +1,139 @@
+package workflows
+
+import (
+	"context"
+	"io"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// runMemory charges the data of a task's run to the workflow's share of the budget: see package growth. It is the task's
+// engine.Workspace, and so outlasts short waits.
+type runMemory struct {
+	*growth.Holder
+	forRun *computer // nil before the first stint
+	data   int64     // for the run's own data
+	// turn has an element from when a large input or answer is about to be read, until the run has taken it. So 64 calls at
+	// once do not hold 64 such answers. reserved belongs to the holder of the turn.
+	turn     chan struct{}
+	reserved int64
+}
+
+const (
+	// textCopies of a large input or answer are in memory while it is read.
+	textCopies = 2
+	// unchargedData is not worth the budget's lock.
+	unchargedData = 32 << 10
+	// shortText is too short to become much more than that.
+	shortText = 1 << 10
+)
+
+// memoryAt returns the memory of the task's run at the workflow s.
+func (t visit) memoryAt(s *flow.Step) *runMemory {
+	m, _ := (*t.Workspace()).(*runMemory)
+	if m == nil || m.Step != s.UID {
+		t.Release()
+		m = &runMemory{Holder: t.Holder(s), turn: make(chan struct{}, 1)}
+		*t.Workspace() = m
+	}
+	return m
+}
+
+// Release gives back the budget that the task holds for a run.
+func (t visit) Release() {
+	if held := *t.Workspace(); held != nil {
+		held.Release()
+	}
+}
+
+func (m *runMemory) Release() { m.fit(0) }
+
+// expect waits for the memory of the data that a text is about to become, which may be a hundred times as large. It reports
+// whether that was worth a charge. The next fit corrects it.
+func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ error) {
+	if len(text) <= shortText {
+		return false, nil
+	}
+	n := int64(workflow.MemoryOf(text))
+	if n < unchargedData {
+		return false, nil
+	}
+	if err := m.Grow(ctx, n); err != nil {
+		return false, err
+	}
+	m.data += n
+	return true, nil
+}
+
+// fit sets the charge. That data is in memory already, so there is no waiting.
+func (m *runMemory) fit(bytes int) {
+	want := int64(bytes / unchargedData * unchargedData)
+	m.Grown(want - m.data)
+	m.data = want
+}
+
+// keep sets the charge to the events that are left of the run, which may be nil. They stay in memory until they are stored.
+func (m *runMemory) keep(events ...*event.Event) {
+	size := 0
+	for _, e := range events {
+		if e != nil {
+			size += len(e.Data)
+		}
+	}
+	m.fit(size)
+}
+
+// reservation is the memory for one large input or answer.
+type reservation struct {
+	of      *runMemory
+	hasTurn bool
+}
+
+// take waits for the turn, and for the memory for a text of n more bytes.
+func (r *reservation) take(ctx context.Context, n int) error {
+	m := r.of
+	if !r.hasTurn {
+		select {
+		case m.turn <- struct{}{}:
+			r.hasTurn = true
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	err := m.Grow(ctx, textCopies*int64(n))
+	if err == nil {
+		m.reserved += textCopies * int64(n)
+	}
+	return err
+}
+
+func (r *reservation) release() {
+	if m := r.of; r.hasTurn {
+		m.Grown(-m.reserved)
+		m.reserved, r.hasTurn = 0, false
+		<-m.turn
+	}
+}
+
+// readData returns the data of e, or egress.ErrAnswerTooLarge if it has more than most bytes.
+func readData(ctx context.Context, e *event.Event, most int, memory *reservation) ([]byte, error) {
+	switch {
+	case e.Size() > int64(most):
+		return nil, egress.ErrAnswerTooLarge
+	case e.Payload == nil:
+		return e.Data, nil
+	}
+	if err := memory.take(ctx, int(e.Size())); err != nil {
+		return nil, err
+	}
+	from, err := e.Payload.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer from.Close()
+	return io.ReadAll(from)
+}

@@ -1,0 +1,148 @@
+package workflows
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
+	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/internal/turns"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// Room runs the workflows of one process.
+type Room struct {
+	*engine.Parts
+	engine  Engine
+	runs    Runs
+	secrets Secrets
+
+	turns     *turns.Queue
+	gate      workflow.Gate
+	compiling singleflight.Group
+	breadth   breadth.Counter
+	deaths    *deaths.Watch // nil without Claims
+	programs  cache[string, workflow.Program]
+	filters   cache[string, workflow.Filter]
+	documents cache[documentName, workflow.Document]
+	tokens    tokens
+	// moving is held while a dead run gets the newest definition. The budget does not count its memory, so runs take turns.
+	moving sync.Mutex
+}
+
+// Engine starts other flows, and describes the methods.
+type Engine interface {
+	Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, bid *once.Bid, repliesLeft int) error
+	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *once.Bid) error
+}
+
+// Runs knows which runs are cancelled.
+type Runs interface {
+	IsCancelled(*flow.Step, *event.Event) bool
+}
+
+// Task is what the room needs of a task of the engine, which describes the methods.
+type Task interface {
+	// Where it stands.
+	Context() context.Context
+	Fetching() context.Context
+	View() *flow.View
+	Input() engine.Input
+	Received() time.Time
+	AwaitRecord() bool
+	At() engine.LegState
+	Chain() *engine.Chain
+
+	// Memory for the run.
+	Workspace() *engine.Workspace
+	Holder(*flow.Step) *growth.Holder
+
+	// Effects, and telling the Observer.
+	Begin(s *flow.Step, dest, name, method string, number int) engine.Attempt
+	Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (engine.Outcome, error)
+	Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop
+	Passes(name string)
+}
+
+// visit is a task while it works in this room. It implements waits.Recipient.
+type visit struct {
+	Task
+	room *Room
+}
+
+// New returns a Room. secrets may be nil.
+func New(parts *engine.Parts, e Engine, runs Runs, secrets Secrets) *Room {
+	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, turns: turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing))}
+	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
+	room.gate = make(workflow.Gate, max(parts.Budget.Total()/budgetOfAPlace, 1))
+	if parts.Claims != nil {
+		room.deaths = deaths.New(parts.Claims.Room(), room.turns, parts.Logger)
+	}
+	return room
+}
+
+// Stop is called when nothing computes any more.
+func (room *Room) Stop() {
+	if room.deaths != nil {
+		room.deaths.Stop()
+	}
+}
+
+func (room *Room) program(definition string) (*workflow.Program, error) {
+	if p := room.programs.get(definition); p != nil {
+		return p, nil
+	}
+	compiled, err, _ := room.compiling.Do(definition, func() (any, error) {
+		p, err := workflow.Compile(definition)
+		if err == nil {
+			room.programs.put(definition, p, len(definition)+p.Memory())
+		}
+		return p, err
+	})
+	p, _ := compiled.(*workflow.Program)
+	return p, err
+}
+
+func (room *Room) filter(text string) (f *workflow.Filter, err error) {
+	if f = room.filters.get(text); f == nil {
+		if f, err = workflow.CompileFilter(text); err == nil {
+			room.filters.put(text, f, len(text)+f.Memory())
+		}
+	}
+	return f, err
+}
+
+// Outline returns the tasks of a workflow's present definition.
+func (room *Room) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
+	p, err := room.program(w.Definition)
+	if err != nil {
+		return nil, err
+	}
+	return p.Outline(), nil
+}
+
+var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
+
+// Check is Undecided unless the event was stored by a workflow that has had the channel of s. Its data is not for s to see. A sink of
+// dead letters gets stored runs too, but of other channels.
+func (room *Room) Check(t Task, s *flow.Step) engine.Outcome {
+	at := t.At()
+	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
+		return engine.Outcome{}
+	}
+	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !room.Signer.IsStoredRun(s.Channel, at.Event) { // its workflow may be back in time
+		return engine.Outcome{}
+	}
+	return engine.FailedAt(s.Channel.URL, egress.Result{Err: errNoWorkflow})
+}

@@ -1,0 +1,34 @@
+package workflows
+
+import (
+	"context"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/scope"
+)
+
+// scheduledType is the type of the event that starts a scheduled run. Its id is the time.
+const scheduledType = "dev.sidestep.workflow.scheduled"
+
+// StartScheduled stores the event that starts the run of a workflow at a time of its schedule. Until the next time, any number
+// of dispatchers with one payload store may do so: the event that takes the time's name goes on. No sender can take that name.
+func (room *Room) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
+	view := room.Hold()
+	defer view.Release()
+	c := view.ByLog(log)
+	if c == nil || !c.IsWorkflow() {
+		return nil // it was removed just now
+	}
+	at := due.UTC().Format(time.RFC3339Nano)
+	e := &event.Event{
+		SpecVersion: "1.0", ID: at, Source: "/" + log, Type: scheduledType, Attributes: []event.Attribute{{Name: "time", Value: at}},
+		DataContentType: "application/json", Data: []byte(`{"time":"` + at + `"}`),
+	}
+	return room.engine.PublishOnce(ctx, c, e, &once.Bid{
+		Namespace: c.Namespace, Name: scope.Of(c.Name, at),
+		At: due.Truncate(time.Millisecond), Window: min(max(next.Sub(due), time.Second), claimcheck.NoteTTL),
+	})
+}

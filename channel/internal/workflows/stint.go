@@ -1,0 +1,395 @@
+package workflows
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// A workflow is one step, whose work is an interpreter. Its run stays in memory while it works, so a quick run costs the
+// one write of its event. A stint lasts from the reading of the event until the run has ended, or has to leave memory:
+//
+//	event --> advance --effects--> calls, emits (calls.go)
+//	           | ^--------outcomes--------'
+//	           +-- output ------------------------> the step's answer
+//	           +-- fault -------------------------> a dead letter, unless the workflow has raised it
+//	           '-- no call is under way, and the run sleeps, waits for a server, or has done enough work to be stored:
+//	                 it becomes the event at hand (flow.StoredRunType), which waits or is stored like any other,
+//	                 or waits for answers and events in its mailbox (waits.go)
+
+// Types of the events that a workflow answers with.
+const (
+	WorkflowCompleted = "dev.sidestep.workflow.completed"
+	WorkflowFaulted   = "dev.sidestep.workflow.faulted"
+)
+
+// drainAfter times checkpointAfter is how long a parallel loop works before it lets its calls run out, so that it can be stored.
+const drainAfter = 10
+
+// foreignRunError is flow.ErrOtherKey for a stored run, which cannot go on without its key.
+type foreignRunError struct{}
+
+func (foreignRunError) Unwrap() error { return flow.ErrOtherKey }
+
+func (foreignRunError) Error() string {
+	return "the stored run was signed with another key, or is not this workflow's: " +
+		"bring that key back (--key, or the Secret sidestep-signing) and redrive it"
+}
+
+// stint is the time that a workflow's run spends in the memory of a task.
+type stint struct {
+	visit
+	computer
+	memory *runMemory
+	step   *flow.Step
+	run    *workflow.Run
+	tasks  []string // at which the run stands
+
+	calls   map[*workflow.Effect]*call // under way
+	results chan *call
+	putOff  map[*workflow.Effect]engine.Outcome // effects that are to be tried again, and how the task waits for that
+
+	links join.Keys // of the late answers that the run may still get
+
+	tried     flow.Tried // since an effect has last ended
+	pauses    int
+	unsaved   bool // a crash would repeat effects
+	succeeded bool // some effect has
+	ranOnce   bool // an effect that must not be repeated
+}
+
+// Run is the work of a step that is a workflow.
+func (room *Room) Run(task Task, s *flow.Step) (o engine.Outcome) {
+	t, at, in := visit{task, room}, task.At(), task.Input()
+	if o := at.BeforeAttempt(s); o.Verdict != engine.Undecided {
+		return o
+	}
+	_, woken := waits.FromMailbox(in.Lease)
+	saved, memory := cmp.Or(woken, in.Event), t.memoryAt(s)
+	w := &stint{visit: t, step: s, memory: memory, tried: at.Tried, pauses: at.Pauses, unsaved: !flow.SameState(at.Event, saved)}
+	if !w.unsaved {
+		t.Chain().Started = time.Now()
+	}
+	if memory.forRun == nil {
+		c, err := t.computerFor(toRun, s, at.Event)
+		if err != nil {
+			return w.fail(err)
+		}
+		memory.forRun = &c
+	}
+	w.computer = *memory.forRun
+	defer func() { memory.keep(o.Answer, o.Place.Event) }()
+	defer w.endCalls()
+	o = w.open()
+	for o.Verdict == engine.Undecided {
+		o = w.turn()
+	}
+	if o.Verdict == engine.Cancelled {
+		links.In(room.Claims).Close(t.Context(), s, w.links, links.LinkCancelled)
+	}
+	o.Unrepeatable = w.ranOnce || w.unsaved // so that a stop stores the run, even during a short wait in memory
+	return o
+}
+
+// open starts the run of the event at hand, or restores it.
+func (w *stint) open() engine.Outcome {
+	reserved := reservation{of: w.memory}
+	defer reserved.release()
+	switch err := w.load(w.At().Event, &reserved); {
+	case w.Context().Err() != nil:
+		return engine.EndAs(flow.GivenBack)
+	case errors.Is(err, event.ErrPayloadUnavailable):
+		return engine.Outcome{Verdict: engine.StoreAway}
+	case err != nil:
+		return w.fail(err)
+	}
+	if w.At().Event.Get(unsureAttribute) != "" {
+		w.run.DoubtAll(w.Received())
+	} else if until := w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter); !until.IsZero() {
+		w.run.DoubtAll(until)
+	}
+	if w.run.Began = w.Passes; w.At().Event.Type == flow.StoredRunType {
+		if w.links = links.OfRun(w.At().Event); w.tried.None() {
+			w.tried = triedBefore(w.At().Event)
+		}
+	}
+	return engine.Outcome{}
+}
+
+// load makes the run of e the stint's.
+func (w *stint) load(e *event.Event, memory *reservation) error {
+	isStored, most := e.Type == flow.StoredRunType, workflow.MaxData
+	if isStored {
+		most = workflow.MaxSaved
+	}
+	data, err := readData(w.Context(), e, most, memory)
+	switch {
+	case errors.Is(err, egress.ErrAnswerTooLarge):
+		return workflow.TooLarge("the input")
+	case err != nil:
+		return err
+	case isStored && !w.room.Signer.IsStoredRun(w.step.Channel, e):
+		return foreignRunError{}
+	}
+	if !w.grow(data, func() { w.run, err = w.runOf(e, data) }) {
+		return context.Cause(w.Context())
+	}
+	return err
+}
+
+// fail ends the run for good. The failure is a hop of its own, as it need not be a call's.
+func (w *stint) fail(why error) engine.Outcome {
+	o := failure(why)
+	h := w.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
+	h.Result, h.Final, h.Task = &o.Failure.Result, true, engine.FirstTask(w.tasks)
+	o.Failure.Task = h.Task
+	w.room.EndHop(h, nil)
+	return o
+}
+
+func failure(why error) engine.Outcome {
+	o := engine.RefusedAt("", 0, why)
+	o.Failure.Unsealed = errors.Is(why, foreignRunError{})
+	return o
+}
+
+func (w *stint) runOf(e *event.Event, data []byte) (*workflow.Run, error) {
+	if e.Type == flow.StoredRunType {
+		return workflow.Restore(data, w.room.program)
+	}
+	p, err := w.room.program(w.step.Workflow.Definition)
+	if err != nil {
+		return nil, err
+	}
+	return p.Start(w.key(""), messageOf(e.Drop(flow.TaskAttribute).Drop(unsureAttribute), data))
+}
+
+// key returns the Idempotency-Key of an effect. With "" it is the run's id.
+func (w *stint) key(effect string) string {
+	return flow.RunOf(w.At().Event).Key(w.step.Identity(), effect)
+}
+
+// turn advances the run, starts its new effects, and waits until there is a reason to advance it again.
+func (w *stint) turn() engine.Outcome {
+	if w.Context().Err() != nil {
+		return engine.EndAs(flow.GivenBack)
+	}
+	if w.room.runs.IsCancelled(w.step, w.At().Event) {
+		return engine.Outcome{Verdict: engine.Cancelled}
+	}
+	step, advanced := w.advance()
+	if !advanced {
+		return engine.EndAs(flow.GivenBack)
+	}
+	if w.links != "" {
+		w.closeEndedLinks(step)
+	}
+	switch {
+	case step.Fault != nil:
+		return w.faulted(step.Fault)
+	case step.Output != nil:
+		answer := w.answer(WorkflowCompleted, step.Output)
+		w.halt(flow.RunCompleted, w.At().Event, egress.Result{Reply: answer})
+		return engine.AnsweredWith(answer)
+	}
+	ready := w.reconcile(step.Effects)
+	if len(w.calls) == 0 {
+		if o := w.interruption(step, ready); o.Verdict != engine.Undecided {
+			return o
+		}
+	} else if w.stopping() {
+		ready = nil
+	}
+	return w.perform(ready, step.Wake)
+}
+
+func (w *stint) advance() (step workflow.Step, advanced bool) {
+	w.run.Draining = len(w.calls) > 0 && (len(w.putOff) > 0 || w.atRisk(drainAfter))
+	advanced = w.grow(nil, func() { step = w.run.Advance(time.Now) })
+	w.tasks = step.Tasks
+	return step, advanced
+}
+
+func (w *stint) stopping() bool { return w.Fetching().Err() != nil }
+
+// atRisk reports whether a crash would repeat the work of so many checkpoints.
+func (w *stint) atRisk(checkpoints int64) bool {
+	return time.Since(w.Chain().Started) >= time.Duration(checkpoints)*w.room.CheckpointAfter()
+}
+
+// reconcile cancels the calls that the run no longer wants, and returns the effects that can be started.
+func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) {
+	for e, c := range w.calls {
+		if !slices.Contains(wanted, e) {
+			c.abandon()
+		}
+	}
+	maps.DeleteFunc(w.putOff, func(e *workflow.Effect, _ engine.Outcome) bool { return !slices.Contains(wanted, e) })
+	for _, e := range wanted {
+		if _, later := w.putOff[e]; !later && w.calls[e] == nil && len(w.calls)+len(ready) < workflow.MaxCalls {
+			ready = append(ready, e)
+		}
+	}
+	return ready
+}
+
+// interruption is asked while no call is under way. It is undecided if the run goes on in memory.
+func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
+	sleeps := len(step.Effects) == 0
+	switch {
+	case len(step.Waits) > 0:
+		return w.waitInMailbox(step, ready)
+	case len(ready) == 0 && !sleeps && !w.stopping():
+		return w.tryLater(step)
+	case sleeps && time.Until(step.Wake) > engine.ShortWait && !w.stopping():
+		return w.sleep(step)
+	case w.mustStore(ready):
+		return w.suspend(engine.Outcome{Verdict: engine.MustBeStored})
+	case sleeps:
+		return w.sleep(step)
+	case len(ready) == 0:
+		return w.tryLater(step)
+	}
+	return engine.Outcome{}
+}
+
+func (w *stint) mustStore(ready []*workflow.Effect) bool {
+	return w.unsaved && (w.stopping() || w.atRisk(1) || w.step.Channel.ShortCircuit == flow.Never ||
+		w.ranOnce || len(ready) > 0 && ready[0].Once) // such an effect runs alone
+}
+
+// tryLater has the run wait for the first effect that was put off, or until it is to wake.
+func (w *stint) tryLater(step workflow.Step) engine.Outcome {
+	o := w.putOff[step.Effects[0]]
+	w.tasks = []string{step.Effects[0].Task}
+	if o.Retry != nil && !step.Wake.IsZero() && step.Wake.Before(o.Retry.Tried.NotBefore) {
+		o.Retry.Tried.NotBefore = step.Wake
+	}
+	return w.suspend(o)
+}
+
+// sleep has the stored run wait until it is to wake.
+func (w *stint) sleep(step workflow.Step) engine.Outcome {
+	o := w.suspend(engine.Outcome{Verdict: engine.Delayed}, event.Attribute{Name: deliverAtAttribute, Value: step.Wake.UTC().Format(time.RFC3339Nano)})
+	if o.Verdict == engine.Delayed {
+		w.halt(flow.RunSleeps, o.Place.Event, egress.Result{})
+	}
+	return o
+}
+
+// halt tells the Observer that the run makes no more calls: its last call does not say so.
+func (w *stint) halt(why flow.Halt, e *event.Event, res egress.Result) {
+	h := w.Hop(w.step, flow.ToStep, w.step.Destination(), e)
+	res.Status, res.Attempts = http.StatusOK, 1
+	h.Halt, h.Attempt, h.Result, h.Task = why, 1, &res, engine.FirstTask(w.tasks)
+	w.room.Observer.Hop(h)
+}
+
+// suspend returns o as the outcome of the stored run, which gets the attributes.
+func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.Outcome {
+	stored := w.stored()
+	if w.room.Tight(stored) {
+		return w.fail(workflow.LimitError("the run is too large for the log, and there is no payload store"))
+	}
+	o.Retry = cmp.Or(o.Retry, &engine.Retry{Tried: w.tried, Pauses: w.pauses})
+	return o.At(w.step, engine.Place{Event: stored.With(attributes...), Steps: w.At().Steps, Travel: flow.Stored})
+}
+
+// deliverAtAttribute is when a stored run that sleeps is to wake.
+const deliverAtAttribute = "deliverat"
+
+func (w *stint) stored() *event.Event {
+	e := w.At().Event.Without(deliverAtAttribute, links.RunAttribute, triedAttribute, unsureAttribute)
+	if e.Type != flow.StoredRunType {
+		e = e.Without(waits.WakesAttribute) // a sender may have set it
+	}
+	if w.links != "" {
+		e = e.With(event.Attribute{Name: links.RunAttribute, Value: string(w.links)})
+	}
+	w.compute(func() { e = w.room.Signer.StoreRun(w.step.Channel, flow.AtTasks(e, w.tasks...), w.run.Save()) })
+	return e
+}
+
+func (w *stint) answer(eventType string, data []byte) *event.Event {
+	e := &event.Event{
+		SpecVersion: "1.0", ID: w.key(""), Source: "/" + w.step.Channel.LogName(), Type: eventType,
+		DataContentType: "application/json", Data: data,
+	}
+	e.Continue(w.At().Event)
+	return e
+}
+
+// faulted ends a run with an error that it has not caught.
+func (w *stint) faulted(fault *workflow.Error) engine.Outcome {
+	if fault.Raised() && !engine.IsNested(w.At().Event) { // an outer flow must not go on as if all were well
+		o := engine.AnsweredWith(w.answer(WorkflowFaulted, fault.JSON()))
+		w.halt(flow.RunFaulted, w.At().Event, egress.Result{Reply: o.Answer, Body: []byte(fault.Error())})
+		o.Unusable = &egress.Result{Attempts: 1, Err: fault}
+		return o
+	}
+	o := w.fail(fault)
+	if !w.succeeded && w.At().Event.Type != flow.StoredRunType {
+		// Nothing has happened yet, so a redrive may as well begin anew, with a corrected definition.
+		if !w.run.IsUnsure() {
+			return o
+		}
+		letter := w.At().Place
+		letter.Event = letter.Event.With(event.Attribute{Name: unsureAttribute, Value: "true"})
+		return o.At(w.step, letter)
+	}
+	return o.At(w.step, engine.Place{Event: w.stored(), Steps: w.At().Steps, Travel: flow.Stored})
+}
+
+// unsureAttribute is on a dead letter that begins anew, while one of its calls may still be at work. A sender that sets it only
+// has its own run wait after a 409.
+const unsureAttribute = "sidestepunsure"
+
+func messageOf(e *event.Event, data []byte) workflow.Message {
+	attributes := map[string]string{"specversion": e.SpecVersion, "id": e.ID, "source": e.Source, "type": e.Type}
+	if e.DataContentType != "" {
+		attributes["datacontenttype"] = e.DataContentType
+	}
+	for _, a := range e.Attributes {
+		attributes[a.Name] = a.Value
+	}
+	return workflow.Message{ContentType: e.DataContentType, Data: data, Attributes: attributes}
+}
+
+// eventOf returns the event of an effect. It belongs to the run, with keys of its own, and has no caller.
+func (w *stint) eventOf(effect *workflow.Effect) (*event.Event, error) {
+	e, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, effect.Event)
+	if err != nil {
+		return nil, workflow.ConfigurationError("%v", err)
+	}
+	if w.Chain().RepliesLeft <= 1 {
+		return nil, workflow.LimitError("events have started each other %d times: is there a circle?", engine.MaxReplies)
+	}
+	if !w.mayStart(effect) {
+		return nil, workflow.LimitError("runs of this workflow have started each other with more than %d events: does it start itself twice?", breadth.Most)
+	}
+	e.Continue(w.At().Event)
+	return flow.RunOf(w.At().Event).Within(w.step.Identity(), effect.Key).On(e), nil
+}
+
+// mayStart counts an effect that may start further runs.
+func (w *stint) mayStart(effect *workflow.Effect) bool {
+	depth := engine.MaxReplies - w.Chain().RepliesLeft
+	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {
+		return true
+	}
+	return w.room.breadth.Start(breadth.Family{Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}, w.key(""), depth)
+}

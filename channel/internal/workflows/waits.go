@@ -1,0 +1,190 @@
+package workflows
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// A run that waits for an answer or an event is stored in its mailbox, in the journal of the workflow's join: see
+// join/runs.go. It stays there for as long as it has such a wait, also to sleep or to try a call again, so that it misses nothing.
+//
+//	stint --park--> mailbox --mail, or its time--> Wake: the run gets its mail --> the next stint
+//
+// Package waits has the mailboxes, and brings the mail.
+
+// triedAttribute of a run in its mailbox has the failed attempts of its calls, and since when others did not count.
+const triedAttribute = "sidesteptried"
+
+func (w *stint) mailbox() join.Key { return join.KeyOf(flow.RunOf(w.At().Event).Entry, w.key("")) }
+
+// waitInMailbox is interruption for a run that has Waits.
+func (w *stint) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
+	if len(ready) > 0 {
+		if !w.mustStore(ready) {
+			return engine.Outcome{}
+		}
+		return w.park(step, time.Now())
+	}
+	until := step.Wake
+	for _, later := range w.putOff {
+		again := time.Now().Add(engine.ShortWait)
+		if later.Retry != nil {
+			again, w.tried = later.Retry.Tried.NotBefore, later.Retry.Tried
+		}
+		if again.Before(until) {
+			until = again
+		}
+	}
+	return w.park(step, until)
+}
+
+// park has the run wait in its mailbox.
+func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
+	var listens join.Keys
+	for _, wait := range step.Waits {
+		if key, _ := join.ParseKey(wait.Name); wait.Event {
+			listens = listens.With(key)
+		}
+	}
+	if listens != "" && w.step.Workflow.Broker == "" {
+		return w.faulted(workflow.ConfigurationError("listen needs a Broker: name one with sidestep.dev/broker in document.metadata"))
+	}
+	if !w.AwaitRecord() {
+		return engine.EndAs(flow.GivenBack)
+	}
+	var attributes []event.Attribute
+	if !w.tried.None() {
+		text := fmt.Sprint(w.tried.Attempts, " ", max(0, w.tried.UncountedSince.UnixMilli()))
+		attributes = append(attributes, event.Attribute{Name: triedAttribute, Value: text})
+	}
+	o := w.suspend(engine.Outcome{Verdict: engine.MustDetour}, attributes...)
+	if o.Verdict != engine.MustDetour {
+		return o
+	}
+	e := o.Place.Event
+	part := join.RunPart(w.mailbox(), strconv.Itoa(waits.WakesOf(e)), e.ID, listens, time.Now(), until)
+	part.Reason = strconv.Itoa(w.Chain().RepliesLeft)
+	o.Retry, o.Detour = nil, waits.ToMailbox(w.step, part, e, w.ranOnce)
+	return o
+}
+
+// triedBefore returns the attempts that a run had made when it went to its mailbox.
+func triedBefore(e *event.Event) (tried flow.Tried) {
+	var since int64
+	if _, err := fmt.Sscan(e.Get(triedAttribute), &tried.Attempts, &since); err != nil {
+		return flow.Tried{}
+	}
+	if since > 0 {
+		tried.UncountedSince = time.UnixMilli(since)
+	}
+	if tried.Attempts > 0 { // the failure itself is not kept: all that matters is that it may be tried again
+		tried.Last = egress.Result{Status: http.StatusServiceUnavailable, Attempts: tried.Attempts, Err: egress.ErrStatus}
+	}
+	return tried
+}
+
+// Recipient returns the side of the mailboxes that knows workflows.
+func (room *Room) Recipient(t Task) waits.Recipient { return visit{t, room} }
+
+// Wake gives a stored run its mail.
+func (t visit) Wake(s *flow.Step, run *event.Event, mail []join.Piece) engine.Outcome {
+	switch woken, err := t.withMail(s, run, mail); {
+	case errors.Is(err, event.ErrPayloadUnavailable), errors.Is(err, links.ErrLinkUnknown), t.Context().Err() != nil:
+		return engine.Outcome{Verdict: engine.BackendAway}
+	case err != nil:
+		return failure(err)
+	default:
+		return engine.Outcome{Place: engine.Place{Event: woken}}
+	}
+}
+
+func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken *event.Event, err error) {
+	w := &stint{visit: t, step: s, memory: t.memoryAt(s)}
+	if w.computer, err = t.computerFor(toWake, s, e); err != nil {
+		return nil, err
+	}
+	reserved := reservation{of: w.memory}
+	defer func() { w.memory.keep(woken) }()
+	defer reserved.release()
+	if err := w.load(e, &reserved); err != nil {
+		return nil, err
+	}
+	for i := range mail {
+		if p := &mail[i]; p.Role == join.AnswerRole || p.Role == join.LetterRole {
+			l, err := mailOf(t.Context(), p, &reserved)
+			if err != nil {
+				return nil, err
+			}
+			w.run.Post(l)
+		}
+	}
+	w.run.Extend(time.Now(), func(wait workflow.Wait) (until time.Time) {
+		if err == nil {
+			until, err = links.In(t.room.Claims).LatestDeadline(t.Context(), s, wait.Name)
+		}
+		return until
+	})
+	w.compute(func() { e = t.room.Signer.StoreRun(s.Channel, e, w.run.Save()) })
+	return e, err
+}
+
+// mailOf reads a part in a mailbox. The error says that the payload store is away.
+func mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.Letter, error) {
+	l := workflow.Letter{For: string(p.Keys), At: p.Since}
+	if p.Role == join.LetterRole {
+		l.Event = workflow.EventName(p.Event.Source, p.Event.ID)
+	}
+	data, err := readData(ctx, p.Event, workflow.MaxData, memory)
+	switch {
+	case errors.Is(err, event.ErrPayloadUnavailable), ctx.Err() != nil:
+		return l, cmp.Or(err, ctx.Err())
+	case errors.Is(err, egress.ErrAnswerTooLarge):
+		l.Failure = workflow.TooLarge("the answer")
+	case err != nil:
+		l.Failure = workflow.AnswerError(http.StatusBadGateway, "Answer lost", err.Error())
+	case p.Outcome == join.Lost:
+		l.Failure = workflow.AnswerError(http.StatusInternalServerError, "Reported failure", p.Reason)
+	case p.Outcome == join.Failed:
+		var failure callers.Failure
+		_ = json.Unmarshal(data, &failure) // package waits has written it
+		l.Failure = errorOfFlow(&failure)
+	case p.Outcome == join.Empty:
+	case p.Role == join.AnswerRole && p.Event.Type == links.ChoiceType:
+		l.Choice = new(string(data))
+	default:
+		l.Message = messageOf(p.Event.Drop(links.LinkAttribute), data)
+	}
+	return l, nil
+}
+
+// closeEndedLinks closes the links whose answers the run no longer wants: a timeout has ended, or another branch has won.
+func (w *stint) closeEndedLinks(step workflow.Step) {
+	var open, ended join.Keys
+	for key := range w.links.All() {
+		if slices.ContainsFunc(step.Waits, func(wait workflow.Wait) bool { return wait.Name == key.String() }) ||
+			slices.ContainsFunc(step.Effects, func(e *workflow.Effect) bool { return w.linkKey(e) == key }) {
+			open = open.With(key)
+		} else {
+			ended = ended.With(key)
+		}
+	}
+	w.links = open
+	links.In(w.room.Claims).Close(w.Context(), w.step, ended, links.LinkOver)
+}

@@ -1,0 +1,141 @@
+package channel
+
+import (
+	"context"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/rollback"
+	"github.com/sidestep-dev/sidestep/channel/internal/runs"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
+)
+
+// Constants that package [engine] describes.
+const (
+	DefaultBudget          = engine.DefaultBudget
+	DefaultWindow          = engine.DefaultWindow
+	DefaultCheckpointAfter = engine.DefaultCheckpointAfter
+	DefaultAttemptTimeout  = engine.DefaultAttemptTimeout
+	MaxAttributeBytes      = engine.MaxAttributeBytes
+	HeldPurpose            = engine.HeldPurpose
+	NotRun                 = engine.NotRun
+	PodCompleted           = engine.PodCompleted
+	PodSpilled             = engine.PodSpilled
+	PodLost                = engine.PodLost
+)
+
+// Errors that package [engine] describes.
+var (
+	ErrStopped   = engine.ErrStopped
+	ErrUndecided = engine.ErrUndecided
+)
+
+// Types that package [engine] describes.
+type (
+	Tracer       = engine.Tracer
+	Span         = engine.Span
+	UnderWay     = engine.UnderWay
+	Pods         = engine.Pods
+	PodPlanner   = engine.PodPlanner
+	PodRun       = engine.PodRun
+	PodOutcome   = engine.PodOutcome
+	PodResult    = engine.PodResult
+	RefusedError = engine.RefusedError
+	Repeat       = engine.Repeat
+	Status       = engine.Status
+	State        = engine.State
+	Window       = engine.Window
+	Tuning       = engine.Tuning
+	Spent        = engine.Spent
+)
+
+// LinkState is described at [links.LinkState].
+type LinkState = links.LinkState
+
+// Constants that package [links] describes.
+const (
+	LinkOpen        = links.LinkOpen
+	LinkAnswered    = links.LinkAnswered
+	LinkCancelled   = links.LinkCancelled
+	LinkOver        = links.LinkOver
+	LateAnswerPath  = links.LateAnswerPath
+	LinkAttribute   = links.LinkAttribute
+	ChoiceAttribute = links.ChoiceAttribute
+	PlainAnswerType = links.PlainAnswerType
+)
+
+// Errors that package [links] describes.
+var (
+	ErrNoLink        = links.ErrNoLink
+	ErrLinkGone      = links.ErrLinkGone
+	ErrLinkAway      = links.ErrLinkAway
+	ErrLinkUnknown   = links.ErrLinkUnknown
+	ErrLinkAnswered  = links.ErrLinkAnswered
+	ErrLinkOver      = links.ErrLinkOver
+	ErrLinkCancelled = links.ErrLinkCancelled
+	ErrNoDeadline    = links.ErrNoDeadline
+)
+
+// Types that package [waits] describes.
+type (
+	Link         = waits.Link
+	DropNotice   = waits.DropNotice
+	JoinObserver = waits.JoinObserver
+	JoinStatus   = waits.JoinStatus
+	WaitChoice   = waits.WaitChoice
+)
+
+// WaitingParts returns how many parts wait in the journal of a group. It reads the journal once through.
+func WaitingParts(ctx context.Context, b backend.Backend, g Group) (int64, error) {
+	return waits.WaitingParts(ctx, b, g)
+}
+
+// Errors that package [runs] describes.
+var (
+	ErrNoRun                = runs.ErrNoRun
+	ErrTooManyCancellations = runs.ErrTooManyCancellations
+	ErrRunCursor            = runs.ErrRunCursor
+)
+
+// Types that package [runs] describes.
+type (
+	SeveralRunsError = runs.SeveralRunsError
+	Cancellation     = runs.Cancellation
+	CancelledWait    = runs.CancelledWait
+	RunChoice        = runs.RunChoice
+	Wait             = runs.Wait
+	StoredRun        = runs.StoredRun
+)
+
+// Constants that package [runs] describes.
+const (
+	CancellationsPoll = runs.CancellationsPoll
+	MaxCancellations  = runs.MaxCancellations
+	KeepCancellations = runs.KeepCancellations
+	ForTurn           = runs.ForTurn
+	ForRetry          = runs.ForRetry
+	ForDelay          = runs.ForDelay
+	ForResume         = runs.ForResume
+	ForAnswer         = runs.ForAnswer
+	ForParts          = runs.ForParts
+	ForFlow           = runs.ForFlow
+	AsDeadLetter      = runs.AsDeadLetter
+)
+
+// Constants that package [workflows] describes.
+const (
+	WorkflowCompleted = workflows.WorkflowCompleted
+	WorkflowFaulted   = workflows.WorkflowFaulted
+	LinkHeader        = workflows.LinkHeader
+)
+
+// Secrets is described at [workflows.Secrets].
+type Secrets = workflows.Secrets
+
+// ErrSecretsAway is described at [workflows.ErrSecretsAway].
+var ErrSecretsAway = workflows.ErrSecretsAway
+
+// Rollback is described at [rollback.Rollback].
+type Rollback = rollback.Rollback

@@ -1,0 +1,37 @@
+package archtest
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+)
+
+// wholeOfTheEngine matches a line of code, not a comment, that names a type through which a room could reach more than it has declared.
+var wholeOfTheEngine = regexp.MustCompile(`(?m)^[^/\n]*\bengine\.(Engine|Task|Inbox|New)\b.*$`)
+
+func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
+	t.Parallel()
+	uses := func(folder string) (lines []string) {
+		files, err := filepath.Glob(filepath.Join("../../..", folder, "*.go"))
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s has no files: %v", folder, err)
+		}
+		for _, name := range files {
+			text, err := os.ReadFile(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			lines = append(lines, wholeOfTheEngine.FindAllString(string(text), -1)...)
+		}
+		return lines
+	}
+	if len(uses("channel")) == 0 {
+		t.Error("package channel does not use the engine: the rule sees nothing")
+	}
+	for _, room := range rooms[1:] {
+		for _, line := range uses(room) {
+			t.Errorf("%s: %s\n\tinstead: add the method that is needed to the room's own interface", room, line)
+		}
+	}
+}

@@ -98,6 +98,9 @@ func (d *document) decodeWorkflow(root value) {
 	for _, text := range p.Literals {
 		d.pass(d.placeIn(root, text), "is taken as it is: %s", workflow.WholeValue)
 	}
+	for _, comparison := range p.ErrorComparisons {
+		d.pass(d.placeIn(root, comparison), "%s", workflow.OtherErrorDomain)
+	}
 	if on := p.Schedule.On; on != nil {
 		d.triggerOf(w, d.placeIn(root, *on))
 	}

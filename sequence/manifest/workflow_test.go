@@ -56,6 +56,18 @@ func TestAWorkflowInJSONMayHaveAllEscapes(t *testing.T) {
 	}
 }
 
+func TestAComparisonThatNoErrorMeetsIsNoticed(t *testing.T) {
+	t.Parallel()
+	set, err := Parse("f", []byte(`document: {dsl: 1.0.3, namespace: a, name: a, version: '1'}
+do: [a: {try: [b: {wait: PT1S}], catch: {when: '$error.type == "https://serverlessworkflow.io/spec/1.0.0/errors/timeout"'}}]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := "f:2: do[0].a.catch.when: compares a type"; len(set.Notices) != 1 || !strings.Contains(set.Notices.Error(), want) {
+		t.Errorf("got the notices %v, want %s", set.Notices, want)
+	}
+}
+
 func TestAWorkflowOfTheFormerLanguageIsRecognised(t *testing.T) {
 	t.Parallel()
 	if _, err := Parse("f", []byte("id: a\nspecVersion: '0.8'\nstates: []\n")); err == nil || !strings.Contains(err.Error(), "version 0.8 of the language") {

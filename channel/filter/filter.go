@@ -53,7 +53,7 @@ func (f *Filter) UnmarshalJSON(b []byte) error {
 
 // required returns the value that s wants an attribute to have, "" if others pass as well.
 func (s *Spec) required(name string) string {
-	if v := s.Exact[name]; v != "" {
+	if v := s.Exact[name]; v != "" && !s.Patterns {
 		return v
 	}
 	if v := s.Attributes[name]; v != "" {

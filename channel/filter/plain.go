@@ -23,7 +23,7 @@ func (f *Filter) Plain() (conditions []plain.Condition, ok bool) {
 
 // plain appends the conditions that s consists of.
 func (s *Spec) plain(to []plain.Condition) (_ []plain.Condition, ok bool) {
-	if s.CESQL != "" || len(s.Any) > 0 {
+	if s.CESQL != "" || len(s.Any) > 0 || s.Patterns {
 		return to, false
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Attributes)) {

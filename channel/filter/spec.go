@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/sidestep-dev/sidestep/internal/base/wholematch"
 )
 
 // Spec is a filter as it is written in a Trigger. All its fields must match; the zero value wants
@@ -16,6 +18,9 @@ type Spec struct {
 	Exact  map[string]string `json:"exact,omitempty"`
 	Prefix map[string]string `json:"prefix,omitempty"`
 	Suffix map[string]string `json:"suffix,omitempty"`
+	// Patterns: each value of Exact also matches as a regular expression for the whole attribute, unless its only special
+	// characters are dots. That is how a workflow chooses events.
+	Patterns bool `json:"patterns,omitempty"`
 	// All of these must want the event, or Any of these, or Not this one.
 	All []Spec `json:"all,omitempty"`
 	Any []Spec `json:"any,omitempty"`
@@ -51,7 +56,13 @@ func (s *Spec) compile(depth int, keys *ReplyKeys) (condition, error) {
 			if name == "" || m.values[name] == "" {
 				return nil, fmt.Errorf("%s: want the name of an attribute and a value, got %q: %q", m.dialect, name, m.values[name])
 			}
-			all = append(all, &comparison{name: name, want: m.values[name], as: m.as})
+			c := &comparison{name: name, want: m.values[name], as: m.as}
+			if m.dialect == "exact" && s.Patterns {
+				if p, _ := wholematch.Compile(c.want); p != nil { // any other text matches itself
+					c.as = func(value, _ string) bool { return p.Matches(value) }
+				}
+			}
+			all = append(all, c)
 		}
 	}
 	nested, err := s.compileNested(depth, keys)

@@ -32,16 +32,19 @@ func FilterDoubts(t *v1alpha1.TriggerOfChannel) []string {
 }
 
 func spec(t *v1alpha1.TriggerOfChannel, keys *filter.ReplyKeys) filter.Spec {
-	return filter.Spec{Attributes: t.Attributes, All: specs(t.Filters), ReplyKeys: keys}
+	return filter.Spec{Attributes: t.Attributes, All: specs(t.Filters, t.Workflow != ""), ReplyKeys: keys}
 }
 
-func specs(all []eventingv1.SubscriptionsAPIFilter) []filter.Spec {
+// specs reads the exact values of a workflow as patterns, for which Knative has no dialect.
+func specs(all []eventingv1.SubscriptionsAPIFilter, patterns bool) []filter.Spec {
 	out := make([]filter.Spec, len(all))
 	for i := range all {
 		f := &all[i]
-		out[i] = filter.Spec{Exact: f.Exact, Prefix: f.Prefix, Suffix: f.Suffix, All: specs(f.All), Any: specs(f.Any), CESQL: f.CESQL}
+		out[i] = filter.Spec{
+			Exact: f.Exact, Patterns: patterns, Prefix: f.Prefix, Suffix: f.Suffix, All: specs(f.All, patterns), Any: specs(f.Any, patterns), CESQL: f.CESQL,
+		}
 		if f.Not != nil {
-			out[i].Not = &specs([]eventingv1.SubscriptionsAPIFilter{*f.Not})[0]
+			out[i].Not = &specs([]eventingv1.SubscriptionsAPIFilter{*f.Not}, patterns)[0]
 		}
 	}
 	return out

@@ -115,3 +115,15 @@ func TestFiltersAreCompiledAgainOnlyWhenTheyChange(t *testing.T) {
 		t.Error("it is that from before the change")
 	}
 }
+
+func TestOnlyTheTriggerOfAWorkflowHasPatterns(t *testing.T) {
+	for _, workflow := range []types.UID{"", "uid-w"} {
+		c := ofTrigger(t, "t", "b")
+		c.Spec.Trigger.Workflow = workflow
+		c.Spec.Trigger.Filters = []eventingv1.SubscriptionsAPIFilter{{Any: []eventingv1.SubscriptionsAPIFilter{{Exact: map[string]string{"type": `order\..*`}}}}}
+		f, err := Filter(c)
+		if err != nil || f.Match(&event.Event{Type: "order.paid"}) != (workflow != "") || f.Match(&event.Event{Type: "my.order.paid"}) {
+			t.Errorf("with the workflow %q: the filter %v matches wrongly (error: %v)", workflow, f, err)
+		}
+	}
+}

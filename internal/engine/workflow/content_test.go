@@ -69,7 +69,7 @@ func TestAnEventWithUnreadableLettersStillFindsItsRun(t *testing.T) {
 	t.Parallel()
 	f := mustParse(t, header+"do: [a: {listen: {to: {one: {with: {type: t}, correlate: {id: {from: .data.id, expect: '7'}}}}}}]").Filters[0]
 	event := Message{ContentType: "application/json", Data: []byte("{\"id\":7,\"name\":\"\xff\"}"), Attributes: map[string]string{"type": "t"}}
-	if got := f.Name(event, time.Now, nil); got != waitName(f, []any{7}) {
+	if got := f.Names(event, time.Now, nil, nil); len(got) != 1 || got[0] != waitNames(f, []any{7})[0] {
 		t.Errorf("got the name %q", got)
 	}
 }

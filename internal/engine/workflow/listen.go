@@ -1,17 +1,24 @@
 package workflow
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/wholematch"
 )
 
 // An event and a listen meet by a name, which each side computes alone: a hash of the filter, and of the values that
 // correlate.from takes from the event and correlate.expect from the run. So a filter cannot depend on the run otherwise.
+//
+// A number stands for its text, as attributes are texts. One that is not written in the usual way, such as 7.0, gives two
+// names: the usual one, by which equal numbers meet, and the written one, which is all that earlier releases know.
 
 // Filter is the event's side of a filter of a listen. It does not change, and any goroutine may use it.
 type Filter struct {
@@ -20,7 +27,8 @@ type Filter struct {
 	// Attributes are the filter's attributes with fixed values.
 	Attributes map[string]string
 
-	conditions map[string]*expression // by attribute, or for the data
+	patterns   map[string]*wholematch.Pattern // by attribute
+	conditions map[string]*expression         // by attribute, or for the data
 	from       []*expression
 	memory     int
 }
@@ -44,7 +52,7 @@ func CompileFilter(text string) (*Filter, error) {
 func (f *Filter) Memory() int { return f.memory }
 
 func (c *compiler) filter(n node) *Filter {
-	f := &Filter{Attributes: map[string]string{}, conditions: map[string]*expression{}}
+	f := &Filter{Attributes: map[string]string{}, patterns: map[string]*wholematch.Pattern{}, conditions: map[string]*expression{}}
 	for name, attribute := range n.get("with").members() {
 		switch text, isScalar := scalarText(attribute.data); {
 		case !attributeName.MatchString(name):
@@ -56,7 +64,11 @@ func (c *compiler) filter(n node) *Filter {
 		case !isScalar:
 			attribute.problem("want a text, or a condition within ${ }")
 		default:
-			f.Attributes[name] = text
+			if p := c.valuePattern(attribute, text); p != nil {
+				f.patterns[name] = p
+			} else {
+				f.Attributes[name] = text
+			}
 		}
 	}
 	correlate := map[string]any{}
@@ -66,6 +78,22 @@ func (c *compiler) filter(n node) *Filter {
 	}
 	f.Text = string(encode(map[string]any{"with": maps.Collect(maps.All(object(n.get("with").data))), "correlate": correlate}))
 	return f
+}
+
+// valuePattern returns nil for the value of an attribute that matches only itself.
+func (c *compiler) valuePattern(n node, text string) *wholematch.Pattern {
+	if wholematch.IsPlain(text) {
+		return nil
+	}
+	parsing := parsingPattern(text)
+	c.spend(cost{steps: 2 * parsing.steps})
+	p, err := wholematch.Compile(text)
+	if err != nil {
+		c.program.BadPatterns = append(c.program.BadPatterns, n.place(shorten(err.Error())))
+		return nil
+	}
+	c.spend(cost{steps: p.Size, bytes: 1024 + 176*p.Size + parsing.bytes})
+	return p
 }
 
 // eventExpression compiles an expression that sees only an event.
@@ -85,47 +113,81 @@ func (c *compiler) eventExpression(n node) *expression {
 // Correlates reports whether the filter's events are for some runs, and not for all that listen.
 func (f *Filter) Correlates() bool { return len(f.from) > 0 }
 
-// Name returns the name of the Waits that an event is for, or "" if the filter does not want it. An expression that fails
-// on an event does not want it.
+// Name returns the last of Names, or "".
 func (f *Filter) Name(event Message, clock func() time.Time, gate Gate) string {
+	names := append([]string{""}, f.Names(event, clock, gate, nil)...)
+	return names[len(names)-1]
+}
+
+// Names returns the names of the Waits that an event is for, the usual one first; none if the filter does not want it. An
+// expression that fails on an event does not want it. gate and giveWay are as for a Run.
+func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay GiveWay) []string {
 	for name, text := range f.Attributes {
 		if event.Attributes[name] != text {
-			return ""
+			return nil
+		}
+	}
+	at := activation{Run: &Run{Gate: gate, GiveWay: giveWay}}
+	at.startMeter(clock)
+	defer at.meter.leaveGate()
+	for name, p := range f.patterns {
+		if text := event.Attributes[name]; at.meter.spend(p.Size*len(text)/8, 0) != nil || !p.Matches(text) {
+			return nil
 		}
 	}
 	if len(f.conditions)+len(f.from) == 0 {
-		return waitName(f, nil)
+		return waitNames(f, nil)
 	}
 	envelope, _ := event.envelope("the event") // without its data, if that cannot be read
-	at := activation{Run: &Run{Gate: gate}}
-	at.startMeter(clock)
-	defer at.meter.leaveGate()
 	for name, condition := range f.conditions {
 		if holds, err := at.holds(condition, &value{data: object(envelope)[name]}, true); err != nil || !holds {
-			return ""
+			return nil
 		}
 	}
 	values := make([]any, len(f.from))
+	room := MaxData
 	for i, from := range f.from {
-		var err error
-		if values[i], err = at.fill(from, &value{data: envelope}); err != nil || !correlatable(values[i]) {
-			return ""
+		data, err := at.fill(from, &value{data: envelope})
+		if room -= shallow(data).bytes; err != nil || !correlatable(data) || room < 0 {
+			return nil
 		}
+		values[i] = cloneTop(data) // a part of a text would keep all of it
 	}
-	return waitName(f, values)
+	return waitNames(f, values)
 }
 
 // correlatable reports whether data is a text, a number or a boolean.
 func correlatable(data any) bool { return data != nil && !isContainer(data) }
 
-// waitName takes a number for its text, as attributes are texts.
-func waitName(f *Filter, values []any) string {
-	all := []any{f.Text}
+// waitNames returns the usual name, and then the written one if that is another.
+func waitNames(f *Filter, values []any) []string {
+	usual, written := []any{f.Text}, []any{f.Text}
 	for _, data := range values {
 		text, _ := scalarText(data)
-		all = append(all, text)
+		written = append(written, text)
+		if number, is := asJSON(data).(json.Number); is {
+			text = usualText(number)
+		}
+		usual = append(usual, text)
 	}
-	return shortHash(string(encode(all)))
+	return slices.Compact([]string{shortHash(string(encode(usual))), shortHash(string(encode(written)))})
+}
+
+// usualText is the same for equal numbers: all digits of a whole number, and a fraction as jq would compute it.
+func usualText(number json.Number) string {
+	rounded, err := number.Float64()
+	switch d := decimalOf(number); {
+	case err != nil || d.exponent > maxDigits:
+		return string(number)
+	case rounded == 0:
+		return "0"
+	case d.exponent < 0:
+		return string(encode(rounded))
+	case d.negative:
+		return "-" + d.digits + strings.Repeat("0", d.exponent)
+	default:
+		return d.digits + strings.Repeat("0", d.exponent)
+	}
 }
 
 // shortHash returns 12 bytes in hexadecimal.
@@ -184,7 +246,7 @@ func (c *compiler) listenTask(task node) body {
 	return t
 }
 
-// resume keeps the names that it waits for in Items, with null for each whose event is in Outputs.
+// resume keeps the written names that it waits for in Items, with null for each whose event is in Outputs.
 func (t listenTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Items == nil {
@@ -197,10 +259,14 @@ func (t listenTask) resume(at *activation) (*value, error) {
 	for {
 		var waits []Wait
 		var wanted []string
-		for _, name := range names {
-			if name, waiting := name.(string); waiting {
-				waits, wanted = append(waits, Wait{Name: name, Event: true}), append(wanted, name)
+		slots := map[string]int{}
+		for i, written := range slices.Backward(names) {
+			if written, waiting := written.(string); waiting {
+				slots[written], slots[cmp.Or(f.UsualNames[written], written)] = i, i
 			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(slots)) {
+			waits, wanted = append(waits, Wait{Name: name, Event: true}), append(wanted, name)
 		}
 		if len(wanted) == 0 {
 			return at.keep(events, "the events")
@@ -221,7 +287,7 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		at.entered, at.meter.kept = at.entered+taken.memory, at.meter.kept+taken.memory
 		slot := 0
 		if t.all {
-			slot = slices.Index(names, any(l.For))
+			slot = slots[l.For]
 			names[slot] = nil
 		} else {
 			clear(names)
@@ -238,12 +304,16 @@ func (t listenTask) begin(at *activation) error {
 		return err
 	}
 	names, _ := expected.([]any)
+	at.frame.UsualNames = map[string]string{}
 	for i, f := range t.filters {
 		values, _ := names[i].([]any)
 		if i := slices.IndexFunc(values, func(data any) bool { return !correlatable(data) }); i >= 0 {
 			return expressionError("correlate.expect is %s, want a text or a number", kindOf(values[i]))
 		}
-		names[i] = waitName(f, values)
+		both := waitNames(f, values)
+		if names[i] = both[len(both)-1]; len(both) > 1 {
+			at.frame.UsualNames[both[1]] = both[0]
+		}
 	}
 	events := 1
 	if t.all {

@@ -27,6 +27,8 @@ type Program struct {
 	Filters        []*Filter
 	// Literals are the texts that seem to have an expression within them, and are taken as they are.
 	Literals []Place
+	// BadPatterns are the values in event filters that look like regular expressions and are none. Their Names say why.
+	BadPatterns []Place
 	// ErrorComparisons are the expressions that OtherErrorDomain is about.
 	ErrorComparisons []Place
 
@@ -75,6 +77,7 @@ type compiler struct {
 	variables     []string // of the loops and catches around the task at hand
 	inCredentials bool     // $secrets is allowed
 	tasks         int
+	scheduleSize  int // of the patterns in schedule.on
 	unrepeatable  int // tasks so far, and calls of functions that have some
 }
 

@@ -108,6 +108,11 @@ func (r *Run) Advance(clock func() time.Time) Step {
 		}
 		f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // the calls of other branches are cut off
 	})
+	for _, l := range r.state.Letters { // its events are still there, however late it goes on
+		if l.Event != "" {
+			l.Opened = 0
+		}
+	}
 	if fault.task == "" {
 		return Step{Fault: fault}
 	}

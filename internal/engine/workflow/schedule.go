@@ -84,6 +84,11 @@ func (c *compiler) eventFilter(n node) map[string]string {
 			attribute.refuse("only attributes with fixed values choose events; decide by the data in the first task")
 		} else if !attributeName.MatchString(name) {
 			attribute.problem("the name of an attribute has only lower-case letters and digits")
+		} else if p := c.valuePattern(attribute, text); p != nil {
+			const mostSize = 4096 // the Broker matches them, outside of any turn
+			if c.scheduleSize += p.Size; c.scheduleSize > mostSize {
+				attribute.problem("the regular expressions of a schedule have %d letters at most, with their repetitions written out", mostSize)
+			}
 		}
 		filter[name] = text
 	}

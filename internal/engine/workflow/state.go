@@ -45,6 +45,8 @@ type frame struct {
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
+	// UsualNames are further names that a listen waits for, by the written ones: see listen.go.
+	UsualNames map[string]string `json:"usualNames,omitempty"`
 
 	// A try has Caught an error once its catch runs.
 	Caught          *Error `json:"caught,omitempty"`

@@ -13,7 +13,7 @@ import (
 
 // Wait is a promised answer or an event that a run waits for.
 type Wait struct {
-	// Name is the name given to Promise, or for an event the result of Filter.Name.
+	// Name is the name given to Promise, or for an event one of Filter.Names.
 	Name string
 	// Event: a listen waits.
 	Event bool

@@ -54,7 +54,7 @@ func (m *mail) event(sent time.Duration, id, eventType, data string) *mail {
 		if err != nil {
 			m.t.Fatal(err)
 		}
-		if name := again.Name(message, time.Now, nil); name != "" {
+		for _, name := range again.Names(message, time.Now, nil, nil) {
 			m.run.Post(Letter{For: name, At: epoch.Add(sent), Event: id, Message: message})
 		}
 	}
@@ -140,4 +140,57 @@ func TestEventsOfOtherSourcesHaveOtherNames(t *testing.T) {
 	if EventName("/shop 1", "2") == EventName("/shop", "1 2") || EventName("/shop", "1 2") != "/shop 1 2" {
 		t.Errorf("got %s and %s", EventName("/shop 1", "2"), EventName("/shop", "1 2"))
 	}
+}
+
+func TestAFilterMatchesByRegularExpressions(t *testing.T) {
+	t.Parallel()
+	for _, c := range [][3]string{
+		{`order\.(paid|sent)`, "order.paid.late", "order.sent"}, {"order.paid", "order-paid", "order.paid"}, {"a+b", "b", "a+b"}, {"*.paid", "a.paid", "*.paid"},
+	} {
+		m := startMail(t, "a: {listen: {to: {one: {with: {type: '"+c[0]+"'}}}}}", "")
+		m.event(0, "a", c[1], "1").after(0).is("1 waits").event(0, "b", c[2], "2").after(0).is("[2]")
+		if (len(m.p.BadPatterns) > 0) != (c[0] == "*.paid") {
+			t.Errorf("%s: got the remarks %v", c[0], m.p.BadPatterns)
+		}
+	}
+}
+
+func TestEqualNumbersCorrelate(t *testing.T) {
+	t.Parallel()
+	for pair, want := range map[[2]string]bool{
+		{"1042", "1042.0"}: true, {"1.042e3", "1042.00"}: true, {`"1042"`, "1042.0"}: true, {`"1.50"`, "1.50"}: true, {"-0.0", "0"}: true,
+		{"0.1", "0.10000000000000001"}: true, {"-1e21", "-1000000000000000000000"}: true,
+		{`"1.10"`, `"1.1"`}: false, {"9007199254740993", "9007199254740992"}: false, {"7.0", "-7"}: false, {`"007"`, "7"}: false,
+	} {
+		for i := range pair {
+			m := startMail(t, "a: {listen: {to: {all: [with: {type: x}, "+forOrder+"]}}}", `{"order":`+pair[i]+"}")
+			if m.event(0, "a", "cancel", `{"order":`+pair[1-i]+"}").event(0, "b", "x", "1").after(0); (m.step.Output != nil) != want {
+				t.Errorf("a run that expects %s, and an event with %s: want them to meet: %t", pair[i], pair[1-i], want)
+			}
+		}
+	}
+}
+
+// An earlier release may have stored the wait, or may sort the event.
+func TestBothSidesKeepTheNamesOfEarlierReleases(t *testing.T) {
+	t.Parallel()
+	const filter = `{\"correlate\":{\"order\":{\"from\":\".data.order\"}},\"with\":{\"type\":\"cancel\"}}`
+	for _, order := range []string{"7", "7.0", "1e3"} {
+		earlier, data := shortHash(`["`+filter+`","`+order+`"]`), `{"order":`+order+"}"
+		m := startMail(t, "a: {listen: {to: {one: "+forOrder+"}}}", data)
+		m.run.state.Root.walk(func(f *frame) { f.UsualNames = nil })
+		if m.after(0).is("1 waits"); m.step.Waits[0].Name != earlier {
+			t.Errorf("%s: the run waits for %v, want %s", order, m.step.Waits, earlier)
+		}
+		m.event(0, "a", "cancel", data).after(0).is("[" + data + "]")
+	}
+}
+
+func TestAFaultedRunKeepsItsEvents(t *testing.T) {
+	t.Parallel()
+	const hear = "{listen: {to: {any: []}}}"
+	startMail(t, "a: "+hear+", b: {set: 'if now < 1767240000 then error end'}, c: "+hear, "").
+		event(0, "a", "x", "1").event(1, "b", "x", "2").after(0).is("400").after(24 * time.Hour).is("[2]")
+	startMail(t, "a: {wait: PT1S}, b: {set: 'if now < 1767240000 then error end'}, c: "+hear, "").
+		event(0, "a", "x", "1").after(0).after(time.Second).is("400").after(24 * time.Hour).is("[1]")
 }

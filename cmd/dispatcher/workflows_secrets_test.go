@@ -68,6 +68,8 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 			fmt.Fprintf(w, `{"right": %t, "url": %q}`, login == "Bearer "+secret+"a" && r.FormValue("key") == secret+"b", r.RequestURI)
 		case "/fails": // the secret lies across the end of what an error keeps
 			http.Error(w, login+strings.Repeat(".", 990)+login, http.StatusInternalServerError)
+		case "/hooks/" + secret + "b":
+			http.Error(w, "no hook at "+r.URL.Path, http.StatusNotFound)
 		case "/garbles":
 			conn, _, _ := http.NewResponseController(w).Hijack()
 			fmt.Fprintf(conn, "%s\r\n\r\n", login)
@@ -85,6 +87,9 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 	get := func(path, login, more string) string {
 		return "call: http, with: {method: get, endpoint: {uri: '" + s.url() + path + "', authentication: {" + login + "}}" + more + "}"
 	}
+	hook := func(endpoint string) string {
+		return "a: {wait: PT1.1S}, b: {call: http, with: {method: post, endpoint: '${ " + endpoint + " }'}}"
+	}
 	const bearer = "bearer: {use: myShop}"
 	allowed := "sidestep.dev/allow-hosts: ['" + strings.Trim(strings.TrimPrefix(idp.url(), "http:"), "/") + "']"
 	client := func(password string) string {
@@ -98,6 +103,9 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 				"c: {set: '[.content, .headers.seen, .request.headers]'}", `[{"right":true,"url":"/echo?key=***"},"***",{}]`,
 		},
 		{"fails", "", "a: {" + s.post("first", "1") + "}, b: {" + get("fails", bearer, "") + "}", "502 Answered 500: ***..."},
+		{"path", "", hook(`"` + s.url() + `hooks/" + $secrets.myShop.key`), "502 Answered 404: no hook at /hooks/***"},
+		{"url", "sidestep.dev/allow-hosts: ['" + s.address + "']", hook("$secrets.hook.url"), "502 Answered 404: no hook at /***"},
+		{"unlisted-url", "", hook("$secrets.hook.url"), "502 Not configured: the host " + s.address + " is not allowed"},
 		{"garbles", "", "a: {" + get("garbles", bearer, "") + "}", "502 No answer"},
 		{"foreign", "", "a: {" + get("echo", "bearer: {use: foreign}", "") + "}", "502 Not configured: the secret foreign is not granted: make the folder default/foreign in"},
 		{"oidc", allowed, "a: {metadata: {sidestep.dev/parallel: 8}, for: {in: '[range(16)]'}, do: [b: {" + get("token", "oidc: {use: idp}", "") + "}], output: {as: unique}}", `["Bearer ***"]`},
@@ -108,9 +116,10 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 	}
 	var yaml string
 	for _, c := range cases {
-		yaml += workflowYAML(c.name, c.metadata, "use: {secrets: [myShop, idp, foreign]}\ndo: ["+c.tasks+"]")
+		yaml += workflowYAML(c.name, c.metadata, "use: {secrets: [myShop, idp, hook, foreign]}\ndo: ["+c.tasks+"]")
 	}
 	grantSecret(t, folder, "default/myshop", map[string]string{"token": secret + "a", "key": secret + "b"})
+	grantSecret(t, folder, "default/hook", map[string]string{"url": s.url() + "hooks/" + secret + "b"})
 	grantSecret(t, folder, "other/foreign", map[string]string{"token": secret + "a"})
 	grantSecret(t, folder, "default/idp", map[string]string{
 		"authority": idp.url(), "client.id": "shop", "client.secret": secret + "c", "client.authentication": "client_secret_basic",
@@ -139,7 +148,7 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 		t.Errorf("the admin server answers a workflow of another process with %d", status)
 	}
 
-	for _, letter := range i.awaitDeadLetters(t, 6) {
+	for _, letter := range i.awaitDeadLetters(t, 9) {
 		text, _ := json.Marshal(letter)
 		told += string(text) + string(letter.Data)
 	}

@@ -287,6 +287,9 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 	req := egress.Request{
 		Target: &target, Event: c.event, IdempotencyKey: c.key, PreferReply: true, Once: c.effect.Once, ReplyOwner: c.step.Channel.LogName(), Queue: queue,
 	}
+	if c.effect.Guarded {
+		req.MaxRefusal = workflow.MaxRefusal
+	}
 	var link engine.Link
 	if c.link.Text != "" {
 		link = c.link
@@ -297,6 +300,9 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 	if reply := c.result.Reply; reply != nil {
 		defer c.room.Discard(reply)
 		c.takeAnswer(ctx, reply)
+	} else if refusal := c.result.Refusal; refusal != nil {
+		c.outcome.Header, c.outcome.ContentType, c.outcome.Data = refusal.Header, refusal.Header["content-type"], refusal.Body
+		c.result.Refusal = nil // it is for the catch, and not for observers
 	} else if c.result.Err != nil {
 		c.outcome.Data = c.result.Body
 	}

@@ -15,6 +15,9 @@ import (
 
 // destinationOf checks that a request is allowed, and returns its URL as it may be shown.
 func (w *stint) destinationOf(r *workflow.Request) (string, error) {
+	if r.HostIsSecret() { // sendWith checks it
+		return withoutQuery(r.URL), nil
+	}
 	return withoutQuery(r.URL), checkHost(w.step.Workflow.Hosts, r.URL)
 }
 
@@ -52,6 +55,9 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 			access.UseToken(token)
 		}
 		r, err := access.Apply(open)
+		if err == nil && open.HostIsSecret() {
+			err = access.Mask.InError(checkHost(c.step.Workflow.Hosts, r.URL))
+		}
 		if err != nil {
 			c.failBefore(err)
 			return
@@ -120,14 +126,14 @@ func (c *call) callOperation(ctx context.Context) {
 	name := documentName{c.step.UID, c.step.Workflow.Definition, fetch.URL.String(), access.Identity()}
 	document := c.room.documents.get(name)
 	if document == nil {
-		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil {
+		if c.fetchDocument(ctx, access, fetch); c.result.Err != nil {
 			return
 		}
 		if err := c.memory.take(ctx, workflow.MemoryToParse(c.outcome.Data)/textCopies); err != nil {
 			c.failBefore(err)
 			return
 		}
-		c.compute(func() { document, err = workflow.ParseDocument(c.outcome.UTF8(), fetch.URL) })
+		c.compute(func() { document, err = workflow.ParseDocument(c.outcome.UTF8(), c.outcome.Request.URL) })
 		if c.memory.release(); err != nil {
 			c.refuse(err)
 			return
@@ -143,6 +149,24 @@ func (c *call) callOperation(ctx context.Context) {
 		return
 	}
 	c.callHTTP(ctx, request, c.key)
+}
+
+// fetchDocument is sendWith that follows redirects.
+func (c *call) fetchDocument(ctx context.Context, access *workflow.Access, fetch *workflow.Request) {
+	for redirects := 0; ; redirects++ {
+		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil || c.result.Status < http.StatusMultipleChoices {
+			return
+		}
+		c.memory.release()
+		var err error
+		if fetch, err = workflow.Redirect(c.step.Workflow.Hosts, fetch, &c.outcome, redirects); err != nil {
+			c.refuse(err)
+			return
+		}
+		if fetch.Credentials == nil {
+			access = new(workflow.Access)
+		}
+	}
 }
 
 // checkServer is checkHost for the request of an operation.

@@ -52,16 +52,16 @@ func (c *call) secret(ctx context.Context, name string) (map[string]string, erro
 	case err != nil:
 		return nil, workflow.ConfigurationError("%v", err)
 	case !slices.Contains(newest.Secrets, name): // the run has an older definition
-		return nil, workflow.ConfigurationError("the workflow no longer has the secret %s in use.secrets", name)
+		return nil, workflow.SecretError("the workflow no longer has the secret %s in use.secrets", name)
 	case c.room.secrets == nil:
-		return nil, workflow.ConfigurationError("the secret %s is not granted: this process has no secrets; give it a folder of them with --secrets", name)
+		return nil, workflow.SecretError("the secret %s is not granted: this process has no secrets; give it a folder of them with --secrets", name)
 	}
 	keys, err := c.room.secrets(ctx, c.step.Channel.Namespace, strings.ToLower(name))
 	switch {
 	case errors.Is(err, ErrSecretsAway), ctx.Err() != nil:
 		return nil, unsentError{errors.Join(err, ctx.Err())}
 	case err != nil:
-		return nil, workflow.ConfigurationError("the secret %s is not granted: %v", name, err)
+		return nil, workflow.SecretError("the secret %s is not granted: %v", name, err)
 	}
 	trimmed := make(map[string]string, len(keys))
 	for key, value := range keys {
@@ -204,7 +204,7 @@ func (c *call) hide(mask *workflow.Mask) {
 	case res.Status != 0:
 		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)]) // the former body may end within a secret
 	default:
-		res.Err = masked(res.Err, mask)
+		res.Err = masked(mask.InError(res.Err), mask)
 		res.Body = []byte(res.Err.Error())
 	}
 }

@@ -54,7 +54,7 @@ func isName(host string) bool {
 // not among the allowed hosts, if the workflow's author has chosen the document. The error is an *Error.
 func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
 	listed = Allows(allowed, r.URL)
-	switch losesTLS := document.URL.Scheme == "https" && r.URL.Scheme == "http"; {
+	switch losesTLS := r.fromTLS && r.URL.Scheme == "http"; {
 	case losesTLS && r.Credentials != nil:
 		return listed, ConfigurationError("the OpenAPI document has TLS, and names the server %s without, which gets no login: "+
 			"have it name an https server, or use call: http", r.URL.Host)

@@ -19,6 +19,7 @@ type Request struct {
 	Credentials *Credentials
 
 	computed bool // the run's data has a say in the URL
+	fromTLS  bool // its OpenAPI document has come over https, perhaps after a redirect
 }
 
 type httpCall struct {

@@ -180,7 +180,7 @@ func (c *operationCall) needs(p parameter) bool {
 
 // head returns the request without its body.
 func (c *operationCall) head(given []parameter) (*Request, error) {
-	r := &Request{Method: c.method, Header: map[string]string{}, Credentials: c.credentials}
+	r := &Request{Method: c.method, Header: map[string]string{}, Credentials: c.credentials, fromTLS: c.from.Scheme == "https"}
 	if accept := c.accept(); accept != "" {
 		r.Header["accept"] = accept
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
 // answer is a complete response, whichever client read it.
@@ -86,7 +87,7 @@ func resetAfterRefusal(status int, err error) bool { return status > 299 && earl
 // readable returns the beginning of a failing body as text for people. It is a copy, and
 // decompressed if the step used gzip without being asked to.
 func readable(header []event.Attribute, body []byte, most int) []byte {
-	if isGzip(peek(header, "Content-Encoding")) {
+	if gunzip.Is(peek(header, "Content-Encoding")) {
 		if z, err := gzip.NewReader(bytes.NewReader(body)); err == nil {
 			// The body may have been cut off, so errors are ignored.
 			if text, _ := io.ReadAll(io.LimitReader(z, int64(most))); len(text) > 0 {

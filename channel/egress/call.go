@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +17,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
 // Caller makes HTTP requests that are no events. A Sender may implement it, and *Client does.
@@ -199,30 +200,27 @@ func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes
 	return err
 }
 
-func isGzip(coding string) bool {
-	return strings.EqualFold(coding, "gzip") || strings.EqualFold(coding, "x-gzip")
-}
-
 // inflate leaves a body as it is if that only claims to be gzip, as after a proxy that has inflated it, or is a range of such data.
-func (x *callExchange) inflate() error {
+func (x *callExchange) inflate() (err error) {
 	r := &x.Response
-	if !isGzip(r.Header["content-encoding"]) || !bytes.HasPrefix(r.Body, []byte("\x1f\x8b")) || x.status == http.StatusPartialContent {
+	if !gunzip.Is(r.Header["content-encoding"]) || !bytes.HasPrefix(r.Body, []byte("\x1f\x8b")) || x.status == http.StatusPartialContent {
 		return nil
 	}
 	delete(r.Header, "content-encoding")
 	delete(r.Header, "content-length")
-	z, err := gzip.NewReader(bytes.NewReader(r.Body))
-	if err == nil {
-		err = x.readBody(z, -1, x.Reserve)
-	}
+	r.Body, err = gunzip.Bytes(r.Body, x.MaxAnswer, func(bytes int) error {
+		if x.Reserve == nil || bytes <= smallAnswer {
+			return nil
+		}
+		return x.Reserve(bytes)
+	})
 	switch {
-	case err == nil:
-	case x.status >= http.StatusBadRequest: // its status still counts
-		r.Body = nil
-	default:
-		return fmt.Errorf("inflate the answer: %w", err)
+	case x.status >= http.StatusBadRequest: // its status counts also without a body
+		return nil
+	case errors.Is(err, gunzip.ErrTooLarge):
+		return ErrAnswerTooLarge
 	}
-	return nil
+	return err
 }
 
 // callLean uses the kept connections of lean.go, with writeCall and receiveCall in place of an event and its reply.
@@ -312,9 +310,11 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	if x.Method == http.MethodHead {
 		return nil
 	}
-	return x.readBody(resp.Body, resp.ContentLength, func(bytes int) error {
+	err = x.readBody(resp.Body, resp.ContentLength, func(bytes int) error {
 		timeout.Stop()
 		defer timeout.Reset(time.Until(t.deadline()))
 		return x.Reserve(bytes)
 	})
+	// When we hang up, a server may still end its body properly, and that body is not whole.
+	return cmp.Or(err, context.Cause(ctx))
 }

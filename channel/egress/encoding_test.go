@@ -95,7 +95,7 @@ func TestTheAnswerToACallIsBoundedAfterInflating(t *testing.T) {
 	}{
 		"/small":       {200, zipped(t, "lamp"), "lamp", 0, nil},
 		"/large":       {200, zipped(t, long), long, most, nil},
-		"/too-large":   {200, zipped(t, long+"x"), "", most, ErrAnswerTooLarge},
+		"/too-large":   {200, zipped(t, long+"x"), "", 0, ErrAnswerTooLarge},
 		"/cut":         {200, zipped(t, "lamp")[:15], "", 0, io.ErrUnexpectedEOF},
 		"/mislabelled": {200, []byte("lamp"), "lamp", 0, nil},
 		"/empty":       {200, nil, "", 0, nil},

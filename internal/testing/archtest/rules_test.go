@@ -273,7 +273,7 @@ var rules = []rule{
 		of:      []string{"colocate/wire"}, deep: true, never: []string{
 			"channel", "channel/ingress/...", "claimcheck/...", "sequence/...", "internal/...", "colocate",
 			"colocate/sidecar/...", "colocate/balance/...", "kube/...",
-		}, unless: []string{"internal/base/duration", "internal/base/earlyanswer", "internal/base/panics", "internal/base/scope", "internal/base/shortage", "internal/base/sleep", "internal/base/socket"},
+		}, unless: []string{"internal/base/duration", "internal/base/earlyanswer", "internal/base/gunzip", "internal/base/panics", "internal/base/scope", "internal/base/shortage", "internal/base/sleep", "internal/base/socket"},
 	},
 	{
 		name:    "the sidecar is small",

@@ -40,6 +40,7 @@ const (
 func operationWith(fields string) string {
 	return "paths: {/p: {post: {operationId: it, " + fields + "}}}\n"
 }
+
 func taking(content string) string { return operationWith("requestBody: {content: {" + content + "}}") }
 
 func TestStylesOfParameters(t *testing.T) {

@@ -95,6 +95,9 @@ func (d *document) decodeWorkflow(root value) {
 	for _, inner := range p.Flows {
 		d.innerWorkflow(d.placeIn(root, inner), w, inner.Name)
 	}
+	for _, value := range p.BadPatterns {
+		d.pass(d.placeIn(root, value), "matches only itself: %s", value.Name)
+	}
 	for _, text := range p.Literals {
 		d.pass(d.placeIn(root, text), "is taken as it is: %s", workflow.WholeValue)
 	}

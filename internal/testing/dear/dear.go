@@ -177,7 +177,8 @@ func (g Generator) source() string {
 		},
 		func() string {
 			return oneOf(g, "def f: [f]; f", "def f: (f, 1); f", "def f: try f catch f; f", "null | [path(recurse(.a; true))]", "[repeat({a: .})]",
-				"def f: f | . as ["+row(g.upTo(1500), "$a#")+"] | 1; f", "null | pick(.[range(1e5)])", "last(recurse({a: .}))")
+				"def f: f | . as ["+row(g.upTo(1500), "$a#")+"] | 1; f", "null | pick(.[range(1e5)])", "last(recurse({a: .}))",
+				"last(repeat(1))", `reduce range(1e9) as $i ({}; .["\($i)"].a += [$i])`, "reduce range(1e9) as $i ([]; . + [{$i}])", "INDEX(range(1e9); .)")
 		},
 	)
 }
@@ -191,7 +192,8 @@ func (g Generator) stage() string {
 		func() string {
 			return "try (" + oneOf(g, "sort", "unique", "group_by(.)", "flatten", "add", "reverse", ".[:1]", ". - .", "contains(.)", `join("")`, "[paths]",
 				"[tostream]", "to_entries", "map_values(empty)", "walk([.])", "map([., .])", ".[] |= [.]", "del(.[])", "[.[] | . * .]", "[limit(9; .[])]",
-				". as $all | map($all)", ". as $all | map($all | length)", ". as $all | map($all == .)", "error", "[..]", "min_by(tojson)") + ") catch ."
+				". as $all | map($all)", ". as $all | map($all | length)", ". as $all | map($all == .)", "error", "[..]", "min_by(tojson)",
+				"transpose", "[., .] | transpose", "INDEX(.)", ". as $all | map(IN($all[]))", "reduce .[] as $x ({}; .[$x | tojson] = .)") + ") catch ."
 		},
 		func() string {
 			return "tostring | [" + fmt.Sprintf(oneOf(g, "test(%s)", `match(%s; "g")`, "capture(%s)", `gsub(%s; "aa")`, "splits(%s)"), quoted(g.Pattern())) + "]"
@@ -275,6 +277,10 @@ func (g Generator) task(server string, depth int) string {
 		kinds = append(kinds,
 			func() string {
 				return fmt.Sprintf("metadata: {sidestep.dev/parallel: %d}, for: {in: '[range(%d)]'}, do: [%s]", 4+g.upTo(60), g.upTo(16), g.tasks(server, 0))
+			},
+			func() string {
+				return fmt.Sprintf("%sfor: {in: '[range(%d)]'}, do: [round: {set: '%s'}]", oneOf(g, "", "metadata: {sidestep.dev/parallel: 8}, "), g.upTo(20_000),
+					oneOf(g, ".", "[., $item]", "(arrays // [.]) + [$workflow.input]", "(arrays // [.]) | .[$item] = {$item}", "try .[1:] catch 1"))
 			},
 			func() string { return "fork: {branches: [" + g.tasks(server, depth-1) + "]}" },
 			func() string { return "try: [" + g.tasks(server, depth-1) + "], catch: {}" },

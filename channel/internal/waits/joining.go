@@ -64,7 +64,7 @@ func (t visit) enterJoin(s *flow.Step) engine.Outcome {
 		t.SetEvent(e)
 	}
 	switch ticket, has := ticketAt(s, e); {
-	case !has && !t.isJoined(s, e) && t.enteredWithoutJoin(s):
+	case !has && !s.IsJoined(e) && t.enteredWithoutJoin(s): // an event that only looks joined must not get past the join
 	case s.Part.Filter && (!has || t.entersParallel(s)), !has && !t.isJoined(s, e) && !s.PassesOn():
 		t.SetEvent(withTicket(s, e, t.newTicket(s)))
 	case s.Part.Filter:

@@ -173,10 +173,16 @@ func (t *Tables) Edits(uid string) Edits {
 // earlier edits.
 func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Time) map[flowName]Edits {
 	all := make(map[flowName]Edits)
+	held := make(map[string]bool) // a held flow may return with other steps
+	for _, c := range former.table.Held {
+		for _, s := range c.Subscriptions {
+			held[s.UID] = s.Part.Flow != ""
+		}
+	}
 	for uid, s := range v.steps {
 		name, was := s.flowName(), former.steps[uid]
 		edits, known := earlier[name]
-		if was == nil && former.ByLog(s.Channel.log) != nil || was != nil && was.Steps() != s.Steps() {
+		if was == nil && (held[uid] || former.ByLog(s.Channel.log) != nil) || was != nil && was.Steps() != s.Steps() {
 			all[name] = Edits{Last: now, Before: edits.Last}
 		} else if _, noted := all[name]; known && !noted {
 			all[name] = edits

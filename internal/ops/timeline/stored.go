@@ -72,12 +72,14 @@ const clocksDiffer = time.Second
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
+	held := make([]bool, len(seen.Events))
 	someCancelled := false
 	for i := range runs {
 		n := OfRun(&runs[i], now)
 		someCancelled = someCancelled || n.State == adminapi.Cancelled
 		if at := ownerOf(seen.Events, &n); at >= 0 {
 			owned[at] = append(owned[at], n)
+			held[at] = held[at] || runs[i].Reason == adminapi.ForFlow
 		} else {
 			seen.Stored = append(seen.Stored, n)
 		}
@@ -90,6 +92,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 		}
 		switch {
 		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
+		case held[i]: // no hop says that its flow was removed
 		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // the hops do not tell which run was cancelled
 		case len(stored) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return inDoubt(n) || isOtherStep(n, stored) }):
 		default:

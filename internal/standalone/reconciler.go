@@ -74,6 +74,9 @@ func (l *reconciler) apply(
 	if err := l.state.partition(want, l.defaultPartitions()); err != nil {
 		return err
 	}
+	if err := l.findLostPositions(ctx, want); err != nil {
+		return err
+	}
 	table, deadlines, paused := l.state.Table, maps.Clone(l.state.Deadlines), l.state.Paused
 	served := l.state.served(&table)
 	next, err := l.state.plan(want, time.Now(), drain)

@@ -119,6 +119,7 @@ var workflowStories = map[string]func(s *story){
 // workflow returns a table with the workflow c0, its Broker b, and a workflow inner that calls the step a.
 func (s *story) workflow(tasks string) []*channel.Channel {
 	t := s.world.t
+	check(s.d.Tune(channel.Tuning{Threshold: 64 << 10})) // so that no transcript depends on the size of a stored run
 	for _, step := range []string{"a", "b", "reader"} {
 		s.serve(step, accept)
 	}

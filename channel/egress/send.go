@@ -36,7 +36,7 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if r.Called != nil {
 		r.Called.Store(began.UnixNano())
 	}
-	if c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) {
+	if c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once { // pods end more often than a gateway
 		res = c.reach(ctx, e, r, f, timeout)
 	} else {
 		res = c.attempt(ctx, e, r, f, clock{began: began, timeout: timeout})

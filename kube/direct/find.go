@@ -8,9 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	discoveryv1 "k8s.io/api/discovery/v1"
-
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
 // ingress is a parsed KIngress.
@@ -69,13 +68,20 @@ func hostsOf(t *channel.Table) map[string]bool {
 	if t == nil {
 		return hosts
 	}
+	add := func(to *egress.Target) {
+		if u, err := url.Parse(to.URL); err == nil && u.Scheme == "http" {
+			hosts[cmp.Or(to.Host, u.Host)] = true
+		}
+	}
 	for _, c := range t.Channels {
 		for _, s := range c.Subscriptions {
-			if s.Subscriber == nil || s.Unrepeatable {
-				continue
-			}
-			if u, err := url.Parse(s.Subscriber.URL); err == nil && u.Scheme == "http" {
-				hosts[cmp.Or(s.Subscriber.Host, u.Host)] = true
+			switch {
+			case s.Workflow != nil:
+				for _, to := range s.Workflow.Targets {
+					add(&to.Target)
+				}
+			case s.Subscriber != nil && !s.Unrepeatable:
+				add(s.Subscriber)
 			}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
@@ -213,8 +214,11 @@ func TestOnlyHostsOfStepsCount(t *testing.T) {
 		{Subscriptions: []*channel.Subscription{step("http://a.n/x?y"), step("https://b.n"), {Reply: &channel.Destination{Channel: "n/c"}}}},
 		{Subscriptions: []*channel.Subscription{step("http://c.n.svc:8080"), step("://")}},
 		{Subscriptions: []*channel.Subscription{{Subscriber: &egress.Target{URL: "http://d.n"}, Unrepeatable: true}}},
+		{Subscriptions: []*channel.Subscription{{Workflow: &flow.Workflow{Targets: map[string]flow.Destination{
+			"service": {Target: egress.Target{URL: "http://e.n"}}, "flow": {Channel: "n/c"},
+		}}}}},
 	}})
-	if want := map[string]bool{"a.n": true, "c.n.svc:8080": true}; !reflect.DeepEqual(got, want) {
+	if want := map[string]bool{"a.n": true, "c.n.svc:8080": true, "e.n": true}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if got := hostsOf(nil); len(got) != 0 {

@@ -136,7 +136,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 	if e.AnswersWithin > 0 || c.flow() != "" {
 		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.room.Claims != nil
 	}
-	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried.Attempts+1)
+	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
 	return c, nil
 }
 
@@ -148,17 +148,14 @@ func (w *stint) settle(c *call) {
 	if c.noted {
 		w.links = w.links.With(c.linkKey)
 	}
-	later := w.afterConflict(c)
-	if later.Retry == nil && c.mayTryAgain() {
-		later = w.afterAttempt(*res)
-	}
-	if later.Retry != nil {
-		h.Pause = later.Retry.Pause
+	again := w.nextAttempt(c)
+	if again != nil {
+		h.Pause = again.Pause
 	}
 	switch {
 	case c.abandoned, w.Context().Err() != nil:
-	case later.Retry != nil && !later.Retry.Final:
-		w.tryAgain(e, later)
+	case again != nil:
+		w.tryAgain(c, again)
 	case c.promise != nil:
 		w.run.Promise(e, c.linkKey.String(), c.promise.until, c.promise.choices)
 		w.effectEnded(true)
@@ -172,56 +169,13 @@ func (w *stint) settle(c *call) {
 	c.attempt.End(res)
 }
 
-// mayTryAgain reports whether the call has failed in a way that a rollout causes, and that the workflow does not deal with.
-func (c *call) mayTryAgain() bool {
-	switch res := c.result; {
-	case errors.Is(res.Err, egress.ErrNoPlace):
-		return true
-	case c.effect.Guarded:
-		return false
-	case engine.NotSent(res), res.Status == http.StatusTooManyRequests:
-		return true
-	default: // the server may have done the work, also if a proxy answers 503
-		return !c.effect.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable)
-	}
-}
-
-// afterConflict notes a call with an unknown outcome. It is undecided unless the server says that it still works on such a call.
-// The workflow must not hear of that, whatever it deals with itself: a retry of its own would have a new key.
-func (w *stint) afterConflict(c *call) engine.Outcome {
-	if c.result.Err == nil || c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
-		return engine.Outcome{}
-	}
-	if c.result.Resent || engine.OutcomeUnknown(c.result) {
-		w.run.Doubt(c.effect)
-	}
-	if c.result.Status == http.StatusConflict {
-		if since, again := w.run.Conflict(c.effect, time.Now()); again {
-			return engine.WhileAtWork(w.step, &engine.Retry{Tried: w.tried, Pauses: w.pauses}, since)
-		}
-	}
-	return engine.Outcome{}
-}
-
-// AfterAttempt counts a failed call as a step's is counted. All calls share the count, which begins anew when any of them ends.
-func (w *stint) afterAttempt(res egress.Result) engine.Outcome {
-	return (&engine.LegState{Leg: flow.ToStep, Tried: w.tried}).AfterAttempt(w.step, res)
-}
-
-func (w *stint) tryAgain(e *workflow.Effect, o engine.Outcome) {
-	if w.putOff == nil {
-		w.putOff = map[*workflow.Effect]engine.Outcome{}
-	}
-	w.putOff[e] = o
-}
-
 func (w *stint) deliver(e *workflow.Effect, o workflow.Outcome) {
 	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // else the next turn gives the record back
 	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
 func (w *stint) effectEnded(succeeded bool) {
-	w.tried, w.pauses, w.unsaved, w.succeeded = flow.Tried{}, 0, true, w.succeeded || succeeded
+	w.pauses, w.unsaved, w.succeeded = 0, true, w.succeeded || succeeded
 }
 
 // emit stores the event of an effect for the Triggers that want it.
@@ -235,7 +189,10 @@ func (w *stint) emit(effect *workflow.Effect) {
 		case o.Verdict == engine.Failed:
 			err = workflow.LimitError("the event cannot be stored: %v", refused)
 		case refused != nil:
-			w.tryAgain(effect, o)
+			if w.unstored == nil {
+				w.unstored = map[*workflow.Effect]engine.Outcome{}
+			}
+			w.unstored[effect] = o
 			return
 		}
 	}

@@ -59,14 +59,15 @@ type stint struct {
 	run    *workflow.Run
 	tasks  []string // at which the run stands
 
-	calls   map[*workflow.Effect]*call // under way
-	results chan *call
-	putOff  map[*workflow.Effect]engine.Outcome // effects that are to be tried again, and how the task waits for that
+	calls       map[*workflow.Effect]*call // under way
+	results     chan *call
+	notDue      []*workflow.Effect                  // calls that wait for their next attempt
+	lastFailure egress.Result                       // of such a call
+	unstored    map[*workflow.Effect]engine.Outcome // emits that a log has refused for now, and how the task waits for that
+	pauses      int                                 // made for them
 
 	links join.Keys // of the late answers that the run may still get
 
-	tried     flow.Tried // since an effect has last ended
-	pauses    int
 	unsaved   bool // a crash would repeat effects
 	succeeded bool // some effect has
 	ranOnce   bool // an effect that must not be repeated
@@ -75,12 +76,12 @@ type stint struct {
 // Run is the work of a step that is a workflow.
 func (room *Room) Run(task Task, s *flow.Step) (o engine.Outcome) {
 	t, at, in := visit{task, room}, task.At(), task.Input()
-	if o := at.BeforeAttempt(s); o.Verdict != engine.Undecided {
-		return o
+	if pause := time.Until(at.Tried.NotBefore); pause > 0 {
+		return engine.WaitFor(pause)
 	}
 	_, woken := waits.FromMailbox(in.Lease)
 	saved, memory := cmp.Or(woken, in.Event), t.memoryAt(s)
-	w := &stint{visit: t, step: s, memory: memory, tried: at.Tried, pauses: at.Pauses, unsaved: !flow.SameState(at.Event, saved)}
+	w := &stint{visit: t, step: s, memory: memory, pauses: at.Pauses, unsaved: !flow.SameState(at.Event, saved)}
 	if !w.unsaved {
 		t.Chain().Started = time.Now()
 	}
@@ -123,9 +124,8 @@ func (w *stint) open() engine.Outcome {
 		w.run.DoubtAll(until)
 	}
 	if w.run.Began = w.Passes; w.At().Event.Type == flow.StoredRunType {
-		if w.links = links.OfRun(w.At().Event); w.tried.None() {
-			w.tried = triedBefore(w.At().Event)
-		}
+		w.links = links.OfRun(w.At().Event)
+		w.restoreAttempts()
 	}
 	return engine.Outcome{}
 }
@@ -214,11 +214,11 @@ func (w *stint) turn() engine.Outcome {
 	} else if w.stopping() {
 		ready = nil
 	}
-	return w.perform(ready, step.Wake)
+	return w.perform(ready, w.wakeTime(step))
 }
 
 func (w *stint) advance() (step workflow.Step, advanced bool) {
-	w.run.Draining = len(w.calls) > 0 && (len(w.putOff) > 0 || w.atRisk(drainAfter))
+	w.run.Draining = len(w.calls) > 0 && (len(w.notDue)+len(w.unstored) > 0 || w.atRisk(drainAfter))
 	advanced = w.grow(nil, func() { step = w.run.Advance(time.Now) })
 	w.tasks = step.Tasks
 	return step, advanced
@@ -238,9 +238,15 @@ func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) 
 			c.abandon()
 		}
 	}
-	maps.DeleteFunc(w.putOff, func(e *workflow.Effect, _ engine.Outcome) bool { return !slices.Contains(wanted, e) })
+	maps.DeleteFunc(w.unstored, func(e *workflow.Effect, _ engine.Outcome) bool { return !slices.Contains(wanted, e) })
+	w.notDue = w.notDue[:0]
 	for _, e := range wanted {
-		if _, later := w.putOff[e]; !later && w.calls[e] == nil && len(w.calls)+len(ready) < workflow.MaxCalls {
+		_, refused := w.unstored[e]
+		switch due := w.run.Attempts(e).Due; {
+		case refused || w.calls[e] != nil:
+		case !due.IsZero() && time.Now().Before(due):
+			w.notDue = append(w.notDue, e)
+		case len(w.calls)+len(ready) < workflow.MaxCalls:
 			ready = append(ready, e)
 		}
 	}
@@ -272,16 +278,6 @@ func (w *stint) mustStore(ready []*workflow.Effect) bool {
 		w.ranOnce || len(ready) > 0 && ready[0].Once) // such an effect runs alone
 }
 
-// tryLater has the run wait for the first effect that was put off, or until it is to wake.
-func (w *stint) tryLater(step workflow.Step) engine.Outcome {
-	o := w.putOff[step.Effects[0]]
-	w.tasks = []string{step.Effects[0].Task}
-	if o.Retry != nil && !step.Wake.IsZero() && step.Wake.Before(o.Retry.Tried.NotBefore) {
-		o.Retry.Tried.NotBefore = step.Wake
-	}
-	return w.suspend(o)
-}
-
 // sleep has the stored run wait until it is to wake.
 func (w *stint) sleep(step workflow.Step) engine.Outcome {
 	o := w.suspend(engine.Outcome{Verdict: engine.Delayed}, event.Attribute{Name: deliverAtAttribute, Value: step.Wake.UTC().Format(time.RFC3339Nano)})
@@ -305,7 +301,7 @@ func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.
 	if w.room.Tight(stored) {
 		return w.fail(workflow.LimitError("the run is too large for the log, and there is no payload store"))
 	}
-	o.Retry = cmp.Or(o.Retry, &engine.Retry{Tried: w.tried, Pauses: w.pauses})
+	o.Retry = cmp.Or(o.Retry, &engine.Retry{Pauses: w.pauses})
 	return o.At(w.step, engine.Place{Event: stored.With(attributes...), Steps: w.At().Steps, Travel: flow.Stored})
 }
 

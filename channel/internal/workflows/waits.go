@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -28,9 +28,6 @@ import (
 //	stint --park--> mailbox --mail, or its time--> Wake: the run gets its mail --> the next stint
 //
 // Package waits has the mailboxes, and brings the mail.
-
-// triedAttribute of a run in its mailbox has the failed attempts of its calls, and since when others did not count.
-const triedAttribute = "sidesteptried"
 
 func (w *stint) mailbox() join.Key { return join.KeyOf(flow.RunOf(w.At().Event).Entry, w.key("")) }
 
@@ -42,15 +39,9 @@ func (w *stint) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engi
 		}
 		return w.park(step, time.Now())
 	}
-	until := step.Wake
-	for _, later := range w.putOff {
-		again := time.Now().Add(engine.ShortWait)
-		if later.Retry != nil {
-			again, w.tried = later.Retry.Tried.NotBefore, later.Retry.Tried
-		}
-		if again.Before(until) {
-			until = again
-		}
+	until := w.wakeTime(step)
+	if len(w.unstored) > 0 {
+		until = sidelog.Older(until, time.Now().Add(engine.ShortWait))
 	}
 	return w.park(step, until)
 }
@@ -69,12 +60,7 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	if !w.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
 	}
-	var attributes []event.Attribute
-	if !w.tried.None() {
-		text := fmt.Sprint(w.tried.Attempts, " ", max(0, w.tried.UncountedSince.UnixMilli()))
-		attributes = append(attributes, event.Attribute{Name: triedAttribute, Value: text})
-	}
-	o := w.suspend(engine.Outcome{Verdict: engine.MustDetour}, attributes...)
+	o := w.suspend(engine.Outcome{Verdict: engine.MustDetour})
 	if o.Verdict != engine.MustDetour {
 		return o
 	}
@@ -83,21 +69,6 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	part.Reason = strconv.Itoa(w.Chain().RepliesLeft)
 	o.Retry, o.Detour = nil, waits.ToMailbox(w.step, part, e, w.ranOnce)
 	return o
-}
-
-// triedBefore returns the attempts that a run had made when it went to its mailbox.
-func triedBefore(e *event.Event) (tried flow.Tried) {
-	var since int64
-	if _, err := fmt.Sscan(e.Get(triedAttribute), &tried.Attempts, &since); err != nil {
-		return flow.Tried{}
-	}
-	if since > 0 {
-		tried.UncountedSince = time.UnixMilli(since)
-	}
-	if tried.Attempts > 0 { // the failure itself is not kept: all that matters is that it may be tried again
-		tried.Last = egress.Result{Status: http.StatusServiceUnavailable, Attempts: tried.Attempts, Err: egress.ErrStatus}
-	}
-	return tried
 }
 
 // Recipient returns the side of the mailboxes that knows workflows.

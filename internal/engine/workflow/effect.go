@@ -114,7 +114,7 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 	if f.effect != e {
 		return // it is no longer wanted
 	}
-	f.effect = nil
+	f.effect, f.Attempts = nil, nil
 	var data any
 	err := o.failure()
 	if err == nil {

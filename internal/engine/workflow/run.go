@@ -106,7 +106,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
 			f.forgetEffect()
 		}
-		f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // the calls of other branches are cut off
+		f.Unsure, f.Conflict, f.Attempts = f.Unsure || f.effect != nil, 0, nil // the calls of other branches are cut off
 	})
 	for _, l := range r.state.Letters { // its events are still there, however late it goes on
 		if l.Event != "" {

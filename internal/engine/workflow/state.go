@@ -63,6 +63,8 @@ type frame struct {
 	// Unsure: an attempt under the call's key may still be at work. Conflict is when the server has first said so.
 	Unsure   bool   `json:"unsure,omitempty"`
 	Conflict moment `json:"conflict,omitempty"`
+	// Attempts is nil until one has failed.
+	Attempts *Attempts `json:"attempts,omitempty"`
 }
 
 // moment is a time in Unix milliseconds; 0 is none.
@@ -84,7 +86,7 @@ func (f *frame) forgetEffect() {
 		f.Asked, f.Unsure = f.Asked+1, false
 	}
 	f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // a call that is under way is cut off
-	f.Arguments, f.Result, f.Failure, f.effect, f.Promise = nil, nil, nil, nil, nil
+	f.Arguments, f.Result, f.Failure, f.effect, f.Promise, f.Attempts = nil, nil, nil, nil, nil, nil
 }
 
 func (f *frame) walk(visit func(*frame)) {

@@ -1,0 +1,140 @@
+package workflows
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// Each call has its own attempts, which are stored in the run. The engine counts them, by the rules for a step. The flow.Progress
+// of a waiting run's record only repeats those of the call that is due next, for the timer and for operators.
+
+// tried returns the attempts at an effect so far.
+func (w *stint) tried(e *workflow.Effect) flow.Tried {
+	a := w.run.Attempts(e)
+	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
+}
+
+// nextAttempt returns when a call that has ended is made again; nil: it is not, and the workflow gets its outcome.
+func (w *stint) nextAttempt(c *call) *engine.Retry {
+	if c.result.Err == nil {
+		return nil
+	}
+	r := &engine.Retry{Tried: w.tried(c.effect)}
+	switch since, atWork := w.isStillAtWork(c); {
+	case atWork:
+		return engine.WhileAtWork(w.step, r, since).Retry
+	case !c.mayTryAgain():
+		return nil
+	}
+	if r = (engine.LegState{Leg: flow.ToStep, Tried: r.Tried}).AfterAttempt(w.step, c.result).Retry; r.Final {
+		return nil
+	}
+	return r
+}
+
+// mayTryAgain reports whether the call has failed in a way that a rollout causes, and that the workflow does not deal with.
+func (c *call) mayTryAgain() bool {
+	switch res := c.result; {
+	case errors.Is(res.Err, egress.ErrNoPlace):
+		return true
+	case c.effect.Guarded:
+		return false
+	case engine.NotSent(res), res.Status == http.StatusTooManyRequests:
+		return true
+	default: // the server may have done the work, also if a proxy answers 503
+		return !c.effect.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable)
+	}
+}
+
+// isStillAtWork notes a call with an unknown outcome. It reports whether, and since when, the server says that it still works on such a
+// call. The workflow must not hear of that, whatever it deals with itself: a retry of its own would have a new key.
+func (w *stint) isStillAtWork(c *call) (since time.Time, is bool) {
+	if c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
+		return since, false
+	}
+	if c.result.Resent || engine.OutcomeUnknown(c.result) {
+		w.run.Doubt(c.effect)
+	}
+	if c.result.Status != http.StatusConflict {
+		return since, false
+	}
+	return w.run.Conflict(c.effect, time.Now())
+}
+
+// tryAgain notes in the run that a call has failed, and when it is due.
+func (w *stint) tryAgain(c *call, r *engine.Retry) {
+	w.run.SetAttempts(c.effect, workflow.Attempts{
+		Counted: r.Tried.Attempts, UncountedSince: r.Tried.UncountedSince.UTC(), Due: r.Tried.NotBefore.UTC().Truncate(time.Millisecond), // as in a record
+	})
+	w.lastFailure = c.result
+}
+
+// nextDue returns the first of the calls that are due next, and when the run is to wake for them. Calls that are due within a moment
+// of each other share one waking.
+func (w *stint) nextDue() (first *workflow.Effect, wake time.Time) {
+	due := func(e *workflow.Effect) time.Time { return w.run.Attempts(e).Due }
+	soonest := due(slices.MinFunc(w.notDue, func(a, b *workflow.Effect) int { return due(a).Compare(due(b)) }))
+	for _, e := range w.notDue {
+		if due(e).Sub(soonest) <= min(engine.ShortWait, max(0, time.Until(soonest))) {
+			if first = cmp.Or(first, e); due(e).After(wake) {
+				wake = due(e)
+			}
+		}
+	}
+	return first, wake
+}
+
+// wakeTime returns when the run is to be advanced again, for its own sake or for another attempt; zero: there is no such time.
+func (w *stint) wakeTime(step workflow.Step) time.Time {
+	if len(w.notDue) == 0 {
+		return step.Wake
+	}
+	_, due := w.nextDue()
+	return sidelog.Older(step.Wake, due)
+}
+
+// tryLater has the run wait until one of its effects can be tried again, or until it is to wake.
+func (w *stint) tryLater(step workflow.Step) engine.Outcome {
+	for _, e := range step.Effects {
+		if o, is := w.unstored[e]; is {
+			w.tasks, o.Retry = []string{e.Task}, &engine.Retry{Pauses: w.pauses}
+			return w.suspend(o)
+		}
+	}
+	e, _ := w.nextDue()
+	r := &engine.Retry{Tried: w.tried(e)}
+	w.tasks, r.Tried.Last, r.Tried.NotBefore = []string{e.Task}, w.lastFailure, w.wakeTime(step)
+	return w.suspend(engine.Outcome{Verdict: engine.AttemptFailed, Retry: r})
+}
+
+// triedAttribute is where release 53ad2099 has the attempts of a run in its mailbox. It is only read.
+const triedAttribute = "sidesteptried"
+
+// restoreAttempts completes the attempts of a run that was just restored.
+func (w *stint) restoreAttempts() {
+	at := w.At()
+	shared := workflow.Attempts{Counted: at.Tried.Attempts, UncountedSince: at.Tried.UncountedSince}
+	if count, since, has := strings.Cut(at.Event.Get(triedAttribute), " "); has {
+		shared.Counted, _ = strconv.Atoi(count)
+		if ms, _ := strconv.ParseInt(since, 10, 64); ms > 0 {
+			shared.UncountedSince = time.UnixMilli(ms)
+		}
+	}
+	if shared != (workflow.Attempts{}) {
+		w.run.AdoptAttempts(shared)
+	}
+	if w.lastFailure = at.Tried.Last; !at.Tried.None() && at.Tried.NotBefore.IsZero() { // an operator wants it tried now
+		w.run.Hurry()
+	}
+}

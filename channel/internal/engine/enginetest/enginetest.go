@@ -1,0 +1,105 @@
+// Package enginetest lets a room be tested without a running engine.
+package enginetest
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+)
+
+// Parts returns the parts of an engine that runs nothing, with stores in memory, and the one step of its table. That is in the
+// channel ns/c, and has the UID u.
+func Parts(t *testing.T, sub *flow.Subscription) (*engine.Parts, *flow.Step) {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	key := bytes.Repeat([]byte("k"), 32)
+	keys, err := claimcheck.NewKeys(key)
+	must(err)
+	store, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys})
+	must(err)
+	claims, err := payload.NewClaims(payload.ClaimsConfig{Room: store, LinkBase: "http://dispatcher"})
+	must(err)
+	eng, err := engine.New(engine.Config{
+		Backend: membackend.New(membackend.Options{}), Key: key, Budget: budget.New(engine.DefaultBudget), Claims: claims,
+		Observer: deaf{}, Logger: slog.New(slog.DiscardHandler),
+	})
+	must(err)
+	t.Cleanup(func() { must(eng.Close(context.Background())) })
+
+	sub.UID, sub.Namespace, sub.Name = "u", "ns", "c"
+	c := &flow.Channel{Namespace: "ns", Name: "c", Subscriptions: []*flow.Subscription{sub}}
+	view, err := flow.NewView(1, &flow.Table{Channels: []*flow.Channel{c}}, nil)
+	must(err)
+	eng.Tables.Replace(view)
+	_, err = eng.Backend.EnsureLog(t.Context(), backend.Log{Name: c.LogName(), Groups: &backend.Groups{{Name: sub.UID}}})
+	must(err)
+	_, err = eng.Sides.List(t.Context())
+	must(err)
+	return &eng.Parts, view.Step(sub.UID)
+}
+
+type deaf struct{}
+
+func (deaf) Hop(*flow.Hop) {}
+func (deaf) End(*flow.End) {}
+
+// Task is a fake of the methods that say where a task stands. The test of a room adds those that do something.
+type Task struct {
+	// State is for the test to change, as the engine would after an outcome.
+	State engine.LegState
+
+	t     *testing.T
+	view  *flow.View
+	in    engine.Input
+	chain engine.Chain
+}
+
+// NewTask stores an event with an id for s, and returns its task.
+func NewTask(t *testing.T, parts *engine.Parts, s *flow.Step, id string) *Task {
+	t.Helper()
+	e := &event.Event{SpecVersion: "1.0", ID: id, Source: "test", Type: "t", DataContentType: "application/json", Data: []byte("{}")}
+	e = flow.NewRun(e, "entry-"+id).On(e)
+	rec, err := parts.Codec.Encode(t.Context(), s.Channel, e)
+	if err == nil {
+		err = parts.Backend.Publish(t.Context(), s.Channel.LogName(), &rec)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Task{
+		State: engine.LegState{Leg: flow.ToStep, Place: engine.Place{Event: e, Travel: flow.Stored}},
+		t:     t, view: parts.Tables.Current(), chain: engine.Chain{RepliesLeft: engine.MaxReplies},
+		in: engine.Input{Record: &backend.Delivery{Record: rec, Stored: time.Now()}, Event: e, Log: s.Channel.LogName(), UID: s.UID, Namespace: s.Namespace},
+	}
+}
+
+func (t *Task) Context() context.Context  { return t.t.Context() }
+func (t *Task) Fetching() context.Context { return t.t.Context() }
+func (t *Task) View() *flow.View          { return t.view }
+func (t *Task) Input() engine.Input       { return t.in }
+func (t *Task) Received() time.Time       { return t.in.Record.Stored }
+func (t *Task) AwaitRecord() bool         { return true }
+func (t *Task) At() engine.LegState       { return t.State }
+func (t *Task) SetEvent(e *event.Event)   { t.State.Event = e }
+func (t *Task) Chain() *engine.Chain      { return &t.chain }
+
+func (t *Task) Hop(_ *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
+	return &flow.Hop{Leg: leg, Dest: dest, Event: e}
+}

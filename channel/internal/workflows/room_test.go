@@ -1,0 +1,106 @@
+package workflows
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine/enginetest"
+	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// fakeTask is a task whose calls all get 503.
+type fakeTask struct {
+	*enginetest.Task
+	unused
+	shares    *growth.Shares
+	workspace engine.Workspace
+	attempts  []int // their numbers
+}
+
+// unused has the methods that these runs do not need.
+type unused struct{ Task }
+
+func (t *fakeTask) Workspace() *engine.Workspace { return &t.workspace }
+
+func (t *fakeTask) Passes(string) {}
+
+func (t *fakeTask) Holder(s *flow.Step) *growth.Holder {
+	return &growth.Holder{Shares: t.shares, Step: s.UID, Beside: new(atomic.Int64)}
+}
+
+func (t *fakeTask) Begin(_ *flow.Step, _, _, _ string, number int) engine.Attempt {
+	t.attempts = append(t.attempts, number)
+	return &refusal{hop: flow.Hop{Event: t.State.Event}}
+}
+
+type refusal struct {
+	engine.Attempt
+	hop flow.Hop
+}
+
+func (r *refusal) Hop() *flow.Hop { return &r.hop }
+
+func (*refusal) End(*egress.Result) {}
+
+func (*refusal) Send(context.Context, *egress.Request, engine.Link) egress.Result {
+	return egress.Result{Status: http.StatusServiceUnavailable, Err: egress.ErrStatus}
+}
+
+type noCancellations struct{}
+
+func (noCancellations) IsCancelled(*flow.Step, *event.Event) bool { return false }
+
+func TestAStoredRunGoesOnWithItsAttemptsWhicheverReleaseHasStoredIt(t *testing.T) {
+	p, err := workflow.Parse([]byte("document: {dsl: 1.0.3, namespace: ns, name: c, version: 1.0.0}\ndo: [a: {call: event, with: {target: a, event: {type: t}}}]"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ownAttempts := regexp.MustCompile(`,"attempts":\{[^}]*\}`)
+	for _, where := range []string{"in the run", "in the record", "in an attribute"} {
+		synctest.Test(t, func(t *testing.T) {
+			parts, s := enginetest.Parts(t, &flow.Subscription{Policy: egress.Policy{Retry: 2}, Workflow: &flow.Workflow{
+				Definition: p.Text, Targets: map[string]flow.Destination{"a": {Target: egress.Target{URL: "http://a"}}},
+			}})
+			room := New(parts, nil, noCancellations{}, nil)
+			defer room.Stop()
+			task := &fakeTask{shares: parts.Shares}
+			task.Task = enginetest.NewTask(t, parts, s, "1")
+			o := room.Run(task, s)
+			for ; o.Verdict == engine.AttemptFailed && len(task.attempts) < 9; o = room.Run(task, s) {
+				run, tried := o.Place.Event, o.Retry.Tried
+				if where != "in the run" {
+					run = parts.Signer.StoreRun(s.Channel, run, ownAttempts.ReplaceAll(run.Data, nil))
+				}
+				switch where {
+				case "in the record":
+					task.State.Tried = tried
+				case "in an attribute":
+					run = run.With(event.Attribute{Name: triedAttribute, Value: fmt.Sprint(tried.Attempts, " 0")})
+				}
+				task.State.Event = run
+				time.Sleep(time.Until(tried.NotBefore))
+			}
+			if o.Verdict != engine.Failed || !slices.Equal(task.attempts, []int{1, 2, 3}) {
+				t.Errorf("with the count %s it ends with the verdict %d after the attempts %v", where, o.Verdict, task.attempts)
+			}
+		})
+	}
+}
+
+func TestARunAndAStepWaitEquallyLongForAKey(t *testing.T) {
+	if workflow.Patience != engine.Patience {
+		t.Errorf("a run waits %v, and a step %v", workflow.Patience, engine.Patience)
+	}
+}

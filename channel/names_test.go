@@ -1,0 +1,50 @@
+package channel_test
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/channel"
+)
+
+// hack/check-api does not look into packages under internal/, so it would miss a change to a released type that is defined there.
+func TestReleasedTypesKeepTheirFieldsAndMethods(t *testing.T) {
+	var members []string
+	for _, pointer := range []any{
+		new(channel.Cancellation), new(channel.CancelledWait), new(channel.DropNotice), new(channel.JoinObserver), new(channel.JoinStatus),
+		new(channel.Link), new(channel.PodPlanner), new(channel.PodResult), new(channel.PodRun), new(channel.Pods), new(channel.RefusedError),
+		new(channel.Repeat), new(channel.Rollback), new(channel.RunChoice), new(channel.SeveralRunsError), new(channel.Span), new(channel.Spent),
+		new(channel.State), new(channel.Status), new(channel.StoredRun), new(channel.Tracer), new(channel.Tuning), new(channel.UnderWay),
+		new(channel.WaitChoice), new(channel.Window),
+	} {
+		withMethods := reflect.TypeOf(pointer)
+		of := withMethods.Elem()
+		if of.Kind() == reflect.Interface { // others implement it, so it must not grow either
+			withMethods, members = of, append(members, fmt.Sprint(of.Name(), " methods: ", of.NumMethod()))
+		} else {
+			for f := range of.Fields() {
+				if f.IsExported() {
+					members = append(members, fmt.Sprint(of.Name(), ".", f.Name, " ", f.Type))
+				}
+			}
+		}
+		for m := range withMethods.Methods() {
+			members = append(members, fmt.Sprint(of.Name(), ".", m.Name, " ", m.Type))
+		}
+	}
+	const file = "testdata/released.txt"
+	if *update {
+		check(os.WriteFile(file, []byte(strings.Join(members, "\n")+"\n"), 0o644))
+	}
+	released, err := os.ReadFile(file)
+	check(err)
+	for line := range strings.Lines(string(released)) {
+		if !slices.Contains(members, strings.TrimSpace(line)) {
+			t.Errorf("programs may rely on %s", line)
+		}
+	}
+}

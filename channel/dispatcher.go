@@ -62,7 +62,7 @@ func (d *Dispatcher) rooms() engine.Rooms {
 		},
 		Waits:          d.waits,
 		Cancellations:  d.runs,
-		OfferLink:      func(t engine.Task, s *flow.Step) engine.StepLink { return d.waits.OfferLink(t, s) },
+		OfferLink:      func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.waits.OfferLink(t, s) },
 		ReadInbox:      func(inbox engine.Inbox) { d.waits.Lead(inbox) },
 		WakeCaller:     func(t engine.Task, owed *callers.Owed) error { return d.waits.WakeCaller(t, owed) },
 		WithNewest:     d.workflows.WithNewest,

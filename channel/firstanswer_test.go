@@ -135,9 +135,9 @@ func TestALinkPromisesNothingWithoutThePayloadStore(t *testing.T) {
 		defer w.stop()
 		w.publish("c0", ev("1"))
 		w.sleep(time.Minute)
-		w.vault.Down(claimcheck.ErrUnavailable)
-		w.publish("c0", ev("2")) // its step is called all the same
+		w.publish("c0", ev("2"))
 		links := w.links("http://s1")
+		w.vault.Down(claimcheck.ErrUnavailable)
 		for _, link := range links {
 			if _, err := w.tryOpen(link); !errors.Is(err, channel.ErrLinkUnknown) {
 				t.Errorf("while the store is away: %v", err)

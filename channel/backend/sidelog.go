@@ -82,6 +82,9 @@ func IsRetained(name string) bool {
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
+// FlagPrefix begins the purposes of side logs that stay empty: that they exist is all they say.
+const FlagPrefix = "flag-"
+
 // sideMark stands between a log's name and the rest. No channel's name has a slash.
 const sideMark = "//"
 

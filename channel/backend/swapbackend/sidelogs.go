@@ -92,11 +92,7 @@ func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) er
 	r := records.Again(d)
 	err := b.Publish(ctx, log, r)
 	if errors.Is(err, backend.ErrNotFound) {
-		m, failed := b.on(b.Place(log).Home)
-		if failed != nil {
-			return failed
-		}
-		if err := backend.EnsureSideLog(ctx, m, log); err != nil {
+		if err := b.ensureAtHome(ctx, log); err != nil {
 			return err
 		}
 		err = b.Publish(ctx, log, r)
@@ -105,6 +101,15 @@ func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) er
 		return fmt.Errorf("carry a record of side log %s to where its log is now: %w", log, err)
 	}
 	return nil
+}
+
+// ensureAtHome makes a side log on its new member.
+func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
+	m, err := b.on(b.Place(side).Home)
+	if err != nil {
+		return err
+	}
+	return backend.EnsureSideLog(ctx, m, side)
 }
 
 // carrySideLogs copies the side logs of a log from a member that it leaves, deletes them there, and reports
@@ -123,9 +128,14 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 	}
 	done = true
 	for _, side := range logs {
-		main, group, _, _ := backend.ParseSideLog(side)
+		main, group, purpose, _ := backend.ParseSideLog(side)
 		if main != log {
 			continue
+		}
+		if strings.HasPrefix(purpose, backend.FlagPrefix) { // it has no record that would make it there
+			if err := b.ensureAtHome(ctx, side); err != nil {
+				return false, err
+			}
 		}
 		left, err := b.carryOne(ctx, m, side, side, group)
 		if err != nil {

@@ -331,3 +331,17 @@ func TestAnOrderedSideLogHasATermBeforeItsLogHasMoved(t *testing.T) {
 		}
 	})
 }
+
+func TestAMoveCarriesAFlag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tn := newFixture(t, false, 1, func() faultbackend.Plan { return nil })
+		p, flag := tn.processes[0], backend.SideLog(tn.log.Name, "g1", backend.FlagPrefix+"x")
+		if err := backend.EnsureSideLog(t.Context(), p, flag); err != nil {
+			t.Fatal(err)
+		}
+		moveTo(t, tn, "b")
+		if _, err := p.Member("b").Lag(t.Context(), flag, "g1"); err != nil {
+			t.Error(err)
+		}
+	})
+}

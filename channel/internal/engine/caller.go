@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"errors"
 	"strings"
 
@@ -105,6 +106,19 @@ func (an *answerer) storeEarly() {
 	if an.tried = an.owed; an.r.eng.Answers.TryPut(an.r.work, an.owed) {
 		an.owed = nil
 	}
+}
+
+// storeForRun makes one attempt to store the answer for a workflow's run, and returns an error while the payload store is away. A
+// client gives up, so storeAnswer does too; a run would wait for ever.
+func (an *answerer) storeForRun() error {
+	switch err := an.r.eng.Answers.PutOnce(an.r.work, an.owed); {
+	case err == nil:
+		an.owed = nil
+	case errors.Is(err, event.ErrPayloadUnavailable), errors.Is(err, context.DeadlineExceeded):
+		an.r.eng.SayStoreAway(an.r.uid, "to answer the workflow that has called them", err)
+		return err
+	}
+	return nil
 }
 
 // storeAnswer stores the answer that the task owes for the event e. It returns how the task ends after that.

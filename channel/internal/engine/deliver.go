@@ -68,7 +68,11 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	}
 	var link StepLink
 	if s.AnswersWithin > 0 {
-		link = t.r.eng.rooms.OfferLink(Task{t}, s)
+		var err error
+		if link, err = t.r.eng.rooms.OfferLink(Task{t}, s); err != nil {
+			t.r.eng.SayStoreAway(s.UID, "to open their links", err)
+			return Outcome{Verdict: StoreAway}
+		}
 	}
 	o, res := t.call(s, link)
 	if s.Shadow != nil {
@@ -250,6 +254,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		o = EndAs(flow.GivenBack)
 	case res.Again, errors.Is(res.Err, errPaused):
 	case storeDown(res):
+		eng.SayStoreAway(s.UID, "to read or store their data", res.Err)
 		o.Verdict = StoreAway
 	case res.Status == http.StatusConflict && !target.NoKey:
 		o = snd.at.afterConflict(s, res, snd.othersMayBeAtWork())

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"log/slog"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -112,3 +113,6 @@ func (n *Nonces) Next() string {
 	var buf [40]byte
 	return string(strconv.AppendUint(append(buf[:0], n.prefix...), n.n.Add(1), 36))
 }
+
+// Made reports whether Next has returned a key.
+func (n *Nonces) Made(key string) bool { return strings.HasPrefix(key, n.prefix) }

@@ -292,7 +292,10 @@ func (t *task) published(c *flow.Channel, err error) Outcome {
 		return Outcome{Verdict: OthersAway}
 	case Gone(err):
 		return Outcome{Verdict: ChannelMissing}
-	case errors.Is(err, event.ErrPayloadUnavailable), errors.Is(err, errNoRoom):
+	case errors.Is(err, event.ErrPayloadUnavailable):
+		t.r.eng.SayStoreAway(t.at.uid, "to read or store their data", err)
+		fallthrough
+	case errors.Is(err, errNoRoom):
 		return Outcome{Verdict: StoreAway}
 	}
 	return Outcome{Verdict: BackendAway}

@@ -25,8 +25,8 @@ type Rooms struct {
 	Waits         Waits
 	Cancellations Cancellations
 
-	// OfferLink returns the link for an attempt at a step that may answer late, or nil.
-	OfferLink func(Task, *flow.Step) StepLink
+	// OfferLink returns the link for an attempt at a step that may answer late, or nil. The error is the payload store's.
+	OfferLink func(Task, *flow.Step) (StepLink, error)
 	// ReadInbox reads the inbox of a subscription, and returns when Inbox.Read has.
 	ReadInbox func(Inbox)
 	// WakeCaller brings the answer of a flow to a caller that is a stored run. It is repeated until it succeeds.
@@ -121,7 +121,7 @@ func (r Rooms) withDefaults() Rooms {
 	maps.Copy(kinds, r.Kinds)
 	r.Kinds, r.Waits, r.Cancellations = kinds, cmp.Or[Waits](r.Waits, noRoom{}), cmp.Or[Cancellations](r.Cancellations, noRoom{})
 	if r.OfferLink == nil {
-		r.OfferLink = func(Task, *flow.Step) StepLink { return nil }
+		r.OfferLink = func(Task, *flow.Step) (StepLink, error) { return nil, nil }
 	}
 	if r.ReadInbox == nil {
 		r.ReadInbox = func(Inbox) {}

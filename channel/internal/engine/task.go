@@ -102,6 +102,9 @@ func (t *task) run() {
 	if t.in.ahead != nil {
 		ending = t.in.endAhead(ending)
 	}
+	if t.caller.owed != nil && t.caller.owed.Caller.Workflow {
+		ending = t.insist(ending, t.caller.storeForRun)
+	}
 	if t.caller.owed != nil && ending != flow.GivenBack {
 		ending = t.caller.storeAnswer(t.in.head, ending)
 	}

@@ -98,7 +98,7 @@ type warnedSteps struct {
 	since time.Time
 }
 
-// MayWarn reports true once in ten minutes for each step.
+// MayWarn reports true once in ten minutes for each UID of a step, or other text.
 func (parts *Parts) MayWarn(uid string) bool {
 	w := &parts.warned
 	w.mu.Lock()
@@ -109,4 +109,15 @@ func (parts *Parts) MayWarn(uid string) bool {
 	first := !w.uids[uid]
 	w.uids[uid] = true
 	return first
+}
+
+// SayStoreAway logs, now and then, for what the events of a subscription wait for the payload store. err may be nil.
+func (parts *Parts) SayStoreAway(uid, need string, err error) {
+	if s := parts.Tables.Current().Step(uid); s != nil && parts.MayWarn(uid+need) {
+		about := []any{"subscription", s.FullName(), "need", need}
+		if err != nil {
+			about = append(about, "error", err)
+		}
+		parts.Logger.Warn("events wait for the payload store, which is away or full", about...)
+	}
 }

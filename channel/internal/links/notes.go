@@ -23,7 +23,7 @@ import (
 //	      |------------+----------------+-------------------------|   wait note: where the wait is, and its terms
 //	                                    |-------------------------|   verdict: which answer counts
 //
-// A link with neither is over. Links of release c0a5202b have no wait note, nor has a link that was handed out while the
+// A link with neither is over. Links of release c0a5202b have no wait note, nor have those that 53ad2099 handed out while the
 // store was away: those are open unless a note says otherwise. Their keys are written in lower case, and all others in
 // upper case, which that release reads as well.
 

@@ -111,8 +111,7 @@ func (room *Room) cancelledBefore(c *RunChoice, err error) (Cancellation, error)
 // Fits reports whether c is about a run with the Namespace, ID, Source and Entry of a choice.
 func (c *Cancellation) Fits(choice *RunChoice) bool {
 	is := func(want, got string) bool { return want == "" || join.Short(want) == got }
-	namespace, _, _ := strings.Cut(c.Channel, "/")
-	return is(choice.Namespace, namespace) && is(choice.ID, c.ID) && is(choice.Source, c.Source) && is(choice.Entry, c.Entry)
+	return is(choice.Namespace, namespaceOf(c.Channel)) && is(choice.ID, c.ID) && is(choice.Source, c.Source) && is(choice.Entry, c.Entry)
 }
 
 // putCancellation stores the cancellation of the run that has some places, unless it has one.
@@ -139,6 +138,11 @@ func (room *Room) putCancellation(ctx context.Context, namespace string, places 
 	}
 	if trigger := first.Step.Channel.Trigger; trigger != nil {
 		c.Broker = trigger.Broker
+	}
+	for i := range places {
+		if i == 0 || places[i].Step != places[i-1].Step {
+			room.raiseFlag(ctx, places[i].Step)
+		}
 	}
 	text, err := json.Marshal(c)
 	if err == nil {
@@ -220,22 +224,29 @@ func (room *Room) Check(t Task, s *flow.Step) engine.Outcome {
 	if m.now.Load() == nil {
 		return engine.Outcome{}
 	}
-	if in := t.Input(); in.Lease != nil || in.Record.Stored.Before(m.began) && !in.Ahead {
-		select {
-		case <-m.read:
-		default:
-			select {
-			case <-m.read:
-			case <-t.Fetching().Done():
-				return engine.EndAs(flow.GivenBack)
-			}
-		}
+	if !m.isRead() && room.awaitsStore(t, s) {
+		room.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
+		return engine.Outcome{Verdict: engine.BackendAway} // it stays in its log
 	}
 	// The parts of a lease may be of several runs, so package waits asks for each.
 	if _, joining := t.At().Detour.(engine.Lease); joining || !room.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
 	return engine.Outcome{Verdict: engine.Cancelled}
+}
+
+// awaitsStore reports whether the task cannot go on before the cancellations are read.
+func (room *Room) awaitsStore(t Task, s *flow.Step) bool {
+	at := t.At()
+	if at.Detour == nil && room.Nonces.Made(flow.RunOf(at.Event).Entry) {
+		return false // this process has accepted the run, after all cancellations that it has missed
+	}
+	select {
+	case <-room.known.read:
+		return false
+	case <-time.After(time.Until(room.known.began.Add(storeAwaited))):
+		return room.mayBeCancelled(t.Fetching(), s, at.Event)
+	}
 }
 
 // Ended tells the links of an event that its run is cancelled.

@@ -29,8 +29,8 @@ const (
 	// KeepCancellations is how long a cancellation is remembered at least. It also stays while its run has a record.
 	KeepCancellations = 30 * 24 * time.Hour
 
-	// storeAwaited is how long the records of an earlier process wait at the start while the payload store is away.
-	storeAwaited = time.Minute
+	// storeAwaited is how long tasks wait for the first reading before they ask for the flags.
+	storeAwaited = time.Second
 	readTimeout  = 5 * time.Minute
 	pruneEvery   = time.Hour
 )
@@ -84,7 +84,7 @@ type registry struct {
 	now atomic.Pointer[snapshot]
 
 	began   time.Time
-	read    chan struct{} // closed when the store was read, or has been away for storeAwaited
+	read    chan struct{} // closed when the store was read
 	opening sync.Once
 
 	mu      sync.Mutex // held while now is replaced
@@ -139,14 +139,19 @@ func (m *registry) change(edit func(map[string]*Cancellation)) {
 			set.waits[w.Key] = true
 		}
 	}
-	select {
-	case <-m.read:
-		if len(set.byName) == 0 {
-			set = nil
-		}
-	default: // tasks have to come and wait
+	if len(set.byName) == 0 && m.isRead() { // until then Check has to look closer
+		set = nil
 	}
 	m.now.Store(set)
+}
+
+func (m *registry) isRead() bool {
+	select {
+	case <-m.read:
+		return true
+	default:
+		return false
+	}
 }
 
 // open lets the tasks go on that wait for the first reading.
@@ -167,11 +172,6 @@ func (room *Room) Start() {
 	}
 	m.now.Store(new(snapshot))
 	room.engine.Loop("cancellations", func(ctx context.Context) {
-		late := time.AfterFunc(storeAwaited, func() {
-			room.Logger.Error("cannot read from the payload store which runs are cancelled: until it is back, cancelled runs may go on")
-			m.open()
-		})
-		defer late.Stop()
 		for pauses := 1; room.readCancellations(ctx) != nil; pauses++ {
 			if !sleep.For(ctx, engine.StuckPause(pauses, CancellationsPoll)) {
 				return
@@ -256,6 +256,7 @@ func (room *Room) WatchCancellations(ctx context.Context) {
 		return
 	}
 	var unused map[string]bool
+	var flagged time.Time
 	for pruned, failed := time.Now(), false; sleep.For(ctx, CancellationsPoll); {
 		err := room.readCancellations(ctx)
 		if err != nil && !failed && ctx.Err() == nil {
@@ -263,6 +264,10 @@ func (room *Room) WatchCancellations(ctx context.Context) {
 		}
 		if failed = err != nil; time.Since(pruned) >= pruneEvery {
 			unused, pruned = room.prune(ctx, unused), time.Now()
+			room.keepFlags(ctx, !failed)
+		} else if time.Since(flagged) >= flagsEvery {
+			room.keepFlags(ctx, false)
+			flagged = time.Now()
 		}
 	}
 }

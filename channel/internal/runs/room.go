@@ -12,6 +12,7 @@ type Room struct {
 	engine Engine
 	waits  Waits
 	known  registry
+	flags  flagCache
 }
 
 // Engine is what the room needs of the engine, which describes the methods.
@@ -28,7 +29,6 @@ type Waits interface {
 // Task is what the room needs of a task of the engine.
 type Task interface {
 	Fetching() context.Context
-	Input() engine.Input
 	At() engine.LegState
 }
 

@@ -93,6 +93,7 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 	if err == nil && c.late {
 		var ended bool
 		if ended, err = t.endLink(s, whole); err != nil {
+			t.room.SayStoreAway(s.UID, "to close their links", err)
 			t.releaseParts(c.charged) // the task may wait for long
 		} else if !ended {
 			return engine.EndAs(flow.Completed)

@@ -44,11 +44,11 @@ func (l *stepLink) Attach(req *egress.Request) {
 	}
 }
 
-// OfferLink opens the link that s is about to get, and gives the event at hand its key. A failure of the payload store
-// does not hold up the step: see package links. Without a payload store, whose keys sign them, there are no links.
-func (room *Room) OfferLink(task Task, s *flow.Step) engine.StepLink {
+// OfferLink opens the link that s is about to get, and gives the event at hand its key. Without a payload store, whose
+// keys sign them, there are no links.
+func (room *Room) OfferLink(task Task, s *flow.Step) (engine.StepLink, error) {
 	if room.Claims == nil {
-		return nil
+		return nil, nil
 	}
 	t := visit{Task: task, room: room}
 	run, l := flow.ContextOf(t.At().Event), &stepLink{holder: t, step: s}
@@ -58,15 +58,15 @@ func (room *Room) OfferLink(task Task, s *flow.Step) engine.StepLink {
 	}
 	l.Wait.Task, l.Wait.Within = s.StepName(), s.AnswersWithin
 	l.Wait.PlaceAt(s)
-	err := links.In(room.Claims).Offer(t.Context(), t.View(), s, &l.Offer, s.AnswersWithin)
+	if err := links.In(room.Claims).Offer(t.Context(), t.View(), s, &l.Offer, s.AnswersWithin); err != nil {
+		return nil, err
+	}
 	if !known {
-		if run.Late.Key = l.Key.String(); err == nil {
-			run.Late.Key = strings.ToUpper(run.Late.Key)
-		}
+		run.Late.Key = strings.ToUpper(l.Key.String()) // see links.NeedsWaitNote
 		t.SetEvent(run.On(t.At().Event))
 	}
 	l.URL = links.New(room.Parts, s, run.Late.Key)
-	return l
+	return l, nil
 }
 
 // CloseLink returns e without its link. If it has one, s has answered at once or has failed, and may

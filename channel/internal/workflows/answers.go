@@ -10,6 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -99,20 +100,28 @@ func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers
 	if answer, found := waiting.Leave(); found {
 		return answer, true
 	}
-	if err := links.In(c.room.Claims).PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
-		c.putOff(err)
+	if !c.noteWait(ctx) {
 		return callers.Answer{}, false
 	}
-	c.noted = true
 	answer, err := waiting.Look(ctx)
 	switch {
 	case err == nil:
 	case callers.IsNoAnswer(err):
 		c.result.Status, c.promise = http.StatusAccepted, new(promise)
 	default:
-		c.putOff(err)
+		c.putOff(fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, err))
 	}
 	return answer, err == nil
+}
+
+// noteWait stores the note by which a flow finds the run's mailbox, or puts the call off.
+func (c *call) noteWait(ctx context.Context) bool {
+	if err := links.In(c.room.Claims).PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
+		c.putOff(err)
+		return false
+	}
+	c.noted = true
+	return true
 }
 
 // errorOfFlow returns the error of a task whose flow has failed.

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
@@ -32,6 +34,12 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 	}
 	r := &engine.Retry{Tried: w.tried(c.effect)}
 	switch since, atWork := w.isStillAtWork(c); {
+	case errors.Is(c.result.Err, egress.ErrNoPlace) && isStoreAway(c.result.Err): // for as long as it takes
+		w.room.SayStoreAway(w.step.UID, "to make a call whose answer may come late", c.result.Err)
+		r.Tried.UncountedSince = cmp.Or(r.Tried.UncountedSince, time.Now())
+		r.Pause = min(max(time.Since(r.Tried.UncountedSince)/2, engine.ShortWait), storePauseMost)
+		r.Tried.NotBefore = time.Now().Add(r.Pause)
+		return r
 	case atWork:
 		return engine.WhileAtWork(w.step, r, since).Retry
 	case !c.mayTryAgain():
@@ -41,6 +49,13 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 		return nil
 	}
 	return r
+}
+
+// storePauseMost is the longest pause of a call that waits for the payload store.
+const storePauseMost = 30 * time.Second
+
+func isStoreAway(err error) bool {
+	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, links.ErrLinkUnknown)
 }
 
 // mayTryAgain reports whether the call has failed in a way that a rollout causes, and that the workflow does not deal with.

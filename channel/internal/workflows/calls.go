@@ -1,6 +1,7 @@
 package workflows
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -35,6 +36,7 @@ type call struct {
 	link             links.URL // without a Text for most calls
 	noted            bool      // there may be a note under linkKey
 	promise          *promise
+	putOffSince      time.Time // zero for the first attempt
 
 	attempt   engine.Attempt
 	cancel    context.CancelFunc
@@ -134,6 +136,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 		}
 	}
 	if e.AnswersWithin > 0 || c.flow() != "" {
+		c.putOffSince = w.tried(e).UncountedSince
 		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.room.Claims != nil
 	}
 	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
@@ -291,6 +294,9 @@ func (c *call) callFlow(ctx context.Context, log string) {
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
+	if !c.putOffSince.IsZero() && !c.noteWait(ctx) { // else each attempt during an outage would store the event again
+		return
+	}
 	waiting := c.room.Callers.Expect(caller)
 	defer waiting.Close()
 	run.Caller = caller
@@ -319,7 +325,7 @@ func (c *call) callFlow(ctx context.Context, log string) {
 func (c *call) enter(ctx context.Context, inner *flow.Channel, e *event.Event, caller flow.Caller) error {
 	bid := &once.Bid{
 		Namespace: inner.Namespace, Name: caller.ID, Entry: c.room.Nonces.Next(),
-		At: time.Now().Truncate(time.Millisecond), Window: claimcheck.NoteTTL, Optional: true,
+		At: cmp.Or(c.putOffSince, time.Now()).Truncate(time.Millisecond), Window: claimcheck.NoteTTL,
 	}
 	return c.room.engine.Forward(ctx, c.step, inner, e, bid, c.replies-1)
 }

@@ -114,6 +114,7 @@ func (w *stint) open() engine.Outcome {
 	case w.Context().Err() != nil:
 		return engine.EndAs(flow.GivenBack)
 	case errors.Is(err, event.ErrPayloadUnavailable):
+		w.room.SayStoreAway(w.step.UID, "to read or store their data", err)
 		return engine.Outcome{Verdict: engine.StoreAway}
 	case err != nil:
 		return w.fail(err)

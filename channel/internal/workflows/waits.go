@@ -77,7 +77,10 @@ func (room *Room) Recipient(t Task) waits.Recipient { return visit{t, room} }
 // Wake gives a stored run its mail.
 func (t visit) Wake(s *flow.Step, run *event.Event, mail []join.Piece) engine.Outcome {
 	switch woken, err := t.withMail(s, run, mail); {
-	case errors.Is(err, event.ErrPayloadUnavailable), errors.Is(err, links.ErrLinkUnknown), t.Context().Err() != nil:
+	case t.Context().Err() != nil:
+		return engine.Outcome{Verdict: engine.BackendAway}
+	case isStoreAway(err):
+		t.room.SayStoreAway(s.UID, "to wake", err)
 		return engine.Outcome{Verdict: engine.BackendAway}
 	case err != nil:
 		return failure(err)

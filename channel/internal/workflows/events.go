@@ -7,11 +7,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
-// Sort returns a part for each filter of the workflow s that wants an event of its Broker.
+// Sort returns a part for each name that the filters of the workflow s give an event of its Broker.
 func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join.Part, _ error) {
 	if s.Workflow == nil {
 		return nil, nil // another object has taken its name
@@ -33,24 +34,32 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 	if err != nil {
 		return nil, err
 	}
-	message := messageOf(e, data)
+	message, eventMemory := messageOf(e, data), int(reserved.of.data)
 	for _, l := range s.Workflow.Listens {
 		var f *workflow.Filter
-		var name string
-		c.compute(func() {
-			if f, err = t.room.filter(l.Filter); err == nil {
-				name = f.Name(message, time.Now, t.room.gate)
+		var names []string
+		c.computeLong(func(leave turns.Leave) {
+			if f, err = t.room.filter(l.Filter); err != nil {
+				return
 			}
+			names = f.Names(message, time.Now, t.room.gate, func(p workflow.Pause) bool {
+				p.Memory += eventMemory
+				reserved.of.pause(t.Context(), leave, p)
+				return t.Context().Err() == nil
+			})
+			reserved.of.fit(eventMemory)
 		})
 		if err != nil {
 			return nil, err
 		}
-		if key, wanted := join.ParseKey(name); wanted {
-			until := time.Now()
-			if f.Correlates() {
-				until = until.Add(workflow.EarlyEvent)
-			}
-			parts = append(parts, join.PartFor(key, join.EventRole, key, e.Source, e.ID, heard, until))
+		until := time.Now()
+		if f.Correlates() {
+			until = until.Add(workflow.EarlyEvent)
+		}
+		for _, name := range names {
+			key, _ := join.ParseKey(name)
+			usual, _ := join.ParseKey(names[0])
+			parts = append(parts, join.EventPart(key, usual, e.Source, e.ID, heard, until))
 		}
 	}
 	return parts, nil

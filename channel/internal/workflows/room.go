@@ -37,6 +37,7 @@ type Room struct {
 	filters   cache[string, workflow.Filter]
 	documents cache[documentName, workflow.Document]
 	tokens    tokens
+	naps      naps
 	// moving is held while a dead run gets the newest definition. The budget does not count its memory, so runs take turns.
 	moving sync.Mutex
 }

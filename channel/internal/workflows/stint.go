@@ -209,7 +209,7 @@ func (w *stint) turn() engine.Outcome {
 	}
 	ready := w.reconcile(step.Effects)
 	if len(w.calls) == 0 {
-		if o := w.interruption(step, ready); o.Verdict != engine.Undecided {
+		if o := w.interruption(step, ready); o.Verdict != engine.Undecided || len(step.Effects) == 0 {
 			return o
 		}
 	} else if w.stopping() {
@@ -266,6 +266,7 @@ func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) engin
 		return w.sleep(step)
 	case w.mustStore(ready):
 		return w.suspend(engine.Outcome{Verdict: engine.MustBeStored})
+	case sleeps && w.nap(step.Wake):
 	case sleeps:
 		return w.sleep(step)
 	case len(ready) == 0:
@@ -317,7 +318,7 @@ func (w *stint) stored() *event.Event {
 	if w.links != "" {
 		e = e.With(event.Attribute{Name: links.RunAttribute, Value: string(w.links)})
 	}
-	w.compute(func() { e = w.room.Signer.StoreRun(w.step.Channel, flow.AtTasks(e, w.tasks...), w.run.Save()) })
+	w.withRun(func() { e = w.room.Signer.StoreRun(w.step.Channel, flow.AtTasks(e, w.tasks...), w.run.Save()) })
 	return e
 }
 

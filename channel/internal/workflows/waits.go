@@ -115,7 +115,7 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 		}
 		return until
 	})
-	w.compute(func() { e = t.room.Signer.StoreRun(s.Channel, e, w.run.Save()) })
+	w.withRun(func() { e = t.room.Signer.StoreRun(s.Channel, e, w.run.Save()) })
 	return e, err
 }
 

@@ -113,12 +113,6 @@ func (c *compiler) eventExpression(n node) *expression {
 // Correlates reports whether the filter's events are for some runs, and not for all that listen.
 func (f *Filter) Correlates() bool { return len(f.from) > 0 }
 
-// Name returns the last of Names, or "".
-func (f *Filter) Name(event Message, clock func() time.Time, gate Gate) string {
-	names := append([]string{""}, f.Names(event, clock, gate, nil)...)
-	return names[len(names)-1]
-}
-
 // Names returns the names of the Waits that an event is for, the usual one first; none if the filter does not want it. An
 // expression that fails on an event does not want it. gate and giveWay are as for a Run.
 func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay GiveWay) []string {

@@ -4,7 +4,8 @@
 //
 // The contenders take turns in each round, and every answer is checked. Another engine takes part with -peer NAME=URL, or
 // -syncing-peer: the URL gets the JSON {"n": 0, "pad": "..."}, and answers with it after five calls of the step, which -step gives a
-// known address. With -sleepers the program also reports the memory that so many sleeping runs take.
+// known address. With -sleepers the program also reports the memory that so many sleeping runs take. With -against it compares
+// other builds of the dispatcher with this one, also by the processor time of a run.
 package main
 
 import (
@@ -18,6 +19,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -43,6 +45,7 @@ type options struct {
 	turn                    time.Duration
 	step, dispatcher, write string
 	peers                   map[bool][]*contender // by whether they sync each write
+	against                 []string              // other builds
 }
 
 func parse(args []string, stderr io.Writer) (o options, err error) {
@@ -54,6 +57,10 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	f.StringVar(&o.step, "step", "127.0.0.1:0", "`ADDRESS` of the step")
 	f.StringVar(&o.dispatcher, "dispatcher", "", "the `PROGRAM` to measure; default: build it")
 	f.StringVar(&o.write, "write", "", "also write the table to this Markdown `FILE`, between its markers")
+	f.Func("against", "another build of the dispatcher, as a `PROGRAM`; may be repeated", func(program string) error {
+		o.against = append(o.against, program)
+		return nil
+	})
 	addPeer := func(syncs bool) func(string) error {
 		return func(value string) error {
 			name, url, ok := strings.Cut(value, "=")
@@ -94,7 +101,7 @@ type dispatcher struct {
 	base, admin string
 }
 
-func startDispatcher(ctx context.Context, o options, data, flows string) (*dispatcher, error) {
+func startDispatcher(ctx context.Context, program, data, flows string) (*dispatcher, error) {
 	file := data + ".yaml"
 	if err := os.WriteFile(file, []byte(flows), 0o600); err != nil {
 		return nil, err
@@ -103,7 +110,7 @@ func startDispatcher(ctx context.Context, o options, data, flows string) (*dispa
 	if err != nil {
 		return nil, err
 	}
-	child, err := process.Start(ctx, process.Command{Name: "dispatcher", Path: o.dispatcher, Args: []string{
+	child, err := process.Start(ctx, process.Command{Name: "dispatcher", Path: program, Args: []string{
 		"standalone", "-f", file, "--data", data, "--listen", "127.0.0.1:0", "--admin", admin, "--output", "json",
 	}})
 	if err != nil {
@@ -143,7 +150,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	text += "\n" + machine.Describe(dir).String() + "\n"
 	fmt.Fprint(stdout, text) // the sleepers take minutes
 	if o.sleepers > 0 {
-		d, err := startDispatcher(ctx, o, filepath.Join(dir, "sleepers"), flows(stepURL, false))
+		d, err := startDispatcher(ctx, o.dispatcher, filepath.Join(dir, "sleepers"), flows(stepURL, false))
 		if err != nil {
 			return err
 		}
@@ -163,9 +170,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 
 // compare gives all contenders their turns, and returns the tables.
 func compare(ctx context.Context, o options, dir, step string, stderr io.Writer) (string, error) {
-	var all []*contender
+	var all, builds []*contender
 	for _, syncs := range []bool{false, true} {
-		d, err := startDispatcher(ctx, o, filepath.Join(dir, fmt.Sprint("syncs-", syncs)), flows(step, syncs))
+		d, err := startDispatcher(ctx, o.dispatcher, filepath.Join(dir, fmt.Sprint("syncs-", syncs)), flows(step, syncs))
 		if err != nil {
 			return "", err
 		}
@@ -175,18 +182,31 @@ func compare(ctx context.Context, o options, dir, step string, stderr io.Writer)
 		sequence := &contender{name: "Sequence" + setting, url: d.base + "five-kn-sequence-0", on: d, event: true}
 		all = append(all, workflow)
 		for _, other := range append([]*contender{sequence}, o.peers[syncs]...) {
-			other.workflow, all = workflow, append(all, other)
+			other.beside, all = workflow, append(all, other)
+		}
+		for i, program := range o.against {
+			other, err := startDispatcher(ctx, program, filepath.Join(dir, fmt.Sprint("against-", i, syncs)), flows(step, syncs))
+			if err != nil {
+				return "", err
+			}
+			defer other.Stop()
+			for _, ours := range []*contender{workflow, sequence} {
+				builds = append(builds, &contender{
+					name: ours.name + ", " + filepath.Base(program), url: other.base + strings.TrimPrefix(ours.url, d.base), on: other, event: ours.event, beside: ours,
+				})
+			}
 		}
 	}
+	turns := slices.Concat(all, builds)
 	for round := range 1 + o.rounds {
 		fmt.Fprintf(stderr, "round %d of %d\n", round, o.rounds)
-		for i := range all {
-			if err := all[(i+round)%len(all)].takeTurn(ctx, o.turn, round > 0); err != nil {
+		for i := range turns {
+			if err := turns[(i+round)%len(turns)].takeTurn(ctx, o.turn, round > 0); err != nil {
 				return "", err
 			}
 		}
 	}
-	return report(all), nil
+	return report(all) + reportBuilds(builds), nil
 }
 
 func report(all []*contender) string {
@@ -198,10 +218,22 @@ func report(all []*contender) string {
 			writes = stats.Number(c.records/float64(c.runs.Load()), 2)
 		}
 		text += fmt.Sprintf("| %s | %s | %s | %s |\n", c.name, stats.Summarize(c.took).Format(2), stats.Summarize(c.rates).Format(0), writes)
-		if w := c.workflow; w != nil {
+		if w := c.beside; w != nil {
 			ratios += fmt.Sprintf("| %s | × %s | × %s |\n", c.name,
 				stats.Summarize(stats.Ratios(w.took, c.took)).Format(3), stats.Summarize(stats.Ratios(w.rates, c.rates)).Format(2))
 		}
 	}
 	return text + "\n" + ratios
+}
+
+func reportBuilds(builds []*contender) string {
+	if len(builds) == 0 {
+		return ""
+	}
+	text := "\n| this build beside | time of one run | runs a second | processor time of a run |\n|---|--:|--:|--:|\n"
+	ratio := func(ours, theirs []float64) string { return stats.Summarize(stats.Ratios(ours, theirs)).Format(3) }
+	for _, c := range builds {
+		text += fmt.Sprintf("| %s | × %s | × %s | × %s |\n", c.name, ratio(c.beside.took, c.took), ratio(c.beside.rates, c.rates), ratio(c.beside.cpu, c.cpu))
+	}
+	return text
 }

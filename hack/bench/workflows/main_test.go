@@ -4,16 +4,23 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 )
 
 func TestAShortRunReportsEachContender(t *testing.T) {
-	var out strings.Builder
-	if err := run(t.Context(), []string{"-rounds", "1", "-turn", "10ms", "-sleepers", "50"}, &out, io.Discard); err != nil {
+	program := filepath.Join(t.TempDir(), "same")
+	if err := process.BuildDispatcher(t.Context(), program); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"| workflow | ", "| Sequence | × ", "| Sequence, `sync: always` | × ", "With 50 runs"} {
+	var out strings.Builder
+	if err := run(t.Context(), []string{"-rounds", "1", "-turn", "10ms", "-sleepers", "50", "-dispatcher", program, "-against", program}, &out, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"| workflow | ", "| Sequence | × ", "| Sequence, `sync: always` | × ", "| workflow, same | × ", "With 50 runs"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("want %q in:\n%s", want, &out)
 		}

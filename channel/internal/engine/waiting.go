@@ -52,7 +52,7 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 		}
 		return a
 	}
-	if a.wait <= ShortWait && t.r.waiting.Load() < int64(max(1, cap(t.r.slots)/waitShare)) && !t.in.holdsUp() {
+	if a.wait <= ShortWait && t.r.waiting.Load() < int64(max(1, cap(t.r.slots)/waitShare)) && !t.in.holdsUp() && !t.beginsSleep() {
 		return a
 	}
 	err := t.storeWaiting(s, a.wait)
@@ -69,6 +69,13 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 		a.wait = min(a.wait, letGoAfter)
 	}
 	return a
+}
+
+// beginsSleep reports whether a workflow's run has yet to be stored for a sleep of more than ShortWait. Its first pause may
+// be shorter than that: see sidelog.NextPause.
+func (t *task) beginsSleep() bool {
+	e := t.at.Event
+	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
 }
 
 // holdsUp reports whether this event may be holding up others of its key while more than half of

@@ -111,7 +111,8 @@ func (room *Room) cancelledBefore(c *RunChoice, err error) (Cancellation, error)
 // Fits reports whether c is about a run with the Namespace, ID, Source and Entry of a choice.
 func (c *Cancellation) Fits(choice *RunChoice) bool {
 	is := func(want, got string) bool { return want == "" || join.Short(want) == got }
-	return is(choice.Namespace, namespaceOf(c.Channel)) && is(choice.ID, c.ID) && is(choice.Source, c.Source) && is(choice.Entry, c.Entry)
+	return is(choice.Namespace, namespaceOf(c.Channel)) && (is(choice.ID, c.ID) || choice.ID == c.WorkflowID) &&
+		is(choice.Source, c.Source) && is(choice.Entry, c.Entry)
 }
 
 // putCancellation stores the cancellation of the run that has some places, unless it has one.
@@ -134,7 +135,7 @@ func (room *Room) putCancellation(ctx context.Context, namespace string, places 
 		Namespace: namespace, Entry: strings.Clone(first.Run.Entry), Time: time.Now(),
 		Source: strings.Clone(join.Short(first.Run.Source)), ID: strings.Clone(join.Short(first.Run.ID)),
 		Channel: first.Step.Channel.LogName(), Subscription: first.Step.FullName(), Step: first.stepName(),
-		Waits: waits[:min(len(waits), mostCancelledWaits)],
+		Waits: waits[:min(len(waits), mostCancelledWaits)], WorkflowID: first.Step.WorkflowID(first.Run),
 	}
 	if trigger := first.Step.Channel.Trigger; trigger != nil {
 		c.Broker = trigger.Broker

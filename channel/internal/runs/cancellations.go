@@ -49,6 +49,8 @@ type Cancellation struct {
 	Channel      string `json:"channel,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
 	Step         string `json:"step,omitempty"`
+	// WorkflowID is the run's $workflow.id at that place, if it is a workflow.
+	WorkflowID string `json:"workflowId,omitempty"`
 	// Waits are the run's waits in joins, for their leaders to end.
 	Waits []CancelledWait `json:"waits,omitempty"`
 }

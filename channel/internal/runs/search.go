@@ -34,7 +34,7 @@ type RunChoice struct {
 	// an inner flow is chosen there.
 	Namespace string
 	Of        func(*flow.Channel, *flow.Subscription) bool
-	// ID and Source are the sender's, or those of the stored event. Entry is flow.Run.Entry.
+	// ID and Source are the sender's, or those of the stored event. ID may also be a $workflow.id. Entry is flow.Run.Entry.
 	ID, Source, Entry string
 	// Fits selects single records.
 	Fits func(*StoredRun) bool
@@ -223,7 +223,7 @@ func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ 
 		if err != nil {
 			return nil, err
 		}
-		if l.read = rec.Position(); !q.names(rec) {
+		if l.read = rec.Position(); !q.names(l.step, rec) {
 			continue
 		}
 		if r, ok := q.room.storedRun(l, rec); ok && q.takes(&r) && !q.isRepeat(ctx, rec) {
@@ -249,8 +249,8 @@ func (q *runSearch) isRepeat(ctx context.Context, rec *backend.Delivery) bool {
 	return first != nil
 }
 
-// names reports whether a record has the chosen name and entry. It is asked of every record, and so decodes few.
-func (q *RunChoice) names(rec *backend.Delivery) bool {
+// names reports whether a record of s has the chosen name and entry. It is asked of every record, and so decodes few.
+func (q *RunChoice) names(s *flow.Step, rec *backend.Delivery) bool {
 	if q.ID == "" && q.Source == "" && q.Entry == "" && q.entries == nil {
 		return true
 	}
@@ -261,7 +261,7 @@ func (q *RunChoice) names(rec *backend.Delivery) bool {
 	switch id := flow.HeaderValue(&rec.Record, "ce-id"); {
 	case q.Entry != "" && q.Entry != run.Entry, q.entries != nil && !q.entries[run.Entry]:
 		return false
-	case is(run.ID, run.Source):
+	case is(run.ID, run.Source), is(s.WorkflowID(run), run.Source):
 		return true
 	case q.ID != "" && id != q.ID && !strings.Contains(id, "%"):
 		return false
@@ -270,9 +270,9 @@ func (q *RunChoice) names(rec *backend.Delivery) bool {
 	return err == nil && is(e.ID, e.Source)
 }
 
-// HasID reports whether a record is of a run that RunChoice.ID would choose.
-func (*Room) HasID(r *backend.Record, id string) bool {
-	return (&RunChoice{ID: id}).names(&backend.Delivery{Record: *r})
+// HasID reports whether a record of s is of a run that RunChoice.ID would choose.
+func (*Room) HasID(s *flow.Step, r *backend.Record, id string) bool {
+	return (&RunChoice{ID: id}).names(s, &backend.Delivery{Record: *r})
 }
 
 // takes reports whether r is chosen, and lets go of its event unless that is wanted.

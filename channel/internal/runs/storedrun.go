@@ -113,7 +113,7 @@ func (q *runSearch) readJournal(ctx context.Context, l *runLog) (all []StoredRun
 // namedBehind reports whether a journal may have got a record of the chosen run since it was read.
 func (q *runSearch) namedBehind(ctx context.Context, l *runLog) bool {
 	for rec, err := range records.All(ctx, q.room.Backend, l.Name, l.read) {
-		if err != nil || q.names(rec) {
+		if err != nil || q.names(l.step, rec) {
 			return true
 		}
 	}
@@ -137,7 +137,7 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 		if survey.SeeMark(&rec.Record) {
 			continue
 		}
-		named := q.names(rec)
+		named := q.names(l.step, rec)
 		if !named && l.step.Channel.Trigger == nil {
 			continue // only a Trigger joins the events of several runs
 		}

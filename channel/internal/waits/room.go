@@ -30,7 +30,7 @@ type Engine interface {
 
 // Runs knows the names of runs, and which are cancelled.
 type Runs interface {
-	HasID(r *backend.Record, id string) bool
+	HasID(s *flow.Step, r *backend.Record, id string) bool
 	IsCancelled(*flow.Step, *event.Event) bool
 	// CancelledWaits returns the keys of the waits of cancelled runs. Nobody changes the result.
 	CancelledWaits() map[string]bool

@@ -120,7 +120,7 @@ type WaitChoice struct {
 }
 
 // each calls show with the keys that are chosen, until show returns false.
-func (c *WaitChoice) each(ctx context.Context, j *term, show func(join.Key) bool) error {
+func (c *WaitChoice) each(ctx context.Context, host *flow.Step, j *term, show func(join.Key) bool) error {
 	keys := c.Keys
 	if keys == nil && c.ID == "" && c.OlderThan == 0 && c.Limit > 0 {
 		keys = j.Soonest(c.Limit)
@@ -140,7 +140,7 @@ func (c *WaitChoice) each(ctx context.Context, j *term, show func(join.Key) bool
 		if c.ID == "" || p.Subject == join.Short(c.ID) {
 			return true
 		}
-		return j.room.Runs.HasID(r, c.ID)
+		return j.room.Runs.HasID(host, r, c.ID)
 	}, show)
 	if err != nil {
 		return fmt.Errorf("read the parts that wait: %w", err)
@@ -154,7 +154,7 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 	if s.term == nil {
 		return nil, nil
 	}
-	failed := c.each(ctx, s.term, func(k join.Key) bool {
+	failed := c.each(ctx, s.Host, s.term, func(k join.Key) bool {
 		var recs []*backend.Record
 		if recs, err = s.term.PartHeaders(ctx, k); len(recs) > 0 {
 			all = append(all, s.room.assemble(s.Host, recs))
@@ -179,7 +179,7 @@ func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n 
 	if s.term == nil || why == join.Released && s.Host.Workflow != nil {
 		return 0, nil
 	}
-	err = c.each(ctx, s.term, func(k join.Key) bool {
+	err = c.each(ctx, s.Host, s.term, func(k join.Key) bool {
 		if s.term.EndByHand(k, why) {
 			n++
 		}

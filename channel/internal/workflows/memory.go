@@ -2,12 +2,15 @@ package workflows
 
 import (
 	"context"
+	"errors"
 	"io"
+	"net/http"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -119,8 +122,23 @@ func (r *reservation) release() {
 	}
 }
 
-// readData returns the data of e, or egress.ErrAnswerTooLarge if it has more than most bytes.
+// readData returns the data of e, inflated, or egress.ErrAnswerTooLarge if it has more than most bytes.
 func readData(ctx context.Context, e *event.Event, most int, memory *reservation) ([]byte, error) {
+	data, err := readAsSent(ctx, e, most, memory)
+	if err != nil || !gunzip.Is(e.ContentEncoding()) {
+		return data, err
+	}
+	data, err = gunzip.Bytes(data, most, func(n int) error { return memory.take(ctx, n) })
+	switch {
+	case errors.Is(err, gunzip.ErrTooLarge):
+		return nil, egress.ErrAnswerTooLarge
+	case errors.Is(err, gunzip.ErrInvalid):
+		return nil, workflow.AnswerError(http.StatusBadRequest, "Invalid data", err.Error())
+	}
+	return data, err
+}
+
+func readAsSent(ctx context.Context, e *event.Event, most int, memory *reservation) ([]byte, error) {
 	switch {
 	case e.Size() > int64(most):
 		return nil, egress.ErrAnswerTooLarge

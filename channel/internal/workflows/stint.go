@@ -326,6 +326,7 @@ func (w *stint) answer(eventType string, data []byte) *event.Event {
 	e := &event.Event{
 		SpecVersion: "1.0", ID: w.key(""), Source: "/" + w.step.Channel.LogName(), Type: eventType,
 		DataContentType: "application/json", Data: data,
+		Attributes: []event.Attribute{{Name: "subject", Value: flow.AnswerSubject(w.step.Channel, w.At().Event)}},
 	}
 	e.Continue(w.At().Event)
 	return e

@@ -180,3 +180,19 @@ func TestWhichTimesHaveRuns(t *testing.T) {
 		})
 	}
 }
+
+func TestARunThatSleepsForSecondsIsListedAsDelayed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.define("a", "", "every: PT1H", "rest: {wait: PT3S}")
+		s.dispatch(0, 1, func(ctx context.Context, d *channel.Dispatcher) {
+			must(0, d.StartScheduled(ctx, "ns/w", time.Now(), time.Now().Add(time.Hour)))
+			for range 3 {
+				time.Sleep(900 * time.Millisecond)
+				if runs := must(d.Runs(ctx, channel.RunChoice{})); len(runs) != 1 || runs[0].Waits != channel.ForDelay || !slices.Equal(runs[0].Tasks, []string{"rest"}) {
+					t.Errorf("got %+v", runs)
+				}
+			}
+		})
+	})
+}

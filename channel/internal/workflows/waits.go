@@ -120,8 +120,8 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 }
 
 // mailOf reads a part in a mailbox. The error says that the payload store is away.
-func mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.Letter, error) {
-	l := workflow.Letter{For: string(p.Keys), At: p.Since}
+func mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.Mail, error) {
+	l := workflow.Mail{For: string(p.Keys), At: p.Since}
 	if p.Role == join.LetterRole {
 		l.Event = workflow.EventName(p.Event.Source, p.Event.ID)
 	}

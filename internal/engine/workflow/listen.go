@@ -265,7 +265,7 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		if len(wanted) == 0 {
 			return at.keep(events, "the events")
 		}
-		l := at.takeLetter(wanted...)
+		l := at.takeMail(wanted...)
 		if l == nil {
 			return nil, at.await(waits...)
 		}

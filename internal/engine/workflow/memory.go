@@ -97,7 +97,7 @@ func (r *Run) Memory() int {
 		}
 	})
 	memory += r.refusalMemory()
-	for _, l := range r.state.Letters {
+	for _, l := range r.state.Mail {
 		memory += frameBytes + len(l.Data)
 	}
 	return memory

@@ -31,7 +31,7 @@ type Run struct {
 	meter   meter
 	step    Step
 	waiting int    // branches
-	opening moment // when the letter was sent that is being opened; 0: none is
+	opening moment // when the mail was sent that is being opened; 0: none is
 }
 
 // Step is where a run stands after Advance. At most one of Output and Fault is set, and then nothing else is but Tasks.
@@ -75,15 +75,15 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 func (r *Run) Advance(clock func() time.Time) Step {
 	r.startMeter(clock)
 	defer r.meter.leaveGate()
-	r.dropLetters()
+	r.dropMail()
 	var output *value
 	err := errWaiting
 	for opened := true; opened && errors.Is(err, errWaiting); {
-		r.step, r.waiting, opened = Step{}, 0, r.openLetter()
+		r.step, r.waiting, opened = Step{}, 0, r.openMail()
 		root := activation{Run: r, task: r.program.root, frame: r.state.Root}
 		output, err = root.run()
 	}
-	r.dropLetters()
+	r.dropMail()
 	if errors.Is(err, errWaiting) {
 		if err = r.checkSize(); err == nil {
 			r.tidy(32 << 10)
@@ -108,7 +108,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 		}
 		f.Unsure, f.Conflict, f.Attempts = f.Unsure || f.effect != nil, 0, nil // the calls of other branches are cut off
 	})
-	for _, l := range r.state.Letters { // its events are still there, however late it goes on
+	for _, l := range r.state.Mail { // its events are still there, however late it goes on
 		if l.Event != "" {
 			l.Opened = 0
 		}

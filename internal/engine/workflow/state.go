@@ -14,9 +14,9 @@ type state struct {
 	Tasks   int    `json:"tasks"` // that have begun
 	Context *value `json:"context"`
 	Root    *frame `json:"root"`
-	// Letters wait for a task to take them, and Heard are hashes of the last events that were taken.
-	Letters []*keptLetter `json:"letters,omitempty"`
-	Heard   []string      `json:"heard,omitempty"`
+	// Mail waits for a task to take it, and Heard are hashes of the last events that were taken.
+	Mail  []*keptMail `json:"letters,omitempty"`
+	Heard []string    `json:"heard,omitempty"`
 	// UnsureUntil: the run is unsure of the calls that it begins before then. See unsure.go.
 	UnsureUntil moment `json:"unsureUntil,omitempty"`
 }

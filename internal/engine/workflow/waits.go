@@ -9,7 +9,7 @@ import (
 )
 
 // A run may wait for things that no call under way will bring: an answer that a call has promised, or an event. Each such
-// Wait has a name, and ends by a Letter for that name. A letter may come before its wait begins, so the run keeps it for a while.
+// Wait has a name, and ends by Mail for that name. Mail may come before its wait begins, so the run keeps it for a while.
 
 // Wait is a promised answer or an event that a run waits for.
 type Wait struct {
@@ -21,8 +21,8 @@ type Wait struct {
 	Until time.Time
 }
 
-// Letter ends the Wait with the name For.
-type Letter struct {
+// Mail ends the Wait with the name For.
+type Mail struct {
 	For string `json:"for"`
 	// At is when it was sent. It beats a timeout that ends later, however late the run gets it.
 	At time.Time `json:"at"`
@@ -34,7 +34,7 @@ type Letter struct {
 	Failure *Error  `json:"failure,omitempty"`
 }
 
-// EventName returns the Event of a Letter. No two pairs of source and id have one name.
+// EventName returns the Event of Mail. No two pairs of source and id have one name.
 func EventName(source, id string) string {
 	if strings.ContainsAny(source, ` "`) { // no URI has these, but nothing refuses them
 		source = strconv.Quote(source)
@@ -42,31 +42,31 @@ func EventName(source, id string) string {
 	return source + " " + id
 }
 
-// keptLetter is a letter that no task has taken yet.
-type keptLetter struct {
-	Letter
+// keptMail is mail that no task has taken yet.
+type keptMail struct {
+	Mail
 	// Opened is when tasks first saw it; 0: not yet.
 	Opened moment `json:"opened,omitempty"`
 }
 
-// Limits of waits and letters.
+// Limits of waits and mail.
 const (
 	// EarlyEvent is how long an event waits for a listen that has not begun yet.
 	EarlyEvent = 10 * time.Minute
 	// earlyAnswer is the same for the answer to a call, which may have to be tried again before it has made its promise.
 	earlyAnswer = 24 * time.Hour
 	maxWaits    = 2 * MaxCalls
-	maxLetters  = 256 // that a run keeps, and events that it remembers to have taken
+	maxMail     = 256 // pieces that a run keeps, and events that it remembers to have taken
 )
 
-// promise is an answer that comes by a letter.
+// promise is an answer that comes by mail.
 type promise struct {
 	Name    string   `json:"name"`
 	Until   moment   `json:"until,omitempty"`
 	Choices []string `json:"choices,omitempty"`
 }
 
-// Promise ends the call of an effect, whose answer is to come by a Letter for the name. With choices, no other answer is valid.
+// Promise ends the call of an effect, whose answer is to come by Mail for the name. With choices, no other answer is valid.
 func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string) {
 	if f := e.frame; f.effect == e {
 		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices}); !until.IsZero() {
@@ -84,22 +84,22 @@ func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	})
 }
 
-// Post gives the run a letter. Advance opens letters one at a time, in the order in which they were sent.
-func (r *Run) Post(l Letter) {
+// Post gives the run mail. Advance opens mail piece by piece, in the order in which it was sent.
+func (r *Run) Post(l Mail) {
 	if l.Event != "" {
 		if l.Event = shortHash(l.Event); slices.Contains(r.state.Heard, l.Event) {
 			return
 		}
 	}
-	if !slices.ContainsFunc(r.state.Letters, func(kept *keptLetter) bool { return kept.For == l.For && kept.Event == l.Event }) {
-		r.state.Letters = append(r.state.Letters, &keptLetter{Letter: l})
-		slices.SortStableFunc(r.state.Letters, func(a, b *keptLetter) int { return a.At.Compare(b.At) })
+	if !slices.ContainsFunc(r.state.Mail, func(kept *keptMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
+		r.state.Mail = append(r.state.Mail, &keptMail{Mail: l})
+		slices.SortStableFunc(r.state.Mail, func(a, b *keptMail) int { return a.At.Compare(b.At) })
 	}
 }
 
-// openLetter lets tasks see one more letter. It reports false if all are open.
-func (r *Run) openLetter() bool {
-	for _, l := range r.state.Letters {
+// openMail lets tasks see one more piece of mail. It reports false if all is open.
+func (r *Run) openMail() bool {
+	for _, l := range r.state.Mail {
 		if l.Opened == 0 {
 			l.Opened, r.opening = momentOf(r.now), momentOf(l.At)
 			return true
@@ -109,29 +109,29 @@ func (r *Run) openLetter() bool {
 	return false
 }
 
-// hasCome reports whether a moment has come, and was not beaten by the letter that is being opened.
+// hasCome reports whether a moment has come, and was not beaten by the mail that is being opened.
 func (r *Run) hasCome(m moment) bool {
 	return !r.now.Before(m.time()) && (r.opening == 0 || m <= r.opening)
 }
 
-// takeLetter returns the first open letter for one of some names, or nil.
-func (r *Run) takeLetter(names ...string) *Letter {
-	i := slices.IndexFunc(r.state.Letters, func(l *keptLetter) bool { return l.Opened != 0 && slices.Contains(names, l.For) })
+// takeMail returns the first open mail for one of some names, or nil.
+func (r *Run) takeMail(names ...string) *Mail {
+	i := slices.IndexFunc(r.state.Mail, func(l *keptMail) bool { return l.Opened != 0 && slices.Contains(names, l.For) })
 	if i < 0 {
 		return nil
 	}
-	l := r.state.Letters[i]
-	r.state.Letters = slices.DeleteFunc(r.state.Letters, func(other *keptLetter) bool { return other == l || l.Event != "" && other.Event == l.Event })
+	l := r.state.Mail[i]
+	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(other *keptMail) bool { return other == l || l.Event != "" && other.Event == l.Event })
 	if l.Event != "" {
-		r.state.Heard = append(r.state.Heard[max(0, len(r.state.Heard)+1-maxLetters):], l.Event)
+		r.state.Heard = append(r.state.Heard[max(0, len(r.state.Heard)+1-maxMail):], l.Event)
 	}
-	return &l.Letter
+	return &l.Mail
 }
 
-// dropLetters drops the open letters that have waited for too long, or that there is no room for.
-func (r *Run) dropLetters() {
+// dropMail drops the open mail that has waited for too long, or that there is no room for.
+func (r *Run) dropMail() {
 	count, size := 0, 0
-	r.state.Letters = slices.DeleteFunc(r.state.Letters, func(l *keptLetter) bool {
+	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *keptMail) bool {
 		keep := earlyAnswer
 		if l.Event != "" {
 			keep = EarlyEvent
@@ -139,7 +139,7 @@ func (r *Run) dropLetters() {
 		if l.Opened == 0 {
 			return false
 		}
-		if r.now.Sub(l.Opened.time()) > keep || count == maxLetters || size+len(l.Data) > MaxData {
+		if r.now.Sub(l.Opened.time()) > keep || count == maxMail || size+len(l.Data) > MaxData {
 			return true
 		}
 		count, size = count+1, size+len(l.Data)
@@ -147,7 +147,7 @@ func (r *Run) dropLetters() {
 	})
 }
 
-// await has the task wait for letters.
+// await has the task wait for mail.
 func (at *activation) await(waits ...Wait) error {
 	end := momentOf(at.state.Root.Started.time().Add(MaxLife))
 	if at.hasCome(end) {
@@ -163,7 +163,7 @@ func (at *activation) await(waits ...Wait) error {
 // awaitAnswer is the body of a task whose call has promised an answer.
 func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	f, p := at.frame, at.frame.Promise
-	l := at.takeLetter(p.Name)
+	l := at.takeMail(p.Name)
 	switch {
 	case l != nil:
 	case p.Until == 0:

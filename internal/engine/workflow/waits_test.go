@@ -55,14 +55,14 @@ func (m *mail) event(sent time.Duration, id, eventType, data string) *mail {
 			m.t.Fatal(err)
 		}
 		for _, name := range again.Names(message, time.Now, nil, nil) {
-			m.run.Post(Letter{For: name, At: epoch.Add(sent), Event: id, Message: message})
+			m.run.Post(Mail{For: name, At: epoch.Add(sent), Event: id, Message: message})
 		}
 	}
 	return m
 }
 
 func (m *mail) choice(sent time.Duration, path, choice string) *mail {
-	m.run.Post(Letter{For: path, At: epoch.Add(sent), Choice: &choice})
+	m.run.Post(Mail{For: path, At: epoch.Add(sent), Choice: &choice})
 	return m
 }
 

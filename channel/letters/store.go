@@ -94,6 +94,9 @@ func (st *Store) Found(names []string) {
 // Keeps reports whether a channel's dead letters are kept. If not, they are dropped.
 func (st *Store) Keeps(c *flow.Channel) bool { return st.kept.keep(c) > 0 }
 
+// KeptFor returns how long a channel's dead letters are kept.
+func (st *Store) KeptFor(c *flow.Channel) time.Duration { return max(st.kept.keep(c), 0) }
+
 // Stored counts a record that the engine has stored among the dead letters of s.
 func (st *Store) Stored(s *flow.Step, rec *backend.Record) {
 	st.kept.stored(sidelog.Name(s, sidelog.DeadLetters), int64(rec.Size()))

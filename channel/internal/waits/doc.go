@@ -18,7 +18,7 @@
 //	room.go        what the room needs, and where the engine enters it
 //	keys.go        the keys of waits; tickets.go: how a branch knows its key
 //	parts.go       the memory and the data of a joined event
-//	events.go      a Broker's events for the runs that listen
+//	events.go      a Broker's events for the runs that listen; overdue.go: for those that are dead letters
 //	inboxindex.go  the first answer of a link, while no leader says so
 //	edits.go       parts that an edit moves; unjoined.go: those of a removed join; dropnotice.go: those of a dropped flow
 //	cancelled.go   parts of cancelled runs

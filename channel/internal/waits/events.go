@@ -57,21 +57,42 @@ func (t visit) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
 	if len(parts) > 0 {
 		payload.Share(e) // any number of runs may get it
 	}
-	for _, p := range parts {
-		pieces := []join.Piece{{Part: p, Event: e}}
-		if mailboxes := j.Listeners(p.Key); len(mailboxes) > 0 {
-			err = t.sendMail(s, j, mailboxes, pieces)
-		} else {
-			err = t.postToJournal(s, j, &p, e)
-		}
-		if err != nil {
-			return engine.Outcome{Verdict: engine.BackendAway}
-		}
+	if t.deliver(s, j, parts, e) != nil {
+		return engine.Outcome{Verdict: engine.BackendAway}
 	}
 	if !j.holds() {
 		return engine.EndAs(flow.GivenBack) // the next leader may have read the journal before
 	}
 	return engine.EndAs(flow.Completed)
+}
+
+// deliver sends an event to the runs that listen, or has it wait for one. An event that comes again goes to nobody: by now
+// the next run may listen with the same key.
+func (t visit) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event) error {
+	var sent, early []join.Piece
+	for _, p := range parts {
+		piece := join.Piece{Part: p, Event: e}
+		switch mailboxes := j.Listeners(p.Key); {
+		case j.WasDelivered(piece):
+		case len(mailboxes) == 0:
+			early = append(early, piece)
+		default:
+			if err := t.sendMail(s, j, mailboxes, []join.Piece{piece}); err != nil {
+				return err
+			}
+			sent = append(sent, piece)
+		}
+	}
+	if err := j.NoteDelivered(t.Context(), sent); err != nil {
+		return err
+	}
+	for _, p := range slices.DeleteFunc(early, j.WasDelivered) { // under its other name
+		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
+			return err
+		}
+		t.deadRunsSeen(s, j) // its run may be redriven, and not listen yet when the event's time is up
+	}
+	return nil
 }
 
 // forwardEvents sends the events of the task's wait to the runs that listen. Without any, their time is up.
@@ -80,9 +101,10 @@ func (t visit) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing })
 	mailboxes := c.term.Listeners(c.Key)
 	if len(mailboxes) == 0 {
-		return t.expireEvents(events)
+		return t.expireEvents(s, events)
 	}
-	if t.sendMail(s, c.term, mailboxes, events) != nil {
+	events = slices.DeleteFunc(events, c.term.WasDelivered)
+	if t.sendMail(s, c.term, mailboxes, events) != nil || c.term.NoteDelivered(t.Context(), events) != nil {
 		t.releaseParts(c.charged) // the task may wait for long
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}
@@ -97,7 +119,9 @@ func (t visit) sendMail(s *flow.Step, j *term, mailboxes []join.Key, events []jo
 		for _, p := range events {
 			all.Go(func() (err error) {
 				defer panics.AsError(&err)
-				mail := join.PartFor(mailbox, join.LetterRole, p.Key, p.Event.Source, p.Event.ID, p.Since, time.Now().Add(mailWait))
+				name, _ := p.Names()
+				mail := join.PartFor(mailbox, join.LetterRole, name, p.Event.Source, p.Event.ID, p.Since, time.Now().Add(mailWait))
+				mail.Late = p.Late
 				return t.postToJournal(s, j, &mail, p.Event)
 			})
 		}
@@ -143,18 +167,21 @@ func (t visit) awaitEarlierMail() {
 	}
 }
 
-// expireEvents drops the events for which no run has begun to listen in time. Later events wait on.
-func (t visit) expireEvents(events []join.Piece) engine.Outcome {
+// expireEvents ends the wait of the events for which no run has begun to listen in time. Later events wait on.
+func (t visit) expireEvents(s *flow.Step, events []join.Piece) engine.Outcome {
 	c := t.lease()
 	var gone, staying []join.Part
+	var overdue []join.Piece
 	for _, p := range events {
 		if p.Deadline.After(time.Now()) {
 			staying = append(staying, p.Part)
 		} else {
-			gone = append(gone, p.Part)
+			gone, overdue = append(gone, p.Part), append(overdue, p)
 		}
 	}
 	switch {
+	case t.keepOverdue(s, overdue) != nil:
+		return engine.Outcome{Verdict: engine.BackendAway}
 	case c.Reason != join.TimedOut || len(gone) == 0 || len(staying) == 0:
 	case c.term.Withdraw(t.Context(), gone, staying) != nil:
 		return engine.Outcome{Verdict: engine.BackendAway}

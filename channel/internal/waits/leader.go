@@ -50,8 +50,9 @@ type term struct {
 	ctx      context.Context // ends with the term
 
 	reached      atomic.Pointer[inboxPosition]
-	firstAnswers sync.Map    // see queueAnswer
-	unsorted     sync.Map    // see awaitEarlierMail
+	firstAnswers sync.Map // see queueAnswer
+	unsorted     sync.Map // see awaitEarlierMail
+	deadRuns     deadRuns
 	misplaced    atomic.Bool // a part has come that followEdits has to move
 }
 

@@ -74,6 +74,9 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 		}
 	}
 	if run == nil {
+		if t.keepOverdue(s, whole.Pieces) != nil {
+			return engine.Outcome{Verdict: engine.BackendAway}
+		}
 		return engine.EndAs(flow.Completed) // the run has ended without this mail
 	}
 	e := run.Event.With(event.Attribute{Name: WakesAttribute, Value: strconv.Itoa(WakesOf(run.Event) + 1)})

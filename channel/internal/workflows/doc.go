@@ -1,14 +1,14 @@
 // Package workflows runs a workflow as a kind of step. The language and its interpreter are internal/engine/workflow.
 //
 //	room.go      what the room needs, and what all runs share (cache.go)
-//	stint.go     a run, from when it is read until it ends or is stored
+//	stint.go     a run, from when it is read until it ends or is stored; naps.go: its short waits
 //	calls.go     its effects; http.go for plain HTTP, logins.go for secrets and tokens
 //	attempts.go  which calls are made again, and when
 //	answers.go   calls whose answers come late
 //	waits.go     how a run goes to its mailbox, and wakes; events.go: which events are for it
 //	turns.go     its computing; memory.go: its memory; deaths.go: a run that ends the process
 //	schedule.go  a run that the clock starts
-//	newest.go    a dead run with a corrected definition
+//	newest.go    a dead run with a corrected definition; overdue.go: the events that it has missed
 //
 // A call has a goroutine of its own while the run has something else to wait for. Its stint awaits it.
 package workflows

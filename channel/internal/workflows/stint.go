@@ -85,6 +85,7 @@ func (room *Room) Run(task Task, s *flow.Step) (o engine.Outcome) {
 	if !w.unsaved {
 		t.Chain().Started = time.Now()
 	}
+	defer w.noteFailure(&o)
 	if memory.forRun == nil {
 		c, err := t.computerFor(toRun, s, at.Event)
 		if err != nil {
@@ -176,7 +177,7 @@ func (w *stint) runOf(e *event.Event, data []byte) (*workflow.Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.Start(w.key(""), messageOf(e.Drop(flow.TaskAttribute).Drop(unsureAttribute), data))
+	return p.Start(w.key(""), messageOf(e.Drop(flow.TaskAttribute).Drop(unsureAttribute).Drop(failedAttribute), data))
 }
 
 // key returns the Idempotency-Key of an effect. With "" it is the run's id.

@@ -51,7 +51,9 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	var listens join.Keys
 	for _, wait := range step.Waits {
 		if key, _ := join.ParseKey(wait.Name); wait.Event {
-			listens = listens.With(key)
+			if listens = listens.With(key); hasFailed(w.At().Event) {
+				listens = listens.With(key.Overdue())
+			}
 		}
 	}
 	if listens != "" && w.step.Workflow.Broker == "" {
@@ -101,7 +103,7 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 		return nil, err
 	}
 	for i := range mail {
-		if p := &mail[i]; p.Role == join.AnswerRole || p.Role == join.LetterRole {
+		if p := &mail[i]; p.Role == join.AnswerRole || p.Role == join.LetterRole && !isStale(p, e) {
 			l, err := mailOf(t.Context(), p, &reserved)
 			if err != nil {
 				return nil, err

@@ -117,7 +117,7 @@ func (x *index) find(k Key, id ID) handle {
 	return 0
 }
 
-// waits reports whether a key has parts, and is not claimed.
+// waits reports whether a key has parts, and is not leased.
 func (x *index) waits(k Key) bool { return x.first(k) != 0 && x.claims[k] == nil }
 
 func (x *index) hasEnded(k Key, id ID) bool {
@@ -132,7 +132,7 @@ func (x *index) hasRoom(p *Part, budget int64) bool {
 	if c := x.claims[p.Key]; c != nil {
 		claimed = c.parts
 	}
-	// The parts of a claim are the first of their key, and are going on.
+	// The parts of a lease are the first of their key, and are going on.
 	parts, slotTaken := -len(claimed), false
 	for _, n := range x.partsOf(p.Key) {
 		parts++
@@ -223,7 +223,7 @@ type Claim struct {
 	taken  bool // see Journal.Take
 }
 
-// claimedPart is a part of a Claim. The lock of the Journal guards place and record.
+// leasedPart is a part of a Claim. The lock of the Journal guards place and record.
 type claimedPart struct {
 	id     ID
 	size   uint32
@@ -246,7 +246,7 @@ func (x *index) claim(k Key) *Claim {
 	return x.claims[k]
 }
 
-// release lets the parts of a claim wait again, unless a mark has ended some of them meanwhile.
+// release lets the parts of a lease wait again, unless a mark has ended some of them meanwhile.
 func (x *index) release(c *Claim) {
 	if x.claims[c.Key] == c {
 		delete(x.claims, c.Key)
@@ -334,7 +334,7 @@ func (x *index) see(d *backend.Delivery, now time.Time) {
 		h := x.insert(&p, sizeOf(&d.Record), now)
 		x.at(h).place = d.Offset + 1
 		delete(x.cached, h)
-		if c := x.claims[p.Key]; c != nil { // a claim may wait for the budget, and has none for cached records
+		if c := x.claims[p.Key]; c != nil { // a lease may wait for the budget, and has none for cached records
 			if i := slices.IndexFunc(c.parts, func(of claimedPart) bool { return of.id == p.ID }); i >= 0 {
 				c.parts[i].place, c.parts[i].record = d.Offset+1, nil
 			}

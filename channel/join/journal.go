@@ -218,7 +218,7 @@ func (j *Journal) append(ctx context.Context, r *backend.Record) error {
 	return err
 }
 
-// Next claims a key whose wait was to end by a time, or returns nil. CatchUp has to be called after that time.
+// Next leases a key whose wait was to end by a time, or returns nil. CatchUp has to be called after that time.
 func (j *Journal) Next(by time.Time) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -228,7 +228,7 @@ func (j *Journal) Next(by time.Time) *Claim {
 	return j.x.claim(j.x.at(j.x.dues.heap[0]).key)
 }
 
-// Finish notes that the parts of a claim have gone on. After an error the claim is still the caller's.
+// Finish notes that the parts of a lease have gone on. After an error the lease is still the caller's.
 func (j *Journal) Finish(ctx context.Context, c *Claim) error {
 	if c.Reason == Full {
 		return nil // its part has never waited
@@ -236,7 +236,7 @@ func (j *Journal) Finish(ctx context.Context, c *Claim) error {
 	return j.mark(ctx, c, c.parts[0].id.once())
 }
 
-// mark ends the parts of a claim. If it closes their key, a part that comes later is Late.
+// mark ends the parts of a lease. If it closes their key, a part that comes later is Late.
 func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	var ids []ID
 	if closes {
@@ -255,7 +255,7 @@ func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	return nil
 }
 
-// Release gives a claim back: its parts have not gone on.
+// Release gives a lease back: its parts have not gone on.
 func (j *Journal) Release(c *Claim) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -272,7 +272,7 @@ func (j *Journal) Waiting() (keys int, next time.Time) {
 	return keys, next
 }
 
-// PartCount returns how many parts wait, or are claimed.
+// PartCount returns how many parts wait, or are leased.
 func (j *Journal) PartCount() int {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -70,7 +70,7 @@ func (f *fixture) add(key string, branch int) *join.Claim {
 	return c
 }
 
-// finish returns the data of a claim's parts.
+// finish returns the data of a lease's parts.
 func (f *fixture) finish(c *join.Claim) (data []string) {
 	f.t.Helper()
 	if c == nil {

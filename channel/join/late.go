@@ -78,7 +78,7 @@ func (j *Journal) Closed(k Key) bool {
 	return j.x.hasEnded(k, closed)
 }
 
-// Postpone is Release for a claim that has timed out, and is to wait until a later time. That is not stored: a new leader
+// Postpone is Release for a lease that has timed out, and is to wait until a later time. That is not stored: a new leader
 // finds the wait overdue.
 func (j *Journal) Postpone(c *Claim, until time.Time) {
 	j.mu.Lock()

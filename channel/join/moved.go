@@ -16,7 +16,7 @@ func MovedID(slot, slots int, former *Part) ID {
 // ErrTaken is the error of AddAnswer for a wait that may be about to move: ask again.
 var ErrTaken = errors.New("the wait is being moved")
 
-// Take claims a key before its wait is to end, for parts that are to wait elsewhere. It returns nil if the key does not
+// Take leases a key before its wait is to end, for parts that are to wait elsewhere. It returns nil if the key does not
 // wait, or is due at once.
 func (j *Journal) Take(k Key) *Claim {
 	j.mu.Lock()
@@ -29,7 +29,7 @@ func (j *Journal) Take(k Key) *Claim {
 	return c
 }
 
-// Moved is Finish for some parts of a claim. The others wait on.
+// Moved is Finish for some parts of a lease. The others wait on.
 func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
 	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p claimedPart) bool { return !slices.Contains(ids, p.id) })
@@ -38,14 +38,14 @@ func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
 }
 
-// Waits reports whether a key has parts, and is not claimed.
+// Waits reports whether a key has parts, and is not leased.
 func (j *Journal) Waits(k Key) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.x.waits(k)
 }
 
-// Claimed reports whether somebody holds the claim of a key.
+// Claimed reports whether somebody holds the lease of a key.
 func (j *Journal) Claimed(k Key) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -17,7 +17,7 @@ type node struct {
 	size  uint32 // of its record
 	next  handle
 	due   tick  // of the first node: the earliest of the key, or 0 for at once
-	at    int32 // of the first node: its index in the heap, or claimed
+	at    int32 // of the first node: its index in the heap, or leased
 }
 
 const (
@@ -115,7 +115,7 @@ func (s *nodes) removeKey(k Key) {
 	s.keys--
 }
 
-// dues is a heap of the keys that are not claimed, the earliest first.
+// dues is a heap of the keys that are not leased, the earliest first.
 type dues struct {
 	*nodes
 	heap []handle

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// Size returns how many parts the claim has, the bytes of their records, and the bytes of the largest record.
+// Size returns how many parts the lease has, the bytes of their records, and the bytes of the largest record.
 func (c *Claim) Size() (parts int, all, largest int64) {
 	for i := range c.parts {
 		size := int64(c.parts[i].size)
@@ -20,7 +20,7 @@ func (c *Claim) Size() (parts int, all, largest int64) {
 	return len(c.parts), all, largest
 }
 
-// Read returns the records of a claim's parts, in the order in which they came.
+// Read returns the records of a lease's parts, in the order in which they came.
 func (j *Journal) Read(ctx context.Context, c *Claim) ([]*backend.Record, error) {
 	all := make([]*backend.Record, len(c.parts))
 	for i := range all {
@@ -32,7 +32,7 @@ func (j *Journal) Read(ctx context.Context, c *Claim) ([]*backend.Record, error)
 	return all, nil
 }
 
-// ReadPart returns the record of one part of a claim. The parts are numbered from 0 in the order in which they came.
+// ReadPart returns the record of one part of a lease. The parts are numbered from 0 in the order in which they came.
 func (j *Journal) ReadPart(ctx context.Context, c *Claim, i int) (*backend.Record, error) {
 	r, err := j.recordOf(ctx, &c.parts[i])
 	if errors.Is(err, ErrMoved) {
@@ -81,7 +81,7 @@ func (j *Journal) partsAs(ctx context.Context, k Key, keep func(*backend.Record)
 		return all, nil
 	}
 	all, err := read()
-	if errors.Is(err, ErrMoved) { // without a claim, Trim may have settled a record meanwhile
+	if errors.Is(err, ErrMoved) { // without a lease, Trim may have settled a record meanwhile
 		return read()
 	}
 	return all, err

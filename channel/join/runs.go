@@ -181,8 +181,8 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 	return true, err
 }
 
-// Widen adds the parts to a claim that have come since it was made. It reports false, and adds none, while events for a run
-// of the claim have yet to be sent to its mailbox.
+// Widen adds the parts to a lease that have come since it was made. It reports false, and adds none, while events for a run
+// of the lease have yet to be sent to its mailbox.
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

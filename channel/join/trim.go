@@ -29,7 +29,7 @@ type verdict uint8
 
 const (
 	settle   verdict = iota
-	notYet           // it is too young, or has not been seen, or its key is claimed
+	notYet           // it is too young, or has not been seen, or its key is leased
 	stays            // its part waits
 	relocate         // its part waits, and is to be appended again
 )
@@ -117,7 +117,7 @@ func (j *Journal) settleFront(ctx context.Context, group string, most int64, lin
 	return notYet, nil // the next call finds out whether there are more
 }
 
-// judge returns the verdict on a record. With relocate the record is cached, so that no claim needs
+// judge returns the verdict on a record. With relocate the record is cached, so that no lease needs
 // its position.
 func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool) verdict {
 	j.mu.Lock()
@@ -144,7 +144,7 @@ func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool)
 	case h == 0:
 		return settle
 	case !j.x.waits(p.Key):
-		return notYet // the claim may have this position
+		return notYet // the lease may have this position
 	case j.x.at(h).place > d.Offset+1:
 		return settle
 	case !compact:

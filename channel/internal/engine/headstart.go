@@ -51,9 +51,9 @@ const (
 type headStarts struct {
 	mu      sync.Mutex
 	sub     backend.Subscription  // that will receive them; nil: there is none just now
-	closed  chan struct{}         // when it is
+	closed  chan struct{}         // is closed with sub
 	waiting map[string]*headStart // by the value of headStartHeader
-	n       atomic.Int64          // as many
+	n       atomic.Int64          // len(waiting), to be read without the lock
 }
 
 // headStart stands in for a task's record until that is received.

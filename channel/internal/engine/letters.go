@@ -60,7 +60,7 @@ func deadLetter(e *event.Event, f *Failure) *event.Event {
 	}
 	letter := egress.DeadLetter(e, f.Dest, res)
 	if lost {
-		letter.Payload = nil // DeadLetter made it: it is ours
+		letter.Payload = nil // egress.DeadLetter has made a copy, so e keeps its payload
 	}
 	return letter
 }
@@ -80,7 +80,7 @@ func (t *task) withoutPayload(err error) Outcome {
 //
 //	failed --> publish to <log>//<uid>/dead-letters --> settle its record
 //
-// From there on it is package letters' affair.
+// Package letters lists, redrives and drops it.
 
 var errKeepNone = errors.New("the settings have none kept")
 
@@ -117,7 +117,7 @@ func (eng *Engine) neverKept(ctx context.Context, err error) bool {
 func (t *task) sayDropped(s *flow.Step, err error) {
 	level, f := slog.LevelDebug, t.at.failed
 	if errors.Is(err, backend.ErrTooLarge) {
-		level = slog.LevelError // nobody has chosen that
+		level = slog.LevelError // no setting has asked for this loss
 	}
 	t.r.eng.Logger.Log(t.r.work, level, "event dropped: it failed for good and there is no dead letter sink",
 		"channel", s.Channel.LogName(), "subscription", s.FullName(),

@@ -62,8 +62,8 @@ const (
 	readPause = time.Second
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
-	// readRest times as long as it took to read the side log in vain, it is not read again. It counts as
-	// at least readLeast for each record.
+	// After a reading, the side log rests readRest times as long as was spent on records that were only stored again.
+	// Each of those counts for readLeast at least.
 	readRest  = 3
 	readLeast = 50 * time.Microsecond
 )

@@ -24,8 +24,8 @@ import (
 // subscription's events. It is read when the subscription resumes.
 const HeldPurpose = sidelog.Paused
 
-// errPaused: an event that waited until its step had room has left. To observers that is nobody's
-// fault.
+// errPaused ends the wait for a place at a step that is paused meanwhile. It wraps ErrStopped, so that observers count
+// no failure.
 var errPaused = fmt.Errorf("its step is paused, or another process calls it: %w", ErrStopped)
 
 // suspend ends a runner whose subscription is paused, or goes to another process. It is called with
@@ -57,7 +57,7 @@ func (eng *Engine) pauseFull(uid string, why *letters.DeadLettersError) error {
 		eng.full[uid] = why
 	}
 	if eng.Tables.Current().Step(uid) == nil {
-		return nil // the next table has it
+		return nil // the pause counts from the next table that has the step
 	}
 	_, err := eng.apply(eng.Tables.Current().Table())
 	return err

@@ -123,7 +123,7 @@ func (eng *Engine) acceptIn(
 	switch {
 	case err == nil:
 		if len(c.Subscriptions) == 0 {
-			eng.Discards.Add(e.Payload, payload.Settled{Log: c.LogName()}) // by interest, no log keeps the record
+			eng.Discards.Add(e.Payload, payload.Settled{Log: c.LogName()}) // a log without groups keeps no record
 		}
 	case backend.Transient(err):
 		// It may have been stored without a confirmation: however the next attempts end, a record may

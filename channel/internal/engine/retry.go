@@ -51,7 +51,7 @@ func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	tried := at.Tried
 	switch none, pause := at.noMoreAttempts(s, &tried), time.Until(tried.NotBefore); {
 	case none && at.Leg == flow.ToStep && succeededAnyway(s, tried.Last):
-		return unusableAnswer(tried.Last) // as a pod saw it, which cannot know
+		return unusableAnswer(tried.Last) // a pod has reported a failure, as it does not know that nobody needs the answer
 	case none && at.Leg == flow.ToStep:
 		return FailedAt("", tried.Last)
 	case none && at.Leg == flow.ToReply:

@@ -68,7 +68,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		at.Leg, at.Reply = flow.ToReply, o.Answer
 	case StepMoved:
 		at.Leg, at.uid, at.Steps = at.legInSideLog(), o.Step.UID, o.Step.Steps()
-	case InputNotKept: // this time each event is kept
+	case InputNotKept: // the chain runs again, and keeps the input of each step
 		t.chain.stepwise, t.chain.mayRepeat = true, true
 		fallthrough
 	case StepGone: // the record is still in its log, and runs again by the current table
@@ -159,7 +159,7 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	way := t.noteWay(s)
 	t.recallVersions(s, way) // if the payload store is away, an answer waits for it on its next leg; a failure need not
 	if o.Verdict == Answered && o.Answer != nil && t.meetsEdit(s, true) {
-		return s, o // the answer finds its own way
+		return s, o // afterAnswer sends it on by the event's way
 	}
 	now, err := s.StepFor(t.at.Steps, way)
 	if err != nil {
@@ -237,7 +237,7 @@ func (t *task) seekWay(s *flow.Step, answer *event.Event) action {
 	at.Leg, at.Reply, at.Tried, at.Pauses = flow.ToReply, flow.PassInside(at.Event, answer), flow.Tried{}, 0
 	t.holders.Release()
 	if t.hold(); t.in.ahead != nil || t.sender.relay.early != nil || !t.recallVersions(s, flow.WayOf(at.Event)) {
-		return action{} // do has to look at these first
+		return action{} // the checks of the next leg deal with these cases
 	}
 	return t.route(s, t.followWay(s))
 }

@@ -138,7 +138,7 @@ func (r *runner) run() {
 		err := r.contained(r.subscribe)
 		if err == nil {
 			if err = r.contained(r.receive); err == nil {
-				return // wake goes on
+				return // wake starts the next goroutine
 			}
 			if r.session.Err() != nil {
 				err = errReopen
@@ -157,7 +157,7 @@ func (r *runner) run() {
 			if r.sleep(); r.mayBeDue.Load() || r.hurry.Left() {
 				r.wake()
 			}
-			return // wake goes on
+			return // wake starts the next goroutine
 		default:
 			r.failed(err)
 		}
@@ -321,7 +321,7 @@ func (r *runner) holdsItsShare() bool {
 var errNotDue = errors.New("not due yet")
 
 // awaitDue waits until a record of a side log is due. No other is taken meanwhile: they
-// are due later, but for little.
+// are due later, or only a little sooner.
 func (r *runner) awaitDue(rec *backend.Delivery) error {
 	due := flow.Due(&rec.Record)
 	r.eng.overdue.Read(r.uid, rec)
@@ -356,7 +356,7 @@ func (r *runner) sleep() {
 	r.resting.Store(true) // from here on another goroutine may run it
 	alarm.Reset(pause)
 	if r.fetch.Err() != nil {
-		r.wake() // as in rests
+		r.wake() // fetching may have ended just before the runner began to sleep
 	}
 }
 

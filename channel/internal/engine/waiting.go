@@ -90,7 +90,7 @@ func (in *input) movable(at *LegState) bool {
 	case in.r.fetch.Err() != nil && in.trigger == "" && !in.r.suspended.Load() && !at.unrepeatable:
 		return false // its record is left unsettled
 	case in.r.keyTasks != nil && in.rec.Key != "" && (in.r.session.Err() != nil || !in.r.order.able()):
-		return false // and so are the records of its key that wait behind it
+		return false // its record is given back, with the later ones of its key
 	case at.Leg == flow.ToSpill, at.inputUnknown:
 		return false
 	}

@@ -25,7 +25,7 @@ type Queues struct {
 	Moved  atomic.Int64  // records that were stored anew
 
 	mu       sync.Mutex
-	label    string // marks the records that this process has stored
+	label    string // is on the records that this process has stored
 	seed     maphash.Seed
 	keys     map[uint64]queue // by the hash of the key: two with the same hash wait for each other
 	last     uint64           // no number is higher
@@ -47,7 +47,7 @@ const Never = math.MaxInt64
 // be being stored, or stand behind the records that were counted.
 const missedMost = 16
 
-// New returns empty queues for a term of the leader. label marks the records that this process stores; known says
+// New returns empty queues for a term of the leader. label goes on the records that this process stores; known says
 // that the side log is empty.
 func New(term uint64, label string, known bool) *Queues {
 	l := &Queues{

@@ -59,7 +59,7 @@ func Run(ctx context.Context, parts *engine.Parts, to Rollback) (waited, letters
 		retained := backend.IsRetained(name)
 		switch {
 		case retained && to.Letters == nil:
-		case retained: // they would never remove it
+		case retained: // an older release would never delete it
 			err = parts.Letters.DeleteDelivered(ctx, name)
 		case purpose == sidelog.DeadLetters && to.Letters == nil:
 		case purpose == sidelog.DeadLetters:

@@ -71,7 +71,7 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 		l.host = v.Step(token[keyLength:])
 	}
 	switch {
-	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // the second: its event was dropped
+	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // a note without a log is that of a dropped event
 		return nil, links.ErrLinkGone
 	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
 		verdict, err := links.In(room.Claims).VerdictIn(ctx, l.wait.Namespace(), l.key)

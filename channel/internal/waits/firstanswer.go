@@ -90,12 +90,12 @@ func (t visit) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ e
 // verdict returns the verdict on a link that takes no more answers. It notes one if a former leader has not got that far.
 func (j *term) verdict(host *flow.Step, key join.Key) (links.Verdict, error) {
 	notes := links.In(j.room.Claims)
-	claimed := j.Claimed(key)
+	leased := j.Claimed(key)
 	v, err := notes.Verdict(j.ctx, host, key)
 	switch {
 	case err != nil, v.State != links.LinkOpen:
 		return v, err
-	case claimed:
+	case leased:
 		return v, errNotYet
 	}
 	recs, err := j.PartHeaders(j.ctx, key)

@@ -109,7 +109,7 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 		c.Reason = join.Late
 	}
 	if err == nil && c.Reason == join.Late && len(whole.Names(join.Arrived)) == 0 {
-		return engine.EndAs(flow.Completed) // no event is lost
+		return engine.EndAs(flow.Completed) // these late parts have no answers, so there is nothing to keep
 	}
 	if err == nil && isUnjoined(s) && c.Reason != join.Complete && c.Reason != join.Late {
 		return t.sendOneByOne(s, whole)
@@ -137,7 +137,7 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 	}
 	incomplete := c.Reason == join.Late || c.Reason == join.Full || c.Reason == join.Edited ||
 		c.Reason == join.TimedOut && (s.Join == nil || !s.Join.Continue)
-	if incomplete || s.Join != nil && slices.Contains(s.Join.Types, join.Type) { // else it cannot be taken for a part
+	if incomplete || s.Join != nil && slices.Contains(s.Join.Types, join.Type) { // only then can the event come back to this join
 		run := flow.ContextOf(e)
 		run.Joined = e.ID
 		e = run.On(e)

@@ -82,13 +82,13 @@ type validation struct {
 // It is nil unless unevaluatedItems or unevaluatedProperties is going to ask.
 type evaluated []bool
 
-func (e evaluated) mark(i int) {
+func (e evaluated) add(i int) {
 	if e != nil {
 		e[i] = true
 	}
 }
 
-// apply checks data against s. If it matches, the parts that s has evaluated are marked in outer.
+// apply checks data against s. If it matches, the parts that s has evaluated are added to outer.
 func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mismatch {
 	// A schema can hide a reference to itself from the check at load, under a name that is also a keyword.
 	if v.depth > 4*maxDepth || s.DynamicRef != nil || s.RecursiveRef != nil {
@@ -284,7 +284,7 @@ func (v *validation) members(s *jsonschema.Schema, members map[string]any, seen 
 			surplus = append(surplus, clip(name))
 		}
 		if len(schemas) > 0 || s.AdditionalProperties != nil {
-			seen.mark(i)
+			seen.add(i)
 		}
 		for _, schema := range schemas {
 			if wrong := v.apply(schema, members[name], nil); wrong != nil {
@@ -330,7 +330,7 @@ func (v *validation) list(s *jsonschema.Schema, items []any, seen evaluated) *mi
 		if wrong := v.apply(schema, item, nil); wrong != nil {
 			return wrong.within(strconv.Itoa(i))
 		}
-		seen.mark(i)
+		seen.add(i)
 	}
 	if s.UniqueItems {
 		if pair, found := duplicates(items, v.meter); found {
@@ -348,7 +348,7 @@ func (v *validation) contains(s *jsonschema.Schema, items []any, seen evaluated)
 	for i := 0; i < len(items) && v.exceeded == nil; i++ {
 		if v.apply(s.Contains, items[i], nil) == nil {
 			if matching = append(matching, i); s.DraftVersion >= 2020 {
-				seen.mark(i)
+				seen.add(i)
 			}
 		}
 	}

@@ -168,7 +168,8 @@ var rules = []rule{
 		name:    "the parts of the Dispatcher do not know it",
 		instead: "ask the engine through a small interface, as letters.Engine does",
 		of:      []string{"channel/payload", "channel/letters", "channel/sidelog", "channel/shadow", "channel/internal/..."}, deep: true,
-		never: slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
+		except: []string{"channel/internal/engine/enginetest"},
+		never:  slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
 	},
 	roomRule(0), roomRule(1), roomRule(2), roomRule(3), roomRule(4),
 	{

@@ -70,7 +70,7 @@ type index struct {
 	epoch time.Time // of ticks
 	// cached has the records of parts that cannot be read by their position yet.
 	cached map[handle]*backend.Record
-	claims map[Key]*Claim
+	leases map[Key]*Claim
 	byHand map[Key]Reason
 
 	listeners listeners
@@ -86,7 +86,7 @@ type index struct {
 
 func newIndex(now time.Time, s share) *index {
 	x := &index{
-		epoch: now.Round(0), cached: make(map[handle]*backend.Record), claims: make(map[Key]*Claim), byHand: make(map[Key]Reason),
+		epoch: now.Round(0), cached: make(map[handle]*backend.Record), leases: make(map[Key]*Claim), byHand: make(map[Key]Reason),
 		ended: make(map[ref]bool), unmarked: make(map[ref]struct{}), share: s,
 	}
 	x.dues.nodes = &x.nodes
@@ -118,7 +118,7 @@ func (x *index) find(k Key, id ID) handle {
 }
 
 // waits reports whether a key has parts, and is not leased.
-func (x *index) waits(k Key) bool { return x.first(k) != 0 && x.claims[k] == nil }
+func (x *index) waits(k Key) bool { return x.first(k) != 0 && x.leases[k] == nil }
 
 func (x *index) hasEnded(k Key, id ID) bool {
 	_, ended := x.ended[ref{k, id}]
@@ -128,12 +128,12 @@ func (x *index) hasEnded(k Key, id ID) bool {
 // hasRoom reports whether one more part may wait. A key that waits always takes a part for an empty slot, and a key that
 // is used once has few parts: these parts make room. A late answer cannot be a dead letter without its event.
 func (x *index) hasRoom(p *Part, budget int64) bool {
-	var claimed []claimedPart
-	if c := x.claims[p.Key]; c != nil {
-		claimed = c.parts
+	var leased []leasedPart
+	if c := x.leases[p.Key]; c != nil {
+		leased = c.parts
 	}
 	// The parts of a lease are the first of their key, and are going on.
-	parts, slotTaken := -len(claimed), false
+	parts, slotTaken := -len(leased), false
 	for _, n := range x.partsOf(p.Key) {
 		parts++
 		slotTaken = slotTaken || parts > 0 && n.id.Slot() == p.ID.Slot()
@@ -190,7 +190,7 @@ func (x *index) link(h handle) {
 	if x.reason(n.key) != TimedOut {
 		first.due = 0
 	}
-	if first.at != claimed {
+	if first.at != leased {
 		heap.Fix(&x.dues, int(first.at))
 	}
 }
@@ -219,12 +219,12 @@ func (x *index) reason(k Key) Reason {
 type Claim struct {
 	Key    Key
 	Reason Reason
-	parts  []claimedPart
+	parts  []leasedPart
 	taken  bool // see Journal.Take
 }
 
 // leasedPart is a part of a Claim. The lock of the Journal guards place and record.
-type claimedPart struct {
+type leasedPart struct {
 	id     ID
 	size   uint32
 	place  uint64
@@ -235,21 +235,21 @@ type claimedPart struct {
 func (x *index) snapshot(k Key) *Claim {
 	c := &Claim{Key: k, Reason: x.reason(k)}
 	for h, n := range x.partsOf(k) {
-		c.parts = append(c.parts, claimedPart{n.id, n.size, n.place, x.cached[h]})
+		c.parts = append(c.parts, leasedPart{n.id, n.size, n.place, x.cached[h]})
 	}
 	return c
 }
 
-func (x *index) claim(k Key) *Claim {
-	x.claims[k] = x.snapshot(k)
+func (x *index) lease(k Key) *Claim {
+	x.leases[k] = x.snapshot(k)
 	heap.Remove(&x.dues, int(x.at(x.first(k)).at))
-	return x.claims[k]
+	return x.leases[k]
 }
 
 // release lets the parts of a lease wait again, unless a mark has ended some of them meanwhile.
 func (x *index) release(c *Claim) {
-	if x.claims[c.Key] == c {
-		delete(x.claims, c.Key)
+	if x.leases[c.Key] == c {
+		delete(x.leases, c.Key)
 		heap.Push(&x.dues, x.first(c.Key))
 	}
 }
@@ -289,11 +289,11 @@ func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 		return
 	}
 	next := x.first(k)
-	if at := x.at(next).at; at != claimed {
+	if at := x.at(next).at; at != leased {
 		heap.Remove(&x.dues, int(at))
 	}
 	x.removeKey(k)
-	delete(x.claims, k)
+	delete(x.leases, k)
 	delete(x.byHand, k)
 	for next != 0 {
 		h, n := next, x.at(next)
@@ -334,8 +334,8 @@ func (x *index) see(d *backend.Delivery, now time.Time) {
 		h := x.insert(&p, sizeOf(&d.Record), now)
 		x.at(h).place = d.Offset + 1
 		delete(x.cached, h)
-		if c := x.claims[p.Key]; c != nil { // a lease may wait for the budget, and has none for cached records
-			if i := slices.IndexFunc(c.parts, func(of claimedPart) bool { return of.id == p.ID }); i >= 0 {
+		if c := x.leases[p.Key]; c != nil { // a lease may wait for the budget, and has none for cached records
+			if i := slices.IndexFunc(c.parts, func(of leasedPart) bool { return of.id == p.ID }); i >= 0 {
 				c.parts[i].place, c.parts[i].record = d.Offset+1, nil
 			}
 		}

@@ -183,9 +183,9 @@ func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
 	case ended:
 		return nil, true
 	case full:
-		return &Claim{Key: p.Key, Reason: Full, parts: []claimedPart{{id: p.ID, size: sizeOf(r), record: r}}}, false
+		return &Claim{Key: p.Key, Reason: Full, parts: []leasedPart{{id: p.ID, size: sizeOf(r), record: r}}}, false
 	case j.x.isDueAtOnce(p.Key):
-		return j.x.claim(p.Key), false
+		return j.x.lease(p.Key), false
 	}
 	return nil, false
 }
@@ -225,7 +225,7 @@ func (j *Journal) Next(by time.Time) *Claim {
 	if j.moved || !j.x.isDue(by) {
 		return nil
 	}
-	return j.x.claim(j.x.at(j.x.dues.heap[0]).key)
+	return j.x.lease(j.x.at(j.x.dues.heap[0]).key)
 }
 
 // Finish notes that the parts of a lease have gone on. After an error the lease is still the caller's.

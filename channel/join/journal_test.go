@@ -132,7 +132,7 @@ func TestAClaimThatIsReleasedIsDueAgain(t *testing.T) {
 	f.add("a", 0)
 	c := f.add("a", 1)
 	if f.Next(time.Now()) != nil || f.add("a", 1) != nil {
-		t.Fatal("a key was claimed twice")
+		t.Fatal("a key was leased twice")
 	}
 	f.Release(c)
 	if got := f.finish(f.Next(time.Now())); len(got) != 2 {

@@ -49,11 +49,11 @@ func (w *Whole) IsLateAnswer() bool { return w.First.IsLate() }
 // AddAnswer is Add for an AnswerPart. Unless p is the first answer of a wait that is not ending, it does nothing.
 func (j *Journal) AddAnswer(ctx context.Context, p *Part, r *backend.Record) (c *Claim, first bool, _ error) {
 	j.mu.Lock()
-	if held := j.x.claims[p.Key]; held != nil && held.taken {
+	if held := j.x.leases[p.Key]; held != nil && held.taken {
 		j.mu.Unlock()
 		return nil, false, ErrTaken
 	}
-	first = j.x.claims[p.Key] == nil && !j.x.hasEnded(p.Key, closed) && !j.x.hasEnded(p.Key, p.ID)
+	first = j.x.leases[p.Key] == nil && !j.x.hasEnded(p.Key, closed) && !j.x.hasEnded(p.Key, p.ID)
 	if h := j.x.find(p.Key, p.ID); h != 0 && first {
 		first = false
 		if unstored := j.x.cached[h]; unstored != nil { // the caller may be trying again
@@ -83,7 +83,7 @@ func (j *Journal) Closed(k Key) bool {
 func (j *Journal) Postpone(c *Claim, until time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.x.claims[c.Key] != c {
+	if j.x.leases[c.Key] != c {
 		return
 	}
 	j.x.release(c)

@@ -24,7 +24,7 @@ func (j *Journal) Take(k Key) *Claim {
 	if j.moved || !j.x.waits(k) || j.x.isDueAtOnce(k) {
 		return nil
 	}
-	c := j.x.claim(k)
+	c := j.x.lease(k)
 	c.taken = true
 	return c
 }
@@ -32,7 +32,7 @@ func (j *Journal) Take(k Key) *Claim {
 // Moved is Finish for some parts of a lease. The others wait on.
 func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
-	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p claimedPart) bool { return !slices.Contains(ids, p.id) })
+	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p leasedPart) bool { return !slices.Contains(ids, p.id) })
 	j.mu.Unlock()
 	// The event of an early answer may still come here, and has to wait until it is moved, too.
 	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
@@ -49,5 +49,5 @@ func (j *Journal) Waits(k Key) bool {
 func (j *Journal) Claimed(k Key) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.x.claims[k] != nil
+	return j.x.leases[k] != nil
 }

@@ -21,7 +21,7 @@ type node struct {
 }
 
 const (
-	claimed    = -1
+	leased     = -1
 	chunkNodes = 1024
 )
 
@@ -138,7 +138,7 @@ func (d *dues) Push(v any) {
 
 func (d *dues) Pop() any {
 	last := len(d.heap) - 1
-	d.at(d.heap[last]).at = claimed
+	d.at(d.heap[last]).at = leased
 	if d.heap = d.heap[:last]; last == 0 && cap(d.heap) > chunkNodes {
 		d.heap = nil
 	}

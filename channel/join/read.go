@@ -87,7 +87,7 @@ func (j *Journal) partsAs(ctx context.Context, k Key, keep func(*backend.Record)
 	return all, err
 }
 
-func (j *Journal) recordOf(ctx context.Context, p *claimedPart) (*backend.Record, error) {
+func (j *Journal) recordOf(ctx context.Context, p *leasedPart) (*backend.Record, error) {
 	j.mu.Lock()
 	cached, want := p.record, j.read
 	want.Offset = p.place - 1

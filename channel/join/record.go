@@ -115,7 +115,7 @@ type Part struct {
 	Subject string
 	// Name is the name of the branch's step, or the type. Reason is why the branch failed.
 	Name, Reason string
-	// Role and Keys are for workflows. Keys are the keys that a run listens to, or name the wait that a letter or event is for, or
+	// Role and Keys are for workflows. Keys are the keys that a run listens to, or name the wait that mail or an event is for, or
 	// the mailbox that an AnswerPart is for.
 	Role Role
 	Keys Keys
@@ -129,7 +129,7 @@ func (p *Part) Header() backend.Header {
 		strconv.FormatBool(p.Late), string(p.Outcome), encodeText(p.Subject), encodeText(p.Name), encodeText(p.Reason),
 	}, ";")
 	if p.Role != "" || p.Keys != "" {
-		// Since decides between a run's letters, and two may be sent within one millisecond.
+		// Since decides the order of a run's mail, and two pieces may be sent within one millisecond.
 		nanoseconds := p.Since.Sub(time.UnixMilli(p.Since.UnixMilli())).Nanoseconds()
 		text += ";" + string(p.Role) + ";" + string(p.Keys) + ";" + strconv.FormatInt(nanoseconds, 10)
 	}

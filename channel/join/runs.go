@@ -10,7 +10,7 @@ import (
 )
 
 // A workflow's run may wait for several things at once. So it waits under a key of its own, its mailbox, and all that
-// it waits for is sent there. The run and any one letter are a whole:
+// it waits for is sent there. The run and any one piece of mail are a whole:
 //
 //	the run -----------------------------------------------> mailbox, slot 0
 //	the answer of a link or a flow ------------------------> mailbox, slot 1
@@ -149,7 +149,7 @@ func (x *index) mustTake(p *Part, others int) bool {
 	case AnswerRole:
 		return true
 	case RunRole: // it takes the place that it has had
-		return x.claims[p.Key] != nil
+		return x.leases[p.Key] != nil
 	case LetterRole:
 		return others < MaxPartsPerKey
 	}
@@ -186,7 +186,7 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.x.claims[c.Key] != c {
+	if j.x.leases[c.Key] != c {
 		return true
 	}
 	for h := range j.x.partsOf(c.Key) {

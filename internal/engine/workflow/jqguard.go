@@ -66,7 +66,8 @@ func (e *expression) compile(known []string, l *loading, stored bool) error {
 	if e.code, err = g.compile(query, e, known); err != nil || !strings.Contains(e.text, "reduce") && !strings.Contains(e.text, "IN") {
 		return err
 	}
-	if query, _ = parse(); !addShortcuts(query, g.defined, l) {
+	// An expression without any charge copies nothing, and is given no meter.
+	if query, _ = parse(); !g.variables[meterVariable] || !addShortcuts(query, g.defined, l) {
 		return nil
 	}
 	g.shortened = true

@@ -135,6 +135,9 @@ func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 		return parenthesized(s.update(t.Query, changes))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "select/1" && !s.own["select/1"] && !*changes:
 		return call("select", call("_whether", o, t.Func.Args[0])) // a round without a result must leave the object as it was
+	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "setpath/2" && len(s.own) == 0:
+		*changes = true
+		return call(inPlace(gojq.OpAssign), o, call("getpath", t.Func.Args[0]), t.Func.Args[1])
 	case t.If != nil:
 		choice := &gojq.If{Cond: call("_whether", o, t.If.Cond), Then: s.update(t.If.Then, changes), Else: s.update(t.If.Else, changes)}
 		for _, other := range t.If.Elif {

@@ -66,6 +66,7 @@ func TestEverydayExpressionsWorkOnAMebibyte(t *testing.T) {
 		{records, `reduce .items[] as $i ([]; . + [$i.id])`, `[.items[].id]`},
 		{records, `reduce .items[] as $i (""; . + $i.sku + ",")`, `[.items[].sku + ","] | add`},
 		{records, `reduce .items[] as $i ({}; .[$i.id | tostring] = $i)`, byID},
+		{records, `reduce .items[] as $i ({}; setpath(["\($i.id)"]; $i))`, byID},
 		{records, `reduce .items[] as $i ({}; . + {"\($i.id)": $i})`, byID},
 		{records, `reduce .items[] as $i ({}; .[$i.status] = (.[$i.status] // []) + [$i])`, `.items | group_by(.status) | map({(.[0].status): .}) | add`},
 		{
@@ -121,7 +122,7 @@ func TestAReduceInPlaceHasTheResultsOfGojq(t *testing.T) {
 			case 2:
 				return "(" + value() + " as $v | " + stage() + " | .v = $v)"
 			case 3:
-				return pick(random, `select($x != "c")`, "del(.c)", "{a: ., c: .a}", "try (.t = $x | error) catch .", "(., .)")
+				return pick(random, `select($x != "c")`, "del(.c)", `setpath(["a", $x]; .a)`, "{a: ., c: .a}", "try (.t = $x | error) catch .", "(., .)")
 			}
 			return pick(random, ".a", ".c", ".[$x]", ".a[$x]", ".a.b[$x]", ".d[$x]", ".l[0]", "(.c, .d)") + pick(random, " = ", " = ", " |= ", " += ", " //= ") + value()
 		}
@@ -131,6 +132,30 @@ func TestAReduceInPlaceHasTheResultsOfGojq(t *testing.T) {
 		}
 		sameAsGojq(t, `. as $in | [reduce ("x", "b", "c") as $x (`+pick(random, ".", "{}", "null", "(., {})")+"; "+update+"), .]", `{"a":{"b":{"k":1}}}`)
 	}
+}
+
+func TestRandomExpressionsHaveTheResultsOfGojq(t *testing.T) {
+	t.Parallel()
+	forms := []string{
+		"X | X", "X, X", "[X]", "[X, X]", "{a: X}", "{a: X, b: 1}.a", `{"k\(X)": X}`, `"<\(X)>"`, `@json "\(X)"`, "X + X", "X - X", "X * 2", "X % 2", "X == X", "X < 1", "X // X",
+		"X?", "X[]?", "try X catch 0", "if X then X else X end", "X as $v | X", "def f: X; f, X", "P = X", "P |= X", "P += X", "P //= X", "del(P)", "[path(P)]",
+		"reduce X as $v (X; X)", "reduce (1, 2) as $v (X; . + 1)", "reduce (1, 2) as $v (.; P = X)", "[foreach X as $v (0; X)]", "first(X)", "select(X)", "map(X)",
+		"map_values(X)", "walk(X)", "with_entries(.value = X)", "sort_by(X)", "group_by(X)", "min_by(X)", "add(X)", "IN(X)", "IN($v[]? | X)", "index(X)", "INDEX(X)",
+	}
+	for seed := range uint64(1500) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		expression := "X"
+		for range 1 + random.IntN(5) {
+			at := []int{strings.Index(expression, "(X"), strings.LastIndex(expression, " X")}[random.IntN(2)]
+			expression = expression[:at+1] + strings.Replace(expression[at+1:], "X", "("+strings.Replace(pick(random, forms...), "INDEX", "#", 1)+")", 1)
+		}
+		for strings.ContainsAny(expression, "XP") {
+			expression = strings.Replace(expression, "X", pick(random, "(.)", "(.)", ".a", ".l", "$v", "(1)", `"a"`, "null", "[]", "{}", "empty", "length", ".l[]"), 1)
+			expression = strings.Replace(expression, "P", pick(random, ".a", ".a.b", ".l[]", ".l[1:]", ".l[length - 1]", `.["\(.n)"]`, `(.[] | select(. == 1))`, `(.. | numbers)`), 1)
+		}
+		sameAsGojq(t, ".l as $v | ["+strings.ReplaceAll(expression, "#", "INDEX")+"]", `{"a":{"b":2},"l":[3,1,2],"n":1}`)
+	}
+	sameAsGojq(t, "reduce range(3) as $i (.; . + 1)", "0") // nothing in it is charged
 }
 
 func TestFunctionsForLongListsHaveTheResultsOfGojq(t *testing.T) {

@@ -26,6 +26,10 @@ type lane struct {
 	heard    time.Time     // when its last answer came, or attempts began to wait
 	took     time.Duration // how long the last answer took
 	usual    time.Duration // how long an answer takes when the server is not crowded
+
+	stalled bool          // see stalls.go
+	silent  time.Duration // how long it was seen without an answer
+	busyAt  int           // in limiter.busy
 }
 
 const (
@@ -40,7 +44,7 @@ const (
 // free, a few lanes without an attempt under way may exceed the limit: it is an estimate, and all attempts
 // under way may hang.
 func (g *limiter) begin(l *lane) bool {
-	switch free := int(g.limit) - g.active; {
+	switch free := g.free(l); {
 	case l.full():
 		return false
 	case free > 0:
@@ -59,8 +63,14 @@ func (g *limiter) begin(l *lane) bool {
 
 // end gives back the place of an attempt of l.
 func (g *limiter) end(l *lane) {
-	g.count(l, -1)
-	if l.beyond && l.active == 0 {
+	if g.count(l, -1); l.active == 0 {
+		g.endBeyond(l)
+	}
+}
+
+// endBeyond lets another lane go beyond the limit in place of l.
+func (g *limiter) endBeyond(l *lane) {
+	if l.beyond {
 		l.beyond = false
 		g.beyond--
 	}
@@ -70,6 +80,7 @@ func (g *limiter) end(l *lane) {
 func (g *limiter) count(l *lane, n int) {
 	g.active += n
 	l.active += n
+	g.track(l, n)
 	if l.waiting.Len() > 0 {
 		heap.Fix(&g.waiting, l.index)
 	}
@@ -79,7 +90,12 @@ func (g *limiter) count(l *lane, n int) {
 func (g *limiter) admitWaiting() {
 	for len(g.waiting) > 0 {
 		l := g.waiting[0]
-		if !g.begin(l) {
+		began := g.begin(l)
+		if !began && l.stalled {
+			l = g.firstMoving()
+			began = l != nil && g.begin(l)
+		}
+		if !began {
 			return
 		}
 		g.turns++

@@ -34,6 +34,12 @@ type limiter struct {
 	took     time.Duration // how long the last answer took
 	eased    time.Time     // when the limit went down last
 	used     time.Time     // when an attempt ended last
+
+	// These are for stalls.go.
+	busy    []*lane   // lanes with attempts under way
+	stalled int       // attempts of stalled lanes
+	ticking bool      // findStalls will be called
+	overrun time.Time // when a connection was last refused or slow
 }
 
 // How the limit moves.
@@ -107,7 +113,15 @@ func (g *limiter) queue(ctx context.Context, l *lane) (waited time.Duration, err
 		g.watched, g.waitedAt = true, since
 		time.AfterFunc(watchEvery, g.watch)
 	}
+	if !g.ticking && !g.mixed.IsZero() {
+		g.ticking = true
+		time.AfterFunc(stallTick, g.findStalls)
+	}
 	g.mu.Unlock()
+	if q, measured := ctx.Value(queueTimeKey{}).(*QueueTime); measured {
+		q.start(since)
+		defer q.stop()
+	}
 	select {
 	case <-let:
 		return time.Since(since), nil
@@ -135,8 +149,10 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 	g.used = now
 	switch o {
 	case answered:
+		g.moves(l)
 		g.raiseAfter(l, now, took)
 	case refused:
+		g.overrun = now
 		g.lower(began, now)
 		busy = g.answersOthers(now)
 	case hungUp, crowded:
@@ -220,7 +236,8 @@ func (g *limiter) dialing() (stop func() bool) {
 	return time.AfterFunc(slowDial, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.lower(began, time.Now())
+		g.overrun = time.Now()
+		g.lower(began, g.overrun)
 	}).Stop
 }
 

@@ -1,0 +1,81 @@
+package egress
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestHangingAndFailingPathsTogetherHoldUpNoHealthyOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		good := model{workers: unlimited, each: steady(50 * time.Millisecond)}.start(1)
+		var wg sync.WaitGroup
+		for i := range 6 {
+			sick := good.at(time.Minute, time.Hour)
+			if i < 2 {
+				sick.workers, sick.full = 0, crowded
+			}
+			wg.Go(func() {
+				for range 10 {
+					wg.Go(func() { sick.try() })
+					time.Sleep(time.Second)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		for range 10 {
+			if got := good.burst(10); got.took > 1500*time.Millisecond {
+				t.Errorf("10 events took %v", got.took)
+			}
+			time.Sleep(time.Second)
+		}
+		wg.Wait()
+		if g := good.g; g.stalled+g.beyond+len(g.busy) != 0 {
+			t.Errorf("at the end %d attempts have stalled, %d lanes are beyond the limit and %d busy", g.stalled, g.beyond, len(g.busy))
+		}
+	})
+}
+
+func TestStalledPathsCountForALimitThatIsSet(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := model{workers: unlimited, each: steady(10 * time.Second)}.start(1)
+		server.g.limitTo(3)
+		var wg sync.WaitGroup
+		for range 20 {
+			wg.Go(func() { (&pathOf{server, new(lane)}).try() })
+		}
+		if wg.Wait(); server.most != 3 {
+			t.Errorf("the server had %d at a time, want 3", server.most)
+		}
+	})
+}
+
+// Before its first answer, a slow server looks as if all its paths hang.
+func TestManyPathsSpareASmallSlowServer(t *testing.T) {
+	t.Parallel()
+	for _, full := range []outcome{late, refused, crowded} {
+		synctest.Test(t, func(t *testing.T) {
+			server := model{workers: 1, queue: 6, each: steady(time.Second), full: full}.start(1)
+			refusals := make(chan struct{}, 10_000)
+			var wg sync.WaitGroup
+			for range 20 {
+				path := &pathOf{server, new(lane)}
+				wg.Go(func() {
+					for range 10 {
+						for o, _ := path.try(); o != answered; o, _ = path.try() {
+							refusals <- struct{}{}
+							time.Sleep(time.Second)
+						}
+					}
+				})
+			}
+			wg.Wait()
+			if t.Logf("outcome %d: %d refusals", full, len(refusals)); len(refusals) > 100 {
+				t.Error("want at most 100 for 200 events")
+			}
+		})
+	}
+}

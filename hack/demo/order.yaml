@@ -1,5 +1,5 @@
 # A workflow in the Open Workflow Specification: see docs/workflows.md. The demo puts its shop's address in.
-document: {dsl: '1.0.3', namespace: default, name: order, version: '1.0.0'}
+document: {dsl: '1.0.3', namespace: default, name: order, version: '1.0.0', metadata: {sidestep.dev/retry: {retry: 5}}}
 do:
   - charge:
       if: .total > 0
@@ -19,6 +19,7 @@ do:
                     with: {method: post, endpoint: 'http://shop/invoice', body: '${ . }'}
             output: {as: '{parcel: .[0].id, invoice: .[1].id}'}
       catch:
+        exceptWhen: '$error.type | endswith("/expression")' # a mistake in jq is no reason for a refund
         do:
           - refund:
               call: http

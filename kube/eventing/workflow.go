@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
+	language "github.com/sidestep-dev/sidestep/internal/engine/workflow"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -97,10 +98,10 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	return missing
 }
 
-var errAwaitsUpgrade = errors.New("a webhook or schedule.after waits until all dispatchers are known to support it")
+var errAwaitsUpgrade = errors.New("a webhook, schedule.after or sidestep.dev/retry waits until all dispatchers are known to support it")
 
 // awaitUpgrade keeps a definition from older dispatchers. They would take unsigned posts for a webhook, and fail each run of a
-// workflow with schedule.after. is may be nil.
+// workflow with schedule.after or a task's retries. is may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	if w.Upgraded == nil || !needsUpgrade(want) || is != nil && needsUpgrade(is) {
 		return nil
@@ -114,7 +115,7 @@ func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.Sidestep
 func needsUpgrade(c *v1alpha1.SidestepChannel) bool {
 	var file struct{ Schedule struct{ After any } }
 	text := c.Spec.Workflow.Definition
-	return webhook.In(text) != nil || json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
+	return webhook.In(text) != nil || language.HasRetries(text) || json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
 }
 
 // ownChannel returns the workflow's channel as it is, or nil.

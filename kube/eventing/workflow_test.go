@@ -18,7 +18,11 @@ import (
 
 func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 	const head = "do: [a: {wait: PT1S}]\ndocument:\n  {dsl: 1.0.3, namespace: n, name: w, version: 1.0.0"
-	for word, rest := range map[string]string{"webhook": ", metadata: {sidestep.dev/webhook: {scheme: github, secret: s}}}", "after": "}\nschedule: {after: PT1M}"} {
+	for word, rest := range map[string]string{
+		"retry":   ", metadata: {sidestep.dev/retry: {retry: 1}}}",
+		"webhook": ", metadata: {sidestep.dev/webhook: {scheme: github, secret: s}}}",
+		"after":   "}\nschedule: {after: PT1M}",
+	} {
 		var answer atomic.Value
 		answer.Store(`{"workflows": true}`)
 		dispatcher := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, answer.Load().(string)) }))

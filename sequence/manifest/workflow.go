@@ -104,6 +104,9 @@ func (d *document) decodeWorkflow(root value) {
 	for _, comparison := range p.ErrorComparisons {
 		d.pass(d.placeIn(root, comparison), "%s", workflow.OtherErrorDomain)
 	}
+	for _, catch := range p.CatchTraps {
+		d.pass(d.placeIn(root, catch), "%s", catch.Name)
+	}
 	if on := p.Schedule.On; on != nil {
 		d.triggerOf(w, d.placeIn(root, *on))
 	}
@@ -160,6 +163,7 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 			})
 		},
 		workflow.OverlapKey: ignored, // it is part of the Schedule
+		workflow.RetryKey:   ignored, // the Program has it
 		webhook.MetadataKey: checkWebhook,
 		replyKey:            func(v value) { w.reply = d.destination(v, nil) },
 		channelKey: func(v value) {

@@ -42,10 +42,14 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 		return r
 	case atWork:
 		return engine.WhileAtWork(w.step, r, since).Retry
-	case !c.mayTryAgain():
+	case !w.mayTryAgain(c):
 		return nil
 	}
-	if r = (engine.LegState{Leg: flow.ToStep, Tried: r.Tried}).AfterAttempt(w.step, c.result).Retry; r.Final {
+	res := c.result
+	if c.effect.Retries != nil { // the author has said how many refusals it takes until the catch hears of them
+		res.Busy = errors.Is(res.Err, egress.ErrNoPlace)
+	}
+	if r = engine.AfterCall(c.policy(), r.Tried, res); r.Final {
 		return nil
 	}
 	return r
@@ -58,18 +62,51 @@ func isStoreAway(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, links.ErrLinkUnknown)
 }
 
-// mayTryAgain reports whether the call has failed in a way that a rollout causes, and that the workflow does not deal with.
-func (c *call) mayTryAgain() bool {
-	switch res := c.result; {
+// mayTryAgain reports whether the call has failed in a way that its Retries are for. Without these it must be a way that a rollout
+// causes, and that the workflow does not deal with.
+func (w *stint) mayTryAgain(c *call) bool {
+	e, res := c.effect, c.result
+	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // else the work may be done, also if a proxy answers 503
+	switch {
 	case errors.Is(res.Err, egress.ErrNoPlace):
 		return true
-	case c.effect.Guarded:
+	case c.abandoned:
 		return false
-	case engine.NotSent(res), res.Status == http.StatusTooManyRequests:
-		return true
-	default: // the server may have done the work, also if a proxy answers 503
-		return !c.effect.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable)
+	case e.Retries != nil && c.flow() == "": // a flow would give the same answer again
+		return untouched || !e.OnceWins && c.outcome.MayPass()
+	case untouched, !e.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable):
+		dealsWith := e.Guarded
+		if e.Guarded {
+			w.withRun(func() { dealsWith = w.run.DealsWith(e, c.outcome, time.Now) })
+		}
+		return !dealsWith
 	}
+	return false
+}
+
+// retryAfterMost is the longest pause that a server may ask of a workflow that states none.
+const retryAfterMost = time.Hour
+
+// policy returns the workflow's delivery, with the fields that the call's Retries have.
+func (c *call) policy() egress.Policy {
+	p, own := c.step.Policy, cmp.Or(c.effect.Retries, new(workflow.Retries))
+	if own.Retry != nil {
+		p.Retry = *own.Retry
+	}
+	switch own.BackoffPolicy {
+	case "linear":
+		p.Backoff = egress.Linear
+	case "exponential":
+		p.Backoff = egress.Exponential
+	}
+	if own.BackoffDelay != nil {
+		p.Delay = cmp.Or(*own.BackoffDelay, egress.NoDelay)
+	}
+	if own.BackoffMax != nil {
+		p.MaxDelay = *own.BackoffMax
+	}
+	p.RetryAfterMax = cmp.Or(own.RetryAfterMax, p.RetryAfterMax, new(retryAfterMost))
+	return p
 }
 
 // isStillAtWork notes a call with an unknown outcome. It reports whether, and since when, the server says that it still works on such a

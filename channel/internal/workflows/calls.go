@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
@@ -39,6 +40,7 @@ type call struct {
 	putOffSince      time.Time // zero for the first attempt
 
 	attempt   engine.Attempt
+	queued    *egress.QueueTime // nil unless its task has a timeout
 	cancel    context.CancelFunc
 	abandoned bool
 
@@ -62,6 +64,9 @@ func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome
 		case err != nil:
 			w.deliver(e, workflow.Outcome{Err: err})
 			return engine.Outcome{}
+		case w.run.IsStopped(e):
+			c.queued = new(egress.QueueTime)
+			wake = sidelog.Older(wake, w.run.StartClock(e, time.Now(), c.queued.Take))
 		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero(): // as most calls: there is nothing else to wait for
 			defer c.attempt.End(nil) // after a panic
 			c.make(w.Context())
@@ -88,6 +93,9 @@ func (w *stint) startBeside(c *call) {
 	}
 	ctx, cancel := context.WithCancel(w.Context())
 	w.calls[c.effect], c.cancel = c, cancel
+	if c.queued != nil {
+		ctx = c.queued.In(ctx)
+	}
 	go func() {
 		defer func() { w.results <- c }()
 		defer cancel()
@@ -150,6 +158,10 @@ func (w *stint) settle(c *call) {
 	w.ranOnce = w.ranOnce || e.Once && !engine.NotSent(*res)
 	if c.noted {
 		w.links = w.links.With(c.linkKey)
+	}
+	w.run.EndAttempt(e, !egress.FoundNoPlace(res))
+	if res.RetryAfter > 0 {
+		c.outcome.RetryAfter = min(res.RetryAfter, *c.policy().RetryAfterMax)
 	}
 	again := w.nextAttempt(c)
 	if again != nil {

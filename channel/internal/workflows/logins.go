@@ -29,9 +29,21 @@ type unsentError struct{ error }
 
 func (e unsentError) Unwrap() []error { return []error{e.error, egress.ErrNotSent} }
 
+// tokenDelayedError is the unsentError of a request for a token, with the times of its Result.
+type tokenDelayedError struct {
+	unsentError
+	retryAfter, waited time.Duration
+}
+
 // failBefore ends a call that has failed before its request.
 func (c *call) failBefore(why error) {
 	c.result, c.outcome = egress.Result{Err: why, Busy: errors.Is(why, egress.ErrNoPlace)}, workflow.Outcome{}
+	if delayed := (tokenDelayedError{}); errors.As(why, &delayed) {
+		c.result.RetryAfter = delayed.retryAfter
+		if c.result.Busy {
+			c.result.Waited = delayed.waited
+		}
+	}
 }
 
 // resolve computes the credentials of a request with the secrets as they are now.
@@ -166,7 +178,7 @@ func (c *call) askAuthority(ctx context.Context, access *workflow.Access, r *wor
 	}
 	err := fmt.Errorf("get a token from %s: %w", withoutQuery(r.URL), masked(res.Err, &access.Mask))
 	if mayPass {
-		return nil, unsentError{err}
+		return nil, tokenDelayedError{unsentError{err}, res.RetryAfter, res.Waited}
 	}
 	return nil, err
 }

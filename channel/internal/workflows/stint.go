@@ -248,8 +248,10 @@ func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) 
 		case refused || w.calls[e] != nil:
 		case !due.IsZero() && time.Now().Before(due):
 			w.notDue = append(w.notDue, e)
-		case len(w.calls)+len(ready) < workflow.MaxCalls:
-			ready = append(ready, e)
+		default:
+			if w.run.StopClock(e); len(w.calls)+len(ready) < workflow.MaxCalls {
+				ready = append(ready, e)
+			}
 		}
 	}
 	return ready

@@ -26,6 +26,8 @@
 //	errors.go, refusal.go   the types of errors, and what a catch sees of an answer
 //	hosts.go                where a request may go
 //	unsure.go               the calls that may still be at work; attempts.go: those that are to be made again
+//	retries.go              which failures are for those, and which for a catch; calltime.go: the timeout of a call
+//	catchtraps.go           warnings of catches, with fields.go
 //	outline.go              the paths of tasks, and the shape of a definition for people
 //	secrets.go              what a request gets only when it is sent: login.go, oauth.go, secreturl.go; mask.go hides it in the answer
 //	newest.go               moves a faulted run to a corrected definition

@@ -15,10 +15,14 @@ type Effect struct {
 	Key string
 	// Task is the path of the task.
 	Task string
-	// Guarded: the workflow deals with a failure itself, so the effect should not be tried again.
+	// Guarded: the workflow may deal with a failure itself: see Run.DealsWith.
 	Guarded bool
 	// Once: the effect must not be repeated if that can be helped.
 	Once bool
+	// Retries, unless nil, are made before the workflow hears of a failure. OnceWins: they are from further out than Once, and
+	// do not overrule it.
+	Retries  *Retries
+	OnceWins bool
 	// AnswersWithin is how long the answer may take if the call promises one: see Run.Promise. 0: it is given no link.
 	AnswersWithin time.Duration
 
@@ -31,8 +35,11 @@ type Effect struct {
 	// Detached: the Target is a flow that is only started. The task gives its own input.
 	Detached bool
 
-	frame *frame
-	task  effectTask
+	frame    *frame
+	task     effectTask
+	pointer  string
+	try      *activation
+	hasRival bool
 }
 
 // Message is data that comes from the world.
@@ -53,6 +60,8 @@ type Outcome struct {
 	// Err says why there is no answer. An *Error reaches the workflow as it is.
 	Err      error
 	TimedOut bool
+	// RetryAfter is the least pause before a catch retries.
+	RetryAfter time.Duration
 }
 
 // effectTask is a task that waits for one effect.
@@ -88,9 +97,13 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		at.detach(f.Arguments)
 	}
 	if f.effect == nil {
-		e := &Effect{Key: at.scope.key, Task: at.scope.task, Guarded: at.scope.guarded, Once: at.scope.once, frame: f, task: b.task}
+		e := &Effect{
+			Key: at.scope.key, Task: at.scope.task, Once: at.scope.once, Retries: at.scope.retries, OnceWins: at.scope.onceWins,
+			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
+		}
 		// A call that answers late may have days, and must not lose to a rival for a moment's outage.
-		e.Guarded = e.Guarded || at.scope.competes && at.task.answersWithin == 0
+		e.hasRival = at.scope.competes && at.task.answersWithin == 0
+		e.Guarded = e.try != nil || e.hasRival
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {
 			e.Key += "#" + strconv.Itoa(f.Asked)
 		}
@@ -133,7 +146,7 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 		if own.Refusal != nil && (!e.Guarded || r.refusalMemory() > MaxData) {
 			own.Refusal = nil
 		}
-		f.Failure = &own
+		own.RetryAfter, f.Failure = o.RetryAfter, &own
 	}
 	f.Arguments = nil
 }

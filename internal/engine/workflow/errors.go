@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Error is an error of the language, in the form of RFC 9457.
@@ -20,6 +21,8 @@ type Error struct {
 	Instance string `json:"instance,omitempty"`
 	// Refusal, unless nil, is the answer of which Detail is the beginning. JSON leaves it out.
 	Refusal *Refusal `json:"refusal,omitempty"`
+	// RetryAfter is that of the Outcome. JSON leaves it out, too.
+	RetryAfter time.Duration `json:"retryAfter,omitempty"`
 
 	raised bool
 	task   string // the path of the innermost task that has ended with it
@@ -42,7 +45,7 @@ func (e *Error) Raised() bool { return e.raised }
 // JSON returns the error as a JSON object, as senders may see it.
 func (e *Error) JSON() []byte {
 	shown := *e
-	shown.Refusal = nil
+	shown.Refusal, shown.RetryAfter = nil, 0
 	text, _ := json.Marshal(shown) // of texts and a number: it cannot fail
 	return text
 }

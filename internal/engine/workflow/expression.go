@@ -118,6 +118,7 @@ func (c *compiler) expression(n node) *expression {
 		as[string](n, "an expression")
 		return nil
 	}
+	c.computed++
 	e := new(expression)
 	e.text, _ = unwrap(text)
 	c.at = n.place("")

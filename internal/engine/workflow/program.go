@@ -31,6 +31,8 @@ type Program struct {
 	BadPatterns []Place
 	// ErrorComparisons are the expressions that OtherErrorDomain is about.
 	ErrorComparisons []Place
+	// CatchTraps are the catches that seldom do what is meant. Their Names say why, and what to write. Compile leaves them out.
+	CatchTraps []Place
 
 	root       *task
 	tasks      []*task // all, as they are written
@@ -78,6 +80,7 @@ type compiler struct {
 	inCredentials bool     // $secrets is allowed
 	tasks         int
 	scheduleSize  int // of the patterns in schedule.on
+	computed      int // expressions so far, and calls of functions
 	unrepeatable  int // tasks so far, and calls of functions that have some
 }
 
@@ -126,6 +129,9 @@ func compile(definition any, lines map[string]int) (*Program, error) {
 	}
 	if len(c.problems) == 0 {
 		p.memory = c.spent.bytes + taskBytes*len(p.tasks)
+		if lines != nil {
+			p.findCatchTraps()
+		}
 		return p, nil
 	}
 	return nil, c.problems.distinct()
@@ -150,6 +156,7 @@ func (c *compiler) workflow(n node) {
 	c.program.root = &task{
 		input: c.transform(n.get("input"), "from"), output: c.transform(n.get("output"), "as"),
 		timeout: c.timeout(n.get("timeout")), body: doTask{c.list(n.need("do"))},
+		retries: c.retries(n.get("document").get("metadata").get(RetryKey)),
 	}
 }
 

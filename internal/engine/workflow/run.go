@@ -80,7 +80,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	err := errWaiting
 	for opened := true; opened && errors.Is(err, errWaiting); {
 		r.step, r.waiting, opened = Step{}, 0, r.openMail()
-		root := activation{Run: r, task: r.program.root, frame: r.state.Root}
+		root := activation{Run: r, task: r.program.root, frame: r.state.Root, scope: scope{retries: r.program.root.retries}}
 		output, err = root.run()
 	}
 	r.dropMail()
@@ -103,6 +103,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	}
 	r.ledger.totals, r.ledger.tails = nil, tails{} // they may hold a result that was refused
 	r.state.Root.walk(func(f *frame) {             // a run that goes on later has its time anew, and asks again for its answers
+		f.Left, f.clock = 0, nil
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
 			f.forgetEffect()
 		}
@@ -142,9 +143,11 @@ type scope struct {
 	key       string
 	task      string // the path
 	variables *variable
-	guarded   bool // a try deals with its failures
-	competes  bool // another branch may make up for them
-	once      bool // it must not be repeated
+	retries   *Retries
+	try       *activation // the innermost one that may deal with its failures
+	competes  bool        // another branch may make up for them
+	once      bool        // it must not be repeated
+	onceWins  bool        // that was said further in than retries
 }
 
 type variable struct {
@@ -166,6 +169,7 @@ func (r *Run) runList(tasks list, f *frame, outer scope) (*value, error) {
 		at.scope.key += "/" + strconv.Itoa(f.Round) + "." + strconv.Itoa(f.Lap) + "/" + pointerEscapes.Replace(t.name)
 		at.scope.task = cmp.Or(t.path, outer.task)
 		at.scope.once = outer.once || t.unrepeatable
+		at.scope.retries, at.scope.onceWins = cmp.Or(t.retries, outer.retries), t.retries == nil && (outer.onceWins || t.unrepeatable)
 		output, err := at.run()
 		if err != nil {
 			return nil, err
@@ -212,7 +216,7 @@ func (at *activation) proceed() (output *value, err error) {
 			return f.Raw, err
 		}
 	}
-	if err := at.within(t.timeout, &f.Deadline); err != nil {
+	if err := at.withinTimeout(); err != nil {
 		return nil, err
 	}
 	output, err = t.body.resume(at)

@@ -65,6 +65,9 @@ type frame struct {
 	Conflict moment `json:"conflict,omitempty"`
 	// Attempts is nil until one has failed.
 	Attempts *Attempts `json:"attempts,omitempty"`
+	// Left, unless 0, is the milliseconds of a call's timeout that stands still, in place of Deadline: see calltime.go.
+	Left  moment `json:"left,omitempty"`
+	clock *callTime
 }
 
 // moment is a time in Unix milliseconds; 0 is none.
@@ -87,6 +90,7 @@ func (f *frame) forgetEffect() {
 	}
 	f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // a call that is under way is cut off
 	f.Arguments, f.Result, f.Failure, f.effect, f.Promise, f.Attempts = nil, nil, nil, nil, nil, nil
+	f.Left, f.clock = 0, nil
 }
 
 func (f *frame) walk(visit func(*frame)) {

@@ -23,6 +23,7 @@ type task struct {
 	then                  directive
 	unrepeatable          bool
 	answersWithin         time.Duration
+	retries               *Retries
 	body                  body
 }
 
@@ -172,6 +173,7 @@ func (c *compiler) call(n node) body {
 		}
 		call.problem("unknown function %.40q%s", name, hint(name, known))
 	case call.isString():
+		c.computed++
 		return c.functionCall(call, with)
 	}
 	return nil
@@ -187,6 +189,8 @@ func (c *compiler) metadata(t *task, n node) {
 			} else if text != "true" {
 				entry.problem(`want "true" or "false"`)
 			}
+		case key == RetryKey:
+			t.retries = c.retries(entry)
 		case key == parallelKey && !n.get("for").given:
 			entry.problem("is only for a for task")
 		case key == answersKey && !slices.Contains([]any{"http", "openapi", "event"}, any(n.get("call").text())):
@@ -198,7 +202,7 @@ func (c *compiler) metadata(t *task, n node) {
 				entry.problem("want a time from 1s to 366d, such as 2h or 3d")
 			}
 		case key != parallelKey && strings.HasPrefix(key, ownPrefix):
-			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey}))
+			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey}))
 		}
 	}
 }

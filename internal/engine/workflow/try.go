@@ -18,6 +18,9 @@ type tryTask struct {
 	retry    *retryPolicy
 	handlers list
 	then     directive
+
+	place    Place // of the catch
+	computes bool  // its tasks may have expressions
 }
 
 // condition is the fields when and exceptWhen, which are both optional.
@@ -33,8 +36,10 @@ type retryPolicy struct {
 }
 
 func (c *compiler) tryTask(n node, others siblings) (t tryTask) {
+	before := c.computed
 	t.tasks = c.list(n.get("try"))
 	catch := n.need("catch").only("errors", "as", "when", "exceptWhen", "retry", "do", "then")
+	t.place, t.computes = catch.place(""), c.computed > before
 	with := catch.get("errors").only("with").get("with").only(errorFields...)
 	t.filter = Error{
 		Type: with.get("type").text(), Status: with.get("status").integer(100, 599),
@@ -115,7 +120,7 @@ func (t tryTask) attempt(at *activation) (*value, error) {
 			return nil, err
 		}
 	}
-	guarded.guarded = true
+	guarded.try = at
 	output, err := at.runList(t.tasks, f.only(f.Input), guarded)
 	if !errors.Is(err, errWaiting) {
 		at.step = before // the attempt's deadline is no longer a reason to wake
@@ -135,13 +140,13 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 		return cmp.Or(err, error(fault))
 	}
 	next := &frame{Round: f.only(f.Input).Round + 1, Raw: f.Input}
-	pause, again, err := t.retry.pauseBefore(&at, next.Round)
+	pause, again, err := t.retry.pauseBefore(&at, next.Round, fault.RetryAfter)
 	switch {
 	case err != nil:
 		return err
 	case again:
 		f.Until, f.AttemptDeadline = momentOf(at.now.Add(pause)), 0
-	case t.retry != nil && t.handlers == nil && t.then == "":
+	case t.onlyRetries():
 		return fault
 	default:
 		f.Caught = fault
@@ -149,6 +154,9 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 	f.Children[0] = next
 	return nil
 }
+
+// onlyRetries reports whether the catch passes on the errors after which it does not retry.
+func (t tryTask) onlyRetries() bool { return t.retry != nil && t.handlers == nil && t.then == "" }
 
 func (filter *Error) matches(e *Error) bool {
 	fits := func(want, got string) bool { return want == "" || want == got }
@@ -179,7 +187,7 @@ func (c condition) holds(at *activation) (bool, error) {
 }
 
 // pauseBefore returns whether there is an nth retry, and the pause before it. p may be nil.
-func (p *retryPolicy) pauseBefore(at *activation, n int) (pause time.Duration, again bool, err error) {
+func (p *retryPolicy) pauseBefore(at *activation, n int, least time.Duration) (pause time.Duration, again bool, err error) {
 	if p == nil || p.retries >= 0 && n > p.retries {
 		return 0, false, nil
 	}
@@ -202,7 +210,7 @@ func (p *retryPolicy) pauseBefore(at *activation, n int) (pause time.Duration, a
 	case "exponential":
 		factor = math.Exp2(float64(min(n-1, 64)))
 	}
-	pause = time.Duration(min(float64(delay)*factor, float64(MaxLife))) + from
+	pause = max(least, time.Duration(min(float64(delay)*factor, float64(MaxLife)))) + from
 	if to > from { // by a hash and not by chance, so that a run that is repeated takes the same way
 		h := fnv.New64a()
 		h.Write([]byte(strconv.Itoa(n) + at.state.ID + at.scope.key))

@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
@@ -85,7 +86,7 @@ func (s *History) SetLimits(l HistoryLimits) {
 
 // hop remembers one. known is the same for all hops with the metrics of this one.
 func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
-	slow := h.Leg == channel.ToStep && h.Halt == "" && s.meters.of(h, known).add(h)
+	slow := h.Leg == channel.ToStep && h.Halt == "" && !egress.FoundNoPlace(h.Result) && s.meters.of(h, known).add(h)
 	if s.set.Load().MaxBytes == 0 {
 		return
 	}

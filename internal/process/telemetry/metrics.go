@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
 // Metrics observes the engine and ingress. Make it with New; it is a
@@ -205,7 +206,7 @@ func (m *Metrics) Hop(h *channel.Hop) {
 	if h.Task != "" || h.Began != nil {
 		m.tasks.hop(h)
 	}
-	if h.Halt != "" { // no attempt to count
+	if h.Halt != "" || egress.FoundNoPlace(h.Result) { // no attempt to count
 		m.remember(h, nil)
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
@@ -79,7 +80,7 @@ func (s *taskMeters) hop(h *channel.Hop) {
 		m.begun.Add(float64(one.Times))
 		m.part(now).Begun += int64(one.Times)
 	}
-	if h.Task == "" || h.Leg != channel.ToStep || h.Halt == flow.RunSleeps {
+	if h.Task == "" || h.Leg != channel.ToStep || h.Halt == flow.RunSleeps || egress.FoundNoPlace(h.Result) {
 		return
 	}
 	m := s.meterOf(w, h.Channel, h.Task)

@@ -66,3 +66,20 @@ func TestEditsMakeNoEndlessLabels(t *testing.T) {
 		t.Errorf("got %d labels, and %d calls of others", len(got), got[otherTask].Calls)
 	}
 }
+
+func TestAWaitForAPlaceIsNoCall(t *testing.T) {
+	t.Parallel()
+	r := prometheus.NewRegistry()
+	m, h := New(r, nil), sampleHop(1)
+	h.Task, h.Began = "a", &flow.Trail{{Task: "a", Times: 1}}
+	h.Result = &egress.Result{Err: egress.ErrNoPlace, Busy: true, Waited: egress.PlaceWait}
+	m.Hop(h)
+	for name := range gather(t, r) {
+		if strings.Contains(name, "code=") {
+			t.Errorf("it counts for %s", name)
+		}
+	}
+	if got, _ := m.Tasks(h.Channel, h.Start); got["a"] != (adminapi.TaskActivity{Begun: 1}) {
+		t.Errorf("got %+v", got)
+	}
+}

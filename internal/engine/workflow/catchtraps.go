@@ -1,0 +1,137 @@
+package workflow
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// catchTraps finds catches that are valid, and seldom do what their authors mean.
+type catchTraps struct {
+	program *Program
+	trial   *Run // computes the conditions of catches for made-up errors
+	exposed map[*task]bool
+}
+
+// findCatchTraps fills CatchTraps.
+func (p *Program) findCatchTraps() {
+	if !slices.ContainsFunc(p.tasks, func(t *task) bool { _, is := t.body.(tryTask); return is }) {
+		return
+	}
+	c := catchTraps{program: p, trial: trialOf(p), exposed: map[*task]bool{}}
+	c.exposes(p.root)
+	origins := originsOfFields(p)
+	for _, t := range p.tasks {
+		if try, is := t.body.(tryTask); is {
+			c.checkMistakes(t, try)
+			c.checkFields(t, try, origins)
+		}
+	}
+	slices.SortStableFunc(p.CatchTraps, func(a, b Place) int { return a.Line - b.Line })
+}
+
+// trialOf returns a run with an empty input. All its expressions together get little, as whoever loads a file computes them.
+func trialOf(p *Program) *Run {
+	const steps, bytes = 50_000, 1 << 20
+	empty := &value{data: map[string]any{}}
+	r := &Run{program: p, state: state{Context: empty, Root: &frame{Raw: empty, Input: empty}}}
+	r.meter = meter{Context: context.Background(), clock: func() time.Time { return time.Time{} }}
+	r.meter.begin("a trial", steps)
+	r.meter.bytes = operationBytes - bytes
+	return r
+}
+
+func (c *catchTraps) warn(try tryTask, format string, args ...any) {
+	try.place.Name = fmt.Sprintf(format, args...)
+	c.program.CatchTraps = append(c.program.CatchTraps, try.place)
+}
+
+// meets reports whether a condition holds for an error. It is false if that cannot be computed.
+func (c *catchTraps) meets(t *task, try tryTask, cond condition, fault *Error) bool {
+	at := &activation{Run: c.trial, task: t, frame: c.trial.state.Root, scope: scope{}.with(try.as, fault.data())}
+	is := func(e *expression, want bool) bool {
+		if e == nil {
+			return true
+		}
+		data, err := e.fill(at, at.frame.Input.data)
+		return err == nil && (data != nil && data != false) == want
+	}
+	return is(cond.when, true) && is(cond.exceptWhen, false)
+}
+
+func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
+	return try.filter.matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
+}
+
+// exposes reports whether the first 503 of a call within t may reach a catch around t. It warns of the catches within t that it reaches.
+func (c *catchTraps) exposes(t *task) bool {
+	exposed, known := c.exposed[t] // a function may be called from many places
+	if known || t.retries != nil {
+		return exposed
+	}
+	visit := func(lists ...list) {
+		for _, inner := range slices.Concat(lists...) {
+			exposed = c.exposes(inner) || exposed
+		}
+	}
+	switch b := t.body.(type) {
+	case effectBody:
+		exposed = object(t.definition)["call"] != nil
+	case forkTask:
+		visit(b.branches...)
+	case tryTask:
+		passing := (&Outcome{Status: 503}).fault()
+		if visit(b.tasks); exposed && c.takes(t, b, passing) {
+			if exposed = false; b.retry == nil || !c.meets(t, b, b.retry.condition, passing) {
+				c.warn(b, "would take a passing 503 with no retry before it: give the task or the document metadata: {%s: {retry: 5}}", RetryKey)
+			}
+		}
+		visit(b.handlers)
+	default:
+		visit(tasksWithin(t, nil))
+	}
+	c.exposed[t] = exposed
+	return exposed
+}
+
+// checkMistakes warns of a catch that cannot tell a mistake in jq from a server's 400.
+func (c *catchTraps) checkMistakes(t *task, try tryTask) {
+	if !try.computes || !c.takes(t, try, expressionError("a mistake")) || !c.takes(t, try, (&Outcome{Status: 400}).fault()) {
+		return
+	}
+	const trap = "would take a mistake in jq for a failure of the work: "
+	if test := try.as + `.type | endswith("/expression")`; try.catches.exceptWhen == nil {
+		c.warn(try, trap+"add exceptWhen: '%s'", test)
+	} else {
+		c.warn(try, trap+"begin its exceptWhen with (%s) or", test)
+	}
+}
+
+// checkFields warns of a catch that takes "." for something else than the input of its try.
+func (c *catchTraps) checkFields(t *task, try tryTask, origins map[string]*task) {
+	conditions := []*expression{try.catches.when, try.catches.exceptWhen}
+	if try.retry != nil {
+		conditions = append(conditions, try.retry.when, try.retry.exceptWhen)
+	}
+	var reads []string
+	for i, e := range conditions {
+		if e == nil {
+			continue
+		}
+		use := fieldsIn(e.text, true)
+		if at := slices.IndexFunc(use.dot, func(name string) bool { return slices.Contains(errorFields, name) }); at >= 0 && !slices.Contains(e.variables, try.as) {
+			c.warn(try, "its %s reads .%s of the try's input, where other runtimes read the error's: write %s.%[2]s, or $input.%[2]s for the input",
+				[]string{"when", "exceptWhen", "retry.when", "retry.exceptWhen"}[i], use.dot[at], try.as)
+		} else {
+			reads = slices.Concat(reads, use.dot, use.input)
+		}
+	}
+	for _, name := range append(reads, inputFields(try.handlers)...) {
+		if setter := origins[name]; setter != nil && setter.isWithin(t.pointer+"/try") {
+			c.warn(try, "reads .%.40[1]s, which the task %.40[2]s sets, but a catch gets the input of its try: give that task "+
+				"export: {as: '$context + {%.40[1]s}'} and read $context.%.40[1]s, or name the field in the workflow's input.schema", name, setter.name)
+			return
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package workflow
+
+import (
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/itchyny/gojq"
+)
+
+// This file tells which fields at the top of their data tasks read and set, as far as the definition spells that out. It is only
+// for warnings, so it leaves out what is in doubt.
+
+// fieldUse has the fields that are read from "." and from $input, and those that are set.
+type fieldUse struct{ dot, input, sets []string }
+
+var fieldInURL = regexp.MustCompile(`\{(\w+)\}`)
+
+// fieldsIn looks at a template. bare: a string is an expression also without ${ }.
+func fieldsIn(data any, bare bool) (use fieldUse) {
+	parts := items(data)
+	for _, key := range slices.Sorted(maps.Keys(object(data))) {
+		use.sets, parts = append(use.sets, key), append(parts, object(data)[key])
+	}
+	for _, part := range parts {
+		inner := fieldsIn(part, false)
+		use.dot, use.input = append(use.dot, inner.dot...), append(use.input, inner.input...)
+	}
+	text, _ := data.(string)
+	if text, wrapped := unwrap(text); (wrapped || bare) && text != "" && len(text) <= maxExpression {
+		if query, err := gojq.Parse(text); err == nil {
+			use.sets = fieldsSetBy(query, nil)
+			use.addReads(query)
+		}
+	} else if strings.HasPrefix(text, "http") {
+		for _, match := range fieldInURL.FindAllStringSubmatch(text, -1) {
+			use.dot = append(use.dot, match[1])
+		}
+	}
+	return use
+}
+
+func fieldsSetBy(q *gojq.Query, names []string) []string {
+	switch {
+	case q == nil:
+	case q.Op == gojq.OpAssign:
+		if term := q.Left.Term; term != nil && term.Index != nil && len(term.SuffixList) == 0 {
+			names = append(names, term.Index.Name)
+		}
+	case q.Term == nil:
+		return fieldsSetBy(q.Right, fieldsSetBy(q.Left, names))
+	case q.Term.Object != nil:
+		for _, member := range q.Term.Object.KeyVals {
+			if names = append(names, member.Key); member.KeyString != nil {
+				names[len(names)-1] = member.KeyString.Str
+			}
+		}
+	default:
+		return fieldsSetBy(q.Term.Query, names)
+	}
+	return names
+}
+
+// addReads spoils the query: it cuts off the parts in which "." is something else.
+func (use *fieldUse) addReads(query *gojq.Query) {
+	eachNode(reflect.ValueOf(query), func(node any) {
+		switch n := node.(type) {
+		case *gojq.Query:
+			if n.FuncDefs = nil; n.Op == gojq.OpAssign {
+				n.Left = nil
+			} else if n.Op == gojq.OpModify || n.Op == gojq.OpPipe && n.Patterns == nil {
+				n.Right = nil
+			}
+		case *gojq.Term:
+			if n.Func != nil && n.Func.Name == "$input" && len(n.SuffixList) > 0 && n.SuffixList[0].Index != nil {
+				use.input = append(use.input, n.SuffixList[0].Index.Name)
+			}
+			n.Func, n.Reduce, n.Foreach = nil, nil, nil
+		}
+	})
+	eachNode(reflect.ValueOf(query), func(node any) {
+		if n, is := node.(*gojq.Term); is && n.Index != nil {
+			use.dot = append(use.dot, n.Index.Name)
+		} else if n, is := node.(*gojq.ObjectKeyVal); is && n.Val == nil {
+			use.dot = append(use.dot, n.Key)
+		}
+	})
+}
+
+// fields returns what a task reads of its input and sets in its output, without the tasks within it.
+func (t *task) fields() (reads, sets []string) {
+	d := object(t.definition)
+	set, output := fieldsIn(d["set"], true), fieldsIn(object(d["output"])["as"], true)
+	readers := []any{d["if"], object(d["input"])["from"]}
+	if t.input.template == nil {
+		reads = slices.Concat(set.dot, set.input, output.input)
+		readers = append(readers, d["with"], d["emit"], d["raise"], d["run"], object(d["for"])["in"])
+		for _, item := range items(d["switch"]) {
+			for _, one := range object(item) {
+				readers = append(readers, object(one)["when"])
+			}
+		}
+	}
+	for _, reader := range readers {
+		use := fieldsIn(reader, true)
+		reads = append(append(reads, use.dot...), use.input...)
+	}
+	return reads, append(set.sets, output.sets...)
+}
+
+// inputFields returns the fields that a list reads of its input, up to the first task whose output is something else.
+func inputFields(tasks list) (names []string) {
+	for _, t := range tasks {
+		reads, _ := t.fields()
+		if names = append(names, reads...); t.input.template != nil {
+			break
+		}
+		output, _ := t.output.template.(*expression)
+		keeps := output != nil && output.text == "$input"
+		switch b := t.body.(type) {
+		case switchTask, waitTask:
+			keeps = keeps || t.output.template == nil
+		case forkTask:
+			for _, branch := range b.branches {
+				names = append(names, inputFields(branch)...)
+			}
+		case doTask, forTask, tryTask:
+			names = append(names, inputFields(tasksWithin(t, new(frame)))...)
+		}
+		if !keeps {
+			break
+		}
+	}
+	return names
+}
+
+// originsOfFields returns the first task that sets each field; nil for a field that seems to come with the input.
+func originsOfFields(p *Program) map[string]*task {
+	origins := map[string]*task{"": nil}
+	note := func(names []string, origin *task) {
+		for _, name := range names {
+			if _, known := origins[name]; !known {
+				origins[name] = origin
+			}
+		}
+	}
+	noteInput := func(definition any) {
+		input := object(object(definition)["input"])
+		schema := object(object(input["schema"])["document"])
+		note(slices.Collect(maps.Keys(object(schema["properties"]))), nil)
+		for _, name := range items(schema["required"]) {
+			text, _ := name.(string)
+			note([]string{text}, nil)
+		}
+		note(fieldsIn(input["from"], true).sets, nil)
+	}
+	noteInput(p.definition)
+	for _, t := range p.tasks {
+		if !t.isWithin("/use") { // a function has an input of its own
+			reads, sets := t.fields()
+			noteInput(t.definition)
+			note(reads, nil)
+			note(sets, t)
+		}
+	}
+	return origins
+}
+
+func (t *task) isWithin(pointer string) bool { return strings.HasPrefix(t.pointer, pointer+"/") }

@@ -29,6 +29,8 @@ import (
 type Recipient interface {
 	// Sort returns a part for each filter of the workflow s that wants an event.
 	Sort(s *flow.Step, e *event.Event, heard time.Time) ([]join.Part, error)
+	// EarlyEvent returns how long an event with a correlation waits for a run that listens.
+	EarlyEvent() time.Duration
 	// Wake returns an outcome whose Place has the stored run with its mail, or why there is none: Failed, or BackendAway.
 	Wake(s *flow.Step, run *event.Event, mail []join.Piece) engine.Outcome
 	// Release gives back the memory of the task's run.

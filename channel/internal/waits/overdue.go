@@ -9,7 +9,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // A run that is a dead letter listens to nothing, and may not even know yet what it will listen to. So while a workflow has
@@ -39,14 +38,14 @@ func (t visit) deadRunsSeen(s *flow.Step, j *term) time.Time {
 
 // keepOverdue keeps those of some pieces whose time is up that a dead run may want.
 func (t visit) keepOverdue(s *flow.Step, pieces []join.Piece) error {
-	c := t.lease()
+	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
 		// An event without a correlation is for no run in particular, and has not waited at all.
-		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > workflow.EarlyEvent/2 && !c.term.WasDelivered(p)
+		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
 		until := p.Since.Add(mailWait + t.room.Letters.KeptFor(s.Channel)) // the run may have failed after the event
 		switch {
 		case c.Reason != join.TimedOut, !isEarly && p.Role != join.LetterRole, time.Until(until) < time.Second:
-		case t.deadRunsSeen(s, c.term).Before(p.Since.Add(-workflow.EarlyEvent)):
+		case t.deadRunsSeen(s, c.term).Before(p.Since.Add(-early)):
 		case !c.term.HasRoomForOverdue():
 			t.warnOfUnheard(s, p.Event, "too many events are kept for dead letters: redrive or drop those")
 		default:

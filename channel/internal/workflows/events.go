@@ -64,3 +64,5 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 	}
 	return parts, nil
 }
+
+func (visit) EarlyEvent() time.Duration { return workflow.EarlyEvent }

@@ -58,7 +58,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	p.claims, err = payloadstores.Open(ctx, url, payloadstores.Config{
 		Ledger: claimLedger{p.state, &p.reconciler.mu}, Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
 		Dial: func() (*nats.Conn, error) { return p.brokers.dial("sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
-		Buckets: p.Clients.Buckets,
+		Buckets: p.Clients.Buckets, MayBeAway: true,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("claim-check: %w", err)

@@ -32,7 +32,7 @@ const (
 
 // tryNames tries the current store, unless that has given a certain result. It is called with s.mu held.
 func (s *Stores) tryNames(ctx context.Context) {
-	if s.tried == s.current {
+	if s.tried == s.current || s.open[s.current] == nil {
 		return
 	}
 	flaw, err := trial(ctx, s.open[s.current])

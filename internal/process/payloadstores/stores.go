@@ -27,6 +27,8 @@ const (
 	openTimeout = 30 * time.Second
 	// tryAgain is the time after which a store that was away is tried again.
 	tryAgain = 30 * time.Second
+	// tryCurrentAgain is that time for the store that is written to, for which more work waits.
+	tryCurrentAgain = 2 * time.Second
 	// keep is how many bytes of payloads are cached in memory.
 	keep = 16 << 20
 )
@@ -50,6 +52,8 @@ type Config struct {
 	// Sync has payloads in folders survive a loss of power, as records do whose log
 	// syncs each write, or is kept by other machines.
 	Sync bool
+	// MayBeAway lets Open succeed while the server of the store that was written to last is away. Run opens it when it is back.
+	MayBeAway bool
 	// Buckets is payloadurl.Options.Buckets.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
 	// Dial connects to the JetStream server of nats:// URLs that name none.
@@ -115,7 +119,7 @@ func (s *Stores) Current() string {
 }
 
 func (s *Stores) load(ctx context.Context, url string) (err error) {
-	if s.current, err = s.add(ctx, url); err != nil {
+	if s.current, err = s.addCurrent(ctx, url); err != nil {
 		return err
 	}
 	s.addFormer(ctx)
@@ -140,7 +144,7 @@ func (s *Stores) addFormer(ctx context.Context) (added bool) {
 func (s *Stores) reopen(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.tryNames(ctx)
+	defer s.tryNames(ctx)
 	if !s.addFormer(ctx) {
 		return nil
 	}
@@ -193,7 +197,7 @@ func (s *Stores) remember(url string) error {
 func (s *Stores) Use(ctx context.Context, url string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id, err := s.add(ctx, url)
+	id, err := s.addCurrent(ctx, url)
 	if err != nil {
 		return err
 	}
@@ -241,7 +245,7 @@ func (s *Stores) Follow(ctx context.Context) error {
 // Run sweeps, and closes former stores that have become empty, until ctx ends.
 func (s *Stores) Run(ctx context.Context, oldest claimcheck.Oldest) {
 	every := min(max(s.TTL/sweepShare, sweepLeast), sweepMost)
-	for next := time.Now().Add(every); sleep.For(ctx, min(time.Until(next), tryAgain)); {
+	for next := time.Now().Add(every); sleep.For(ctx, min(time.Until(next), s.reopenAfter())); {
 		if err := s.reopen(ctx); err != nil && ctx.Err() == nil {
 			s.Logger.Warn("cannot use a former store; trying again", "error", err)
 		}

@@ -2,17 +2,43 @@ package payloadstores
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
 	"maps"
+	"slices"
 	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
 )
 
-// withUnopened returns some open stores, and a stand-in for each former store that could not be opened. Without that its
+// addCurrent is add for the store that is to be written to. With MayBeAway it leaves that unopened while its server is away.
+// A new URL may be a mistake, and a missing folder or bucket does not come back by itself: those stay errors.
+func (s *Stores) addCurrent(ctx context.Context, url string) (string, error) {
+	id, err := s.add(ctx, url)
+	away := errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(err, jetstream.ErrBucketNotFound) && !strings.HasPrefix(url, "file:")
+	if away && s.MayBeAway && slices.Index(s.Ledger.Stores(), url) == 0 {
+		return payloadurl.ID(url)
+	}
+	return id, err
+}
+
+// reopenAfter returns the time until the unopened stores are tried again.
+func (s *Stores) reopenAfter() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.open[s.current] == nil {
+		return tryCurrentAgain
+	}
+	return tryAgain
+}
+
+// withUnopened returns some open stores, and a stand-in for each known store that could not be opened. Without that its
 // notes would count as missing: links would be over, names free, and cancelled runs would go on.
 //
 // A missing folder gets none. The default folder moves with its data folder, and takes its notes along.
@@ -20,7 +46,7 @@ func (s *Stores) withUnopened(open map[string]claimcheck.Store) map[string]claim
 	all := maps.Clone(open)
 	for _, url := range s.Ledger.Stores() {
 		if id, err := payloadurl.ID(url); err == nil && s.open[id] == nil && !strings.HasPrefix(url, "file:") {
-			all[id] = unopened{fmt.Errorf("%w: the former store %s cannot be opened", claimcheck.ErrUnavailable, id)}
+			all[id] = unopened{fmt.Errorf("%w: the store %s cannot be opened", claimcheck.ErrUnavailable, id)}
 		}
 	}
 	return all

@@ -139,3 +139,20 @@ func TestAnotherCompressionFailsByName(t *testing.T) {
 		}
 	}
 }
+
+func TestAShortCredentialInTheQueryOfASecretURLIsMasked(t *testing.T) {
+	t.Parallel()
+	secrets := map[string]map[string]string{"shop": {"url": "https://hooks/in?wait=true&apiKey=k3y-1234&password=a%2Fb%21c"}}
+	_, access := sent(t, firstRequest(t, "endpoint: '${ $secrets.shop.url }'"), secrets)
+	if got := access.Mask.Text("true: k3y-1234 a/b!c"); got != "true: *** ***" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestARefusalLosesItsByteOrderMark(t *testing.T) {
+	t.Parallel()
+	o := Outcome{Status: 400, Message: Message{ContentType: "application/json", Data: []byte("\ufeff{}")}}
+	if got := o.refusal(299).(*Error); got.Detail != "{}" || got.Refusal.Body != "{}" {
+		t.Errorf("got %q and %q", got.Detail, got.Refusal.Body)
+	}
+}

@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"bytes"
 	"strconv"
 	"strings"
 )
@@ -19,7 +20,7 @@ func (o *Outcome) refusal(highest int) error {
 	if o.Status <= highest {
 		return nil
 	}
-	text := o.UTF8()
+	text := bytes.TrimPrefix(o.UTF8(), []byte("\ufeff"))
 	start := func(most int) string { return strings.TrimSpace(string(text[:min(len(text), most)])) }
 	fault := newError(standardTypes+"communication", o.Status, "Answered "+strconv.Itoa(o.Status), "%s", start(maxDetail))
 	fault.Refusal = &Refusal{Body: strings.Clone(strings.ToValidUTF8(start(MaxRefusal), "")), Header: map[string]string{}}

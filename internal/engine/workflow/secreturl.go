@@ -14,6 +14,8 @@ var (
 	leadingOrigin = regexp.MustCompile(`(?i)^"(https?://[\w.:\[\]-]+)[/?]`)
 	// keyMention is secretMention with the key after it.
 	keyMention = regexp.MustCompile(secretMention.String() + `\]?(?:\.([a-zA-Z_]\w*)|\.?\[?"([^"\\]+)")`)
+	// credentialInQuery finds values by their names. To hide all would spoil answers that have a "true" or the date of a version.
+	credentialInQuery = regexp.MustCompile(`(?i)(?:key|tok|token|secret|sig|signature|pass|password|pwd|auth|code)=([^&#]+)`)
 )
 
 func placeholderOf(uri *expression) string {
@@ -63,8 +65,8 @@ func (r *resolution) resolveURL(uri *expression) error {
 	return nil
 }
 
-// addPartOfURL hides a secret, and the pieces that a server may repeat alone: its path, its query, and each segment or value
-// that is too long to be an ordinary word.
+// addPartOfURL hides a secret, and the pieces that a server may repeat alone: its path, its query, each value that is named
+// like a credential, and each segment or value that is too long to be an ordinary word.
 func (m *Mask) addPartOfURL(secret string) {
 	const shortestPath, shortestToken, mostTokens = 8, 16, 16
 	m.add(secret)
@@ -74,6 +76,12 @@ func (m *Mask) addPartOfURL(secret string) {
 	for _, piece := range strings.SplitN(strings.TrimPrefix(secret, "/"), "?", 2) {
 		if len(piece) >= shortestPath {
 			m.add(piece)
+		}
+	}
+	for _, found := range credentialInQuery.FindAllStringSubmatch(secret, mostTokens) {
+		m.add(found[1])
+		if value, err := url.QueryUnescape(found[1]); err == nil {
+			m.add(value)
 		}
 	}
 	tokens := 0

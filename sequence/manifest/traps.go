@@ -34,7 +34,24 @@ func (s *Set) Traps() (all Problems) {
 			}
 		}
 	}
-	return slices.Concat(all, s.misplaced, s.missedAnnotations()).sorted(s.Files)
+	return slices.Concat(all, s.misplaced, s.missedAnnotations(), s.missedRepeats()).sorted(s.Files)
+}
+
+// missedRepeats returns the workflows with deduplicate that a Broker without it starts. Repeats are told only where a run enters.
+func (s *Set) missedRepeats() (all Problems) {
+	for _, w := range s.workflows {
+		passesRepeats := func(b *sequence.Broker) bool {
+			return b.Deduplicate == 0 && *w.broker == objectKey{sequence.BrokerKind, b.Namespace, b.Name}
+		}
+		if at := w.brokerAt; w.Schedule.On != nil && w.spec.Deduplicate > 0 && w.broker != nil && slices.ContainsFunc(s.brokers, passesRepeats) {
+			all = append(all, &Problem{
+				File: at.doc.file, Line: at.line, Field: at.path,
+				Message: "warning: an event that this Broker gets twice starts two runs, as the workflow's deduplicate is only for posts to " +
+					"its own address: annotate the Broker with " + sequence.DeduplicateAnnotation,
+			})
+		}
+	}
+	return all
 }
 
 // missedAnnotations returns the steps that have only a uri, at the address of a Service with annotations. They do not get

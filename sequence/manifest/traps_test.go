@@ -103,3 +103,22 @@ spec:
 		t.Errorf("want a warning of the last step alone, got %v", got)
 	}
 }
+
+func TestDeduplicateBehindABrokerWithoutItIsNamed(t *testing.T) {
+	t.Parallel()
+	for annotation, want := range map[string]int{"": 1, "sidestep.dev/deduplicate: 1h": 0} {
+		set, err := manifest.Parse("a.yaml", []byte(`
+{apiVersion: eventing.knative.dev/v1, kind: Broker, metadata: {name: b, annotations: {`+annotation+`}}}
+---
+document: {dsl: 1.0.3, namespace: default, name: w, version: 1.0.0, metadata: {sidestep.dev/broker: b, sidestep.dev/channel: {deduplicate: 1h}}}
+schedule: {on: {one: {with: {type: paid}}}}
+do: [a: {set: {a: 1}}]
+`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if traps := set.Traps(); len(traps) != want || want > 0 && (traps[0].Line != 4 || !strings.Contains(traps[0].Message, "starts two runs")) {
+			t.Errorf("with %q: got %v", annotation, traps)
+		}
+	}
+}

@@ -17,8 +17,8 @@ import (
 
 // Whether there is another attempt with an event, when, and if not why, is decided here alone:
 //
-//	beforeAttempt  make it, wait for it, or give up
-//	afterAttempt   count a failed one, unless the target was busy, and set when the next may be made
+//	BeforeAttempt  make it, wait for it, or give up
+//	AfterAttempt   count a failed one, unless the target was busy, and set when the next may be made
 //	afterConflict  wait, without counting, while an earlier attempt is still at work
 //	maxAttempts    how many there are at most: every limit on them goes there
 //

@@ -10,7 +10,8 @@
 //	answerlinks.go  TryAnswer stores it in the inbox of the wait's host, at any dispatcher
 //	leader.go       the process that leads the join starts a task for that record
 //	joining.go      handIn and storePart take it as a part
-//	firstanswer.go  storeAnswer decides whether it is the first, and adds it to the journal: here the two meet
+//	firstanswer.go  storeAnswer decides whether it is the first, and adds it to the journal: here it meets its event
+//	mailboxes.go    storeAnswerForRun does so for a workflow, and adds it to the mailbox: here it meets its run
 //	joined.go       makeJoined reads the parts, and goes on by endLateWait (lateanswers.go) or endWorkflowWait (mailboxes.go)
 //
 // # The other files

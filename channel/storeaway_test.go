@@ -38,6 +38,9 @@ func (s *sayings) wantWaiting(t *testing.T) {
 	if !strings.Contains(s.text.String(), "events wait for the payload store") {
 		t.Errorf("the log does not say why events wait:\n%s", &s.text)
 	}
+	if strings.Contains(s.text.String(), egress.ErrNoPlace.Error()) {
+		t.Errorf("the log blames a server:\n%s", &s.text)
+	}
 }
 
 func TestAnInnerWorkflowRunsOnceHoweverLongThePayloadStoreIsAway(t *testing.T) {
@@ -56,6 +59,10 @@ func TestAnInnerWorkflowRunsOnceHoweverLongThePayloadStoreIsAway(t *testing.T) {
 		w.sleep(time.Hour)
 		if log.wantWaiting(t); w.lag("inner", "ns-inner") > 1 {
 			t.Error("each attempt stores the inner run again")
+		}
+		runs, err := w.d.Runs(t.Context(), channel.RunChoice{Fits: func(r *channel.StoredRun) bool { return r.Step.UID == "ns-inner" }})
+		if err != nil || len(runs) != 1 || runs[0].StoreNeed == "" {
+			t.Errorf("want one inner run that says what it waits for, got %+v, %v", runs, err)
 		}
 		w.vault.SetPlan(nil)
 		w.sleep(5 * time.Minute)

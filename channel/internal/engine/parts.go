@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -60,6 +61,7 @@ type Parts struct {
 	answerBase      atomic.Pointer[string]
 	traps           loggedTraps
 	warned          warnedSteps
+	storeNeeds      sync.Map // a storeNeed by the UID of a step
 }
 
 // CheckpointAfter returns the present value of that setting of Tuning.

@@ -311,6 +311,8 @@ type StoredRun struct {
 	Since, Until time.Time
 	// Progress has the failed attempts; nil: there were none.
 	Progress *flow.Progress
+	// StoreNeed says for what events of the step wait for the payload store, if the run waits for its turn there.
+	StoreNeed string
 	// Letter is set for a dead letter, which may have failed at another step than For.
 	Letter *letters.Letter
 	// Key and Subject are the wait's in a join, as in join.Part. Missing are the names of the parts that have not come.

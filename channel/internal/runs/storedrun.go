@@ -69,6 +69,8 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 		r.Waits = ForResume
 	case r.Progress != nil:
 		r.Waits, r.Until = ForRetry, r.Progress.Tried.NotBefore
+	default:
+		r.StoreNeed = room.StoreNeed(l.step.UID)
 	}
 	return r, true
 }

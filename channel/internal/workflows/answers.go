@@ -91,8 +91,13 @@ func (c *call) makeWithLink(ctx context.Context) {
 
 // putOff ends a call that was not made, and is to be tried again.
 func (c *call) putOff(why error) {
-	c.result = egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrNoPlace, why), Busy: true}
+	c.result = egress.Result{Err: putOffError{why}, Busy: true}
 }
+
+// putOffError counts as egress.ErrNoPlace, without its text: no server is to blame.
+type putOffError struct{ error }
+
+func (e putOffError) Unwrap() []error { return []error{egress.ErrNoPlace, e.error} }
 
 // awaitLater ends the waiting in memory for a flow. The flow stores its answer before it reads the note, and this writes the
 // note before it looks for the answer: so either the flow finds the note, or the call finds the answer.

@@ -72,14 +72,16 @@ const clocksDiffer = time.Second
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	held := make([]bool, len(seen.Events))
+	untold := make([]bool, len(seen.Events)) // no hop says that its flow was removed, or that an inner flow still has it
 	someCancelled := false
 	for i := range runs {
 		n := OfRun(&runs[i], now)
 		someCancelled = someCancelled || n.State == adminapi.Cancelled
-		if at := ownerOf(seen.Events, &n); at >= 0 {
+		if at := seemsDone(seen.Events, &n, now); at >= 0 {
+			owned[at], untold[at] = append(owned[at], n), true
+		} else if at := ownerOf(seen.Events, &n); at >= 0 {
 			owned[at] = append(owned[at], n)
-			held[at] = held[at] || runs[i].Reason == adminapi.ForFlow
+			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow
 		} else {
 			seen.Stored = append(seen.Stored, n)
 		}
@@ -87,12 +89,13 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	for i, stored := range owned {
 		e := &seen.Events[i]
 		withStoredTasks(e.Now, stored)
+		withStoredCauses(e.Now, stored)
 		if len(stored) == 0 && len(runs) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return !mayBeElsewhere(n) }) {
 			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere) // the store has told of all those places, with another part of its way
 		}
 		switch {
 		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
-		case held[i]: // no hop says that its flow was removed
+		case untold[i]:
 		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // the hops do not tell which run was cancelled
 		case len(stored) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return inDoubt(n) || isOtherStep(n, stored) }):
 		default:
@@ -107,6 +110,42 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 			return isOpen(n) || n.Letter != "" || n.State == adminapi.Done || isOtherStep(n, stored)
 		}), stored...)
 	}
+}
+
+// withStoredCauses gives the places that wait without a known cause the one that the store has.
+func withStoredCauses(places, stored []adminapi.Now) {
+	for i := range places {
+		for _, s := range stored {
+			if n := &places[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && n.Text == s.Text {
+				n.Because = cmp.Or(n.Because, s.Because)
+			}
+		}
+	}
+}
+
+// settledWithin is how long the record of an event may outlast its last hop.
+const settledWithin = 3 * time.Second
+
+// seemsDone returns the index of a workflow's run that is done by its hops, and yet waits at n; or -1. No hop tells of an inner
+// flow that has not begun, or of an answer that cannot be stored for the outer one.
+func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
+	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
+		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
+			return inDoubt(at) || isUnfinished(at) && at.Subscription == n.Subscription
+		})
+	})
+	if told || n.State != adminapi.Waiting {
+		return -1
+	}
+	return slices.IndexFunc(events, func(e adminapi.Event) bool {
+		return !slices.ContainsFunc(e.Now, isUnfinished) && spans(&e, n.Since) && now.Sub(e.Last()) > settledWithin &&
+			slices.ContainsFunc(e.Hops, func(h adminapi.Hop) bool { return h.Task != "" })
+	})
+}
+
+// spans reports whether a time of the broker lies between the first and the last hop of e.
+func spans(e *adminapi.Event, t time.Time) bool {
+	return began(e).Before(t.Add(clocksDiffer)) && e.Last().After(t.Add(-clocksDiffer))
 }
 
 // ownerOf returns the index of the event that a stored place belongs to, or -1. The events are the latest first.
@@ -124,7 +163,7 @@ func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 			})
 		},
 		func(e adminapi.Event) bool { // it is done, and its record is about to be settled
-			return n.State != adminapi.Cancelled && began(&e).Before(n.Since.Add(clocksDiffer)) && e.Last().After(n.Since.Add(-clocksDiffer))
+			return n.State != adminapi.Cancelled && spans(&e, n.Since)
 		},
 	} {
 		if at := slices.IndexFunc(events, func(e adminapi.Event) bool { return !e.IsRepeat() && owns(e) }); at >= 0 {

@@ -100,6 +100,9 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 			out.Because = fmt.Sprintf("%s, after %d attempts", out.Because, p.Tried.Attempts)
 		}
 	}
+	if r.StoreNeed != "" {
+		out.Because = "events there have had to wait for the payload store, " + r.StoreNeed
+	}
 	if r.Waits == channel.ForResume && r.Key != "" {
 		out.Because = "its link was answered"
 	}

@@ -27,7 +27,7 @@ func withSink(shortCircuit, steps string) string {
 }
 
 // Steps come and go around a and b, under load, at first while events wait for b. Every event has been at a and
-// at b, once and in this order. Only events that waited for a removed step may be dead letters.
+// at b, once and in this order, and none is a dead letter.
 func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 	for _, mode := range []string{"Never", "Always"} {
 		t.Run(mode, func(t *testing.T) {
@@ -38,44 +38,77 @@ func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 				s.part(step, "answer", "--name", step)
 			}
 			f := s.flowOf(withSink(mode, "ab"))
-			edit := func(steps string) {
-				t.Helper()
-				f.apply(withSink(mode, steps))
-				f.ready("flows.knative.dev/v1", "Sequence", "flow")
-			}
 			f.post("--every", "20ms")
 			f.flowing()
 
-			f.delete("apps/v1", "Deployment", "b")
-			await.For(f.t, "the pod of b to end", func() error {
-				if len(f.pods(f.ns, "app=b")) > 0 {
-					return errors.New("it runs")
-				}
-				return nil
-			})
+			f.takeDown("b")
 			f.called("a")
-			edit("xab")
+			f.setSteps(mode, "xab")
 			f.called("x")
 			f.part("b", "answer", "--name", "b")
 			for _, steps := range []string{"xab", "xawb", "xawbz", "xacbz", "ab"} {
-				if dead := f.deadLetters(); len(dead.Came) > 0 {
-					t.Fatalf("%d dead letters before a step was removed", len(dead.Came))
-				}
-				edit(steps)
+				f.setSteps(mode, steps)
 				await.For(f.t, "events to go the new way", func() error { return f.came(steps) })
 				f.flowing()
 			}
-
-			came, dead := f.stopWithSink()
-			wantWays(t, "the end", came, `^x?a[wc]?bz?$`)
-			wantWays(t, "the dead letter sink", dead, `^(xa(cb)?)?$`)
+			wantWays(t, f.stopWithSink(), `^x?a[wc]?bz?$`)
 		})
 	}
 }
 
-// stopWithSink stops the client, and waits until each accepted event is at the end or at the dead letter sink.
-func (f *flow) stopWithSink() (came, dead collected) {
+// Events wait for the step c of a, b, c, d while it is moved or removed, and more keep coming.
+func TestWaitingEventsKeepTheirWayThroughAnEdit(t *testing.T) {
+	for _, tt := range []struct {
+		name, mode, steps string
+		waited            string // the way of the events that wait
+	}{
+		{"swap", "Always", "acbd", "abcd"},
+		{"remove", "Never", "abd", "abd"},
+		{"shorten", "Always", "a", "ab"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newScene(t)
+			s.part("end", "collect")
+			s.part("dead", "collect")
+			for _, step := range strings.Split("abcd", "") {
+				s.part(step, "answer", "--name", step)
+			}
+			f := s.flowOf(withSink(tt.mode, "abcd"))
+			f.takeDown("c")
+			f.post("--every", "100ms")
+			f.called("b")
+
+			f.setSteps(tt.mode, tt.steps)
+			if strings.Contains(tt.steps, "c") {
+				f.part("c", "answer", "--name", "c")
+			}
+			await.For(t, "waiting and new events", func() error { return errors.Join(f.came(tt.waited), f.came(tt.steps)) })
+			wantWays(t, f.stopWithSink(), "^("+tt.waited+"|"+tt.steps+")$")
+			for n := len(tt.steps); n < len("abcd"); n++ {
+				f.gone(object("messaging.sidestep.dev/v1alpha1", "SidestepChannel", f.ns, fmt.Sprint("flow-kn-sequence-", n)))
+			}
+		})
+	}
+}
+
+// setSteps applies withSink, and waits until the Sequence is ready.
+func (f *flow) setSteps(shortCircuit, steps string) {
 	f.t.Helper()
+	f.apply(withSink(shortCircuit, steps))
+	f.ready("flows.knative.dev/v1", "Sequence", "flow")
+}
+
+// takeDown ends the pod of a step, and leaves its Service.
+func (s *scene) takeDown(step string) {
+	s.t.Helper()
+	s.delete("apps/v1", "Deployment", step)
+	await.For(s.t, "the pod of "+step+" to end", func() bool { return len(s.pods(s.ns, "app="+step)) == 0 })
+}
+
+// stopWithSink stops the client, and waits until each accepted event is at the end. A dead letter fails the test.
+func (f *flow) stopWithSink() collected {
+	f.t.Helper()
+	var came, dead collected
 	await.For(f.t, "the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })
 	await.For(f.t, "all that was accepted", func() error {
 		p := f.posted()
@@ -89,22 +122,25 @@ func (f *flow) stopWithSink() (came, dead collected) {
 	if n := f.posted().Refused["404"]; n > 0 {
 		f.t.Errorf("%d requests were answered that there is no such channel", n)
 	}
-	return came, dead
+	if len(dead.Came) > 0 {
+		f.t.Errorf("%d events are dead letters: %.200v", len(dead.Came), fmt.Sprint(dead.Came))
+	}
+	return came
 }
 
 // wantWays fails unless each event came once, on a way that matches.
-func wantWays(t *testing.T, where string, c collected, want string) {
+func wantWays(t *testing.T, c collected, want string) {
 	t.Helper()
 	ways := make(map[string]int)
 	for id, a := range c.Came {
 		ways[a.Way]++
 		if a.Times != 1 {
-			t.Errorf("event %s came to %s %d times", id, where, a.Times)
+			t.Errorf("event %s came %d times", id, a.Times)
 		}
 	}
-	t.Logf("ways to %s: %v", where, ways)
+	t.Logf("ways: %v", ways)
 	if wrong := slices.DeleteFunc(slices.Sorted(maps.Keys(ways)), regexp.MustCompile(want).MatchString); len(wrong) > 0 {
-		t.Errorf("events came to %s the ways %q, want %s", where, wrong, want)
+		t.Errorf("events came the ways %q, want %s", wrong, want)
 	}
 }
 

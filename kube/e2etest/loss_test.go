@@ -116,20 +116,18 @@ func TestNothingAcceptedIsLostInARollingRestart(t *testing.T) {
 func TestNothingAcceptedIsLostWhenASequenceIsEdited(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")
-	s.part("dead", "collect") // for events that wait for a step when it is removed
+	s.part("dead", "collect")
 	for _, step := range []string{"a", "b", "c"} {
 		s.part(step, "answer", "--name", step)
 	}
 	f := s.flowOf(withSink("Always", "ab"))
 	f.post(rate...)
 	f.flowing()
-	for _, steps := range []string{"abc", "acb", "ac", "c", "ab"} {
-		f.apply(withSink("Always", steps))
-		f.ready("flows.knative.dev/v1", "Sequence", "flow")
+	for _, steps := range []string{"abc", "acb", "ac", "c", "b", "ab"} {
+		f.setSteps("Always", steps)
 		f.flowing()
 	}
-	came, dead := f.stopWithSink()
-	t.Logf("%d events reached the end, and %d are dead letters", len(came.Came), len(dead.Came))
+	f.stopWithSink()
 }
 
 // What a flow's first life accepted is not the second's; both deliver.

@@ -15,8 +15,9 @@
 //
 //   - A plain event, from ingress/handler.go on, and where a step's 503 leads: internal/engine/doc.go.
 //   - Where a late answer meets its event or its run: internal/waits/doc.go.
-//   - A new kind of step is a function, and one line in Dispatcher.rooms; localkind_test.go is a whole example. Whoever makes the
-//     table (sequence/manifest, kube/watch) names the kind in Subscription.Builtin. flow/kind.go may allow it short cuts.
+//   - A new kind of step is a function, and one line in Dispatcher.rooms; localkind_test.go is a whole example. flow/kind.go may
+//     allow it short cuts. For users to write it in YAML, sequence/manifest and kube/watch have to set Subscription.Builtin; their
+//     files workflow.go do the like for Subscription.Workflow.
 //   - A new question before each leg is one line in Dispatcher.rooms, too.
 //
 // The engine and the rooms use these packages, which know neither:

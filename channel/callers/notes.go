@@ -84,7 +84,9 @@ func (s *Notes) failing() bool { return isRecent(s.lostAt.Load()) }
 func isRecent(t *time.Time) bool { return t != nil && time.Since(*t) < answerHorizon }
 
 // TryPut makes one attempt to store an answer, unless the store is failing, and reports whether it is stored.
-func (s *Notes) TryPut(ctx context.Context, o *Owed) bool { return !s.failing() && s.PutOnce(ctx, o) == nil }
+func (s *Notes) TryPut(ctx context.Context, o *Owed) bool {
+	return !s.failing() && s.PutOnce(ctx, o) == nil
+}
 
 // PutOnce makes one attempt to store an answer. A failure does not count as a loss.
 func (s *Notes) PutOnce(ctx context.Context, o *Owed) error {

@@ -182,6 +182,11 @@ func (v *View) Turn(p Place) (Turn, error) {
 			next = max(next, f.now[0]+1)
 		}
 	}
+	for _, n := range r.beforeRemoved(order, fates[:i]) {
+		if len(owed) == 0 || n < slices.Min(owed) {
+			next = max(next, n+1)
+		}
+	}
 	for slices.Contains(passed, next) { // it may be a step that the event has had
 		next++
 	}
@@ -204,6 +209,28 @@ func (v *View) Turn(p Place) (Turn, error) {
 		return r.turnTo(owed[0], Turn{Way: way.following(own), LeftOut: newest.LeftOut})
 	}
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
+}
+
+// beforeRemoved returns the numbers of the steps that stood in front of a passed step until that was removed.
+// The event is past their places too, although today's version no longer shows it.
+func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
+	if countRemoved(passed) == 0 {
+		return nil
+	}
+	for _, v := range r.between(order, r.sums) {
+		end := 0
+		for k, then := range r.fates(order, v.Steps)[:len(passed)] {
+			if len(passed[k].now) == 0 && then.isOne() {
+				end = max(end, then.now[0])
+			}
+		}
+		for _, f := range r.fates(v.Steps, r.sums)[:end] {
+			if f.isOne() {
+				numbers = append(numbers, f.now[0])
+			}
+		}
+	}
+	return numbers
 }
 
 // keepsOrder reports whether the steps that are known again have the same order as before.

@@ -5,7 +5,7 @@
 // The contenders take turns in each round, and every answer is checked. Another engine takes part with -peer NAME=URL, or
 // -syncing-peer: the URL gets the JSON {"n": 0, "pad": "..."}, and answers with it after five calls of the step, which -step gives a
 // known address. With -sleepers the program also reports the memory that so many sleeping runs take. With -against it compares
-// other builds of the dispatcher with this one, also by the processor time of a run.
+// other builds of the dispatcher with this one, by the processor time of a run, and measures nothing else.
 package main
 
 import (
@@ -19,7 +19,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -76,6 +75,9 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	f.Func("syncing-peer", "the same for an engine that syncs each write, as `NAME=URL`: it is compared with sync: always", addPeer(true))
 	if err = f.Parse(args); err == nil && (f.NArg() > 0 || o.rounds < 1) {
 		err = errors.New("there is at least 1 round, and there are no arguments")
+	}
+	if err == nil && len(o.against) > 0 && o.write != "" {
+		err = errors.New("-write is not for the table of -against")
 	}
 	return o, err
 }
@@ -197,16 +199,18 @@ func compare(ctx context.Context, o options, dir, step string, stderr io.Writer)
 			}
 		}
 	}
-	turns := slices.Concat(all, builds)
+	if len(builds) > 0 {
+		return compareBuilds(ctx, o, builds)
+	}
 	for round := range 1 + o.rounds {
 		fmt.Fprintf(stderr, "round %d of %d\n", round, o.rounds)
-		for i := range turns {
-			if err := turns[(i+round)%len(turns)].takeTurn(ctx, o.turn, round > 0); err != nil {
+		for i := range all {
+			if err := all[(i+round)%len(all)].takeTurn(ctx, o.turn, round > 0); err != nil {
 				return "", err
 			}
 		}
 	}
-	return report(all) + reportBuilds(builds), nil
+	return report(all), nil
 }
 
 func report(all []*contender) string {
@@ -224,16 +228,4 @@ func report(all []*contender) string {
 		}
 	}
 	return text + "\n" + ratios
-}
-
-func reportBuilds(builds []*contender) string {
-	if len(builds) == 0 {
-		return ""
-	}
-	text := "\n| this build beside | time of one run | runs a second | processor time of a run |\n|---|--:|--:|--:|\n"
-	ratio := func(ours, theirs []float64) string { return stats.Summarize(stats.Ratios(ours, theirs)).Format(3) }
-	for _, c := range builds {
-		text += fmt.Sprintf("| %s | × %s | × %s | × %s |\n", c.name, ratio(c.beside.took, c.took), ratio(c.beside.rates, c.rates), ratio(c.beside.cpu, c.cpu))
-	}
-	return text
 }

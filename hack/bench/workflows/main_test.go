@@ -17,7 +17,10 @@ func TestAShortRunReportsEachContender(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	if err := run(t.Context(), []string{"-rounds", "1", "-turn", "10ms", "-sleepers", "50", "-dispatcher", program, "-against", program}, &out, io.Discard); err != nil {
+	if err := run(t.Context(), []string{"-rounds", "1", "-turn", "10ms", "-sleepers", "50", "-dispatcher", program}, &out, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	if err := run(t.Context(), []string{"-rounds", "1", "-turn", "10ms", "-dispatcher", program, "-against", program}, &out, io.Discard); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"| workflow | ", "| Sequence | × ", "| Sequence, `sync: always` | × ", "| workflow, same | × ", "With 50 runs"} {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"slices"
 	"strconv"
@@ -57,9 +56,9 @@ type contender struct {
 	on        *dispatcher // nil: it is a peer
 	beside    *contender  // that it is compared with; nil: it is this build's workflow
 
-	runs             atomic.Int64
-	records          float64   // that its runs have taken
-	took, rates, cpu []float64 // of each round
+	runs        atomic.Int64
+	records     float64   // that its runs have taken
+	took, rates []float64 // of each round
 }
 
 func (c *contender) post(ctx context.Context, prefer string) (status int, body []byte, err error) {
@@ -117,28 +116,17 @@ func (c *contender) takeTurn(ctx context.Context, length time.Duration, counts b
 		}
 		took = append(took, time.Since(began).Seconds()*1000)
 	}
-	began, runs, used := time.Now(), c.runs.Load(), c.on.cpu()
+	began, runs := time.Now(), c.runs.Load()
 	if err := together(ctx, func() bool { return time.Since(began) < length }, c.runOnce); err != nil {
 		return err
 	}
 	if slices.Sort(took); counts {
 		c.took, c.rates = append(c.took, stats.Quantile(took, 0.5)), append(c.rates, float64(c.runs.Load()-runs)/time.Since(began).Seconds())
-		c.cpu = append(c.cpu, (c.on.cpu()-used)/float64(c.runs.Load()-runs))
 	}
 	time.Sleep(length / 10) // a record is settled after its caller has the answer
 	after, err := c.on.settled(ctx)
 	c.records += after - before
 	return err
-}
-
-// cpu returns the seconds of processor time that the dispatcher has used; NaN if that is not known. d may be nil.
-func (d *dispatcher) cpu() float64 {
-	if d != nil {
-		if used, err := d.CPU(); err == nil {
-			return used.Seconds()
-		}
-	}
-	return math.NaN()
 }
 
 // settled returns how many records the dispatcher is through with. d may be nil.

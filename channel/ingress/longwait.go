@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -69,7 +70,9 @@ func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r 
 	_ = panics.Contain(log, func() error {
 		defer r.Body.Close()
 		r.Body = io.NopCloser(r.Body) // Write closes it, but not after a panic
-		return r.Write(&givenConn{Conn: conn, idle: cmp.Or(s.handler.BodyIdle, DefaultBodyIdle)})
+		// Without a buffer each header takes four system calls. Its ReadFrom is hidden, which would cut a large body into small pieces.
+		out := bufio.NewWriter(&givenConn{Conn: conn, idle: cmp.Or(s.handler.BodyIdle, DefaultBodyIdle)})
+		return errors.Join(r.Write(struct{ io.Writer }{out}), out.Flush())
 	})
 }
 

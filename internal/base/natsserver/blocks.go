@@ -201,7 +201,7 @@ type blockFile struct {
 // sync syncs the file, unless the server has removed it with its last message.
 func (file blockFile) sync() error {
 	if file.open != nil {
-		if err := fsync(file.open); !errors.Is(err, os.ErrClosed) {
+		if err := file.open.Sync(); !errors.Is(err, os.ErrClosed) {
 			return err
 		}
 	}
@@ -209,7 +209,7 @@ func (file blockFile) sync() error {
 		f, err := os.OpenFile(file.name, os.O_RDWR, 0)
 		switch {
 		case err == nil:
-			return errors.Join(fsync(f), f.Close())
+			return errors.Join(f.Sync(), f.Close())
 		case errors.Is(err, fs.ErrNotExist):
 			return nil
 		case !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE):

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package natsserver
-
-import "os"
-
-func fsync(f *os.File) error { return f.Sync() }

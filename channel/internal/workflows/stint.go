@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
@@ -58,6 +59,9 @@ type stint struct {
 	step   *flow.Step
 	run    *workflow.Run
 	tasks  []string // at which the run stands
+
+	leave  turns.Leave // the turn in which the run computes
+	cutOff bool        // the end of the task has interrupted that turn
 
 	calls       map[*workflow.Effect]*call // under way
 	results     chan *call

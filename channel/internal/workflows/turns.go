@@ -88,18 +88,20 @@ func (w *stint) patience() context.Context {
 
 // withRun is compute for work in which the run may give way. It returns false if the end of the task has cut that off.
 func (w *stint) withRun(f func()) (whole bool) {
-	whole = true
+	w.cutOff = false
 	w.computeLong(func(leave turns.Leave) {
-		if w.run != nil {
-			w.run.Gate, w.run.GiveWay = w.room.gate, func(p workflow.Pause) bool {
-				w.memory.pause(w.patience(), leave, p)
-				whole = w.Context().Err() == nil
-				return whole
-			}
+		if w.leave = leave; w.run != nil && w.run.GiveWay == nil { // once for each run, as a method value allocates
+			w.run.Gate, w.run.GiveWay = w.room.gate, w.giveWay
 		}
 		f()
 	})
-	return whole
+	return !w.cutOff
+}
+
+func (w *stint) giveWay(p workflow.Pause) (goOn bool) {
+	w.memory.pause(w.patience(), w.leave, p)
+	w.cutOff = w.Context().Err() != nil
+	return !w.cutOff
 }
 
 // grow is withRun for work after which the run may be larger; text is what that decodes, or nil. It waits until the

@@ -32,7 +32,7 @@
 //	secrets.go              what a request gets only when it is sent: login.go, oauth.go, secreturl.go; mask.go hides it in the answer
 //	newest.go               moves a faulted run to a corrected definition
 //	waits.go, listen.go     answers that come later, and events
-//	expression.go           jq, and values with jq in them
+//	expression.go           jq, and values with jq in them; fieldpath.go: the simplest, without jq
 //	schema.go               compiles a JSON Schema; validation.go checks data against it
 //	loading.go, pattern.go  what compiling may use, and what a regular expression takes of that
 //	memory.go               the memory that data takes

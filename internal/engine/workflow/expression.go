@@ -31,6 +31,7 @@ type member struct {
 // expression is a compiled jq program.
 type expression struct {
 	text      string
+	path      fieldPath
 	code      *gojq.Code
 	shortened *gojq.Code // nil if it has no shortcuts
 	variables []string   // that code wants, in this order
@@ -124,7 +125,7 @@ func (c *compiler) expression(n node) *expression {
 	c.at = n.place("")
 	switch err := c.compileOnce(e); {
 	case err == nil:
-		e.secrets = c.secretsOf(n, e)
+		e.path, e.secrets = fieldPathOf(e.text), c.secretsOf(n, e)
 		c.checkErrorDomain(n, e.text)
 	case innerExpression.MatchString(e.text):
 		n.problem("%s", WholeValue)
@@ -180,6 +181,9 @@ func (t objectTemplate) fill(at *activation, input any) (_ any, err error) {
 
 // fill returns the expression's only result, or null if it has none.
 func (e *expression) fill(at *activation, input any) (result any, err error) {
+	if field, found := e.path.in(input); found {
+		return field, at.meter.spend(stepsOfAPath, 0)
+	}
 	values := make([]any, len(e.variables))
 	for i, name := range e.variables {
 		values[i] = at.lookUp(name)

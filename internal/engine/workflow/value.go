@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"io"
 	"math/big"
 	"strings"
 
@@ -150,7 +149,7 @@ func decodeAll(text []byte) (data any, err error) {
 	if err := d.Decode(&data); err != nil {
 		return nil, err
 	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+	if len(bytes.TrimLeft(text[d.InputOffset():], " \t\r\n")) > 0 { // asking the decoder would grow its buffer once more
 		return nil, errors.New("there is more after the first value")
 	}
 	return data, nil

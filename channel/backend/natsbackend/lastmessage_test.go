@@ -59,12 +59,19 @@ func TestNoStreamEndsWithARecord(t *testing.T) {
 
 func TestARecordThatWasLastForLongIsCopied(t *testing.T) {
 	t.Parallel()
-	c := Config{URL: "nats://" + brokertest.Start(t).Address}
-	b := connectTo(t, c)
-	log := makeLog(t, b, false, "g")
-	time.Sleep(2 * anchorInterval)
-	last := abandon(t, b, log)
-	time.Sleep(abandoned)
+	var c Config
+	var b *Backend
+	var log string
+	var last uint64
+	// On a slow machine the anchor of the start may come after the record, which then needs no copy.
+	for tries := 0; tries == 0 || tries < 4 && endsAfter(t, b, log, last)() == nil; tries++ {
+		c = Config{URL: "nats://" + brokertest.Start(t).Address}
+		b = connectTo(t, c)
+		log = makeLog(t, b, false, "g")
+		time.Sleep(2 * anchorInterval << tries)
+		last = abandon(t, b, log)
+		time.Sleep(abandoned)
+	}
 	for range 3 {
 		connectTo(t, c)
 	}

@@ -39,7 +39,8 @@ build: ## build the programs into bin/
 # Our packages, but for those that need a cluster.
 PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
 # Their long tests start our programs, which are built without the race detector: it would watch only the tests.
-PROGRAMS := ./cmd/dispatcher ./cmd/sidestep
+# The long tests of the interpreter only compute, in one goroutine.
+PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/engine/workflow
 
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
 TESTFLAGS ?= -short
@@ -53,14 +54,14 @@ check: ## every test, with the race detector, on real brokers, and those of the 
 
 # The tests of programs mostly wait, for a start or for redeliveries, so more run at once than there may be processors.
 check-plain:
-	$(GO) test -vet=off -shuffle=on -timeout 40m -parallel 4 $(PROGRAMS)
+	$(GO) test -vet=off -shuffle=on -timeout 40m -parallel 4 $(PLAIN)
 	@hack/test-without-race
 
 # Of three packages one usually waits for a broker. The detector would sleep for a second at the end of each.
 check-race: export GORACE = atexit_sleep_ms=0
 check-race:
-	$(GO) test -race -vet=off -shuffle=on -timeout 40m -p 3 $$(echo "$(PACKAGES)" | grep -vxF "$$($(GO) list $(PROGRAMS))")
-	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(PROGRAMS)
+	$(GO) test -race -vet=off -shuffle=on -timeout 40m -p 3 $$(echo "$(PACKAGES)" | grep -vxF "$$($(GO) list $(PLAIN))")
+	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(PLAIN)
 
 # Of the modules only the benchmarks have goroutines worth watching: the others start our programs, or compare values.
 check-modules:

@@ -49,6 +49,9 @@ func each(n int, format string) string {
 func advance(r *Run) Step { return r.Advance(func() time.Time { return epoch }) }
 
 func TestARunTellsTheMemoryOfItsData(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	p := mustParse(t, header+"do: [a: {wait: PT1S}]")
 	for _, input := range []string{
 		"[" + each(200, strings.Repeat(`{"":`, 100)+"0"+strings.Repeat("}", 100)) + "]", "[" + each(300, strings.Repeat("[", 100)+strings.Repeat("]", 100)) + "]",
@@ -77,6 +80,9 @@ func TestARunTellsTheMemoryOfItsData(t *testing.T) {
 }
 
 func TestASmallValueKeepsNoLargeOneInMemory(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	answer := []byte(`"` + strings.Repeat("x", 1<<20) + `"`)
 	for _, round := range []string{
 		`set: '("x" * 1e6)[:1]'`, `set: '[range(5000) | {a: .}][:1]'`, `set: '[range(5000) | 0] | unique'`, `set: '" " * 1e6 + "x" | trim'`,
@@ -124,6 +130,9 @@ func TestOnlyARunThatNeedsMuchMemoryWaitsAtTheGate(t *testing.T) {
 }
 
 func TestTooManyValuesAreRefusedUnread(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	p := mustParse(t, header+"do: [a: {set: '1'}]")
 	for n, want := range map[int]string{MaxData/nodeSize - 1: "", MaxData / nodeSize: "the input is larger than 4 MiB"} {
 		text := []byte("[" + strings.Repeat("0,", n-1) + "0]")
@@ -136,6 +145,9 @@ func TestTooManyValuesAreRefusedUnread(t *testing.T) {
 }
 
 func TestASecretIsHiddenAmongTooManyValues(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	var m Mask
 	m.add("hush")
 	objects := strings.Repeat(`{"":{"":{}}},`, 250_000)
@@ -146,6 +158,9 @@ func TestASecretIsHiddenAmongTooManyValues(t *testing.T) {
 }
 
 func TestExpressionsThatFillTheMemoryByInstructionsFaultTheirRun(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	for _, expression := range []string{
 		"def f: [f] | . as [" + each(2000, "$a#") + "] | 1; f", "null | [path(recurse(.a; true))]", "null | recurse(.a; true) |= 1", "null | del(recurse(.a; true))",
 		`"[" + "{\"\":{\"\":{\"\":{\"\":0}}}}," * 60000 + "0]" | fromjson | 1`, `"b" * 2000 | [match("` + strings.Repeat("(a?)", 400) + `"; "g")]`,
@@ -159,6 +174,9 @@ func TestExpressionsThatFillTheMemoryByInstructionsFaultTheirRun(t *testing.T) {
 }
 
 func TestAProgramTellsItsMemory(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	set := func(n int, expression string) string {
 		return header + "do: [a: {set: [" + each(n, "'${ "+expression+" }'") + "]}]"
 	}
@@ -180,6 +198,9 @@ func TestAProgramTellsItsMemory(t *testing.T) {
 }
 
 func TestDearDefinitionsAreRefusedBeforeTheyAreCompiled(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	const pattern, memory, steps = "the regular expression is too large", "more than 48 MiB", "steps to be read"
 	repeated := "(?:" + strings.Repeat("a", 3000) + "){1000}"
 	for _, c := range [][2]string{
@@ -219,6 +240,9 @@ func TestALargeOrdinaryDefinitionIsCompiled(t *testing.T) {
 }
 
 func TestADocumentTellsItsMemory(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	const head = "paths: {/ping: {get: {operationId: ping}}}\n"
 	aliases := head + "a0: &a0 " + strings.Repeat("{a: ", 60) + "0" + strings.Repeat("}", 60) + "\n"
 	for i := range 3 {

@@ -59,6 +59,9 @@ func TestARunWhoseStepsCrawlOnAQuickMachineEnds(t *testing.T) {
 
 // It is not parallel, as it counts the memory of the process.
 func TestAnExpressionHoldsLittleMoreThanItIsCharged(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	heap := func() int {
 		var stats runtime.MemStats
 		runtime.GC()

@@ -182,6 +182,9 @@ func TestWhatAnOperationCannotSendFailsByName(t *testing.T) {
 }
 
 func TestReferencesDoNotMultiplyTheWorkOfARequest(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	long := strings.Repeat("n", 1000)
 	refs := func(n int, to string) string { return strings.Repeat(`{"$ref":"#/`+to+`"},`, n) + "{}" }
 	for _, c := range [][3]string{

@@ -125,6 +125,9 @@ func signs(length int) string {
 
 // It is not parallel, as it counts what the process allocates.
 func TestValidationTakesLittleMemoryAndEnds(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
 	const limit = "a schema needs more than 5000000 steps"
 	list := func(item string, n int) string { return "[" + strings.Repeat(item+",", n-1) + item + "]" }
 	long := strings.Repeat("k", 40_000)

@@ -26,7 +26,7 @@ type site struct {
 	t        *testing.T
 	backend  *membackend.Backend
 	payloads *faultstore.Store
-	table    *channel.Table
+	table    func() *channel.Table // a dispatcher needs one of its own
 	midnight time.Time
 
 	mu    sync.Mutex
@@ -47,14 +47,16 @@ func must[T any](v T, err error) T {
 func (s *site) define(uid, metadata, schedule, tasks string) {
 	p := must(workflow.Parse([]byte("document: {dsl: 1.0.3, namespace: ns, name: w, version: 1.0.0, metadata: {" + metadata + "}}\n" +
 		"schedule: {" + schedule + "}\ndo: [" + tasks + "]")))
-	c := &channel.Channel{Namespace: "ns", Name: "w", Subscriptions: []*channel.Subscription{
-		{UID: uid, Namespace: "ns", Name: "w", Workflow: &flow.Workflow{Definition: p.Text}},
-	}}
+	s.table = func() *channel.Table {
+		return &channel.Table{Channels: []*channel.Channel{{Namespace: "ns", Name: "w", Subscriptions: []*channel.Subscription{
+			{UID: uid, Namespace: "ns", Name: "w", Workflow: &flow.Workflow{Definition: p.Text}},
+		}}}}
+	}
+	c := s.table().Channels[0]
 	must(s.backend.EnsureLog(s.t.Context(), c.Log()))
 	if err := s.backend.EnsureGroup(s.t.Context(), c.LogName(), backend.Group{Name: uid}); err != nil {
 		s.t.Fatal(err)
 	}
-	s.table = &channel.Table{Channels: []*channel.Channel{c}}
 }
 
 func (s *site) End(*channel.End) {}
@@ -80,7 +82,7 @@ func (s *site) dispatch(from, to int, meanwhile func(context.Context, *channel.D
 	d := must(channel.New(channel.Config{
 		Backend: s.backend, Sender: sender, Key: key, Observer: s, Claims: must(channel.NewClaims(channel.ClaimsConfig{Room: room})),
 	}))
-	must(d.Apply(s.table))
+	must(d.Apply(s.table()))
 	ctx, stop := context.WithTimeout(s.t.Context(), time.Duration(to-from)*time.Minute)
 	defer stop()
 	meanwhile(ctx, d)
@@ -96,7 +98,7 @@ func (s *site) run(from, to int) {
 	defer both.Wait()
 	for range 2 {
 		scheduler := New(slog.New(slog.DiscardHandler))
-		scheduler.Use(s.table)
+		scheduler.Use(s.table())
 		both.Go(func() { s.dispatch(from, to, scheduler.Run) })
 	}
 }
@@ -142,7 +144,7 @@ func TestWhichTimesHaveRuns(t *testing.T) {
 		}, []int{15}},
 		"the workflow was removed meanwhile": {func(s *site) {
 			scheduler := New(slog.New(slog.DiscardHandler))
-			scheduler.Use(s.table)
+			scheduler.Use(s.table())
 			time.AfterFunc(11*time.Minute, func() { scheduler.Use(&channel.Table{}) })
 			s.dispatch(9, 12, scheduler.Run)
 			s.run(25, 31)

@@ -1,0 +1,159 @@
+package history
+
+import "time"
+
+// Key identifies one run of one flow.
+type Key struct {
+	Namespace string `json:"namespace,omitempty"`
+	// Flow is the flow's name, without the namespace.
+	Flow string `json:"flow,omitempty"`
+	// Run tells the run from all others of the flow, also from those with the same sender's id.
+	Run string `json:"run,omitempty"`
+}
+
+// Status is how a run stands.
+type Status string
+
+// The values of Status.
+const (
+	Unfinished Status = "unfinished"
+	Completed  Status = "completed"
+	// Faulted: it has ended with an error, and nothing is left to redrive.
+	Faulted Status = "faulted"
+	// Dead: it is a dead letter. A redrive makes it Unfinished, and it ends again.
+	Dead      Status = "dead"
+	Cancelled Status = "cancelled"
+)
+
+// Statuses returns the values of Status. A run has the last of them that one of its branches has.
+func Statuses() []Status { return []Status{Completed, Faulted, Unfinished, Dead, Cancelled} }
+
+// MaxLabels is how many labels a run may have.
+const MaxLabels = 8
+
+// Entry is one stint of a run: what it did between being read from a log and being stored again, or ending.
+// A Store keeps it as JSON, so a new field needs no migration.
+type Entry struct {
+	Key
+	// Stint tells the entry from the run's others. An entry whose Stint the run already has is ignored.
+	Stint string `json:"stint,omitempty"`
+	// Branch names a part of the run that ends by itself, such as one Trigger of several; "" for most.
+	Branch string `json:"branch,omitempty"`
+	// Seq orders the stints of a branch without a clock. Ended orders those with the same Seq.
+	Seq int64 `json:"seq,omitempty"`
+
+	// ID, Source and Type are those of the sender's event.
+	ID     string `json:"id,omitempty"`
+	Source string `json:"source,omitempty"`
+	Type   string `json:"type,omitempty"`
+	// Kind is the flow's, such as "Workflow" or "Sequence".
+	Kind string `json:"kind,omitempty"`
+	// Definition is the Digest of the Definition that the stint has followed, and Version is what its author calls it.
+	Definition string `json:"definition,omitempty"`
+	Version    string `json:"version,omitempty"`
+	// Labels need to be in only one entry of the run.
+	Labels map[string]string `json:"labels,omitempty"`
+	// Keep is how long the run is kept after its end.
+	Keep time.Duration `json:"keepNs,omitempty"`
+
+	// Accepted is when the run began, if the stint knows. Began and Ended are the stint's own times.
+	Accepted time.Time `json:"accepted,omitzero"`
+	Began    time.Time `json:"began,omitzero"`
+	Ended    time.Time `json:"ended,omitzero"`
+	// Steps are in the order in which the run has learnt of them.
+	Steps []Step `json:"steps,omitempty"`
+
+	// Status is how the branch stands after the stint. "": the entry does not change that.
+	Status Status `json:"status,omitempty"`
+	Error  *Error `json:"error,omitempty"`
+	// Input is the run's, in its first stint, and Output in its last.
+	Input  *Data `json:"input,omitempty"`
+	Output *Data `json:"output,omitempty"`
+}
+
+// StepKind is what a Step tells of.
+type StepKind string
+
+// The values of StepKind.
+const (
+	Call     StepKind = "call"     // one attempt to call a service or a flow
+	Emit     StepKind = "emit"     // one attempt to send an event
+	Task     StepKind = "task"     // a task has begun; these give the way that the run took
+	Wait     StepKind = "wait"     // the run has begun to wait
+	Answer   StepKind = "answer"   // a late answer has come
+	Heard    StepKind = "heard"    // an event has come that the run listened for
+	Redriven StepKind = "redriven" // the dead run was taken up again
+)
+
+// Step is one thing that happened in a stint.
+type Step struct {
+	Kind StepKind `json:"kind"`
+	// Task is the path of a workflow's task, or the name of another flow's step.
+	Task string        `json:"task,omitempty"`
+	At   time.Time     `json:"at,omitzero"`
+	Took time.Duration `json:"tookNs,omitempty"`
+	// Target is what was called, without credentials or query.
+	Target string `json:"target,omitempty"`
+	// Attempt counts from 1. Status is the HTTP status; 0: there was no answer.
+	Attempt int    `json:"attempt,omitempty"`
+	Status  int    `json:"status,omitempty"`
+	Error   *Error `json:"error,omitempty"`
+	// For is what a Wait is for, and Until is when it ends by itself.
+	For   string    `json:"for,omitempty"`
+	Until time.Time `json:"until,omitzero"`
+	// Input is what a call got. Output is what it gave, or the late answer, or the heard event.
+	Input  *Data `json:"input,omitempty"`
+	Output *Data `json:"output,omitempty"`
+}
+
+// Error is why a run or a call has failed.
+type Error struct {
+	Type   string `json:"type,omitempty"`
+	Status int    `json:"status,omitempty"`
+	Title  string `json:"title,omitempty"`
+	Task   string `json:"task,omitempty"`
+	// Detail may quote data, so it is kept and shown only where Data is. A Summary never has it.
+	Detail string `json:"detail,omitempty"`
+}
+
+// Data is a body with its secrets masked. Only flows that ask for it have any.
+type Data struct {
+	ContentType string `json:"contentType,omitempty"`
+	// Attributes are an event's, or the headers of an answer.
+	Attributes map[string]string `json:"attributes,omitempty"`
+	Body       []byte            `json:"body,omitempty"`
+	// Cut: Body is only the beginning of Size bytes.
+	Cut  bool  `json:"cut,omitempty"`
+	Size int64 `json:"size,omitempty"`
+}
+
+// Definition is the text of a flow. It is stored once, however many runs follow it.
+type Definition struct {
+	Namespace string `json:"namespace"`
+	Flow      string `json:"flow"`
+	Digest    string `json:"digest"`
+	Text      string `json:"text"`
+}
+
+// DefinitionGrace is how long a Definition is kept after it was last written, even if no run follows it. A writer
+// sends it again well within that time, for as long as it writes entries that name it.
+const DefinitionGrace = 24 * time.Hour
+
+// Gap is a time of which entries are missing. Writing one with the same Namespace, Flow and From again can only widen it.
+type Gap struct {
+	// Namespace and Flow are "" if all are concerned.
+	Namespace string    `json:"namespace,omitempty"`
+	Flow      string    `json:"flow,omitempty"`
+	From      time.Time `json:"from"`
+	Until     time.Time `json:"until"`
+	// Entries is how many are missing; 0: that is not known.
+	Entries int64  `json:"entries,omitempty"`
+	Reason  string `json:"reason,omitempty"`
+}
+
+// Batch is what is written at once.
+type Batch struct {
+	Entries     []Entry      `json:"entries,omitempty"`
+	Definitions []Definition `json:"definitions,omitempty"`
+	Gaps        []Gap        `json:"gaps,omitempty"`
+}

@@ -1,0 +1,130 @@
+package history
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Run is all that is known of a run.
+type Run struct {
+	Summary
+	// Entries are ordered by Began. Of a very long run they are the first and the last, and Omitted counts those between.
+	Entries []Entry `json:"entries"`
+	Omitted int     `json:"omitted,omitempty"`
+	// Definitions has the texts that the entries name, by digest.
+	Definitions map[string]string `json:"definitions,omitempty"`
+}
+
+// Summary is a run in a list. It has no data. A Store keeps its times to the microsecond.
+type Summary struct {
+	Key
+	ID         string            `json:"id"`
+	Source     string            `json:"source"`
+	Type       string            `json:"type,omitempty"`
+	Kind       string            `json:"kind,omitempty"`
+	Definition string            `json:"definition,omitempty"`
+	Version    string            `json:"version,omitempty"`
+	Labels     map[string]string `json:"labels,omitempty"`
+	Status     Status            `json:"status"`
+	Error      *Error            `json:"error,omitempty"`
+	Started    time.Time         `json:"started"`
+	// Ended is zero while the run is Unfinished. Updated is the end of its latest stint.
+	Ended   time.Time `json:"ended,omitzero"`
+	Updated time.Time `json:"updated"`
+	// Calls counts attempts, and Retries those of them that were not the first.
+	Calls   int `json:"calls"`
+	Retries int `json:"retries,omitempty"`
+	// Cursor is the position in a list: Query.After lists the runs behind it.
+	Cursor string `json:"cursor,omitempty"`
+
+	Progress Progress `json:"-"`
+}
+
+// Progress is what Add has to remember beside the other fields of a Summary. A Store keeps it as JSON.
+type Progress struct {
+	Branches map[string]Standing `json:"b,omitempty"`
+}
+
+// Standing is what the latest stint of a branch has said.
+type Standing struct {
+	Seq    int64  `json:"n,omitempty"`
+	At     int64  `json:"t"` // Unix microseconds
+	Status Status `json:"s"`
+	Error  *Error `json:"e,omitempty"`
+}
+
+// Add takes an entry of the run into account. Each is added once, in any order.
+func (s *Summary) Add(e *Entry) {
+	s.Key = e.Key
+	s.ID, s.Source, s.Type, s.Kind = cmp.Or(s.ID, e.ID), cmp.Or(s.Source, e.Source), cmp.Or(s.Type, e.Type), cmp.Or(s.Kind, e.Kind)
+	if e.Definition != "" && (s.Definition == "" || e.Ended.After(s.Updated)) {
+		s.Definition, s.Version = e.Definition, e.Version
+	}
+	for _, t := range [...]time.Time{e.Accepted, e.Began, e.Ended} {
+		if !t.IsZero() && (s.Started.IsZero() || t.Before(s.Started)) {
+			s.Started = t
+		}
+		if t.After(s.Updated) {
+			s.Updated = t
+		}
+	}
+	for name, value := range e.Labels {
+		if s.Labels == nil {
+			s.Labels = make(map[string]string, len(e.Labels))
+		}
+		s.Labels[name] = max(s.Labels[name], value)
+	}
+	for i := range e.Steps {
+		if step := &e.Steps[i]; step.Kind == Call || step.Kind == Emit {
+			s.Calls++
+			if step.Attempt > 1 {
+				s.Retries++
+			}
+		}
+	}
+	s.Progress.add(e)
+	s.Status, s.Error, s.Ended = s.Progress.outcome()
+}
+
+func (p *Progress) add(e *Entry) {
+	if e.Status == "" {
+		return
+	}
+	next := Standing{Seq: e.Seq, At: e.Ended.UnixMicro(), Status: e.Status}
+	if old, ok := p.Branches[e.Branch]; ok && !next.replaces(old) {
+		return
+	}
+	if e.Error != nil {
+		next.Error = new(*e.Error)
+		next.Error.Detail = ""
+	}
+	if p.Branches == nil {
+		p.Branches = make(map[string]Standing, 1)
+	}
+	p.Branches[e.Branch] = next
+}
+
+func (s Standing) replaces(old Standing) bool {
+	if order := cmp.Or(cmp.Compare(s.Seq, old.Seq), cmp.Compare(s.At, old.At)); order != 0 {
+		return order > 0
+	}
+	return old.Status == Unfinished || s.Status != Unfinished && weight(s.Status) > weight(old.Status)
+}
+
+func (p *Progress) outcome() (status Status, failure *Error, ended time.Time) {
+	var last int64
+	for _, name := range slices.Sorted(maps.Keys(p.Branches)) {
+		b := p.Branches[name]
+		if last = max(last, b.At); weight(b.Status) > weight(status) {
+			status, failure = b.Status, b.Error
+		}
+	}
+	if status == "" || status == Unfinished {
+		return Unfinished, nil, time.Time{}
+	}
+	return status, failure, time.UnixMicro(last).UTC()
+}
+
+func weight(s Status) int { return slices.Index(Statuses(), s) }

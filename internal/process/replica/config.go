@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 )
 
@@ -68,6 +69,8 @@ type Engine struct {
 	Egress egress.Config
 	// Secrets is channel.Config.Secrets.
 	Secrets channel.Secrets
+	// RunHistory finds the database of runs; nil: history is off.
+	RunHistory history.Source
 	// Settings are the initial settings; Use changes them.
 	Settings Settings
 	// Circle, if set, is flow.CircleObserver.Circled.

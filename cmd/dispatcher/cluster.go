@@ -17,24 +17,25 @@ import (
 	"knative.dev/pkg/network"
 	ctrl "sigs.k8s.io/controller-runtime"
 
+	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 	"github.com/sidestep-dev/sidestep/internal/store"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/serve"
 )
 
 // clusterCommands are the commands that need Kubernetes, which is half of the code to compile.
-var clusterCommands = []command{runCommand, storeCommand}
+var clusterCommands = []cli.Command{runCommand, storeCommand}
 
-var runCommand = command{
-	name:  "run",
-	about: "deliver the events of a cluster's channels",
-	run:   runCluster,
+var runCommand = cli.Command{
+	Name:  "run",
+	About: "deliver the events of a cluster's channels",
+	Run:   runCluster,
 }
 
-var storeCommand = command{
-	name:  "store",
-	about: "keep the logs of a cluster that has no broker",
-	run:   runStore,
+var storeCommand = cli.Command{
+	Name:  "store",
+	About: "keep the logs of a cluster that has no broker",
+	Run:   runStore,
 }
 
 // newFlags makes the flags of a command, with the flags that all commands share.
@@ -51,23 +52,23 @@ func newFlags(name, about string, stderr io.Writer) (f *flag.FlagSet, finish fun
 			if errors.Is(err, flag.ErrHelp) {
 				return nil, err
 			}
-			return nil, usageError{fmt.Errorf(`"dispatcher %s --help" lists the flags`, name)}
+			return nil, cli.Usagef(`"dispatcher %s --help" lists the flags`, name)
 		}
 		if f.NArg() > 0 {
-			return nil, usageError{fmt.Errorf("unexpected argument %q", f.Arg(0))}
+			return nil, cli.Usagef("unexpected argument %q", f.Arg(0))
 		}
 		var l slog.Level
 		if err := l.UnmarshalText([]byte(strings.ToUpper(*level))); err != nil {
-			return nil, usageError{fmt.Errorf("--log-level is %q: want debug, info, warn or error", *level)}
+			return nil, cli.Usagef("--log-level is %q: want debug, info, warn or error", *level)
 		}
 		return slog.New(slog.NewJSONHandler(stderr, &slog.HandlerOptions{Level: l})), nil
 	}
 }
 
-func runCluster(ctx context.Context, args []string, _, stderr io.Writer) error {
+func runCluster(ctx context.Context, p cli.Program, args []string) error {
 	var c serve.Config
 	var service string
-	f, finish := newFlags("run", "Delivers the events of all SidestepChannels, together with its like, until SIGTERM.", stderr)
+	f, finish := newFlags("run", "Delivers the events of all SidestepChannels, together with its like, until SIGTERM.", p.Stderr)
 	f.StringVar(&c.Namespace, "namespace", "knative-eventing", "`NAMESPACE` of the installation")
 	f.StringVar(&c.Pod, "pod", os.Getenv("HOSTNAME"), "`NAME` of the pod that this is: its next container takes over from the last one at once, and chains run in pods of its zone, while they have room")
 	f.StringVar(&service, "service", "sidestep-dispatcher", "`NAME` of the dispatchers' Service")
@@ -83,8 +84,8 @@ func runCluster(ctx context.Context, args []string, _, stderr io.Writer) error {
 	f.StringVar(&c.ListenTLS, "listen-tls", ":8443", "`ADDRESS` that takes events over TLS, empty for none")
 	f.StringVar(&c.Admin, "admin", ":9090", "`ADDRESS` of /healthz, /readyz, /metrics, /debug/hops and /rollcall")
 	c.Linger, c.Drain = 5*time.Second, 30*time.Second
-	f.Var((*duration)(&c.Linger), "linger", "`DURATION` to serve on when told to stop: senders learn of it no sooner")
-	f.Var((*duration)(&c.Drain), "drain", "`DURATION` that what is in flight may take after that")
+	f.Var((*cli.Duration)(&c.Linger), "linger", "`DURATION` to serve on when told to stop: senders learn of it no sooner")
+	f.Var((*cli.Duration)(&c.Drain), "drain", "`DURATION` that what is in flight may take after that")
 	logger, err := finish(args)
 	if err != nil {
 		return err
@@ -95,12 +96,12 @@ func runCluster(ctx context.Context, args []string, _, stderr io.Writer) error {
 	}
 	c.Logger = logger
 	c.Dispatcher, c.ClusterDomain = network.GetServiceHostname(service, c.Namespace), network.GetClusterDomainName()
-	leaveHeadroom()
+	cli.LeaveHeadroom()
 	return serve.Run(ctx, c)
 }
 
-func runStore(ctx context.Context, args []string, _, stderr io.Writer) error {
-	c, err := storeConfig(args, stderr)
+func runStore(ctx context.Context, p cli.Program, args []string) error {
+	c, err := storeConfig(args, p.Stderr)
 	if err != nil {
 		return err
 	}

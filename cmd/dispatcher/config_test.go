@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"flag"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 )
 
 // TestAPodIsGivenTheTimeThatAProcessTakesToStop: after it Kubernetes kills it, and what
@@ -62,7 +63,7 @@ func TestAPodIsGivenTheTimeThatAProcessTakesToStop(t *testing.T) {
 func stopTimes(t *testing.T, args []string) (linger, drain time.Duration) {
 	t.Helper()
 	var help strings.Builder
-	if err := runCluster(t.Context(), []string{"--help"}, io.Discard, &help); !errors.Is(err, flag.ErrHelp) {
+	if err := runCluster(t.Context(), cli.Program{Stderr: &help}, []string{"--help"}); !errors.Is(err, flag.ErrHelp) {
 		t.Fatal(err)
 	}
 	value := func(name string) time.Duration {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"net"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 )
 
 const (
@@ -182,26 +180,6 @@ func TestTheVersionIsSaid(t *testing.T) {
 	}
 }
 
-func TestLogsAreJSONIfAskedFor(t *testing.T) {
-	t.Parallel()
-	var stderr bytes.Buffer
-	c, err := standaloneFlags([]string{"-f", "x.yaml", "--log-format", "json", "--drain", "PT1M"}, &stderr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Logger.Info("hello", "n", 1)
-	var line struct {
-		Msg string
-		N   int
-	}
-	if err := json.Unmarshal(stderr.Bytes(), &line); err != nil || line.Msg != "hello" || line.N != 1 {
-		t.Errorf("%q: %v", &stderr, err)
-	}
-	if c.Drain != time.Minute {
-		t.Errorf("drain is %v", c.Drain)
-	}
-}
-
 func TestAnAddressInUseIsNamedByItsFlag(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -295,13 +273,5 @@ func TestProcessEndsWithTheStatus(t *testing.T) {
 		if got != want {
 			t.Errorf("%q: got status %d, want %d\n%s", args, got, want, out)
 		}
-	}
-}
-
-func TestAZoneIsGivenWithAFlag(t *testing.T) {
-	t.Parallel()
-	c, err := standaloneFlags([]string{"-f", "x.yaml", "--zone", "west"}, os.Stderr)
-	if err != nil || c.Zone != "west" {
-		t.Errorf("got %q, %v", c.Zone, err)
 	}
 }

@@ -14,8 +14,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -24,27 +22,22 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/sidestep-dev/sidestep/cmd/internal/clients"
 	"github.com/sidestep-dev/sidestep/internal/base/version"
+	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 )
 
 // Exit statuses.
 const (
-	exitOK    = 0
-	exitError = 1
-	exitUsage = 2 // and files that cannot be used: nothing was started
+	exitOK    = cli.ExitOK
+	exitUsage = cli.ExitUsage
 )
 
 func main() {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// command is a subcommand, named by the first argument.
-type command struct {
-	name, about string
-	run         func(ctx context.Context, args []string, stdout, stderr io.Writer) error
-}
-
-var commands = append(slices.Clip(clusterCommands), standaloneCommand, checkCommand, replaceKeyCommand, rollbackCommand)
+var commands = append(slices.Clip(clusterCommands), cli.Standalone, cli.Check, cli.ReplaceKey, cli.Rollback)
 
 func run(args []string, stdout, stderr io.Writer) int {
 	if len(args) == 0 || args[0] == "-h" || args[0] == "--help" || args[0] == "help" {
@@ -59,10 +52,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitOK
 	}
 	for _, c := range commands {
-		if c.name == args[0] {
+		if c.Name == args[0] {
 			ctx, stop := untilSignal(context.Background())
 			defer stop()
-			return status(c.run(ctx, args[1:], stdout, stderr), stderr)
+			return cli.Program{Name: "dispatcher", Clients: clients.All, Stdout: stdout, Stderr: stderr}.Run(ctx, c, args[1:])
 		}
 	}
 	usage(stderr)
@@ -75,32 +68,13 @@ func run(args []string, stdout, stderr io.Writer) int {
 }
 
 func usage(w io.Writer) {
-	fmt.Fprint(w, "Usage: dispatcher COMMAND [FLAGS]\n\nCommands:\n")
+	fmt.Fprint(w, "Sidestep runs durable workflows and Knative event flows. This is its server;\n"+
+		"the program sidestep writes, tests and looks into them.\n\n"+
+		"Usage: dispatcher COMMAND [FLAGS]\n\nCommands:\n")
 	for _, c := range commands {
-		fmt.Fprintf(w, "  %-12s %s\n", c.name, c.about)
+		fmt.Fprintf(w, "  %-12s %s\n", c.Name, c.About)
 	}
 	fmt.Fprint(w, "\n\"dispatcher COMMAND --help\" lists a command's flags; \"dispatcher --version\" says which one this is.\n")
-}
-
-// usageError is the caller's to mend: nothing was started.
-type usageError struct{ error }
-
-func (e usageError) Unwrap() error { return e.error }
-
-func status(err error, stderr io.Writer) int {
-	var u usageError
-	var told toldError
-	switch {
-	case err == nil, errors.Is(err, flag.ErrHelp):
-		return exitOK
-	case errors.As(err, &told):
-		return told.status
-	case errors.As(err, &u):
-		fmt.Fprintln(stderr, err)
-		return exitUsage
-	}
-	fmt.Fprintln(stderr, "dispatcher:", err)
-	return exitError
 }
 
 // untilSignal returns a context that ends with the first SIGTERM or SIGINT. A

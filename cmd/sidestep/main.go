@@ -1,7 +1,7 @@
-// Command sidestep shows and runs event flows, of a dispatcher on this machine or of a cluster.
+// Command sidestep writes, tests and runs workflows and event flows, and shows those of a dispatcher on this machine or of a cluster.
 // Under the name kubectl-sidestep it is the kubectl plugin "kubectl sidestep".
 //
-// main only wires: the verbs are in internal/ops/command, the way into a cluster is in kube/tunnel.
+// main only wires: the verbs are in internal/ops/command and internal/standalone/cli, the way into a cluster is in kube/tunnel.
 package main
 
 import (
@@ -10,8 +10,10 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/sidestep-dev/sidestep/cmd/internal/clients"
 	"github.com/sidestep-dev/sidestep/internal/base/version"
 	"github.com/sidestep-dev/sidestep/internal/ops/command"
+	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
 )
 
@@ -26,5 +28,15 @@ func run() int {
 	return command.Run(ctx, command.Program{
 		Name: os.Args[0], Args: os.Args[1:], Version: version.String(),
 		In: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Connect: tunnel.Connect,
+		Local: local(cli.Check, cli.Standalone),
 	})
+}
+
+func local(commands ...cli.Command) (all []command.Local) {
+	for _, c := range commands {
+		all = append(all, command.Local{Name: c.Name, About: c.About, Run: func(ctx context.Context, program string, args []string) int {
+			return cli.Program{Name: program, Clients: clients.All, Stdout: os.Stdout, Stderr: os.Stderr}.Run(ctx, c, args)
+		}})
+	}
+	return all
 }

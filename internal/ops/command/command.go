@@ -40,11 +40,19 @@ type Program struct {
 	Stdout, Stderr io.Writer
 	// Connect reaches clusters.
 	Connect Connect
+	Local   []Local
+}
+
+// Local is a command that works on files. It needs the engine, so the caller of Run brings it along.
+type Local struct {
+	Name, About string
+	// Run reads its own flags, prints its errors under the program's name, and returns the exit status.
+	Run func(ctx context.Context, program string, args []string) int
 }
 
 // Run runs the command in the arguments, and returns the exit status.
 func Run(ctx context.Context, p Program) int {
-	a := &app{Program: p, screen: terminal.New(p.Stdout, false), notes: terminal.New(p.Stderr, false)}
+	a := &app{Program: p, status: exitOK, screen: terminal.New(p.Stdout, false), notes: terminal.New(p.Stderr, false)}
 	a.plugin = strings.HasPrefix(filepath.Base(p.Name), "kubectl-")
 	root := a.root()
 	root.SetArgs(p.Args)
@@ -58,7 +66,7 @@ func Run(ctx context.Context, p Program) int {
 	var usage usageError
 	switch {
 	case err == nil:
-		return exitOK
+		return a.status
 	case errors.As(err, &usage):
 		a.fail(err.Error())
 		return exitUsage
@@ -130,6 +138,7 @@ type app struct {
 	address string
 	output  string
 	fleet   *Fleet
+	status  int                                    // the exit status, unless there is an error
 	flags   interface{ Changed(name string) bool } // the flags of all commands
 }
 
@@ -167,9 +176,10 @@ func (a *app) next(line string) string {
 func (a *app) root() *cobra.Command {
 	root := group(&cobra.Command{
 		Use:   "sidestep",
-		Short: "See and run event flows",
-		Long: "See and run event flows: of \"dispatcher standalone\" on this machine, or with\n" +
-			"-n, -A, --context or --kubeconfig those of a cluster.",
+		Short: "Write, test, run and watch workflows and event flows",
+		Long: "Sidestep runs durable workflows and Knative event flows. This program writes,\n" +
+			"tests and runs them on this machine, and looks into those that run here or,\n" +
+			"with -n, -A, --context or --kubeconfig, on a cluster.",
 		Version:           a.Version,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
@@ -194,11 +204,32 @@ func (a *app) root() *cobra.Command {
 	f.StringVar(&a.cluster.System, "system-namespace", "knative-eventing", "`namespace` of the dispatchers")
 	f.StringVar(&a.cluster.ServiceAccount, "service-account", "",
 		"`name` of a ServiceAccount to act as, if the kubeconfig has no token")
-	root.AddCommand(a.flowsCommand(), a.sendCommand(), a.eventsCommand(), a.whyCommand(), a.runsCommand(), a.cancelCommand(), a.captureCommand(),
-		a.deadCommand(), a.joinsCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false), a.removedCommand(), a.shadowCommand(), a.adviseCommand(), a.capacityCommand(), a.uiCommand(),
-		a.wrapCommand())
+	section(root, "Write and run, on this machine", append(a.localCommands(), a.wrapCommand())...)
+	section(root, "Send and watch", a.flowsCommand(), a.sendCommand(), a.eventsCommand(), a.whyCommand(), a.runsCommand(), a.joinsCommand(), a.uiCommand())
+	section(root, "Repair", a.cancelCommand(), a.captureCommand(), a.deadCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false),
+		a.removedCommand())
+	section(root, "Plan", a.shadowCommand(), a.adviseCommand(), a.capacityCommand())
 	plainUse(root)
 	return root
+}
+
+// section adds commands under a heading of the help.
+func section(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title})
+	for _, c := range commands {
+		c.GroupID = title
+		root.AddCommand(c)
+	}
+}
+
+func (a *app) localCommands() (all []*cobra.Command) {
+	for _, l := range a.Local {
+		run := func(c *cobra.Command, args []string) { a.status = l.Run(c.Root().Context(), a.name(), args) }
+		c := &cobra.Command{Use: l.Name, Short: strings.ToUpper(l.About[:1]) + l.About[1:], DisableFlagParsing: true, Run: run}
+		c.SetHelpFunc(func(c *cobra.Command, _ []string) { run(c, []string{"--help"}) })
+		all = append(all, c)
+	}
+	return all
 }
 
 // plainUse has no "[flags]" behind each command: all have some.
@@ -256,9 +287,15 @@ func group(c *cobra.Command) *cobra.Command {
 const usageTemplate = `Usage:
   {{if .HasAvailableSubCommands}}{{.CommandPath}} COMMAND{{else}}{{.UseLine}}{{end}}
 {{- if .HasAvailableSubCommands}}
+{{- range $group := .Groups}}
 
-Commands:
-{{- range .Commands}}{{if or .IsAvailableCommand (eq .Name "help")}}
+{{.Title}}:
+{{- range $.Commands}}{{if eq .GroupID $group.ID}}
+  {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}
+{{- end}}
+
+{{if .Groups}}Other commands{{else}}Commands{{end}}:
+{{- range .Commands}}{{if and (not .GroupID) (or .IsAvailableCommand (eq .Name "help"))}}
   {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}
 {{- end}}
 {{- if .HasAvailableLocalFlags}}

@@ -101,7 +101,7 @@ var rules = []rule{
 	{
 		name:    "one command does not import another",
 		instead: "cmd wires only: move what both need to internal/",
-		of:      []string{"cmd/..."}, never: []string{"cmd/..."},
+		of:      []string{"cmd/..."}, never: []string{"cmd/..."}, unless: []string{"cmd/internal/clients"},
 	},
 	{
 		name:    "the seam imports the standard library only",
@@ -229,9 +229,9 @@ var rules = []rule{
 		of:      []string{"internal/ops/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/duration", "internal/base/reason", "sequence"},
 	},
 	{
-		name:    "the command sidestep is small",
+		name:    "the commands that ask a dispatcher do not know the engine",
 		instead: "let a dispatcher find it out, and ask for it through internal/ops/adminapi",
-		of:      []string{"cmd/sidestep", "internal/ops/command", "kube/tunnel"}, deep: true, never: []string{
+		of:      []string{"internal/ops/command", "kube/tunnel"}, deep: true, never: []string{
 			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/process/replica/...", "internal/process/telemetry/...",
 			"k8s.io/client-go/kubernetes/...", "sigs.k8s.io/controller-runtime/...", "knative.dev/...",
 			"github.com/nats-io/...", "github.com/twmb/...", "github.com/prometheus/...", "github.com/aws/...", "gocloud.dev/...",

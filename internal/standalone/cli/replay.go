@@ -1,11 +1,10 @@
-package main
+package cli
 
 import (
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -27,37 +26,31 @@ func isReplay(args []string) bool {
 	})
 }
 
-// toldError is an error that the user has been told of already.
-type toldError struct {
-	error
-	status int
-}
-
-func runReplay(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	c, err := replayFlags(args, stderr)
+func runReplay(ctx context.Context, p Program, args []string) error {
+	c, err := p.replayFlags(args)
 	if err != nil {
 		return err
 	}
-	c.Stdout, c.Stderr = stdout, stderr
+	c.Stdout, c.Stderr = p.Stdout, p.Stderr
 	err = replay.Run(ctx, c)
-	var p manifest.Problems
+	var problems manifest.Problems
 	switch {
-	case errors.As(err, &p):
-		return usageError{p}
+	case errors.As(err, &problems):
+		return usageError{problems}
 	case errors.Is(err, replay.ErrFailed):
-		return toldError{err, exitError}
+		return toldError{err, ExitError}
 	case errors.Is(err, replay.ErrHeld):
-		return toldError{err, exitUsage}
+		return toldError{err, ExitUsage}
 	case ctx.Err() != nil && err != nil:
 		return errors.New("stopped before the end of the event was known")
 	}
 	return err
 }
 
-func replayFlags(args []string, stderr io.Writer) (c replay.Config, err error) {
+func (p Program) replayFlags(args []string) (c replay.Config, err error) {
 	flags := flag.NewFlagSet("standalone --replay FILE", flag.ContinueOnError)
 	flags.Usage = func() {
-		fmt.Fprint(stderr, "Usage: dispatcher standalone --replay FILE [-f PATH ...] [FLAGS]\n\n"+
+		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" standalone --replay FILE [-f PATH ...] [FLAGS]\n\n"+
 			"Runs a captured event through its flow again, each step once, in a process of its\n"+
 			"own. Steps are called on this machine alone. The exit status is 0 if the event went\n"+
 			"through, 1 if it failed again, and 2 if a step has no address here.\n\nFlags:\n")
@@ -73,7 +66,7 @@ func replayFlags(args []string, stderr io.Writer) (c replay.Config, err error) {
 	output := flags.String("output", "text", "`FORMAT` of the report: text or json")
 	level := flags.String("log-level", "error", "least `LEVEL` that is logged: debug, info, warn or error")
 	format := flags.String("log-format", "text", "`FORMAT` of the log: text or json")
-	if err := parseFlags(flags, args, stderr); err != nil {
+	if err := p.parseFlags(flags, args); err != nil {
 		return c, err
 	}
 	if err := onlyFlags(flags); err != nil {
@@ -86,6 +79,6 @@ func replayFlags(args []string, stderr io.Writer) (c replay.Config, err error) {
 		return c, usageError{fmt.Errorf("--output is %q: want text or json", *output)}
 	}
 	c.JSON = *output == "json"
-	c.Logger, err = newLogger(stderr, *level, *format)
+	c.Logger, err = newLogger(p.Stderr, *level, *format)
 	return c, err
 }

@@ -1,11 +1,10 @@
-package main
+package cli
 
 import (
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 
@@ -13,17 +12,18 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-var rollbackCommand = command{
-	name:  "rollback",
-	about: "leave what is stored as releases before 0.1 can read it",
-	run:   runRollback,
+// Rollback is the command "rollback".
+var Rollback = Command{
+	Name:  "rollback",
+	About: "leave what is stored as releases before 0.1 can read it",
+	Run:   runRollback,
 }
 
-func runRollback(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	c := standalone.Config{Clients: clients}
+func runRollback(ctx context.Context, p Program, args []string) error {
+	c := standalone.Config{Clients: p.Clients}
 	flags := flag.NewFlagSet("rollback", flag.ContinueOnError)
 	flags.Usage = func() {
-		fmt.Fprint(stderr, "Usage: dispatcher rollback -f PATH [-f PATH ...] [FLAGS]\n\n"+
+		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" rollback -f PATH [-f PATH ...] [FLAGS]\n\n"+
 			"Before you go back to a release before 0.1, which would not see them: has events that\n"+
 			"wait be delivered by it, and writes the dead letters that are kept to a file. Stop the\n"+
 			"dispatcher first, and give the same files and flags as to it.\n\nFlags:\n")
@@ -34,7 +34,7 @@ func runRollback(ctx context.Context, args []string, stdout, stderr io.Writer) e
 		"`FOLDER` for what must outlive the process (default $XDG_STATE_HOME/sidestep or ~/.local/state/sidestep)")
 	flags.StringVar(&c.Key, "key", "", "`FILE` of the key that processes on one external broker have in common")
 	file := flags.String("dead-letters", "dead-letters.jsonl", "`FILE` for dead letters, each a CloudEvent in JSON on a line")
-	if err := parseFlags(flags, args, stderr); err != nil {
+	if err := p.parseFlags(flags, args); err != nil {
 		return err
 	}
 	if err := onlyFlags(flags); err != nil {
@@ -44,20 +44,20 @@ func runRollback(ctx context.Context, args []string, stdout, stderr io.Writer) e
 		return usageError{errNoFile}
 	}
 	var err error
-	if c.Logger, err = newLogger(stderr, "warn", "text"); err != nil {
+	if c.Logger, err = newLogger(p.Stderr, "warn", "text"); err != nil {
 		return err
 	}
 	waited, letters, err := rollback(ctx, c, *file)
-	var p manifest.Problems
-	if errors.As(err, &p) {
-		return usageError{p}
+	var problems manifest.Problems
+	if errors.As(err, &problems) {
+		return usageError{problems}
 	}
 	if err != nil {
 		return fmt.Errorf("%w (nothing is lost: today's release reads all of it; try again)", err)
 	}
-	fmt.Fprintf(stdout, "%d events that waited will be delivered by the older release\n", waited)
+	fmt.Fprintf(p.Stdout, "%d events that waited will be delivered by the older release\n", waited)
 	if letters > 0 {
-		fmt.Fprintf(stdout, "%d dead letters are in %s\n", letters, *file)
+		fmt.Fprintf(p.Stdout, "%d dead letters are in %s\n", letters, *file)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"math"
@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// leaveHeadroom has the garbage collector aim at two thirds of GOMEMLIMIT, which on a cluster is where the pod is killed. Go does
+// LeaveHeadroom has the garbage collector aim at two thirds of GOMEMLIMIT, which on a cluster is where the pod is killed. Go does
 // not count the program's own pages, and lets the heap pass its aim while it collects.
-var leaveHeadroom = sync.OnceFunc(func() {
+var LeaveHeadroom = sync.OnceFunc(func() {
 	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
 		debug.SetMemoryLimit(limit / 3 * 2)
 	}

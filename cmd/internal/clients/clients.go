@@ -1,6 +1,6 @@
 //go:build !lean
 
-package main
+package clients
 
 import (
 	"github.com/sidestep-dev/sidestep/internal/standalone"
@@ -9,4 +9,5 @@ import (
 	"github.com/sidestep-dev/sidestep/with/s3"
 )
 
-var clients = standalone.Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter}
+// All are the clients of this build.
+var All = standalone.Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter}

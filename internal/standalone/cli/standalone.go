@@ -1,11 +1,10 @@
-package main
+package cli
 
 import (
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"net"
 	"time"
 
@@ -13,26 +12,27 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-var standaloneCommand = command{
-	name:  "standalone",
-	about: "run flows from YAML files, with a store in this process",
-	run:   runStandalone,
+// Standalone is the command "standalone".
+var Standalone = Command{
+	Name:  "standalone",
+	About: "run flows from YAML files, with a store in this process",
+	Run:   runStandalone,
 }
 
-func runStandalone(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+func runStandalone(ctx context.Context, p Program, args []string) error {
 	if isReplay(args) {
-		return runReplay(ctx, args, stdout, stderr)
+		return runReplay(ctx, p, args)
 	}
-	c, err := standaloneFlags(args, stderr)
+	c, err := p.standaloneFlags(args)
 	if err != nil {
 		return err
 	}
-	c.Stdout = stdout
-	leaveHeadroom()
+	c.Stdout = p.Stdout
+	LeaveHeadroom()
 	err = inUse(standalone.Run(ctx, c), &c)
-	var p manifest.Problems
-	if errors.As(err, &p) {
-		return usageError{p}
+	var problems manifest.Problems
+	if errors.As(err, &problems) {
+		return usageError{problems}
 	}
 	return err
 }
@@ -47,11 +47,11 @@ func pathFlag(flags *flag.FlagSet, paths *[]string) {
 	})
 }
 
-func standaloneFlags(args []string, stderr io.Writer) (standalone.Config, error) {
-	c := standalone.Config{Drain: 30 * time.Second, Clients: clients}
+func (p Program) standaloneFlags(args []string) (standalone.Config, error) {
+	c := standalone.Config{Drain: 30 * time.Second, Clients: p.Clients}
 	flags := flag.NewFlagSet("standalone", flag.ContinueOnError)
 	flags.Usage = func() {
-		fmt.Fprint(stderr, "Usage: dispatcher standalone -f PATH [-f PATH ...] [FLAGS]\n\n"+
+		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" standalone -f PATH [-f PATH ...] [FLAGS]\n\n"+
 			"Runs the flows in the files until SIGTERM or SIGINT. Edits to the files apply\n"+
 			"while it runs. A second signal ends it at once; nothing stored is lost.\n\nFlags:\n")
 		flags.PrintDefaults()
@@ -68,14 +68,14 @@ func standaloneFlags(args []string, stderr io.Writer) (standalone.Config, error)
 	flags.StringVar(&c.Key, "key", "",
 		"`FILE` of a key for processes that run the same files on one external broker, each with its own --data, or after one is lost; made if it is absent")
 	flags.StringVar(&c.Secrets, "secrets", "", "`FOLDER` with the files NAMESPACE/NAME/KEY of the secrets that workflows may use")
-	flags.Var((*duration)(&c.Drain), "drain", "`DURATION` that what is in flight may take when told to stop")
+	flags.Var((*Duration)(&c.Drain), "drain", "`DURATION` that what is in flight may take when told to stop")
 	flags.String(replayFlag, "", replayUsage) // see runReplay
 	flags.StringVar(&c.SlipKey, "slip-key", "", "`FILE` of the Ed25519 key that signs slips, made if it is absent")
 	flags.StringVar(&c.Zone, "zone", "", "`NAME` of the zone that this is in; chains run in LocalPods of it, while they have room")
 	output := flags.String("output", "text", "`FORMAT` of the addresses that are printed: text or json")
 	level := flags.String("log-level", "info", "least `LEVEL` that is logged: debug, info, warn or error")
 	format := flags.String("log-format", "text", "`FORMAT` of the log: text or json")
-	if err := parseFlags(flags, args, stderr); err != nil {
+	if err := p.parseFlags(flags, args); err != nil {
 		return c, err
 	}
 	if err := onlyFlags(flags); err != nil {
@@ -88,7 +88,7 @@ func standaloneFlags(args []string, stderr io.Writer) (standalone.Config, error)
 		return c, usageError{fmt.Errorf("--output is %q: want text or json", *output)}
 	}
 	var err error
-	if c.Logger, err = newLogger(stderr, *level, *format); err != nil {
+	if c.Logger, err = newLogger(p.Stderr, *level, *format); err != nil {
 		return c, err
 	}
 	return c, checkStandalone(&c)

@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"context"
@@ -12,16 +12,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/standalone"
 )
 
-var replaceKeyCommand = command{
-	name:  "replace-key",
-	about: "replace the key that standalone signs with, as after a leak",
-	run:   runReplaceKey,
+// ReplaceKey is the command "replace-key".
+var ReplaceKey = Command{
+	Name:  "replace-key",
+	About: "replace the key that standalone signs with, as after a leak",
+	Run:   runReplaceKey,
 }
 
-func runReplaceKey(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+func runReplaceKey(ctx context.Context, p Program, args []string) error {
 	flags := flag.NewFlagSet("replace-key", flag.ContinueOnError)
 	flags.Usage = func() {
-		fmt.Fprint(stderr, "Usage: dispatcher replace-key [--data FOLDER | --key FILE] [--leaked]\n\n"+
+		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" replace-key [--data FOLDER | --key FILE] [--leaked]\n\n"+
 			"Replaces the key that signs links to payloads, and what standalone stores beside events.\n"+
 			"All that is stored stays readable. Stop the process first, unless its key is in a file\n"+
 			"that several have in common (--key): these go on, and use the new one by themselves.\n\nFlags:\n")
@@ -31,9 +32,9 @@ func runReplaceKey(ctx context.Context, args []string, stdout, stderr io.Writer)
 	file := flags.String("key", "", "`FILE` of the key that several processes have in common")
 	leaked := flags.Bool("leaked", false, "refuse links to payloads that were signed so far")
 	wait := 3 * signing.Poll
-	flags.Var((*duration)(&wait), "wait", "with --key: the `DURATION` that all processes have to read the new key before one signs with it;\n"+
+	flags.Var((*Duration)(&wait), "wait", "with --key: the `DURATION` that all processes have to read the new key before one signs with it;\n"+
 		"on several machines, copy FILE to each within that time, and once more in the end")
-	if err := parseFlags(flags, args, stderr); err != nil {
+	if err := p.parseFlags(flags, args); err != nil {
 		return err
 	}
 	if err := onlyFlags(flags); err != nil {
@@ -49,11 +50,11 @@ func runReplaceKey(ctx context.Context, args []string, stdout, stderr io.Writer)
 			return err
 		}
 	default:
-		if err := replaceShared(ctx, *file, *leaked, wait, stderr); err != nil {
+		if err := replaceShared(ctx, *file, *leaked, wait, p.Stderr); err != nil {
 			return err
 		}
 	}
-	fmt.Fprintln(stdout, "the key is replaced")
+	fmt.Fprintln(p.Stdout, "the key is replaced")
 	return nil
 }
 

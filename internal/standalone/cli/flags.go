@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"errors"
@@ -18,19 +18,19 @@ import (
 
 // parseFlags reads the arguments of a command. An error is printed last, where a terminal shows it,
 // and without a page of usage.
-func parseFlags(f *flag.FlagSet, args []string, stderr io.Writer) error {
+func (p Program) parseFlags(f *flag.FlagSet, args []string) error {
 	usage := f.Usage
 	f.Usage = func() {}
 	f.SetOutput(io.Discard)
 	err := f.Parse(args)
-	f.SetOutput(stderr)
+	f.SetOutput(p.Stderr)
 	f.Usage = usage
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		usage()
 		return err
 	case err != nil:
-		return usageError{fmt.Errorf(`%w%s; "dispatcher %s --help" lists the flags`, err, nearFlag(f, err), f.Name())}
+		return usageError{fmt.Errorf(`%w%s; "%s %s --help" lists the flags`, err, nearFlag(f, err), p.Name, f.Name())}
 	}
 	return nil
 }
@@ -50,15 +50,15 @@ func nearFlag(f *flag.FlagSet, err error) string {
 	return "; did you mean --" + near + "?"
 }
 
-// duration is a flag that takes the same forms as settings: 30s, 2m, PT1M.
-type duration time.Duration
+// Duration is a flag that takes the same forms as settings: 30s, 2m, PT1M.
+type Duration time.Duration
 
-func (d *duration) String() string { return time.Duration(*d).String() }
+func (d *Duration) String() string { return time.Duration(*d).String() }
 
 // Set implements flag.Value.
-func (d *duration) Set(s string) error {
+func (d *Duration) Set(s string) error {
 	v, err := manifest.ParseDuration(s)
-	*d = duration(v)
+	*d = Duration(v)
 	return err
 }
 

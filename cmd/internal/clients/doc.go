@@ -1,0 +1,2 @@
+// Package clients lists the large clients with which both dispatcher and sidestep run files.
+package clients

@@ -1,0 +1,65 @@
+// Package cli has the commands that work on files, and ask no dispatcher. The programs dispatcher and sidestep share them.
+package cli
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+
+	"github.com/sidestep-dev/sidestep/internal/standalone"
+)
+
+// Exit statuses.
+const (
+	ExitOK    = 0
+	ExitError = 1
+	ExitUsage = 2 // and files that cannot be used: nothing was started
+)
+
+// Program is the program that offers a command.
+type Program struct {
+	// Name is as the user types it.
+	Name           string
+	Clients        standalone.Clients
+	Stdout, Stderr io.Writer
+}
+
+// Command is a subcommand, named by the first argument.
+type Command struct {
+	Name, About string
+	Run         func(ctx context.Context, p Program, args []string) error
+}
+
+// Run runs a command, prints its error, and returns the exit status.
+func (p Program) Run(ctx context.Context, c Command, args []string) int {
+	var usage usageError
+	var told toldError
+	switch err := c.Run(ctx, p, args); {
+	case err == nil, errors.Is(err, flag.ErrHelp):
+		return ExitOK
+	case errors.As(err, &told):
+		return told.status
+	case errors.As(err, &usage):
+		fmt.Fprintln(p.Stderr, err)
+		return ExitUsage
+	default:
+		fmt.Fprintf(p.Stderr, "%s: %v\n", p.Name, err)
+		return ExitError
+	}
+}
+
+// usageError is the caller's to mend: nothing was started.
+type usageError struct{ error }
+
+func (e usageError) Unwrap() error { return e.error }
+
+// Usagef returns an error that ends the program with ExitUsage.
+func Usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
+
+// toldError is an error that the user has been told of already.
+type toldError struct {
+	error
+	status int
+}

@@ -3,12 +3,10 @@ package main
 import (
 	"context"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
@@ -60,8 +58,7 @@ func TestKillingTheDispatcherLosesNoDeadLetterThatIsSentAgain(t *testing.T) {
 	}
 	began, before := time.Now(), arrived.reached()
 	await.For(t, "all to be sent again", func() bool {
-		// The broker may still count some as held by the killed process.
-		if _, err := api.Redrive(t.Context(), adminapi.Choice{All: true}, adminapi.Unlimited, nil); err != nil && !strings.Contains(err.Error(), records.ErrHeld.Error()) {
+		if _, err := api.Redrive(t.Context(), adminapi.Choice{All: true}, adminapi.Unlimited, nil); err != nil {
 			t.Fatal(err)
 		}
 		steps, err := api.Flows(t.Context(), adminapi.Choice{})

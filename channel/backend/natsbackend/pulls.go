@@ -31,11 +31,14 @@ const (
 const maxPulls = 2
 
 // pulls are the requests for records that a member has sent to the broker, which serves them in
-// order. Guarded by member.mu.
+// turns. Guarded by member.mu.
 type pulls struct {
 	open  []pull
 	asked int // records, of all pulls
 	last  uint64
+	// credit is how many bytes the broker may still send, for all pulls together.
+	credit    int
+	forgotten uint64 // the last request whose bytes are no part of credit
 	// oversize: the next record is larger than a request's limit in bytes,
 	// and is fetched by itself, without one.
 	oversize bool
@@ -56,6 +59,9 @@ type pull struct {
 // received counts a record, and reports whether it was requested as a large record. If so, the
 // record now owns the request's place in Backend.large.
 func (d *pulls) received(size int, now time.Time) (large bool) {
+	if len(d.open) == 0 || !d.open[0].large {
+		defer d.spend(size)
+	}
 	if len(d.open) == 0 {
 		return false
 	}
@@ -70,6 +76,20 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	large = p.large
 	d.open = d.open[1:]
 	return large
+}
+
+// spend counts bytes that have come, or that the broker says will not come. The broker ends a request without a word if records
+// have used up its bytes exactly. A record does not say which request it answers, so only the sum tells that none is left.
+func (d *pulls) spend(bytes int) {
+	if d.credit == 0 {
+		return
+	}
+	if d.credit = max(0, d.credit-bytes); d.credit > 0 {
+		return
+	}
+	if d.forgotten = d.last; len(d.open) > 0 && !d.open[0].large {
+		d.open, d.asked = nil, 0
+	}
 }
 
 // ended ends request id, of which undelivered records will not come; the others have come or are on
@@ -101,7 +121,8 @@ func (m *member) forget() {
 			<-m.b.large
 		}
 	}
-	m.pulls.open, m.pulls.asked = nil, 0
+	m.pulls.open, m.pulls.asked, m.pulls.credit = nil, 0, 0
+	m.pulls.forgotten = m.pulls.last
 }
 
 // expire drops all requests if the first has been silent for too long.
@@ -257,6 +278,7 @@ func (m *member) pull(p pull) bool {
 	}
 	d.open = append(d.open, p)
 	d.asked += p.batch
+	d.credit += p.bytes
 	return true
 }
 
@@ -296,6 +318,13 @@ func (m *member) status(msg *nats.Msg) {
 	p, known, ended := m.pulls.ended(id, undelivered, time.Now())
 	if ended && p.large {
 		<-m.b.large
+	}
+	unused, err := strconv.Atoi(msg.Header.Get("Nats-Pending-Bytes"))
+	if err != nil {
+		unused = max(0, p.bytes)
+	}
+	if id > m.pulls.forgotten {
+		m.pulls.spend(unused)
 	}
 	switch {
 	case code == "404" || code == "408":

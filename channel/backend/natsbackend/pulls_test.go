@@ -1,6 +1,7 @@
 package natsbackend
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -60,5 +61,22 @@ func TestNewerRecordsDoNotStandInForThoseThatAreMissing(t *testing.T) {
 	o := &order{m: m}
 	if n := o.complete(4, jetstream.SequenceInfo{Consumer: 8, Stream: 8}); n != 4 {
 		t.Errorf("%d records are missing, want 4", n)
+	}
+}
+
+// With some of these sizes, records use up the bytes of a request exactly.
+func TestRecordsOfAnySizeKeepComing(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
+	log := makeLog(t, b, false, "g")
+	const sizes, each = 400, 24
+	for size := range sizes {
+		for range each {
+			publish(t, b, log, strings.Repeat(".", size))
+		}
+	}
+	sub := subscribe(t, b, log, "g", backend.Options{Window: 256, Buffer: smallBuffer})
+	for range sizes * each {
+		ackAll(t, sub, receive(t, sub))
 	}
 }

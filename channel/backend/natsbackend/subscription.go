@@ -361,6 +361,7 @@ func (m *member) arrive(msg *nats.Msg) {
 		m.b.config.Logger.Error("message with an unknown reply subject", "reply", msg.Reply)
 		return
 	case m.err != nil || m.order != nil && !m.order.arrived(meta):
+		m.pulls.spend(msg.Size())
 		_ = m.b.nc.Publish(msg.Reply, nak)
 		return
 	}

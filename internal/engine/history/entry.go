@@ -1,6 +1,9 @@
 package history
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // Key identifies one run of one flow.
 type Key struct {
@@ -9,6 +12,13 @@ type Key struct {
 	Flow string `json:"flow,omitempty"`
 	// Run tells the run from all others of the flow, also from those with the same sender's id.
 	Run string `json:"run,omitempty"`
+}
+
+// Entry returns the entry of the accepted event that the run follows from. Run is that entry, and mostly a dot and more: one
+// event may enter a flow several times.
+func (k Key) Entry() string {
+	entry, _, _ := strings.Cut(k.Run, ".")
+	return entry
 }
 
 // Status is how a run stands.
@@ -31,6 +41,9 @@ func Statuses() []Status { return []Status{Completed, Faulted, Unfinished, Dead,
 // MaxLabels is how many labels a run may have.
 const MaxLabels = 8
 
+// MaxData is the size in bytes at which the Body of Data is cut.
+const MaxData = 16 << 10
+
 // Entry is one stint of a run: what it did between being read from a log and being stored again, or ending.
 // A Store keeps it as JSON, so a new field needs no migration.
 type Entry struct {
@@ -39,13 +52,19 @@ type Entry struct {
 	Stint string `json:"stint,omitempty"`
 	// Branch names a part of the run that ends by itself, such as one Trigger of several; "" for most.
 	Branch string `json:"branch,omitempty"`
-	// Seq orders the stints of a branch without a clock. Ended orders those with the same Seq.
+	// Opens names branches that the run has from now on. Each is Unfinished until an entry says otherwise.
+	Opens []string `json:"opens,omitempty"`
+	// Seq says which Status of a branch counts: that with the highest. Ended decides between those with the same Seq.
 	Seq int64 `json:"seq,omitempty"`
 
 	// ID, Source and Type are those of the sender's event.
 	ID     string `json:"id,omitempty"`
 	Source string `json:"source,omitempty"`
 	Type   string `json:"type,omitempty"`
+	// Caller names the answer that is kept for the sender, and is not to be shown. WorkflowID is $workflow.id. Like Type, they
+	// are in the run's first stint.
+	Caller     string `json:"caller,omitempty"`
+	WorkflowID string `json:"workflowId,omitempty"`
 	// Kind is the flow's, such as "Workflow" or "Sequence".
 	Kind string `json:"kind,omitempty"`
 	// Definition is the Digest of the Definition that the stint has followed, and Version is what its author calls it.
@@ -76,13 +95,26 @@ type StepKind string
 
 // The values of StepKind.
 const (
-	Call     StepKind = "call"     // one attempt to call a service or a flow
-	Emit     StepKind = "emit"     // one attempt to send an event
-	Task     StepKind = "task"     // a task has begun; these give the way that the run took
-	Wait     StepKind = "wait"     // the run has begun to wait
-	Answer   StepKind = "answer"   // a late answer has come
-	Heard    StepKind = "heard"    // an event has come that the run listened for
-	Redriven StepKind = "redriven" // the dead run was taken up again
+	Call       StepKind = "call"        // one attempt to call a service or a flow
+	Emit       StepKind = "emit"        // one attempt to send an event
+	Task       StepKind = "task"        // a task has begun; these give the way that the run took
+	Wait       StepKind = "wait"        // the run has begun to wait
+	Answer     StepKind = "answer"      // a late answer has come
+	Heard      StepKind = "heard"       // an event has come that the run listened for
+	Redriven   StepKind = "redriven"    // the dead run was taken up again
+	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply
+	DeadLetter StepKind = "dead-letter" // the run has become a dead letter: in the store, or at the sink in Target
+	Dropped    StepKind = "dropped"     // it was deleted, by a command or because no dead letters are kept
+	Expired    StepKind = "expired"     // its dead letter was deleted for its age, or for lack of room
+	Cancel     StepKind = "cancel"      // an operator has cancelled it
+)
+
+// The values of Step.For.
+const (
+	ForTime   = "time"   // a wait task, the pause of a catch, or an event that is to be delivered later
+	ForAnswer = "answer" // a late answer, or that of another flow
+	ForEvent  = "event"
+	ForParts  = "parts" // of a join
 )
 
 // Step is one thing that happened in a stint.
@@ -92,12 +124,24 @@ type Step struct {
 	Task string        `json:"task,omitempty"`
 	At   time.Time     `json:"at,omitzero"`
 	Took time.Duration `json:"tookNs,omitempty"`
+	// Subscription is the name of the step's subscription; "" in a workflow.
+	Subscription string `json:"subscription,omitempty"`
+	// Times is how often a Task has begun since the last step of another kind; 0 stands for once.
+	Times int `json:"times,omitempty"`
+	// Method is that of a workflow's HTTP call.
+	Method string `json:"method,omitempty"`
 	// Target is what was called, without credentials or query.
 	Target string `json:"target,omitempty"`
 	// Attempt counts from 1. Status is the HTTP status; 0: there was no answer.
 	Attempt int    `json:"attempt,omitempty"`
 	Status  int    `json:"status,omitempty"`
 	Error   *Error `json:"error,omitempty"`
+	// Pause is the time until the next attempt, if Sidestep makes one by itself.
+	Pause time.Duration `json:"pauseNs,omitempty"`
+	// Again: the attempt was not the first, although Attempt may be 1: those that a busy server refuses do not count.
+	Again bool `json:"again,omitempty"`
+	// Abandoned: the run has cut the call off, for a timeout or because another branch has won.
+	Abandoned bool `json:"abandoned,omitempty"`
 	// For is what a Wait is for, and Until is when it ends by itself.
 	For   string    `json:"for,omitempty"`
 	Until time.Time `json:"until,omitzero"`
@@ -106,7 +150,7 @@ type Step struct {
 	Output *Data `json:"output,omitempty"`
 }
 
-// Error is why a run or a call has failed.
+// Error is why a run or a call has failed. Type is that of a workflow's error, or else a cause such as "timeout" or "answered-5xx".
 type Error struct {
 	Type   string `json:"type,omitempty"`
 	Status int    `json:"status,omitempty"`
@@ -119,7 +163,7 @@ type Error struct {
 // Data is a body with its secrets masked. Only flows that ask for it have any.
 type Data struct {
 	ContentType string `json:"contentType,omitempty"`
-	// Attributes are an event's, or the headers of an answer.
+	// Attributes are an event's.
 	Attributes map[string]string `json:"attributes,omitempty"`
 	Body       []byte            `json:"body,omitempty"`
 	// Cut: Body is only the beginning of Size bytes.
@@ -127,7 +171,7 @@ type Data struct {
 	Size int64 `json:"size,omitempty"`
 }
 
-// Definition is the text of a flow. It is stored once, however many runs follow it.
+// Definition is the text of a flow: a workflow as JSON, and else {"steps": [names]}. It is stored once, however many runs follow it.
 type Definition struct {
 	Namespace string `json:"namespace"`
 	Flow      string `json:"flow"`

@@ -79,7 +79,7 @@ func (s *Summary) Add(e *Entry) {
 	for i := range e.Steps {
 		if step := &e.Steps[i]; step.Kind == Call || step.Kind == Emit {
 			s.Calls++
-			if step.Attempt > 1 {
+			if step.Attempt > 1 || step.Again {
 				s.Retries++
 			}
 		}
@@ -89,24 +89,38 @@ func (s *Summary) Add(e *Entry) {
 }
 
 func (p *Progress) add(e *Entry) {
+	for _, branch := range e.Opens {
+		p.merge(branch, Standing{Status: Unfinished})
+	}
 	if e.Status == "" {
 		return
 	}
 	next := Standing{Seq: e.Seq, At: e.Ended.UnixMicro(), Status: e.Status}
-	if old, ok := p.Branches[e.Branch]; ok && !next.replaces(old) {
-		return
-	}
 	if e.Error != nil {
 		next.Error = new(*e.Error)
 		next.Error.Detail = ""
 	}
+	p.merge(e.Branch, next)
+}
+
+func (p *Progress) merge(branch string, next Standing) {
+	old, known := p.Branches[branch]
+	if known && !next.replaces(old) {
+		old, next = next, old
+	}
+	if next.Status == Faulted && next.Error == nil { // a dead letter was dropped, and the run keeps its error
+		next.Error = old.Error
+	}
 	if p.Branches == nil {
 		p.Branches = make(map[string]Standing, 1)
 	}
-	p.Branches[e.Branch] = next
+	p.Branches[branch] = next
 }
 
 func (s Standing) replaces(old Standing) bool {
+	if s.Seq == old.Seq && s.Status == old.Status && (s.Status == Completed || s.Status == Cancelled) {
+		return s.At < old.At // what is said again after a crash, or when a cancelled record is due, does not move the end
+	}
 	if order := cmp.Or(cmp.Compare(s.Seq, old.Seq), cmp.Compare(s.At, old.At)); order != 0 {
 		return order > 0
 	}

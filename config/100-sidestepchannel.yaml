@@ -276,6 +276,7 @@ spec:
                 required: [subscriber]
                 properties:
                   definition: {type: string}
+                  durability: {type: string, enum: [calls, start]}
                   hosts: {type: array, items: {type: string}}
                   broker: {type: string, description: namespace/name of the Broker's channel}
                   listens:

@@ -79,6 +79,12 @@ const (
 	ShortCircuitNever     = "Never"
 )
 
+// The values of ChannelSpec.Durability.
+const (
+	DurableCalls = "calls"
+	DurableStart = "start"
+)
+
 // ChannelSpec is the spec of a SidestepChannel, without the subscribers that
 // the subscription controller writes into it.
 type ChannelSpec struct {
@@ -86,6 +92,8 @@ type ChannelSpec struct {
 	Ordering string
 	// ShortCircuit is one of the ShortCircuit constants or "" for the default.
 	ShortCircuit string
+	// Durability of a workflow's runs is DurableStart, or DurableCalls, which "" means too.
+	Durability string
 	// KeepDeadLetters is how long events are kept that failed for good and have no dead letter
 	// sink. 0: as long as the settings say; negative: they are dropped.
 	KeepDeadLetters time.Duration

@@ -32,6 +32,17 @@ func (s ShortCircuit) Or(other ShortCircuit) ShortCircuit {
 	return s
 }
 
+// Durability says how much of a workflow's run outlives a crash.
+type Durability uint8
+
+// The values of a workflow's durability. Tables are stored with these numbers.
+const (
+	// DurableCalls: the result of each call is stored before anything follows from it.
+	DurableCalls Durability = iota
+	// DurableStart: a run is stored when it starts, waits or has worked for long. A crash repeats the calls since.
+	DurableStart
+)
+
 // Table is the immutable snapshot of all channels and subscriptions that a Dispatcher works from.
 // After Dispatcher.Apply the caller must not change it, nor anything that it points to.
 type Table struct {
@@ -66,6 +77,8 @@ type Channel struct {
 	Carry string `json:",omitempty"`
 	// Deduplicate is how long events from outside with one source and id are one run; 0: each is a run. See Deduplicates.
 	Deduplicate time.Duration `json:",omitempty"`
+	// Durability is for the channel of a workflow.
+	Durability Durability `json:",omitempty"`
 	// Webhook is set on the channel of a workflow that takes only signed posts.
 	Webhook *Webhook `json:",omitempty"`
 	// NoAnswers: neither a caller nor an outer flow gets the answer to an event of the channel.

@@ -21,6 +21,9 @@ func decodeChannel(c *v1alpha1.SidestepChannel) *sequence.Channel {
 		MaxBacklog: c.Spec.MaxBacklog, Carry: strings.Join(c.Spec.Carry, ","), AwaitFlows: c.Spec.AwaitFlows, Answers: c.Spec.Answers,
 	}
 	s.Deduplicate, _ = sequence.ParseDeduplicate(c.Spec.Deduplicate) // 0 if there is none
+	if w := c.Spec.Workflow; w != nil {
+		s.Durability = w.Durability
+	}
 	if j := joinOf(&c.Spec); j != nil {
 		s.JoinWithin, s.JoinContinues = j.Within, j.Continue
 	}

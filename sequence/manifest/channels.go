@@ -36,6 +36,7 @@ func (d *document) sidestepSpec(v value) sequence.ChannelSpec {
 			s.ShortCircuit = v.oneOf(sequence.ShortCircuitColocated, sequence.ShortCircuitAlways, sequence.ShortCircuitNever)
 		},
 		"keepDeadLetters": func(v value) { s.KeepDeadLetters = keepFor(v) },
+		"durability":      func(v value) { s.Durability = d.durability(v) },
 		"retain":          func(v value) { s.Retain = max(0, keepFor(v)) },
 		"maxBacklog":      func(v value) { s.MaxBacklog = v.integer(1, math.MaxInt64) },
 		"awaitFlows":      func(v value) { s.AwaitFlows = v.boolean() },
@@ -49,6 +50,14 @@ func (d *document) sidestepSpec(v value) sequence.ChannelSpec {
 		"subscribers":     notYours,
 	})
 	return s
+}
+
+func (d *document) durability(v value) string {
+	if d.kind != WorkflowKind {
+		v.problem("is only for a workflow; shortCircuit: Never stores the answer of each step")
+		return ""
+	}
+	return v.oneOf(sequence.DurableCalls, sequence.DurableStart)
 }
 
 func deduplicate(v value) time.Duration {

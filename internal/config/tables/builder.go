@@ -10,6 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -53,6 +54,9 @@ func (b Builder) Channel(c *sequence.Channel) *channel.Channel {
 		Partitions:      c.Spec.Partitions,
 		Replicas:        c.Spec.Replicas,
 		Retention:       c.Spec.Retention,
+	}
+	if c.Spec.Durability == sequence.DurableStart {
+		out.Durability = flow.DurableStart
 	}
 	if c.Spec.Answers != nil {
 		out.NoAnswers = !*c.Spec.Answers

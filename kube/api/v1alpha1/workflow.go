@@ -64,6 +64,9 @@ type WorkflowOfChannel struct {
 	// Targets are the steps and flows that tasks name.
 	// +optional
 	Targets map[string]duckv1.Addressable `json:"targets,omitempty"`
+	// Durability is "start", or "calls", which "" means too.
+	// +optional
+	Durability string `json:"durability,omitempty"`
 	// BackoffMax belongs to the Subscriber's delivery.
 	// +optional
 	BackoffMax string `json:"backoffMax,omitempty"`

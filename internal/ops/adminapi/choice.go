@@ -28,6 +28,8 @@ type Choice struct {
 	Reason, ID, Source, Type string
 	// Entry is that of a Run, and is refused where something else is meant.
 	Entry string
+	// Run tells a run in history from the others with its id, and is refused where something else is meant.
+	Run string
 	// Task is one of the Tasks of a Run, and is refused where something else is meant.
 	Task string
 	// OlderThan is how long ago it was given up, at least.
@@ -119,6 +121,9 @@ func (c Choice) Query() url.Values {
 	if c.Entry != "" {
 		q.Set(entryParameter, c.Entry)
 	}
+	if c.Run != "" {
+		q.Set(runParameter, c.Run)
+	}
 	if c.Task != "" {
 		q.Set(taskParameter, c.Task)
 	}
@@ -132,7 +137,7 @@ func parseChoice(q url.Values, also ...string) (Choice, error) {
 	var c Choice
 	texts := c.texts()
 	for name, values := range q {
-		if len(values) != 1 {
+		if len(values) != 1 && name != labelParameter {
 			return c, bad("the parameter %.32q is there %d times: give it once", name, len(values))
 		}
 		value, err := values[0], error(nil)
@@ -163,6 +168,8 @@ func parseChoice(q url.Values, also ...string) (Choice, error) {
 			c.After = value
 		case slices.Contains(also, name) && name == entryParameter:
 			c.Entry = value
+		case slices.Contains(also, name) && name == runParameter:
+			c.Run = value
 		case slices.Contains(also, name) && name == taskParameter:
 			c.Task = value
 		case slices.Contains(also, name) && name == dataBytes:

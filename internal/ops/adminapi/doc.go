@@ -19,6 +19,7 @@
 //	GET  /api/v1/runs                   one Run a line
 //	POST /api/v1/runs/cancel            the Run that is cancelled
 //	POST /api/v1/runs/cancelled         nothing
+//	     /api/v1/history...             see ReachPath
 //	GET  /api/v1/joins                  one Join a line
 //	POST /api/v1/joins/release          one Ended
 //	POST /api/v1/joins/drop             the same

@@ -109,6 +109,16 @@ func (e *Event) ID() string {
 	return ""
 }
 
+// Source returns the source that goes with ID.
+func (e *Event) Source() string {
+	for _, hops := range [][]Hop{e.Hops, e.UnderWay} {
+		if len(hops) > 0 {
+			return cmp.Or(hops[0].RunSource, hops[0].Source)
+		}
+	}
+	return ""
+}
+
 // Names encodes names for EventChoice.Names.
 func Names(of []EventName) string {
 	text, err := json.Marshal(of)

@@ -7,7 +7,10 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
 )
 
 // The routes of a process's event history and activity.
@@ -86,6 +89,11 @@ type Hop struct {
 	Spilled string `json:"spilled,omitempty"`
 	// Missed hops before this one, which were too quick to be shown.
 	Missed int64 `json:"missed,omitempty"`
+	// Omitted calls came before this hop, in the middle of a long way. Began has their tasks too.
+	Omitted int `json:"omitted,omitempty"`
+	// Input and Output are what history has kept of a call, if that was asked for.
+	Input  *history.Data `json:"input,omitempty"`
+	Output *history.Data `json:"output,omitempty"`
 
 	// UnderWay: the attempt has begun and is not over, and Took is how long it has lasted. Called is when the destination had a place
 	// for the event, nil if it has none yet, and Timeout ends the attempt that long after it. Steps is how many
@@ -121,6 +129,12 @@ const (
 	Completed = "completed"
 	Faulted   = "faulted" // by an error that it has raised, which is the hop's Answer
 	Sleeps    = "sleeps"  // in the hop's Task, until Due
+
+	// Only of a run in history, which may also end as Dead or Cancelled:
+	Began    = "began"
+	Waits    = "waits"    // until its next hop
+	Answered = "answered" // a late answer has come
+	Heard    = "heard"    // an event has come that it listened for
 )
 
 // RemovedStep stands for the name of a step that an edit has taken out of its flow.
@@ -129,6 +143,14 @@ const RemovedStep = "a removed step"
 // Failed reports whether the attempt did not succeed.
 func (h *Hop) Failed() bool {
 	return !h.UnderWay && (h.Error != "" || h.Status < 200 || h.Status > 299)
+}
+
+// EndsRun reports whether the hop is the failure of a workflow's run. A call that has led to that is a hop of its own.
+func (h *Hop) EndsRun() bool { return h.Leg == ToStep && h.Final && h.Task+h.WorkflowID != "" }
+
+// IsCall reports whether the hop is an attempt to call a step, a sink or a workflow's inner flow.
+func (h *Hop) IsCall() bool {
+	return h.Ending == "" && !h.EndsRun() && (strings.Contains(h.Dest, "://") || h.Leg == ToStep && h.Task != "")
 }
 
 // Seen is a process's history of events: the way of each, the most recently seen first.
@@ -146,6 +168,9 @@ type Seen struct {
 	Stored   []Now `json:"stored,omitempty"`
 	// Older, as EventChoice.Before, lists the events before these; nil: there are none.
 	Older *time.Time `json:"older,omitempty"`
+	// Reach and More are those of Recorded, if history was asked.
+	Reach *Reach `json:"reach,omitempty"`
+	More  bool   `json:"more,omitempty"`
 }
 
 // Event is the way of one event, and of the answers that it became: hops in the order in which
@@ -157,6 +182,18 @@ type Event struct {
 	UnderWay []Hop `json:"underWay,omitempty"`
 	// Now is where the event is, in several places if it was sent to several steps.
 	Now []Now `json:"now,omitempty"`
+	// Run is set if the hops are from history.
+	Run *ToldRun `json:"run,omitempty"`
+}
+
+// ToldRun is what history has of a run beside its hops.
+type ToldRun struct {
+	history.Summary
+	// Tasks and HasData are as in RecordedRun.
+	Tasks   []Task        `json:"tasks,omitempty"`
+	HasData bool          `json:"hasData,omitempty"`
+	Input   *history.Data `json:"input,omitempty"`
+	Output  *history.Data `json:"output,omitempty"`
 }
 
 // Activity counts a subscription's calls in one process over the last minute, or over the last

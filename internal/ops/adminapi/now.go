@@ -17,6 +17,8 @@ type Now struct {
 	Since time.Time  `json:"since"`
 	Next  *time.Time `json:"next,omitempty"`
 	Until *time.Time `json:"until,omitempty"`
+	// Wakes: Until is when a workflow's run goes on by itself, be that after a sleep, a pause or a timeout.
+	Wakes bool `json:"wakes,omitempty"`
 	// Because is why it waits or is a dead letter.
 	Because string `json:"because,omitempty"`
 	// Step is the name of the step that it is at or waits for, Flow and Subscription are its own as in Step.
@@ -43,7 +45,7 @@ type Now struct {
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 
-// Values of Now.State.
+// Values of Now.State, beside Faulted.
 const (
 	Waiting   = "waiting"   // stored for a step that does not have it yet
 	AtStep    = "under way" // a step has it

@@ -132,6 +132,17 @@ type DeadLetter struct {
 	Data        []byte            `json:"data,omitempty"`
 	// DataError is why the data could not be read.
 	DataError string `json:"dataError,omitempty"`
+	// State is set if Data is a workflow's stored run.
+	State *RunState `json:"state,omitempty"`
+}
+
+// RunState is the data of a dead run as its author knows it: the JSON of the failing task's Input, and of $context.
+type RunState struct {
+	Input   string `json:"input"`
+	Context string `json:"context"`
+	// Cut: one of them is not whole. Error is why neither can be shown.
+	Cut   bool   `json:"cut,omitempty"`
+	Error string `json:"error,omitempty"`
 }
 
 // MaxDataBytes is the most data that is shown of each of several events, and MaxWholeData the most

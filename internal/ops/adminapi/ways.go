@@ -54,6 +54,9 @@ func Ways(hops []Hop) []Event {
 			}
 		}
 	}
+	for i := range ways {
+		ways[i].Shorten()
+	}
 	return ways
 }
 
@@ -61,14 +64,38 @@ func Ways(hops []Hop) []Event {
 func (e *Event) IsRepeat() bool { return len(e.Hops) > 0 && e.Hops[0].Ending == Repeat }
 
 func (e *Event) add(h *Hop) {
-	switch {
-	case h.UnderWay:
+	if h.UnderWay {
 		e.UnderWay = append(e.UnderWay, *h)
-	case len(e.Hops) < maxHops:
-		e.Hops = append(e.Hops, *h)
-	default:
-		e.Cut = true
+		return
 	}
+	if e.Hops, e.Cut = append(e.Hops, *h), e.Cut || h.Omitted > 0; len(e.Hops) == 2*maxHops {
+		e.Shorten()
+	}
+}
+
+// Shorten takes the middle out of a long way. Its end stays, as that says where the event is.
+func (e *Event) Shorten() {
+	from, to := maxHops/2, len(e.Hops)-maxHops/2
+	if from >= to {
+		return
+	}
+	next := &e.Hops[to]
+	var began []Begun
+	for i := from; i < to; i++ {
+		h := &e.Hops[i]
+		if next.Omitted += h.Omitted; h.IsCall() {
+			next.Omitted++
+		}
+		for _, b := range h.Began {
+			if at := slices.IndexFunc(began, func(known Begun) bool { return known.Task == b.Task }); at >= 0 {
+				began[at].Times += b.Times
+			} else {
+				began = append(began, b)
+			}
+		}
+	}
+	next.Began = append(began, next.Began...)
+	e.Hops, e.Cut = slices.Delete(e.Hops, from, to), true
 }
 
 // HopsOf undoes Ways. A hop of a joined event is in the way of each part, and is returned once.

@@ -125,7 +125,8 @@ func isSame(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []b
 
 // hasPayloads reports whether a route shows payloads if it is asked to.
 func hasPayloads(path string) bool {
-	return path == adminapi.DeadLettersPath || path == adminapi.ShadowsPath || path == adminapi.RunsPath
+	return path == adminapi.DeadLettersPath || path == adminapi.ShadowsPath || path == adminapi.RunsPath ||
+		path == adminapi.RecordedPath || path == adminapi.WhyPath
 }
 
 // own adds the security headers of the page's own files to the answers of serve.

@@ -8,16 +8,6 @@ import (
 	"syscall"
 )
 
-// diskSpace returns the used and the free bytes of dir's disk.
-func diskSpace(dir string) (used, free int64, err error) {
-	var s syscall.Statfs_t
-	if err := syscall.Statfs(dir, &s); err != nil {
-		return 0, 0, err
-	}
-	block := int64(s.Bsize) // its type differs by platform
-	return int64(s.Blocks-s.Bfree) * block, int64(s.Bavail) * block, nil
-}
-
 // isFull reports whether the disk takes no more, or no more of this user or in this file.
 func isFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG)

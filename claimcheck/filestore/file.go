@@ -17,6 +17,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/internal/storeio"
+	"github.com/sidestep-dev/sidestep/internal/base/diskspace"
 )
 
 // partialSuffix ends the names of files that are being written.
@@ -157,7 +158,7 @@ func (f *folder) List(ctx context.Context, prefix string) iter.Seq2[claimcheck.O
 
 // Space implements claimcheck.Spacious, for the whole disk.
 func (f *folder) Space(context.Context) (used, free int64, err error) {
-	if used, free, err = diskSpace(f.dir); err != nil {
+	if used, free, err = diskspace.Of(f.dir); err != nil {
 		return 0, 0, fmt.Errorf("see how full the disk of %s is: %w", f.dir, err)
 	}
 	return used, free, nil

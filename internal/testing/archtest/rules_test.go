@@ -306,7 +306,7 @@ var rules = []rule{
 	{
 		name:    "only tests and developers' tools run a Kafka broker, or need a port before they listen",
 		instead: "connect to a broker that runs, with kafkabackend; listen on port 0",
-		of:      []string{"..."}, except: []string{"hack/...", "internal/testing/brokertest/...", "internal/testing/kafkabroker", "internal/testing/envoy", "claimcheck/storetest/..."},
+		of:      []string{"..."}, except: []string{"hack/...", "internal/testing/brokertest/...", "internal/testing/kafkabroker", "internal/testing/envoy", "internal/testing/postgrestest", "claimcheck/storetest/..."},
 		never: []string{"internal/testing/kafkabroker/...", "internal/testing/freeport"},
 	},
 	{
@@ -319,6 +319,7 @@ var rules = []rule{
 		instead: "put what needs the client into a package beneath with/, and hand it in through standalone.Clients",
 		of:      []string{"", "internal/standalone/...", "sequence/...", "hack/demo"}, deep: true, never: slices.Concat(kubernetes, []string{
 			"with/...", "github.com/aws/...", "gocloud.dev/...", "github.com/segmentio/...", "google.golang.org/grpc/...",
+			"github.com/ncruces/...", "github.com/jackc/...",
 		}),
 	},
 	{
@@ -341,11 +342,13 @@ var rules = []rule{
 		instead: "import it from a _test.go file",
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
+			"internal/testing/historytest", "internal/testing/postgrestest",
 			"channel/internal/engine/enginetest", "claimcheck/storetest/...", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // which asks whether it is in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await", "internal/testing/envoy",
+			"internal/testing/historytest", "internal/testing/postgrestest",
 			"channel/internal/engine/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},

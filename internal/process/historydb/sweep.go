@@ -1,0 +1,169 @@
+package historydb
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+const (
+	// sweepRuns and sweepBytes bound what is deleted in one turn, so that writes get theirs in between.
+	sweepRuns  = 500
+	sweepBytes = 16 << 20
+	// diskReserve is left free on the disk of a file, which may also hold events. A file may always have leastFile.
+	diskReserve = 512 << 20
+	leastFile   = 16 << 20
+	// rememberFor is how long gaps, and the keys of forgotten runs, are kept at least.
+	rememberFor = 30 * 24 * time.Hour
+)
+
+// Forget implements history.Store.
+func (db *DB) Forget(ctx context.Context, key history.Key) error {
+	var refusal error
+	err := db.update(ctx, func(t *tx) error {
+		r, err := t.find(key)
+		switch {
+		case errors.Is(err, history.ErrNotFound):
+			refusal = err
+			return nil
+		case err != nil:
+			return err
+		case r.Status == history.Unfinished:
+			refusal = history.ErrUnfinished
+			return nil
+		}
+		if err := t.remove([]*row{r}); err != nil {
+			return err
+		}
+		return t.exec("INSERT INTO sidestep_forgotten (run, namespace, flow, expires) VALUES (?, ?, ?, ?)",
+			r.Run, r.Namespace, r.Flow, db.now().Add(rememberFor).UnixMicro())
+	})
+	if err != nil || refusal != nil || db.file == "" {
+		return errors.Join(err, refusal)
+	}
+	// The write-ahead log still has the pages as they were.
+	return db.withWriter(ctx, func(ctx context.Context, w *writer) error { return w.script(ctx, "PRAGMA wal_checkpoint(TRUNCATE)") })
+}
+
+func (t *tx) remove(rows []*row) error {
+	labels := load{bulk: deleteLabels}
+	numbers := make([]any, len(rows))
+	for i, r := range rows {
+		numbers[i] = r.n
+		r.addLabelsTo(&labels)
+		t.count(r, -1)
+	}
+	from := func(table string) load {
+		return load{bulk{"DELETE FROM " + table + " WHERE n IN (", "?", ",", ")"}, numbers}
+	}
+	return t.send(labels, from("sidestep_stints"), from("sidestep_runs"))
+}
+
+// upTo returns the first rows that together have so many bytes, or all, and their bytes.
+func upTo(rows []*row, bytes int64) (_ []*row, sum int64) {
+	for i, r := range rows {
+		if sum += r.bytes; sum >= bytes {
+			return rows[:i+1], sum
+		}
+	}
+	return rows, sum
+}
+
+// Sweep deletes the runs that have expired or exceed the cap, and what only they have needed.
+func (db *DB) Sweep(ctx context.Context) error {
+	now := db.now()
+	for more := !db.Unused(); more; {
+		err := db.update(ctx, func(t *tx) error {
+			expired, err := t.runs(selectRuns+t.runsBy("expires")+" WHERE expires <= ? ORDER BY expires LIMIT ?", now.UnixMicro(), sweepRuns)
+			if err != nil {
+				return err
+			}
+			if expired, _ = upTo(expired, sweepBytes); len(expired) > 0 {
+				return t.remove(expired)
+			}
+			if more, err = db.trim(t, sweepBytes); more || err != nil {
+				return err
+			}
+			return t.tidy(now)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *tx) tidy(now time.Time) error {
+	grace := history.DefinitionGrace.Microseconds()
+	// A run that has started after a definition's grace cannot follow it: the definition would have been written again.
+	err := t.exec(`DELETE FROM sidestep_definitions AS d WHERE written < ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
+		WHERE r.namespace = d.namespace AND r.flow = d.flow AND r.started < d.written + ?)`, now.UnixMicro()-grace, grace)
+	if err != nil {
+		return err
+	}
+	old := now.Add(-rememberFor).UnixMicro()
+	if err := t.exec("DELETE FROM sidestep_gaps WHERE ended < ? AND ended <= coalesce((SELECT min(started) FROM sidestep_runs), ended)", old); err != nil {
+		return err
+	}
+	if err := t.exec("DELETE FROM sidestep_flows WHERE bytes = 0 AND coalesce(trimmed, 0) < ?", old); err != nil {
+		return err
+	}
+	return t.exec("DELETE FROM sidestep_forgotten WHERE expires < ?", now.UnixMicro())
+}
+
+// trim deletes runs while the history exceeds its cap, but not much more than so many bytes. It takes the oldest runs of the
+// largest flow of the largest namespace, so that a busy flow does not push out the history of a quiet one.
+func (db *DB) trim(t *tx, budget int64) (more bool, err error) {
+	for budget > 0 {
+		if err := t.writeTotals(); err != nil {
+			return false, err
+		}
+		size, limit, err := db.size(&t.reader)
+		if err != nil || size <= limit {
+			return false, err
+		}
+		var largest flowName
+		err = t.one(`SELECT namespace, flow FROM sidestep_flows
+			ORDER BY sum(bytes) OVER (PARTITION BY namespace) DESC, bytes DESC LIMIT 1`, nil, &largest.namespace, &largest.flow)
+		if err != nil {
+			return false, err
+		}
+		oldest, err := t.runs(selectRuns+t.runsBy("flow")+" WHERE namespace = ? AND flow = ? ORDER BY started LIMIT ?", largest.namespace, largest.flow, sweepRuns)
+		if err != nil {
+			return false, err
+		}
+		if len(oldest) == 0 { // there are no runs, or somebody has deleted this flow's by hand
+			return false, t.exec("UPDATE sidestep_flows SET bytes = 0 WHERE namespace = ? AND flow = ?", largest.namespace, largest.flow)
+		}
+		oldest, bytes := upTo(oldest, min(limit/64, sweepBytes))
+		if err := t.remove(oldest); err != nil {
+			return false, err
+		}
+		last := oldest[len(oldest)-1].Started.UnixMicro()
+		err = t.exec("UPDATE sidestep_flows SET trimmed = ? WHERE namespace = ? AND flow = ? AND coalesce(trimmed, 0) < ?", last, largest.namespace, largest.flow, last)
+		if err != nil {
+			return false, err
+		}
+		budget -= bytes
+	}
+	return true, nil
+}
+
+// size returns the bytes that are in use, and how many may be.
+func (db *DB) size(r *reader) (size, limit int64, err error) {
+	limit = db.maxBytes.Load()
+	if db.file == "" { // PostgreSQL's files do not shrink when rows are deleted, so their size cannot tell when to stop
+		err = r.one("SELECT CAST(coalesce(sum(bytes), 0) AS BIGINT) FROM sidestep_flows", nil, &size)
+		return size, limit, err
+	}
+	var file int64
+	err = r.one(`SELECT page_count * page_size, (page_count - freelist_count) * page_size
+		FROM pragma_page_count, pragma_freelist_count, pragma_page_size`, nil, &file, &size)
+	if _, free, err := db.space(filepath.Dir(db.file)); err == nil && free < diskReserve {
+		limit = min(limit, max(leastFile, file-file/16)) // new runs then fit into the pages of deleted ones
+	}
+	return size, limit, err
+}

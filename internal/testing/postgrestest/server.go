@@ -1,0 +1,117 @@
+// Package postgrestest runs a real PostgreSQL for a test.
+package postgrestest
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
+	"github.com/sidestep-dev/sidestep/with/postgres"
+)
+
+// Password is that of the user in a Server's URLs.
+const Password = "a pass/word"
+
+// Server listens on the loopback until its test ends.
+type Server struct {
+	bin, dir, address string
+	process           *exec.Cmd
+	schemas           atomic.Int32
+}
+
+// New starts a server, or skips the test if PostgreSQL is not installed.
+func New(t testing.TB) *Server {
+	t.Helper()
+	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
+	if path, err := exec.LookPath("initdb"); err == nil {
+		found = append(found, path)
+	}
+	if len(found) == 0 {
+		t.Skip("needs PostgreSQL's initdb: apt-get install postgresql")
+	}
+	s := &Server{bin: filepath.Dir(found[len(found)-1])}
+	var err error
+	s.dir, err = os.MkdirTemp("", "postgres") // another user could not enter t.TempDir
+	must(t, err)
+	t.Cleanup(func() {
+		s.Stop()
+		os.RemoveAll(s.dir)
+	})
+	must(t, os.WriteFile(filepath.Join(s.dir, "password"), []byte(Password), 0o644))
+	out, err := s.command(t, "initdb", "-D", "data", "-U", "sidestep", "--pwfile=password", "-A", "scram-sha-256", "-E", "UTF8", "--no-locale", "--no-sync").CombinedOutput()
+	if err != nil {
+		t.Fatalf("initdb: %v\n%s", err, out)
+	}
+	s.address, err = freeport.Address()
+	must(t, err)
+	s.Start(t)
+	return s
+}
+
+func (s *Server) command(t testing.TB, name string, args ...string) *exec.Cmd {
+	cmd := exec.Command(filepath.Join(s.bin, name), args...)
+	cmd.Dir = s.dir
+	must(t, confine(cmd))
+	return cmd
+}
+
+// Start starts the server again after Stop.
+func (s *Server) Start(t testing.TB) {
+	t.Helper()
+	host, port, _ := net.SplitHostPort(s.address)
+	cmd, log := s.command(t, "postgres", "-D", "data", "-h", host, "-p", port, "-k", "", "-c", "fsync=off"), new(testlog.Buffer)
+	cmd.Stderr = log
+	must(t, cmd.Start())
+	s.process = cmd
+	db := Open(s.url())
+	defer db.Close()
+	await.For(t, "PostgreSQL answers", func() error {
+		if err := db.Ping(); err != nil {
+			return fmt.Errorf("%w\n%s", err, log)
+		}
+		return nil
+	})
+}
+
+// Stop cuts off all clients, and ends the server.
+func (s *Server) Stop() {
+	if s.process != nil {
+		_ = s.process.Process.Signal(os.Interrupt)
+		_ = s.process.Wait()
+		s.process = nil
+	}
+}
+
+// URL returns the address of a new, empty schema.
+func (s *Server) URL(t testing.TB) string {
+	t.Helper()
+	db := Open(s.url())
+	defer db.Close()
+	schema := fmt.Sprint("test", s.schemas.Add(1))
+	_, err := db.Exec("CREATE SCHEMA " + schema)
+	must(t, err)
+	return s.url() + "&search_path=" + schema
+}
+
+func (s *Server) url() string { return "postgres://sidestep@" + s.address + "/postgres?sslmode=disable" }
+
+// Open logs in at a Server's URL.
+func Open(url string) *sql.DB {
+	return postgres.Open(func(context.Context) (string, string, error) { return url, Password, nil })
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,46 @@
+// Package postgres lets a program keep the history of runs in PostgreSQL: set sidestep.Config.Postgres to Open.
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+)
+
+const connectTimeout = 5 * time.Second
+
+// Open returns a database. login is asked before each new connection, so that passwords and certificates can be renewed.
+func Open(login func(context.Context) (url, password string, err error)) *sql.DB {
+	return sql.OpenDB(connector(login))
+}
+
+type connector func(context.Context) (url, password string, err error)
+
+func (connector) Driver() driver.Driver { return stdlib.GetDefaultDriver() }
+
+func (login connector) Connect(ctx context.Context) (driver.Conn, error) {
+	url, password, err := login(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c, err := pgx.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	if password != "" {
+		c.Password = password
+	}
+	if c.ConnectTimeout == 0 {
+		c.ConnectTimeout = connectTimeout
+	}
+	if c.RuntimeParams["application_name"] == "" {
+		c.RuntimeParams["application_name"] = "sidestep"
+	}
+	// Each query is planned for its own values: one label has three runs, and another a million.
+	c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+	return stdlib.GetConnector(*c).Connect(ctx)
+}

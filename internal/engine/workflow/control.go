@@ -94,7 +94,11 @@ func (t waitTask) resume(at *activation) (*value, error) {
 		}
 		f.Until = momentOf(at.now.Add(d))
 	}
-	return f.Input, at.sleepUntil(f.Until)
+	err := at.sleepUntil(f.Until)
+	if err == nil && f.Until > f.Started {
+		at.hasWaited()
+	}
+	return f.Input, err
 }
 
 // function is an entry of use.functions.

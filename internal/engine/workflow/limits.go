@@ -15,7 +15,7 @@ const (
 
 	maxDefinedTasks = 256
 	maxExpression   = 16 << 10 // bytes
-	maxTasks        = 100_000  // that a run begins
+	maxTasks        = 100_000  // that a run begins between two waits
 	maxBranches     = 1024     // that wait at once
 	maxDepth        = 128      // of arrays and objects within each other
 	maxDigits       = 128      // of a number

@@ -166,7 +166,7 @@ func (r *Run) runList(tasks list, f *frame, outer scope) (*value, error) {
 	for f.At < len(tasks) {
 		t := tasks[f.At]
 		at := activation{Run: r, task: t, frame: f, scope: outer}
-		at.scope.key += "/" + strconv.Itoa(f.Round) + "." + strconv.Itoa(f.Lap) + "/" + pointerEscapes.Replace(t.name)
+		at.scope.key += "/" + strconv.Itoa(f.Round) + "." + strconv.Itoa(f.Lap) + "/" + pointerEscapes.Replace(cmp.Or(f.FormerName, t.name))
 		at.scope.task = cmp.Or(t.path, outer.task)
 		at.scope.once = outer.once || t.unrepeatable
 		at.scope.retries, at.scope.onceWins = cmp.Or(t.retries, outer.retries), t.retries == nil && (outer.onceWins || t.unrepeatable)
@@ -233,7 +233,7 @@ func (at *activation) proceed() (output *value, err error) {
 func (at *activation) begin() (wanted bool, err error) {
 	t, f := at.task, at.frame
 	if at.state.Tasks++; at.state.Tasks > maxTasks {
-		return false, LimitError("the run has begun more than %d tasks", maxTasks)
+		return false, LimitError("the run has begun more than %d tasks without a wait between them", maxTasks)
 	}
 	const stepsOfATask = 20
 	if err := at.meter.spend(stepsOfATask, 0); err != nil {
@@ -252,6 +252,9 @@ func (at *activation) begin() (wanted bool, err error) {
 	f.Input, err = at.transform(t.input.template, f.Raw, f.Raw)
 	return true, err
 }
+
+// hasWaited gives the run its maxTasks anew. That limit is for runaways, and a run that waits has MaxLife.
+func (r *Run) hasWaited() { r.state.Tasks = 0 }
 
 // finish makes the task's output, and the run's context.
 func (at *activation) finish(raw *value) (_ *value, err error) {

@@ -154,7 +154,7 @@ func TestTasks(t *testing.T) {
 		{"times may have fractions", "do: [a: {set: 'map(fromdate)'}]", `["1970-01-01T00:01:00.25Z","1970-01-01T00:00:01Z"]`, `[60,1]`, ""},
 		{"the runtime has a version", "do: [a: {set: '$runtime.version | length > 0'}]", ``, `true`, ""},
 		{"a workflow that is only started leaves the data", "do: [a: {input: {from: .order}, run: {await: false, workflow: {namespace: shop, name: inner, version: 1.0.0, input: {id: '${ .id }'}}}}]", `{"order":{"id":7,"total":30}}`, `{"id":7,"total":30}`, "0 event"},
-		{"an endless loop ends", "do: [a: {switch: [b: {then: a}]}]", ``, `500 task /do/0/a: Limit exceeded: the run has begun more than 100000 tasks`, ""},
+		{"an endless loop ends", "do: [a: {switch: [b: {then: a}]}]", ``, `500 task /do/0/a: Limit exceeded: the run has begun more than 100000 tasks without a wait between them`, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -11,7 +11,7 @@ import (
 // state is all that a run must remember. It is stored as JSON, so later releases have to read its fields.
 type state struct {
 	ID      string `json:"id"`
-	Tasks   int    `json:"tasks"` // that have begun
+	Tasks   int    `json:"tasks"` // that have begun since the last wait
 	Context *value `json:"context"`
 	Root    *frame `json:"root"`
 	// Mail waits for a task to take it, and Heard are hashes of the last events that were taken.
@@ -19,6 +19,8 @@ type state struct {
 	Heard []string    `json:"heard,omitempty"`
 	// UnsureUntil: the run is unsure of the calls that it begins before then. See unsure.go.
 	UnsureUntil moment `json:"unsureUntil,omitempty"`
+	// Moved is Move.At of the last MoveTo.
+	Moved moment `json:"moved,omitempty"`
 }
 
 // frame is a position in a list of tasks, and the progress of the task there.
@@ -28,6 +30,8 @@ type frame struct {
 	// Lap counts the directives that have led back in the list.
 	Lap int `json:"lap,omitempty"`
 	At  int `json:"at,omitempty"`
+	// FormerName is the name that the task began with, if a move has renamed it. The keys of its effects keep that name.
+	FormerName string `json:"formerName,omitempty"`
 	// Exited: the list was left with "exit". Lost: the branch has failed, and others still compete.
 	Exited bool `json:"exited,omitempty"`
 	Lost   bool `json:"lost,omitempty"`

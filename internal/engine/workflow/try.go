@@ -145,7 +145,9 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 	case err != nil:
 		return err
 	case again:
-		f.Until, f.AttemptDeadline = momentOf(at.now.Add(pause)), 0
+		if f.Until, f.AttemptDeadline = momentOf(at.now.Add(pause)), 0; f.Until > momentOf(at.now) {
+			at.hasWaited()
+		}
 	case t.onlyRetries():
 		return fault
 	default:

@@ -120,6 +120,7 @@ func (r *Run) takeMail(names ...string) *Mail {
 	if i < 0 {
 		return nil
 	}
+	r.hasWaited()
 	l := r.state.Mail[i]
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(other *keptMail) bool { return other == l || l.Event != "" && other.Event == l.Event })
 	if l.Event != "" {

@@ -52,7 +52,7 @@ func (room *Room) move(saved []byte, definition string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := run.MoveTo(newest); err != nil {
+	if err := run.MoveTo(newest, workflow.Move{}); err != nil {
 		return nil, err
 	}
 	return run.Save(), nil

@@ -94,7 +94,7 @@ func (t forTask) resumeAtOnce(at *activation, rounds int) (*value, error) {
 	}
 	for i := 0; ; {
 		if i == len(f.Children) {
-			if i == t.parallel || f.Next == rounds || at.Draining {
+			if i >= t.parallel || f.Next == rounds || at.Draining {
 				break
 			}
 			f.Children = append(f.Children, &frame{Round: f.Next, Raw: f.Input})

@@ -2,77 +2,206 @@ package workflow
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
+	"time"
 )
 
-// MoveTo has a run that has faulted go on by another definition. Its tasks are found there by their names, and the names of the tasks
-// around them. A task that was changed begins anew, unless it has a result or tasks within it are under way. After an error the
-// Run is of no more use.
-func (r *Run) MoveTo(p *Program) error {
-	if p.Text == r.program.Text {
-		return nil
+// Move says how a run gets another definition. It is a stored format.
+type Move struct {
+	// At is when that was decided: see Run.MovedAt.
+	At time.Time `json:"at,omitzero"`
+	// Renames have the new names of tasks, by their former names. Either may be a path.
+	Renames map[string]string `json:"renames,omitempty"`
+	// Waiting: the run has not faulted. Its sleeps, timeouts and promises last as they began, and a call that is the same in both
+	// definitions is repeated as it was.
+	Waiting bool `json:"waiting,omitempty"`
+}
+
+// MoveTo has a run go on by another definition. Its tasks are found there by their names, and the names of the tasks around
+// them. A task that was changed begins anew, unless it has a result or tasks within it are under way.
+//
+// After an error the run is as before. Else its Effects are void, and the next Advance has new ones with the same keys.
+func (r *Run) MoveTo(p *Program, how Move) error {
+	if p.Text != r.program.Text {
+		m, root := mover{how, sameField(object(r.program.definition)["use"], object(p.definition)["use"], "authentications")}, r.state.Root.forMove()
+		if err := m.task(root, r.program.root, p.root); err != nil {
+			return err
+		}
+		r.program, r.state.Root = p, root
 	}
-	if err := moveTask(r.state.Root, r.program.root, p.root, ""); err != nil {
-		return err
-	}
-	r.program = p
+	r.state.Moved = max(r.state.Moved, momentOf(how.At))
 	return nil
 }
 
-// moveList moves a frame from one list to another. path has the names of the tasks around them.
-func moveList(f *frame, from, to list, path string) error {
+// MovedAt returns the latest Move.At that the run has had, to the millisecond. Decisions until then are done with.
+func (r *Run) MovedAt() time.Time { return r.state.Moved.time() }
+
+// Program returns the definition that the run has.
+func (r *Run) Program() *Program { return r.program }
+
+// Version returns the document's version.
+func (p *Program) Version() string {
+	version, _ := scalarText(object(object(p.definition)["document"])["version"])
+	return version
+}
+
+// CheckRenames returns an error if the Renames of a Move to p have a new name that no task has.
+func (p *Program) CheckRenames(renames map[string]string) error {
+	var known []string
+	for _, t := range p.tasks {
+		known = append(known, t.name, cmp.Or(t.path, t.name))
+	}
+	for _, name := range slices.Sorted(maps.Values(renames)) {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("the newest definition has no task %.120q: --task takes OLD=NEW", name)
+		}
+	}
+	return nil
+}
+
+// RenamedPaths returns the paths that tasks of p have after a move to another definition, for those whose paths change.
+func (p *Program) RenamedPaths(to *Program, how Move) map[string]string {
+	paths := map[string]string{}
+	var visit func(from, to *task)
+	visit = func(from, to *task) {
+		if from.path != to.path {
+			paths[from.path] = to.path
+		}
+		lists := []*frame{{}}
+		if _, catches := from.body.(tryTask); catches {
+			lists = append(lists, &frame{Caught: new(Error)})
+		}
+		for _, f := range lists {
+			were, are := tasksWithin(from, f), tasksWithin(to, f)
+			for _, was := range were {
+				if at := how.find(was, were, are); at >= 0 && was.path != "" {
+					visit(was, are[at])
+				}
+			}
+		}
+	}
+	visit(p.root, to.root)
+	return paths
+}
+
+// forMove returns a copy of f and its children without their effects, which belong to the former definition.
+func (f *frame) forMove() *frame {
+	c := *f
+	c.Children, c.effect, c.clock, c.Unsure = slices.Clone(f.Children), nil, nil, f.Unsure || f.effect != nil
+	for i, child := range c.Children {
+		c.Children[i] = child.forMove()
+	}
+	return &c
+}
+
+// mover is one MoveTo.
+type mover struct {
+	Move
+	sameLogins bool // in "use"
+}
+
+func sameField(a, b any, name string) bool {
+	return bytes.Equal(encode(object(a)[name]), encode(object(b)[name]))
+}
+
+func (l list) index(name string) int {
+	return slices.IndexFunc(l, func(t *task) bool { return t.name == name })
+}
+
+// find returns where a task of one list is in another, or -1. A name that both lists have is no new name.
+func (m Move) find(was *task, from, to list) int {
+	if name := cmp.Or(m.Renames[was.path], m.Renames[was.name]); name != "" {
+		if at := slices.IndexFunc(to, func(t *task) bool { return t.name == name || t.path == name }); at >= 0 && from.index(to[at].name) < 0 {
+			return at
+		}
+	}
+	return to.index(was.name)
+}
+
+// place is find for the task of a frame, which keeps the name that its keys are made of.
+func (m mover) place(f *frame, was *task, from, to list) (int, error) {
+	at, path, began := m.find(was, from, to), cmp.Or(was.path, was.name), cmp.Or(f.FormerName, was.name)
+	switch {
+	case at < 0:
+		return 0, fmt.Errorf("the newest definition has no task %s, at which the run stands: "+
+			"give a task there that name, or say --task %[1]s=NEW with a name that is new in the same list", path)
+	case to[at].name == began:
+		f.FormerName = ""
+	case to.index(began) >= 0:
+		return 0, fmt.Errorf("the run has begun the task %s as %s, and the new task of that name would get its keys: give that task another name", to[at].name, began)
+	default:
+		f.FormerName = began
+	}
+	return at, nil
+}
+
+// list moves a frame from one list to another.
+func (m mover) list(f *frame, from, to list) (err error) {
 	switch {
 	case f.At >= len(from):
 		f.At = len(to)
 		return nil
-	case f.At == 0 && f.Started == 0: // the list has not begun
+	case f.At == 0 && f.Started == 0 && f.Lap == 0 && f.FormerName == "": // the list has not begun
 		return nil
 	}
 	was := from[f.At]
-	path += "/" + was.name
-	if f.At = slices.IndexFunc(to, func(t *task) bool { return t.name == was.name }); f.At < 0 {
-		return taskGone(path)
+	if f.At, err = m.place(f, was, from, to); err != nil {
+		return err
 	}
-	return moveTask(f, was, to[f.At], path)
+	return m.task(f, was, to[f.At])
 }
 
-func taskGone(path string) error {
-	return fmt.Errorf("the newest definition has no task %s, at which the run stands: give a task there that name, or redrive without --newest", path[1:])
-}
-
-func moveTask(f *frame, from, to *task, path string) error {
-	sameKind := kindOfTask(from) == kindOfTask(to)
-	if !reflect.DeepEqual(object(from.definition)["listen"], object(to.definition)["listen"]) {
+func (m mover) task(f *frame, from, to *task) error {
+	sameKind, path := kindOfTask(from) == kindOfTask(to), cmp.Or(from.path, from.name)
+	if to.timeout == nil {
+		f.Deadline, f.Left = 0, 0
+	}
+	if _, listens := from.body.(listenTask); listens && f.Items != nil && !sameField(from.definition, to.definition, "listen") {
+		if m.Waiting && slices.Contains(items(f.Items.data), nil) {
+			return fmt.Errorf("the run has some of the events of the task %s, which listens for others in the newest definition: migrate it when it has all", path)
+		}
 		f.Items, f.Outputs = nil, nil // they belong to the former filters
 	}
-	if f.Children == nil && f.Items == nil && f.Result == nil {
+	waits := m.Waiting && (f.Arguments != nil || f.Failure != nil || f.Until != 0)
+	switch {
+	case f.Children == nil && f.Items == nil && f.Result == nil && !waits:
 		if sameKind && bytes.Equal(encode(from.definition), encode(to.definition)) {
-			f.Arguments, f.effect = nil, nil // they may come of an entry of "use", which may have changed
+			f.Arguments = nil // they may come of an entry of "use", which may have changed
 		} else {
-			*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, Raw: f.Raw, Asked: f.Asked, Unsure: f.Unsure}
+			f.beginAnew()
 		}
 		return nil
+	case !sameKind:
+		return fmt.Errorf("the run stands within the task %s, which is of another kind in the newest definition: keep its kind", path)
+	case f.Arguments != nil && f.Promise == nil && !m.sameCall(from, to):
+		f.beginAnew()
 	}
-	otherKind := func() error {
-		return fmt.Errorf("the run stands within the task %s, which is of another kind in the newest definition: keep its kind, or redrive without --newest", path[1:])
-	}
-	if !sameKind {
-		return otherKind()
-	}
-	if was, isFork := from.body.(forkTask); isFork {
-		return moveBranches(f, was, to.body.(forkTask), path)
+	were, are := tasksWithin(from, f), tasksWithin(to, f)
+	if fork, is := to.body.(forkTask); is {
+		return m.branches(f, were, are, fork.compete)
 	}
 	for _, child := range f.Children {
-		if tasksWithin(from, f) == nil && f.Caught == nil {
-			return otherKind()
-		}
-		if err := moveList(child, tasksWithin(from, f), tasksWithin(to, f), path); err != nil {
+		if err := m.list(child, were, are); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// beginAnew leaves a frame only its input, and the key of its call.
+func (f *frame) beginAnew() {
+	*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, FormerName: f.FormerName, Raw: f.Raw, Asked: f.Asked, Unsure: f.Unsure}
+}
+
+// sameCall reports whether two tasks make their effects of the same fields.
+func (m mover) sameCall(from, to *task) bool {
+	differs := func(field string) bool { return !sameField(from.definition, to.definition, field) }
+	return !slices.ContainsFunc([]string{"input", "with", "emit", "run"}, differs) &&
+		(m.sameLogins || !bytes.Contains(encode(object(from.definition)["with"]), []byte(`"use":`)))
 }
 
 // taskKind is the same for tasks whose frames mean the same.
@@ -99,6 +228,8 @@ func tasksWithin(t *task, f *frame) list {
 		return b.tasks
 	case forTask:
 		return b.tasks
+	case forkTask:
+		return slices.Concat(b.branches...)
 	case functionCall:
 		return b.function
 	case tryTask:
@@ -110,20 +241,24 @@ func tasksWithin(t *task, f *frame) list {
 	return nil
 }
 
-// moveBranches puts the frames of a fork into the new order. Each keeps its Round, and so the keys of its effects.
-func moveBranches(f *frame, from, to forkTask, path string) error {
-	moved := make([]*frame, len(to.branches))
+// branches puts the frames of a fork into the new order. Each keeps its Round, and so the keys of its effects.
+func (m mover) branches(f *frame, from, to list, compete bool) error {
+	moved := make([]*frame, len(to))
 	for i, branch := range f.Children {
-		name := from.branches[i][0].name
-		at := slices.IndexFunc(to.branches, func(l list) bool { return l[0].name == name })
+		at, err := m.place(branch, from[i], from, to)
 		switch {
-		case at < 0 && branch.Lost:
+		case err != nil && branch.Lost:
 			continue
-		case at < 0:
-			return taskGone(path + "/" + name)
-		}
-		if err := moveList(branch, from.branches[i], to.branches[at], path); err != nil {
+		case err != nil:
 			return err
+		case moved[at] != nil:
+			return fmt.Errorf("two branches would be %s: give each a name of its own", to[at].name)
+		case branch.Lost && m.Waiting && !compete:
+			return fmt.Errorf("the branch %s has lost, and does not compete in the newest definition: migrate the run after the fork", from[i].name)
+		case branch.At == 0 && !branch.Lost:
+			if err := m.task(branch, from[i], to[at]); err != nil {
+				return err
+			}
 		}
 		moved[at] = branch
 	}

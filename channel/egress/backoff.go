@@ -40,7 +40,7 @@ func (p *Policy) Pause(n int, retryAfter time.Duration) time.Duration {
 	if p.RetryAfterMax != nil {
 		pause = max(pause, min(retryAfter, *p.RetryAfterMax))
 	}
-	if extra := int64(float64(pause) * jitter); extra > 0 && pause < maxPause {
+	if extra := int64(float64(pause) * jitter); extra > 0 && pause < maxPause && !p.NoJitter {
 		pause += time.Duration(rand.Int64N(extra + 1))
 	}
 	return pause

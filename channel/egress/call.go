@@ -124,13 +124,20 @@ type callExchange struct {
 }
 
 func (x *callExchange) result() Result {
-	r, body := Result{Status: x.status, Resent: x.resent}, x.Response.Body
-	if x.status >= http.StatusBadRequest {
-		r.Body = bytes.Clone(body[:min(len(body), MaxErrorBody)])
-		r.RetryAfter = retryAfter(x.status, x.Response.Header["retry-after"], time.Now())
-		r.Err = fmt.Errorf("%w: status %d", ErrStatus, x.status)
+	res := x.Response.Result(x.status, time.Now)
+	res.Resent = x.resent
+	return res
+}
+
+// Result returns the Result of a Call that has got r with a status.
+func (r *Response) Result(status int, clock func() time.Time) Result {
+	res := Result{Status: status}
+	if status >= http.StatusBadRequest {
+		res.Body = bytes.Clone(r.Body[:min(len(r.Body), MaxErrorBody)])
+		res.RetryAfter = retryAfter(status, r.Header["retry-after"], clock())
+		res.Err = fmt.Errorf("%w: status %d", ErrStatus, status)
 	}
-	return r
+	return res
 }
 
 // fields adds the header of the request.

@@ -49,6 +49,8 @@ type Policy struct {
 	// means that Retry-After is not looked at, as does a pointer to 0.
 	RetryAfterMax *time.Duration
 	Format        Format
+	// NoJitter makes pauses the same each time, for simulated runs.
+	NoJitter bool `json:"-"`
 }
 
 // Target is where an event is sent.

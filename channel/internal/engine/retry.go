@@ -125,13 +125,13 @@ func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) O
 		return at.AfterAttempt(s, res)
 	}
 	tried.Last = res
-	return WhileAtWork(s, &Retry{Tried: tried, Pauses: at.Pauses}, tried.UncountedSince)
+	return WhileAtWork(s, &Retry{Tried: tried, Pauses: at.Pauses}, tried.UncountedSince, time.Now())
 }
 
 // WhileAtWork completes r as an attempt that does not count, as the target has said since some time that it works on the key.
-func WhileAtWork(s *flow.Step, r *Retry, since time.Time) Outcome {
-	r.Pause, r.reason = min(pauseUncounted(&s.Policy, time.Since(since), 0), Patience-time.Since(since)), flow.Failed
-	r.Tried.NotBefore, r.Tried.UncountedSince = time.Now().Add(r.Pause), cmp.Or(r.Tried.UncountedSince, since)
+func WhileAtWork(s *flow.Step, r *Retry, since, now time.Time) Outcome {
+	r.Pause, r.reason = min(pauseUncounted(&s.Policy, now.Sub(since), 0), Patience-now.Sub(since)), flow.Failed
+	r.Tried.NotBefore, r.Tried.UncountedSince = now.Add(r.Pause), cmp.Or(r.Tried.UncountedSince, since)
 	return Outcome{Verdict: AttemptFailed, Retry: r}
 }
 
@@ -183,6 +183,9 @@ func pauseUncounted(p *egress.Policy, since, retryAfter time.Duration) time.Dura
 	pause := min(max(since/2, uncountedPause), uncountedPauseMax)
 	if p.RetryAfterMax != nil {
 		pause = max(pause, min(retryAfter, *p.RetryAfterMax))
+	}
+	if p.NoJitter {
+		return pause
 	}
 	return pause + rand.N(pause/4)
 }

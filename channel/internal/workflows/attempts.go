@@ -41,7 +41,7 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 		r.Tried.NotBefore = time.Now().Add(r.Pause)
 		return r
 	case atWork:
-		return engine.WhileAtWork(w.step, r, since).Retry
+		return engine.WhileAtWork(w.step, r, since, w.room.now()).Retry
 	case !w.mayTryAgain(c):
 		return nil
 	}
@@ -77,7 +77,7 @@ func (w *stint) mayTryAgain(c *call) bool {
 	case untouched, !e.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable):
 		dealsWith := e.Guarded
 		if e.Guarded {
-			w.withRun(func() { dealsWith = w.run.DealsWith(e, c.outcome, time.Now) })
+			w.withRun(func() { dealsWith = w.run.DealsWith(e, c.outcome, w.room.now) })
 		}
 		return !dealsWith
 	}
@@ -121,7 +121,7 @@ func (w *stint) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.result.Status != http.StatusConflict {
 		return since, false
 	}
-	return w.run.Conflict(c.effect, time.Now())
+	return w.run.Conflict(c.effect, w.room.now())
 }
 
 // tryAgain notes in the run that a call has failed, and when it is due.

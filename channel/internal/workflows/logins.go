@@ -54,7 +54,7 @@ func (c *call) resolve(ctx context.Context, credentials *workflow.Credentials) (
 			return nil, err
 		}
 	}
-	c.compute(func() { access, err = credentials.Resolve(secrets, time.Now) })
+	c.compute(func() { access, err = credentials.Resolve(secrets, c.room.now) })
 	return access, err
 }
 

@@ -27,6 +27,7 @@ type Room struct {
 	engine  Engine
 	runs    Runs
 	secrets Secrets
+	now     func() time.Time // the clock of the code that a Simulation shares
 
 	turns     *turns.Queue
 	gate      workflow.Gate
@@ -84,7 +85,7 @@ type visit struct {
 
 // New returns a Room. secrets may be nil.
 func New(parts *engine.Parts, e Engine, runs Runs, secrets Secrets) *Room {
-	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, turns: turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing))}
+	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, now: time.Now, turns: turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing))}
 	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
 	room.gate = make(workflow.Gate, max(parts.Budget.Total()/budgetOfAPlace, 1))
 	if parts.Claims != nil {

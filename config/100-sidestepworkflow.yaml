@@ -49,6 +49,11 @@ spec:
                 minLength: 1
                 maxLength: 524288
                 description: The workflow file as text, with its settings in document.metadata. "kubectl sidestep wrap FILE" writes this object.
+              env:
+                type: object
+                maxProperties: 256
+                additionalProperties: {type: string, maxLength: 16384}
+                description: Values of $env, in place of those under sidestep.dev/env in the definition. They are no place for secrets.
           status:
             type: object
             x-kubernetes-preserve-unknown-fields: true

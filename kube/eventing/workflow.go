@@ -67,7 +67,11 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	if c != nil && c.Spec.Workflow.Definition != "" {
 		goesOn = "\nThe former definition stays in effect."
 	}
-	if w.file, err = manifest.ParseWorkflow(w.Namespace, w.Name, w.Spec.Definition); err != nil {
+	var loader manifest.Loader
+	if w.Spec.Env != nil {
+		loader.Env = *w.Spec.Env
+	}
+	if w.file, err = loader.ParseWorkflow(w.Namespace, w.Name, w.Spec.Definition); err != nil {
 		w.Refs.Track(ctx, client.ObjectKeyFromObject(w))
 		manage.MarkUnknown(v1alpha1.ConditionReferencesResolved, "DefinitionInvalid", "they are looked up when the definition is valid")
 		manage.MarkFalse(v1alpha1.ConditionDefinitionValid, "DefinitionInvalid", "%v%s", err, goesOn)
@@ -98,10 +102,10 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	return missing
 }
 
-var errAwaitsUpgrade = errors.New("a webhook, schedule.after or sidestep.dev/retry waits until all dispatchers are known to support it")
+var errAwaitsUpgrade = errors.New("a webhook, schedule.after, sidestep.dev/env or sidestep.dev/retry waits until all dispatchers are known to support it")
 
 // awaitUpgrade keeps a definition from older dispatchers. They would take unsigned posts for a webhook, and fail each run of a
-// workflow with schedule.after or a task's retries. is may be nil.
+// workflow with schedule.after, $env or a task's retries. is may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	if w.Upgraded == nil || !needsUpgrade(want) || is != nil && needsUpgrade(is) {
 		return nil
@@ -115,7 +119,7 @@ func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.Sidestep
 func needsUpgrade(c *v1alpha1.SidestepChannel) bool {
 	var file struct{ Schedule struct{ After any } }
 	text := c.Spec.Workflow.Definition
-	return webhook.In(text) != nil || language.HasRetries(text) || json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
+	return webhook.In(text) != nil || language.HasRetries(text) || language.HasEnv(text) || json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
 }
 
 // ownChannel returns the workflow's channel as it is, or nil.

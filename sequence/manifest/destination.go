@@ -79,7 +79,7 @@ func (d *document) destination(v value, mixed fields) *sequence.Destination {
 				ref.ref.Namespace = d.meta.namespace
 			}
 		},
-		"uri":      func(v value) { uri, dest.URI = v, v.word("a URL") },
+		"uri":      func(v value) { uri, dest.URI = v, d.uri(v) },
 		"CACerts":  func(v value) { dest.CACerts = certificates(v) },
 		"audience": func(v value) { dest.Audience = v.str() },
 	}

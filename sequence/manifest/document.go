@@ -20,6 +20,9 @@ type document struct {
 
 	apiVersion, kind string
 	meta             metadata
+
+	workflow  *workflowFile     // nil unless it is one
+	objectEnv map[string]string // spec.env of a SidestepWorkflow
 }
 
 // objectKey names an object. The API version is no part of the key.
@@ -87,6 +90,9 @@ func (d *document) decode(root value) {
 	if d.kind == "" && (root.has("document") || root.has("do") || root.has("specVersion")) {
 		d.decodeWorkflow(root)
 		return
+	}
+	if d.kind == "" && d.apiVersion == "" && (root.has("workflow") || root.has("cases") || root.has("$schema")) {
+		return // tests and the editor's schemas lie beside their workflows
 	}
 	if d.kind == "" {
 		if !d.broken {

@@ -38,15 +38,7 @@ func readAll(r io.Reader) ([]byte, error) { return io.ReadAll(io.LimitReader(r, 
 // without such a file is a problem: more often its volume is not mounted than it is meant to be empty.
 //
 // The error, unless nil, is of type Problems.
-func Load(paths []string) (*Set, error) {
-	l := newLoading()
-	for _, path := range paths {
-		for _, file := range l.list(path) {
-			l.readFile(file)
-		}
-	}
-	return l.finish()
-}
+func Load(paths []string) (*Set, error) { return Loader{}.Load(paths) }
 
 // Parse is Load for one file that is in memory; name is for messages.
 func Parse(name string, data []byte) (*Set, error) {
@@ -66,6 +58,8 @@ func ParseOnCluster(name string, data []byte) (*Set, error) {
 
 // loading is the state of one Load.
 type loading struct {
+	env      map[string]string // see Loader
+	decode   func(*document, value)
 	secrets  bool                // may be named
 	keep     func(*yaml.Node)    // gets each object; nil: nobody does
 	replaced map[objectKey]value // objects that are passed over, as others have taken their place
@@ -85,6 +79,7 @@ type loading struct {
 
 func newLoading() *loading {
 	return &loading{
+		decode:   (*document).decode,
 		known:    make(map[string]bool),
 		set:      newSet(),
 		declared: make(map[objectKey]value),
@@ -291,7 +286,7 @@ func (l *loading) yamlDocuments(file string, data []byte, before int) {
 		d := &document{load: l, file: file}
 		root := value{doc: d, offset: before}.of(node.Content[0])
 		if !root.null() {
-			d.decode(root)
+			l.decode(d, root)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func (w *workflowFile) ref() sequence.Ref {
 }
 
 func (d *document) decodeWorkflow(root value) {
-	p, err := workflow.FromYAML(root.node)
+	p, err := workflow.FromYAML(root.node, d.overrides())
 	if problems := (workflow.Problems{}); errors.As(err, &problems) {
 		for _, problem := range problems {
 			d.placeIn(root, workflow.Place{Line: problem.Line, Field: problem.Field}).problem("%s", problem.Message)
@@ -69,6 +69,7 @@ func (d *document) decodeWorkflow(root value) {
 	}
 	p = p.Description() // a Set lasts as long as its files, and compiled workflows are kept only while they run
 	w := &workflowFile{Program: p, targets: map[string]*sequence.Destination{}}
+	d.workflow = w
 	noticed := len(d.load.set.Notices)
 	root.within("document", func(header value) {
 		if d.kind == WorkflowKind { // it is within a SidestepWorkflow
@@ -164,6 +165,7 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 		},
 		workflow.OverlapKey: ignored, // it is part of the Schedule
 		workflow.RetryKey:   ignored, // the Program has it
+		workflow.EnvKey:     ignored,
 		webhook.MetadataKey: checkWebhook,
 		replyKey:            func(v value) { w.reply = d.destination(v, nil) },
 		channelKey: func(v value) {
@@ -273,6 +275,10 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 			to, err := b.destination(target, w.Namespace)
 			if err != nil {
 				return fmt.Errorf("make table: workflow %s: target %s: %w", c.LogName(), name, err)
+			}
+			if ref := target.Ref; b.set.captured && ref != nil && to.Channel == "" &&
+				slices.Contains([]string{sequence.SequenceKind, sequence.ParallelKind, workflowObjectKind}, ref.Kind) {
+				to = &flow.Destination{Channel: ref.Namespace + "/" + ref.Name} // it is a flow, although the files lack it
 			}
 			step.Targets[name] = *to
 		}

@@ -17,7 +17,19 @@ const workflowObjectKind = "SidestepWorkflow"
 func (d *document) decodeWorkflowObject(root value) {
 	d.kind = WorkflowKind // a file of the same name is the same workflow
 	d.decodeMeta(root, labelName())
-	d.decodeSpec(root, fields{"definition": d.decodeDefinition}, "definition")
+	var definition, env value
+	d.decodeSpec(root, fields{"definition": func(v value) { definition = v }, "env": func(v value) { env = v }}, "definition")
+	if d.objectEnv = env.stringMap(); !definition.null() {
+		d.decodeDefinition(definition)
+	}
+	if d.workflow == nil {
+		return
+	}
+	env.eachFieldQuietly(func(name string, v value) {
+		if _, declared := d.workflow.Env[name]; !declared {
+			v.problem("%s", undeclaredEnv(name, d.workflow.Env))
+		}
+	})
 }
 
 // decodeDefinition reads a workflow file within a string.
@@ -74,11 +86,20 @@ type WorkflowTrigger struct {
 
 // ParseWorkflow reads spec.definition of a SidestepWorkflow, as Load does. The error, unless nil, is of type Problems.
 func ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
+	return Loader{}.ParseWorkflow(namespace, name, definition)
+}
+
+// ParseWorkflow is the function ParseWorkflow, with Env as the object's spec.env.
+func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	l := newLoading()
+	l.env = o.Env
 	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem) // the cluster has the objects that it names
 	d := &document{load: l, file: "spec.definition", kind: WorkflowKind, meta: metadata{namespace: namespace, name: name}}
 	d.decodeDefinition(value{doc: d, line: 1, node: &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: definition}})
 	set, err := l.finish()
+	if err == nil {
+		err = set.CheckEnv("spec.env", o.Env)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -193,3 +193,6 @@ func inASCII(json []byte) (escaped []byte) {
 	}
 	return escaped
 }
+
+// Content returns the data of m as a run gets it. The error is an *Error.
+func (m *Message) Content() (any, error) { return m.content("the data") }

@@ -24,7 +24,7 @@
 //	content.go              the form and the charset of a body; form.go and multipart.go write forms and uploads
 //	openapirequest.go       the request of an operation: openapistyles.go, openapibody.go, openapireferences.go
 //	errors.go, refusal.go   the types of errors, and what a catch sees of an answer
-//	hosts.go                where a request may go
+//	hosts.go                where a request may go; env.go: the values that differ between installations
 //	unsure.go               the calls that may still be at work; attempts.go: those that are to be made again
 //	retries.go              which failures are for those, and which for a catch; calltime.go: the timeout of a call
 //	catchtraps.go           warnings of catches, with fields.go

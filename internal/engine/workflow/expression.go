@@ -127,6 +127,7 @@ func (c *compiler) expression(n node) *expression {
 	case err == nil:
 		e.path, e.secrets = fieldPathOf(e.text), c.secretsOf(n, e)
 		c.checkErrorDomain(n, e.text)
+		c.checkEnv(n, e)
 	case innerExpression.MatchString(e.text):
 		n.problem("%s", WholeValue)
 	case dashedSecret.MatchString(e.text):
@@ -146,7 +147,11 @@ func (c *compiler) compileOnce(e *expression) error {
 		e.code, e.shortened, e.variables = same.code, same.shortened, same.variables
 		return nil
 	}
-	if err := e.compile(slices.Concat(standardVariables, c.variables), &c.loading, c.lines == nil); err != nil {
+	known := slices.Concat(standardVariables, c.variables)
+	if c.program.Env != nil {
+		known = append(known, envVariable)
+	}
+	if err := e.compile(known, &c.loading, c.lines == nil); err != nil {
 		return err
 	}
 	if c.expressions == nil {
@@ -282,6 +287,8 @@ func (at *activation) lookUp(name string) any {
 		return &at.meter
 	case nowVariable:
 		return float64(at.now.UnixMilli()) / 1000
+	case envVariable:
+		return at.program.Env
 	case "$context":
 		return at.state.Context.data
 	case "$input":

@@ -111,19 +111,25 @@ func (c *compiler) endpoint(n node, compile func(node) template, headers, query 
 	return endpoint{open, newCredentials(l, nil, headers, query), isExpression(text) || uriVariable.MatchString(text)}
 }
 
-// checkURI also allows the hosts that the URI spells out.
-func (c *compiler) checkURI(uri node) {
-	text := as[string](uri, "a URL")
+func (c *compiler) allowHostsIn(text string) {
 	for _, found := range writtenOrigin.FindAllStringSubmatch(text, -1) {
 		if u, err := parseURL(found[1]); err == nil && !slices.Contains(c.program.Hosts, hostOf(u)) {
 			c.program.Hosts = append(c.program.Hosts, hostOf(u))
 		}
 	}
+}
+
+// checkURI also allows the hosts that the URI spells out.
+func (c *compiler) checkURI(uri node) {
+	text := as[string](uri, "a URL")
+	c.allowHostsIn(c.withEnvSpeltOut(text))
 	if uri.isString() && !isExpression(text) {
 		if strings.Contains(text, "${") {
 			uri.problem(`an expression must be the whole value: write {name} for a field of the input, or ${ "http://host/\(.name)" }`)
 		} else if strings.Contains(text, "{"+secretsVariable) {
 			uri.problem(`a secret needs an expression, such as ${ "https://host/\($secrets.shop.path)" }`)
+		} else if strings.HasPrefix(text, envVariable) || strings.Contains(text, "{"+envVariable+".") {
+			uri.problem(`$env needs an expression, such as ${ $env.SHOP + "/orders/\(.id | @uri)" }`)
 		} else if nested := nestedVariable.FindString(text); nested != "" {
 			uri.problem(`%s names no field at the top of the input: choose its object with input.from, or write ${ "http://host/\(.a.b | @uri)" }`, nested)
 		} else if _, err := parseURL(uriVariable.ReplaceAllString(text, "1")); err != nil {

@@ -90,6 +90,8 @@ func explain(err error, known []string) error {
 	switch name, unknown := strings.CutPrefix(err.Error(), "variable not defined: "); {
 	case name == "$authorization":
 		return errors.New("$authorization is not supported: a run does not see its logins; give each call its authentication")
+	case name == envVariable:
+		return errors.New("unknown variable $env: declare its names under " + EnvKey + " in document.metadata")
 	case unknown:
 		return fmt.Errorf("unknown variable %s%s", name, hint(name, known))
 	}
@@ -193,7 +195,7 @@ func (g *guard) variable(name string) {
 		g.variables[g.own(name)] = true
 	}
 	if name == "$ENV" {
-		g.err = errors.New("$ENV is not supported: pass the value in the input")
+		g.err = errors.New("$ENV is not supported: write $env.NAME, and declare the name under " + EnvKey + " in document.metadata")
 	}
 }
 

@@ -19,6 +19,8 @@ type Program struct {
 	Hosts []string
 	// Secrets are the names in use.secrets.
 	Secrets []string
+	// Env has the values of $env; nil: the document has no EnvKey.
+	Env map[string]any
 	// Emits and Targets are the places that need a Broker, and a target with a name.
 	Emits, Targets []Place
 	// Listens need a Broker too, and Filters are theirs. Flows are the workflows of the namespace that "run" names:
@@ -93,14 +95,14 @@ func Parse(text []byte) (*Program, error) {
 	if err := yaml.Unmarshal(text, &document); err != nil {
 		return nil, Problems{{Message: err.Error()}}
 	}
-	return FromYAML(&document)
+	return FromYAML(&document, nil)
 }
 
-// FromYAML is Parse for a document that is parsed already.
-func FromYAML(document *yaml.Node) (*Program, error) {
+// FromYAML is Parse for a document that is parsed already. env overrides the values under its EnvKey.
+func FromYAML(document *yaml.Node, env map[string]string) (*Program, error) {
 	y := yamlReader{lines: map[string]int{"": document.Line}, room: MaxDefinition}
 	definition := y.read(document, "", 0)
-	if len(y.problems) > 0 {
+	if y.problems = append(y.problems, overrideEnv(definition, env, y.lines)...); len(y.problems) > 0 {
 		return nil, y.problems
 	}
 	return compile(definition, y.lines)
@@ -170,6 +172,7 @@ func (c *compiler) document(n node) {
 	c.program.Namespace, c.program.Name = strings.ToLower(n.need("namespace").text()), strings.ToLower(n.need("name").text())
 	n.need("version")
 	as[map[string]any](n.get("metadata"), "an object")
+	c.declareEnv(n.get("metadata").get(EnvKey))
 }
 
 // use checks the entries of "use", also the ones that no task refers to.

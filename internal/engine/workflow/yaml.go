@@ -49,6 +49,15 @@ func CheckLength(text []byte) error {
 	return nil
 }
 
+// DataOf reads any document as that of a definition is read: as JSON data, with the line of each field. The error is of type Problems.
+func DataOf(document *yaml.Node, maxBytes int) (data any, lines map[string]int, _ error) {
+	y := yamlReader{lines: map[string]int{"": document.Line}, room: maxBytes}
+	if data = y.read(document, "", 0); len(y.problems) > 0 {
+		return nil, nil, y.problems
+	}
+	return data, y.lines, nil
+}
+
 func (y *yamlReader) problem(n *yaml.Node, field, format string, args ...any) {
 	if len(y.problems) < maxProblems {
 		y.problems = append(y.problems, Problem{Line: n.Line, Field: field, Message: fmt.Sprintf(format, args...)})

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -20,7 +22,8 @@ import (
 const maxWrapped = 16 << 20
 
 func (a *app) wrapCommand() *cobra.Command {
-	return &cobra.Command{
+	env := map[string]string{}
+	c := &cobra.Command{
 		Use:   "wrap FILE...",
 		Short: "Turn workflow files into objects for kubectl apply",
 		Long: "Print the files with each workflow as a SidestepWorkflow, in its own namespace\n" +
@@ -31,19 +34,31 @@ func (a *app) wrapCommand() *cobra.Command {
 				return usagef("name a workflow file, or - for the standard input")
 			}
 			var out bytes.Buffer // nothing is applied unless all is right
+			unused := maps.Clone(env)
 			for _, file := range files {
 				text, err := a.readWhole(file)
 				if err == nil {
-					err = wrap(&out, text, a.cluster.Namespace)
+					err = wrap(&out, text, a.cluster.Namespace, env, unused)
 				}
 				if err != nil {
 					return usagef("%s: %w", file, err)
 				}
 			}
+			if len(unused) > 0 {
+				return usagef("--env: no workflow declares %s under sidestep.dev/env in document.metadata", strings.Join(slices.Sorted(maps.Keys(unused)), " or "))
+			}
 			_, err := out.WriteTo(a.Stdout)
 			return err
 		},
 	}
+	c.Flags().Func("env", "`NAME=VALUE` for spec.env, which overrides $env.NAME; may be given several times", func(pair string) error {
+		name, value, found := strings.Cut(pair, "=")
+		if env[name] = value; !found {
+			return errors.New("want NAME=VALUE")
+		}
+		return nil
+	})
+	return c
 }
 
 func (a *app) readWhole(file string) (string, error) {
@@ -70,13 +85,19 @@ var documentStart = regexp.MustCompile(`(?m)^---([ \t]*\n|[ \t]+|\z)`)
 var escape = regexp.MustCompile(`\\[\\/u]`)
 
 // wrap writes the documents of a file. A workflow keeps its text, so that the line numbers in its conditions fit its document.
-func wrap(out io.Writer, file, namespace string) error {
+// It gets the values of env that it declares, whose names are deleted from unused.
+func wrap(out io.Writer, file, namespace string, env, unused map[string]string) error {
 	workflows := 0
 	for i, text := range documentStart.Split(file, -1) {
 		var node yaml.Node
 		var head struct {
 			Kind     string
-			Document struct{ Namespace, Name string }
+			Document struct {
+				Namespace, Name string
+				Metadata        struct {
+					Env map[string]any `yaml:"sidestep.dev/env"`
+				}
+			}
 		}
 		err := yaml.Unmarshal([]byte(escape.ReplaceAllString(text, "x")), &node)
 		if err == nil && node.IsZero() {
@@ -87,7 +108,7 @@ func wrap(out io.Writer, file, namespace string) error {
 		}
 		switch {
 		case err != nil:
-			return fmt.Errorf("document %d: %w; \"dispatcher check -f FILE\" says more", i+1, err)
+			return fmt.Errorf("document %d: %w; \"sidestep check -f FILE\" says more", i+1, err)
 		case head.Kind != "":
 			fmt.Fprintf(out, "---\n%s\n", strings.TrimSuffix(text, "\n"))
 			continue
@@ -95,8 +116,19 @@ func wrap(out io.Writer, file, namespace string) error {
 			return fmt.Errorf("document %d: want an object with a kind, or a workflow with document.namespace and document.name", i+1)
 		}
 		workflows++
-		fmt.Fprintf(out, "---\napiVersion: %s\nkind: SidestepWorkflow\nmetadata: {name: %q, namespace: %q}\nspec:\n  definition: |2\n",
+		fmt.Fprintf(out, "---\napiVersion: %s\nkind: SidestepWorkflow\nmetadata:\n  name: %q\n  namespace: %q\n",
 			sequence.SidestepVersion, strings.ToLower(head.Document.Name), cmp.Or(namespace, strings.ToLower(head.Document.Namespace)))
+		// Flux would take each ${ } for a variable of its own.
+		fmt.Fprint(out, "  annotations: {kustomize.toolkit.fluxcd.io/substitute: disabled}\nspec:\n")
+		heading := "  env:\n"
+		for _, name := range slices.Sorted(maps.Keys(head.Document.Metadata.Env)) {
+			if value, given := env[name]; given {
+				fmt.Fprintf(out, "%s    %q: %q\n", heading, name, value)
+				heading = ""
+				delete(unused, name)
+			}
+		}
+		fmt.Fprint(out, "  definition: |2\n")
 		for line := range strings.Lines(text) {
 			fmt.Fprintf(out, "    %s\n", strings.TrimSuffix(line, "\n"))
 		}

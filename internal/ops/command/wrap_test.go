@@ -59,3 +59,20 @@ func TestWrapPrintsNothingOfABadFile(t *testing.T) {
 		}
 	}
 }
+
+func TestWrapOverridesEnvAndKeepsFluxOut(t *testing.T) {
+	t.Parallel()
+	const file = "document: {namespace: shop, name: order, metadata: {sidestep.dev/env: {A: 1, B: 2}}}\n"
+	var o struct {
+		Metadata struct{ Annotations map[string]string }
+		Spec     struct{ Env map[string]any }
+	}
+	out, _, _ := wrapped(t, file, "--env", "A=7")
+	if err := yaml.Unmarshal([]byte(out), &o); err != nil || len(o.Spec.Env) != 1 || o.Spec.Env["A"] != "7" ||
+		o.Metadata.Annotations["kustomize.toolkit.fluxcd.io/substitute"] != "disabled" {
+		t.Errorf("%v:\n%s", err, out)
+	}
+	if out, notes, status := wrapped(t, file, "--env", "C=7"); out != "" || status != exitUsage || !strings.Contains(notes, "no workflow declares C") {
+		t.Errorf("status %d, %q, %q", status, out, notes)
+	}
+}

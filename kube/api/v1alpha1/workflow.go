@@ -19,10 +19,13 @@ type SidestepWorkflow struct {
 	Status SidestepWorkflowStatus `json:"status,omitempty"`
 }
 
-// SidestepWorkflowSpec has nothing but the file: its settings are in its document.metadata, as without a cluster.
+// SidestepWorkflowSpec has the file. Its settings are in its document.metadata, as without a cluster.
 type SidestepWorkflowSpec struct {
 	// Definition is the file as text, since kubectl would read its key "on" as true.
 	Definition string `json:"definition"`
+	// Env overrides the values of $env that the definition declares. A pointer keeps the spec comparable, as it was released.
+	// +optional
+	Env *map[string]string `json:"env,omitempty"`
 }
 
 // SidestepWorkflowStatus is a workflow's observed state. The controller alone writes it.

@@ -1,0 +1,125 @@
+package workflow
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/itchyny/gojq"
+)
+
+// EnvKey in document.metadata has the values of $env. Overrides are written into the definition, so a run keeps the values
+// that it began with, and sends the same requests after a crash.
+const EnvKey = ownPrefix + "env"
+
+// envVariable is not among the standardVariables: files from before it may have a variable of that name, which wins.
+const envVariable = "$env"
+
+// HasEnv reports whether a Program.Text has an EnvKey.
+func HasEnv(text string) bool { return strings.Contains(text, `"`+EnvKey+`":`) }
+
+// overrideEnv replaces the values of the names that the definition declares. A number stays a number, and a boolean a boolean.
+func overrideEnv(definition any, overrides map[string]string, lines map[string]int) (problems Problems) {
+	env := object(object(object(object(definition)["document"])["metadata"])[EnvKey])
+	for name, usual := range env {
+		text, given := overrides[name]
+		if !given || isContainer(usual) {
+			continue
+		}
+		env[name] = text
+		if _, isText := usual.(string); isText || usual == nil {
+			continue
+		}
+		if env[name], _ = decode([]byte(text)); reflect.TypeOf(env[name]) != reflect.TypeOf(usual) {
+			field := "document.metadata." + EnvKey + "." + name
+			problems = append(problems, Problem{
+				Line: lines[field], Field: field, Message: "is " + kindOf(usual) + ", and cannot be overridden by " + shorten(string(encode(text))),
+			})
+		}
+	}
+	return problems.distinct()
+}
+
+func (c *compiler) declareEnv(n node) {
+	c.program.Env = object(n.data)
+	for name, entry := range n.members() {
+		switch text, isScalar := scalarText(entry.data); {
+		case !variableName.MatchString(name):
+			entry.problem("want a name of letters, digits and '_'")
+		case entry.data == nil:
+			entry.problem("has no value: give it one with --env %s=VALUE, in spec.env of its SidestepWorkflow, or in env of a test", name)
+		case !isScalar:
+			entry.problem("want a text, a number or a boolean, got %s", kindOf(entry.data))
+		case isExpression(text):
+			entry.problem("want a value, and no expression")
+		default:
+			c.allowHostsIn(text)
+		}
+	}
+}
+
+// envMention matches $env.NAME, as a part of a string or by itself.
+var envMention = regexp.MustCompile(`\\\(\s*\$env\.(\w+)\s*\)|\$env\.(\w+)`)
+
+// joinedStrings matches the plus between two strings.
+var joinedStrings = regexp.MustCompile(`"\s*\+\s*"`)
+
+// withEnvSpeltOut returns an expression with values in place of $env.NAME. It is only good for finding hosts.
+func (c *compiler) withEnvSpeltOut(text string) string {
+	if c.program.Env == nil || !strings.Contains(text, envVariable) {
+		return text
+	}
+	return joinedStrings.ReplaceAllString(envMention.ReplaceAllStringFunc(text, func(mention string) string {
+		found := envMention.FindStringSubmatch(mention)
+		value, _ := scalarText(c.program.Env[found[1]+found[2]])
+		if c.spend(cost{steps: len(value)}); found[1] != "" {
+			return value
+		}
+		return `"` + value + `"`
+	}), "")
+}
+
+// checkEnv reports the names that an expression reads of $env, and that the document lacks.
+func (c *compiler) checkEnv(n node, e *expression) {
+	if !slices.Contains(e.variables, envVariable) || slices.Contains(c.variables, envVariable) || slices.Contains(c.variables, anyVariable) {
+		return
+	}
+	c.spend(cost{steps: 100 + 4*len(e.text)})
+	query, _ := gojq.Parse(e.text) // it has been compiled
+	names, isOwn := envNamesIn(query)
+	for _, name := range names {
+		if _, declared := c.program.Env[name]; !declared && !isOwn {
+			n.problem("$env has no %.40q: add it to %s in document.metadata%s", name, EnvKey, hint(name, slices.Sorted(maps.Keys(c.program.Env))))
+		}
+	}
+}
+
+// envNamesIn returns the fields that a query reads of $env, and whether it binds a variable of that name itself.
+func envNamesIn(query *gojq.Query) (names []string, isOwn bool) {
+	eachNode(reflect.ValueOf(query), func(node any) {
+		switch n := node.(type) {
+		case *gojq.Pattern:
+			isOwn = isOwn || n.Name == envVariable
+		case *gojq.PatternObject:
+			isOwn = isOwn || n.Key == envVariable
+		case *gojq.FuncDef:
+			isOwn = isOwn || slices.Contains(n.Args, envVariable)
+		case *gojq.Term:
+			if n.Func == nil || n.Func.Name != envVariable || len(n.SuffixList) == 0 || n.SuffixList[0].Index == nil {
+				return
+			}
+			index := n.SuffixList[0].Index
+			quoted := cmp.Or(index.Str, new(gojq.String))
+			if index.Start != nil && index.Start.Term != nil {
+				quoted = cmp.Or(index.Start.Term.Str, quoted)
+			}
+			if name := cmp.Or(index.Name, quoted.Str); name != "" {
+				names = append(names, name)
+			}
+		}
+	})
+	return names, isOwn
+}

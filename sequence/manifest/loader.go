@@ -1,0 +1,105 @@
+package manifest
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// Loader has the options of Load and ParseWorkflow.
+type Loader struct {
+	// Env overrides the values of $env in the workflows that declare these names. See Set.CheckEnv.
+	Env map[string]string
+	// Partial: the Services, flows and Brokers that workflows name need not be in the files. Such a Set is for tests.
+	Partial bool
+}
+
+// Load is the function Load, with the options.
+func (o Loader) Load(paths []string) (*Set, error) {
+	l := newLoading()
+	l.env, l.set.captured = o.Env, o.Partial
+	for _, path := range paths {
+		for _, file := range l.list(path) {
+			l.readFile(file)
+		}
+	}
+	if o.Partial {
+		l.assumeBrokers()
+	}
+	return l.finish()
+}
+
+func (l *loading) assumeBrokers() {
+	for _, w := range l.set.workflows {
+		if w.broker == nil {
+			continue
+		}
+		if _, declared := l.declared[*w.broker]; !declared {
+			l.declared[*w.broker] = w.brokerAt
+			l.set.brokers = append(l.set.brokers, &sequence.Broker{Namespace: w.Namespace, Name: w.broker.name})
+		}
+	}
+}
+
+// ReadDocuments reads a file as Load does, and returns its documents, whatever they are. The error is of type Problems.
+func ReadDocuments(file string) (all []*yaml.Node, _ error) {
+	l := newLoading()
+	l.decode = func(_ *document, root value) { all = append(all, root.node) }
+	if l.readFile(file); len(l.problems) > 0 {
+		return nil, l.problems
+	}
+	return all, nil
+}
+
+// CheckEnv fails for the names that no workflow declares: with a misspelt one, a file would run with its own value.
+// source says where they were given. The error is of type Problems.
+func (s *Set) CheckEnv(source string, env map[string]string) error {
+	declared := map[string]any{}
+	for _, w := range s.workflows {
+		maps.Copy(declared, w.Env)
+	}
+	var problems Problems
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		if _, known := declared[name]; !known {
+			problems = append(problems, &Problem{File: source, Message: undeclaredEnv(name, declared)})
+		}
+	}
+	if problems == nil {
+		return nil
+	}
+	return problems
+}
+
+func undeclaredEnv(name string, declared map[string]any) string {
+	return fmt.Sprintf("%.64q is not declared under %s in document.metadata%s", name, workflow.EnvKey, didYouMean(name, maps.Keys(declared)))
+}
+
+// overrides returns the values of $env from outside the workflow's text. The Loader's win over those of its object.
+func (d *document) overrides() map[string]string {
+	all := map[string]string{}
+	maps.Copy(all, d.objectEnv)
+	maps.Copy(all, d.load.env)
+	return all
+}
+
+var onlyEnv = regexp.MustCompile(`^\$\{\s*\$env\.(\w+)\s*\}$`)
+
+// uri reads the uri of a destination. In a workflow it may be ${ $env.NAME }.
+func (d *document) uri(v value) string {
+	text := v.word("a URL")
+	found := onlyEnv.FindStringSubmatch(text)
+	if found == nil || d.workflow == nil {
+		return text
+	}
+	if given, declared := d.workflow.Env[found[1]]; declared {
+		return fmt.Sprint(given)
+	}
+	v.problem("%s", undeclaredEnv(found[1], d.workflow.Env))
+	return text
+}

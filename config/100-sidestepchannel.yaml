@@ -93,6 +93,27 @@ spec:
                 x-kubernetes-validations:
                 - rule: "duration(self) >= duration('1s') && duration(self) <= duration('168h')"
                   message: want 1s to 168h (a week)
+              history:
+                type: object
+                description: Has the runs that begin in this channel remembered, for "kubectl sidestep why" and "runs". By default only those of workflows are.
+                properties:
+                  keep:
+                    type: string
+                    maxLength: 32
+                    pattern: '^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$'
+                    description: How long a run is remembered after its end, by default 168h. 0s turns history off.
+                  data:
+                    type: boolean
+                    description: Also remember the input, the output, what each call got and gave, and the details of errors.
+                  labels:
+                    type: array
+                    maxItems: 8
+                    x-kubernetes-list-type: set
+                    description: Attributes of the entering event by which a run can be found.
+                    items:
+                      type: string
+                      maxLength: 32
+                      pattern: '^[a-z0-9]+$'
               answers:
                 type: boolean
                 description: "Whether a sender gets the flow's answer and errors by Prefer: wait, a token, or awaitFlows. By default what dispatch.answers in config-sidestep says, or else true."

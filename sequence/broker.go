@@ -7,8 +7,9 @@ type Broker struct {
 	Namespace, Name string
 	// ShortCircuit is one of the ShortCircuit constants or "" for the default.
 	ShortCircuit string
-	// Deduplicate is as in ChannelSpec.
+	// Deduplicate and History are as in ChannelSpec.
 	Deduplicate time.Duration
+	History     History
 	// Delivery applies to Triggers that have none of their own.
 	Delivery *Delivery
 }
@@ -27,7 +28,7 @@ type Trigger struct {
 func (b *Broker) Expand() (Channel, Subscription) {
 	c := Channel{
 		APIVersion: SidestepVersion, Kind: SidestepKind, Namespace: b.Namespace, Name: b.ChannelName(),
-		Spec: ChannelSpec{ShortCircuit: b.ShortCircuit, Deduplicate: b.Deduplicate},
+		Spec: ChannelSpec{ShortCircuit: b.ShortCircuit, Deduplicate: b.Deduplicate, History: b.History},
 	}
 	return c, Subscription{Namespace: b.Namespace, Name: b.Name, Channel: c.localRef()}
 }

@@ -110,6 +110,8 @@ type ChannelSpec struct {
 	JoinContinues bool
 	// Deduplicate is how long posts with one source and id are one run. 0: each is a run.
 	Deduplicate time.Duration
+	// History says what is remembered of the runs that begin in the channel.
+	History History
 	// Answers says whether callers and outer flows get the answers to the channel's events. nil: the configured default.
 	Answers *bool
 	// AwaitFlows: a step that is a flow or a channel answers. Otherwise an event that it has taken goes no further.

@@ -3,6 +3,7 @@ package eventing
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
@@ -10,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // Annotations that stand in for the spec of a SidestepChannel: the first is for Brokers, the others
@@ -40,6 +42,28 @@ func deduplicate(b *eventingv1.Broker) (string, error) {
 		return "", fmt.Errorf("annotation %s of Broker %s: %w", sequence.DeduplicateAnnotation, b.Name, err)
 	}
 	return d.String(), nil
+}
+
+// brokerHistory returns the annotation of a Broker in the form that its channel takes, or nil.
+func brokerHistory(b *eventingv1.Broker) (_ *v1alpha1.History, err error) {
+	var h sequence.History
+	if text, has := b.Annotations[sequence.HistoryAnnotation]; has {
+		if h, err = manifest.ParseHistory(text); err != nil {
+			return nil, fmt.Errorf("annotation %s of Broker %s: %w", sequence.HistoryAnnotation, b.Name, err)
+		}
+	}
+	return historyOf(h), nil
+}
+
+func historyOf(h sequence.History) *v1alpha1.History {
+	if h.Keep == 0 {
+		return nil
+	}
+	out := &v1alpha1.History{Keep: max(h.Keep, 0).String(), Data: &h.Data}
+	if h.Labels != "" {
+		out.Labels = strings.Split(h.Labels, ",")
+	}
+	return out
 }
 
 func ordering(t *eventingv1.Trigger) (v1alpha1.Ordering, error) {

@@ -65,7 +65,8 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	manage := b.GetConditionSet().Manage(&b.Status)
 	mode, badMode := shortCircuit(b)
 	window, badWindow := deduplicate(b)
-	if err := errors.Join(badMode, badWindow); err != nil {
+	history, badHistory := brokerHistory(b)
+	if err := errors.Join(badMode, badWindow, badHistory); err != nil {
 		manage.MarkFalse(eventingv1.BrokerConditionTriggerChannel, "AnnotationRefused", "%v", err)
 		return nil // until it is edited
 	}
@@ -73,7 +74,7 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: b.Namespace, Name: (&sequence.Broker{Name: b.Name}).ChannelName(), OwnerReferences: []metav1.OwnerReference{*kmeta.NewControllerRef(b)},
 		},
-		Spec: v1alpha1.SidestepChannelSpec{Broker: &v1alpha1.BrokerOfChannel{Name: b.Name, UID: b.UID}, ShortCircuit: mode, Deduplicate: window},
+		Spec: v1alpha1.SidestepChannelSpec{Broker: &v1alpha1.BrokerOfChannel{Name: b.Name, UID: b.UID}, ShortCircuit: mode, Deduplicate: window, History: history},
 	})
 	if err != nil {
 		manage.MarkFalse(eventingv1.BrokerConditionTriggerChannel, reasonOf(err), "%v", err)

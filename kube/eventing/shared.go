@@ -110,7 +110,7 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	}
 	next := is.DeepCopy()
 	next.Spec.Broker, next.Spec.Trigger, next.Spec.ShortCircuit = want.Spec.Broker, want.Spec.Trigger, want.Spec.ShortCircuit
-	next.Spec.Deduplicate = want.Spec.Deduplicate
+	next.Spec.Deduplicate, next.Spec.History = want.Spec.Deduplicate, want.Spec.History
 	if want.Spec.Workflow != nil {
 		next.Spec = editedWorkflow(&is.Spec, &want.Spec)
 	}

@@ -45,7 +45,11 @@ func (w *workflow) resolve(ctx context.Context) (*v1alpha1.SidestepChannel, *bro
 	}
 	of.Targets = make(map[string]duckv1.Addressable, len(file.Targets))
 	for _, name := range slices.Sorted(maps.Keys(file.Targets)) {
-		of.Targets[name] = l.target(ctx, file.Targets[name])
+		if name == flow.LifecycleTarget {
+			of.Targets[name] = l.address(ctx, file.Targets[name])
+		} else {
+			of.Targets[name] = l.target(ctx, file.Targets[name])
+		}
 	}
 	s, reply := &of.Subscriber, l.address(ctx, file.Reply)
 	s.ReplyURI, s.ReplyCACerts, s.ReplyAudience = reply.URL, reply.CACerts, reply.Audience
@@ -188,7 +192,7 @@ func specOf(s *sequence.ChannelSpec) v1alpha1.SidestepChannelSpec {
 	}
 	out := v1alpha1.SidestepChannelSpec{
 		Ordering: v1alpha1.Unordered, ShortCircuit: v1alpha1.ShortCircuit(s.ShortCircuit), KeepDeadLetters: text(s.KeepDeadLetters),
-		MaxBacklog: s.MaxBacklog, Deduplicate: text(s.Deduplicate), Answers: s.Answers, Partitions: s.Partitions,
+		MaxBacklog: s.MaxBacklog, Deduplicate: text(s.Deduplicate), Answers: s.Answers, Partitions: s.Partitions, History: historyOf(s.History),
 	}
 	if s.Carry != "" {
 		out.Carry = strings.Split(s.Carry, ",")

@@ -140,7 +140,7 @@ func departure(c *v1alpha1.SidestepChannel, maker *unstructured.Unstructured) (s
 		delivery["backoffMax"] = c.BackoffMax[""]
 	}
 	change := make(map[string]any)
-	for _, field := range []string{"shortCircuit", "keepDeadLetters", "retain", "maxBacklog", "carry", "awaitFlows", "deduplicate", "answers", "join", "partitions", "kafka", "delivery"} {
+	for _, field := range []string{"shortCircuit", "keepDeadLetters", "retain", "maxBacklog", "carry", "awaitFlows", "deduplicate", "history", "answers", "join", "partitions", "kafka", "delivery"} {
 		if field == "partitions" && c.Spec.Ordering == v1alpha1.PerKey {
 			continue // they cannot change
 		}

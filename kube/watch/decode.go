@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -23,6 +25,9 @@ func decodeChannel(c *v1alpha1.SidestepChannel) *sequence.Channel {
 	s.Deduplicate, _ = sequence.ParseDeduplicate(c.Spec.Deduplicate) // 0 if there is none
 	if w := c.Spec.Workflow; w != nil {
 		s.Durability = w.Durability
+	}
+	if h := c.Spec.History; h != nil {
+		s.History = sequence.History{Keep: cmp.Or(keepFor(h.Keep), flow.DefaultHistory), Data: h.Data != nil && *h.Data, Labels: strings.Join(h.Labels, ",")}
 	}
 	if j := joinOf(&c.Spec); j != nil {
 		s.JoinWithin, s.JoinContinues = j.Within, j.Continue

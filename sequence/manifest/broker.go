@@ -40,6 +40,12 @@ func (d *document) decodeBroker(root value) {
 	if at, ok := d.meta.annotationAt[sequence.DeduplicateAnnotation]; ok {
 		b.Deduplicate = deduplicate(at)
 	}
+	if at, ok := d.meta.annotationAt[sequence.HistoryAnnotation]; ok {
+		var err error
+		if b.History, err = ParseHistory(at.node.Value); err != nil {
+			at.problem("%v", err)
+		}
+	}
 	root.object(d.fields(fields{"spec": func(v value) {
 		v.object(fields{
 			"config":   ignored, // only for brokers that are made of channels

@@ -41,6 +41,7 @@ func (d *document) sidestepSpec(v value) sequence.ChannelSpec {
 		"maxBacklog":      func(v value) { s.MaxBacklog = v.integer(1, math.MaxInt64) },
 		"awaitFlows":      func(v value) { s.AwaitFlows = v.boolean() },
 		"deduplicate":     func(v value) { s.Deduplicate = deduplicate(v) },
+		"history":         func(v value) { s.History = flowHistory(v) },
 		"answers":         func(v value) { s.Answers = new(v.boolean()) },
 		"carry":           func(v value) { s.Carry = carried(v) },
 		"join":            func(v value) { d.join(v, &s) },

@@ -107,7 +107,7 @@ func (d *document) warnOfMisplacedAnnotations() {
 	switch d.kind {
 	case "Sequence", "Parallel":
 	case "Broker":
-		known = []string{sequence.DeduplicateAnnotation, shortCircuitAnnotation}
+		known = []string{sequence.DeduplicateAnnotation, sequence.HistoryAnnotation, shortCircuitAnnotation}
 	case "Trigger":
 		known = []string{join.ByAnnotation, join.OnTimeoutAnnotation, join.TypesAnnotation, join.WithinAnnotation, orderingAnnotation}
 	default:

@@ -163,13 +163,18 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 				}
 			})
 		},
-		workflow.OverlapKey: ignored, // it is part of the Schedule
-		workflow.RetryKey:   ignored, // the Program has it
-		workflow.EnvKey:     ignored,
-		webhook.MetadataKey: checkWebhook,
-		replyKey:            func(v value) { w.reply = d.destination(v, nil) },
+		workflow.OverlapKey:  ignored, // it is part of the Schedule
+		workflow.RetryKey:    ignored, // the Program has it
+		workflow.LabelsKey:   ignored, // likewise
+		flow.LifecycleTarget: func(v value) { w.targets[flow.LifecycleTarget] = d.destination(v, nil) },
+		webhook.MetadataKey:  checkWebhook,
+		replyKey:             func(v value) { w.reply = d.destination(v, nil) },
+		workflow.EnvKey:      ignored,
 		channelKey: func(v value) {
 			w.spec = d.sidestepSpec(v)
+			if w.spec.History.Labels != "" {
+				v.at("history.labels").problem("is for other flows; a workflow names its labels with %s in document.metadata", workflow.LabelsKey)
+			}
 			for _, field := range []string{"ordering", "join", "retain", "awaitFlows"} {
 				v.within(field, func(v value) {
 					v.problem("is not supported for a workflow; set it on a Sequence that has the workflow as a step")

@@ -50,6 +50,7 @@ func (b Builder) Channel(c *sequence.Channel) *channel.Channel {
 		MaxBacklog:      cmp.Or(c.Spec.MaxBacklog, b.MaxBacklog),
 		Carry:           c.Spec.Carry,
 		Deduplicate:     c.Spec.Deduplicate,
+		History:         flow.History(c.Spec.History),
 		NoAnswers:       b.NoAnswers,
 		Partitions:      c.Spec.Partitions,
 		Replicas:        c.Spec.Replicas,

@@ -46,3 +46,11 @@ func (r *Run) Hurry() {
 		}
 	})
 }
+
+// Retried returns how often the innermost try around the effect has begun again. It is for the goroutine that has the run.
+func (e *Effect) Retried() int {
+	if e.try == nil || len(e.try.frame.Children) == 0 {
+		return 0
+	}
+	return e.try.frame.Children[0].Round
+}

@@ -30,6 +30,7 @@
 //	catchtraps.go           warnings of catches, with fields.go
 //	outline.go              the paths of tasks, and the shape of a definition for people
 //	secrets.go              what a request gets only when it is sent: login.go, oauth.go, secreturl.go; mask.go hides it in the answer
+//	labels.go               the values by which people find a run
 //	newest.go               moves a faulted run to a corrected definition
 //	waits.go, listen.go     answers that come later, and events
 //	expression.go           jq, and values with jq in them; fieldpath.go: the simplest, without jq

@@ -13,6 +13,8 @@ type Program struct {
 	Namespace, Name string
 	// Text is the definition as JSON, for Compile.
 	Text string
+	// Digest is a hash of Text.
+	Digest string
 	// Schedule says what starts runs, beside requests.
 	Schedule Schedule
 	// Hosts are the hosts that the definition spells out, each as host:port.
@@ -39,6 +41,7 @@ type Program struct {
 	root       *task
 	tasks      []*task // all, as they are written
 	definition any
+	labels     []label
 	memory     int
 }
 
@@ -51,7 +54,7 @@ func (p *Program) Memory() int { return p.memory }
 // Description returns the exported fields of p alone, for those who keep them and start no run.
 func (p *Program) Description() *Program {
 	d := *p
-	d.root, d.tasks, d.definition, d.Filters = nil, nil, nil, nil
+	d.root, d.tasks, d.definition, d.labels, d.Filters = nil, nil, nil, nil, nil
 	for _, f := range p.Filters {
 		d.Filters = append(d.Filters, &Filter{Text: f.Text, Attributes: f.Attributes})
 	}
@@ -130,6 +133,7 @@ func compile(definition any, lines map[string]int) (*Program, error) {
 		c.guarded(func() { c.workflow(c.root) })
 	}
 	if len(c.problems) == 0 {
+		p.Digest = shortHash(p.Text)
 		p.memory = c.spent.bytes + taskBytes*len(p.tasks)
 		if lines != nil {
 			p.findCatchTraps()
@@ -155,6 +159,7 @@ func (c *compiler) workflow(n node) {
 	if mode := evaluate.get("mode"); mode.oneOf("strict", "loose") == "loose" {
 		mode.refuse("use strict, and write ${ } around expressions")
 	}
+	c.program.labels = c.labels(n.get("document").get("metadata").get(LabelsKey))
 	c.program.root = &task{
 		input: c.transform(n.get("input"), "from"), output: c.transform(n.get("output"), "as"),
 		timeout: c.timeout(n.get("timeout")), body: doTask{c.list(n.need("do"))},

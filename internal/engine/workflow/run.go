@@ -15,6 +15,8 @@ type Run struct {
 	Draining bool
 	// Began, unless nil, is called with the path of each task that begins.
 	Began func(task string)
+	// Took, unless nil, is called when a task takes mail.
+	Took func(task string, l *Mail)
 	// Gate is passed when Advance or Save turns out to need much memory.
 	Gate Gate
 	// GiveWay, unless nil, is called every 50 ms of an Advance, and to wait for the Gate.

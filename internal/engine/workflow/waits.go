@@ -115,7 +115,8 @@ func (r *Run) hasCome(m moment) bool {
 }
 
 // takeMail returns the first open mail for one of some names, or nil.
-func (r *Run) takeMail(names ...string) *Mail {
+func (at *activation) takeMail(names ...string) *Mail {
+	r := at.Run
 	i := slices.IndexFunc(r.state.Mail, func(l *keptMail) bool { return l.Opened != 0 && slices.Contains(names, l.For) })
 	if i < 0 {
 		return nil
@@ -125,6 +126,9 @@ func (r *Run) takeMail(names ...string) *Mail {
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(other *keptMail) bool { return other == l || l.Event != "" && other.Event == l.Event })
 	if l.Event != "" {
 		r.state.Heard = append(r.state.Heard[max(0, len(r.state.Heard)+1-maxMail):], l.Event)
+	}
+	if r.Took != nil {
+		r.Took(at.scope.task, &l.Mail)
 	}
 	return &l.Mail
 }

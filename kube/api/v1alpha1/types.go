@@ -67,6 +67,9 @@ type SidestepChannelSpec struct {
 	// Deduplicate is how long posts with one source and id are one run, such as "24h". "": each is a run.
 	// +optional
 	Deduplicate string `json:"deduplicate,omitempty"`
+	// History says what is remembered of the runs that begin in the channel. nil: a week of a workflow's, and else nothing.
+	// +optional
+	History *History `json:"history,omitempty"`
 	// Answers says whether senders that wait, and flows with AwaitFlows, get the answer to an event. nil leaves it to
 	// config-sidestep.
 	// +optional
@@ -87,6 +90,19 @@ type SidestepChannelSpec struct {
 	// Workflow is set on the channel of a SidestepWorkflow. Our controller alone writes the whole spec of such a channel.
 	// +optional
 	Workflow *WorkflowOfChannel `json:"workflow,omitempty"`
+}
+
+// History says what is remembered of a flow's runs.
+type History struct {
+	// Keep is how long a run is remembered after its end. "": a week; "0s": not at all.
+	// +optional
+	Keep string `json:"keep,omitempty"`
+	// Data has inputs, outputs and the details of errors remembered, too.
+	// +optional
+	Data *bool `json:"data,omitempty"`
+	// Labels names the attributes by which runs can be found.
+	// +optional
+	Labels []string `json:"labels,omitempty"`
 }
 
 // KafkaTopics overrides settings for the topics of one channel. Fields that are left out come from

@@ -1,0 +1,53 @@
+package workflow
+
+import (
+	"regexp"
+	"time"
+)
+
+// LabelsKey in document.metadata names the values by which people find a run.
+const LabelsKey = "sidestep.dev/labels"
+
+const maxLabels = 8
+
+var labelName = regexp.MustCompile(`^[a-zA-Z][a-zA-Z0-9_.-]{0,62}$`)
+
+type label struct {
+	name  string
+	value template
+}
+
+func (c *compiler) labels(n node) (all []label) {
+	for name, value := range n.members() {
+		if _, isScalar := scalarText(value.data); !isScalar {
+			value.problem("want an expression such as '${ .customer }', or a text")
+			continue
+		}
+		if !labelName.MatchString(name) {
+			value.problem("want a name of up to 63 letters, digits, '_', '-' and '.' that begins with a letter")
+		}
+		all = append(all, label{name, c.template(value)})
+	}
+	if len(all) > maxLabels {
+		n.problem("has %d labels, want %d at most", len(all), maxLabels)
+	}
+	return all
+}
+
+// Labels computes the run's labels from its input as it came. One that fails, or is no text, number or boolean, is left out:
+// a label must not end a run.
+func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
+	if len(r.program.labels) == 0 {
+		return
+	}
+	r.startMeter(clock)
+	defer r.meter.leaveGate()
+	root := activation{Run: r, task: r.program.root, frame: r.state.Root}
+	for _, l := range r.program.labels {
+		data, err := root.fill(l.value, r.state.Root.Raw)
+		if text, isScalar := scalarText(data); err == nil && isScalar {
+			set(l.name, text)
+		}
+		r.meter.made = 0 // nothing of it stays in the run
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
 )
 
 // Config of a Dispatcher. Backend, Sender and Key are required; for all else
@@ -36,6 +37,8 @@ type Config struct {
 	Pods Pods
 	// Secrets are for the calls of workflows; nil: there are none.
 	Secrets Secrets
+	// RunHistory gives the database in which runs are remembered; nil: none are.
+	RunHistory history.Source
 	// Tuning has the settings that Dispatcher.Tune can change later.
 	Tuning Tuning
 	// Window is the most records of one subscription in flight. 0: 256.

@@ -7,6 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/recording"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
@@ -21,6 +22,7 @@ type Dispatcher struct {
 	waits     *waits.Room
 	runs      *runs.Room
 	workflows *workflows.Room
+	recording *recording.Room
 }
 
 // New makes a Dispatcher with an empty table. Close frees it.
@@ -43,6 +45,8 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	d := &Dispatcher{Config: c, engine: core, waits: &waits.Room{Parts: &core.Parts, Engine: core}}
 	d.runs = runs.New(&core.Parts, core, d.waits)
 	d.waits.Runs = d.runs
+	d.recording = recording.New(&core.Parts, core, c.RunHistory)
+	d.runs.Record = d.recording.Cancelled
 	d.workflows = workflows.New(&core.Parts, core, d.runs, c.Secrets)
 	core.Start(rooms(d))
 	d.runs.Start()
@@ -62,6 +66,7 @@ func (d *Dispatcher) rooms() engine.Rooms {
 		},
 		Waits:          d.waits,
 		Cancellations:  d.runs,
+		Recorder:       d.recording,
 		OfferLink:      func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.waits.OfferLink(t, s) },
 		ReadInbox:      func(inbox engine.Inbox) { d.waits.Lead(inbox) },
 		WakeCaller:     func(t engine.Task, owed *callers.Owed) error { return d.waits.WakeCaller(t, owed) },
@@ -83,5 +88,6 @@ func (d *Dispatcher) checkWaits(t engine.Task, s *flow.Step) engine.Outcome {
 // and the Sender stay open: they are the caller's.
 func (d *Dispatcher) Close(ctx context.Context) error {
 	defer d.workflows.Stop()
+	defer d.recording.Stop()
 	return d.engine.Close(ctx)
 }

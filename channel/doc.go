@@ -2,6 +2,7 @@
 // This package has their released names, wires them together (dispatcher.go), and decides nothing.
 //
 //	internal/workflows  a workflow as a kind of step: its stints, calls and logins
+//	internal/recording  history's entries, and lifecycle events
 //	internal/runs       finding and cancelling runs
 //	internal/waits      joins, late answers and mailboxes: one way to wait for something from outside
 //	internal/links      the URLs for late answers, and the notes that say how each stands

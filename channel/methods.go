@@ -8,6 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/recording"
 	"github.com/sidestep-dev/sidestep/channel/internal/rollback"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
@@ -249,3 +250,12 @@ func (d *Dispatcher) RunsHeldUp() (forTurn, forMemory int) { return d.workflows.
 func (d *Dispatcher) RollBack(ctx context.Context, to Rollback) (waited, letters int, err error) {
 	return rollback.Run(ctx, &d.engine.Parts, to)
 }
+
+// HasHistory reports whether the runs that pass a channel go into history now.
+func (d *Dispatcher) HasHistory(c *Channel) bool { return d.recording.HasHistory(c) }
+
+// HistoryCounts say how much waits for history's database, and what was lost.
+type HistoryCounts = recording.Counts
+
+// HistoryCounts returns the numbers of this process.
+func (d *Dispatcher) HistoryCounts() HistoryCounts { return d.recording.Counts() }

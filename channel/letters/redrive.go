@@ -1,6 +1,7 @@
 package letters
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -144,6 +145,7 @@ func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) e
 			end.For = letter.For.Subscription
 		}
 		st.Observer.End(&end)
+		st.record(l.step, rec, c.ending, began)
 	case errors.Is(err, errStays), errors.Is(err, event.ErrPayloadGone), errors.Is(err, backend.ErrTooLarge):
 		c.progress.note(func(p *LetterProgress) {
 			p.Looked, p.Failed = p.Looked+1, p.Failed+1
@@ -170,6 +172,23 @@ type renewer interface {
 type reopener interface {
 	// Reopen has the location of the event's caller say "no answer yet" instead of the failure.
 	Reopen(ctx context.Context, e *event.Event) (undo func())
+}
+
+// recorder is an Engine that keeps history, likewise.
+type recorder interface {
+	LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time)
+}
+
+// record tells history that a dead letter of s, which may be nil, leaves the store.
+func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at time.Time) {
+	engine, ok := st.Engine.(recorder)
+	if !ok || s == nil {
+		return
+	}
+	entered, _, _ := flow.Disclose(&rec.Record)
+	if e, err := st.Codec.Decode(&entered, s.Channel.LogName()); err == nil {
+		engine.LetterLeft(s, e, cmp.Or(flow.Due(&rec.Record), rec.Stored), how, at) // by the clock that has timed its failure
+	}
 }
 
 // errStays: a letter cannot be sent again.

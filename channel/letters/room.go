@@ -326,6 +326,8 @@ func (k *kept) prune(ctx context.Context, name string, letters, size int64, keep
 		}
 		n := int64(rec.Size())
 		k.taken(name, n)
+		_, uid, _, _ := backend.ParseSideLog(name)
+		k.store.record(k.store.Tables.Current().Step(uid), rec, flow.Forgotten, time.Now())
 		size, gone = size-n, gone+1
 		return nil
 	})

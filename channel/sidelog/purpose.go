@@ -20,6 +20,10 @@ const (
 	// JoinInbox has the parts on their way to a join, and JoinJournal the parts that wait there.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
+	// History has entries on their way to history's database, and Lifecycle events on their way to a workflow's sink. By their
+	// prefix every release leaves them out of backlogs and quotas, and carries them to another backend.
+	History   = backend.RetainedPrefix + "history"
+	Lifecycle = backend.RetainedPrefix + "lifecycle"
 
 	retryPrefix = "retry-"
 	laterPrefix = retryPrefix + "later-"

@@ -208,6 +208,10 @@ func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker,
 			return true, err
 		}
 	}
+	if leg == flow.ToDeadLetter {
+		e = out.forSink(s, e)
+	}
+	out.r.eng.rooms.Recorder.Entered(s, b.Channel, e)
 	return true, nil
 }
 
@@ -307,7 +311,7 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	} else {
 		one.route(s, Outcome{Verdict: MustBeStored})
 	}
-	ending = one.proceed()
+	ending = one.endNotes(one.proceed())
 	one.out.stored.Release(t.r.eng.Discards, ending, nil, payload.Settled{})
 	one.report(ending, s.Channel.LogName(), s.UID)
 	return ending

@@ -266,6 +266,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	res.Attempts = h.Attempt
 	h.Took, h.Result, h.Reference = time.Since(h.Start), &res, referred
 	eng.EndHop(h, span)
+	snd.hops.noteSent(h)
 	snd.hops.spilled = flow.NoSpill
 	return o, &res
 }

@@ -47,7 +47,7 @@
 //	route.go     decides which leg follows each outcome (outcome.go)
 //	waiting.go   has the event wait, in memory or in a side log, whose runners readers.go starts
 //	letters.go   makes a dead letter, and retains a delivered event
-//	observe.go   tells the Observer and the Tracer
+//	observe.go   tells the Observer and the Tracer; recorder.go tells history
 //
 // So a step's 503 takes this way: sender.send gets it, LegState.AfterAttempt counts it and sets the pause, and route stores the
 // event if it was in mid-chain. On the next leg LegState.BeforeAttempt has the event wait (task.leaveWindow), or gives up

@@ -301,6 +301,7 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 	}
 	switch err := t.storeWaiting(to, pause); {
 	case err == nil:
+		t.noteAt(to, t.at.Event)
 		return EndAs(flow.SetAside)
 	case errors.Is(err, errors.ErrUnsupported), errors.Is(err, sidelog.ErrBesideOlderRelease), Gone(err):
 		return Outcome{Verdict: StepMoved, Step: to}

@@ -145,6 +145,7 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 	eng.shadows.Follow(v)
 	eng.panics.follow(v)
 	eng.traps.follow(v)
+	eng.rooms.Recorder.Follow(v)
 	eng.Tables.Replace(v)
 	eng.noteVersions(former, v)
 	for uid, r := range eng.runners {

@@ -146,6 +146,7 @@ type reporter struct {
 	spilled  flow.SpillReason // why the event was given back in mid-chain, until it has gone on
 	began    *flow.Trail      // tasks of a workflow that no hop has told of
 	emitting string           // the task of a workflow whose event is being stored
+	notes    Notes            // nil unless a run is recorded
 }
 
 // call returns the Hop of the next attempt to send e to dest.

@@ -187,7 +187,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 		t.sender.replies.Failed()
 	}
 	res.Event, res.Entered = t.at.fromPod(s, res.Event), t.at.fromPod(s, res.Entered)
-	t.hops.observe(s.Chain.Ran(res.Order), h, &res, span)
+	t.observe(s.Chain.Ran(res.Order), h, &res, span)
 	if res.Outcome == PodSpilled && res.Ran == 0 && !calledStep(res.Reason) {
 		return PodResult{}
 	}
@@ -304,8 +304,8 @@ func (ch *chainState) passed(c []*flow.Step, n int) {
 
 // observe tells of each step that a pod called, of which h is the first. The rest of the exchange's
 // time is split evenly between the way there and the way back.
-func (rep *reporter) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
-	beside := time.Since(h.Start)
+func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
+	rep, beside := &t.hops, time.Since(h.Start)
 	if res.Outcome == PodLost {
 		res.Took = append(res.Took[:0], beside)
 	}
@@ -317,6 +317,9 @@ func (rep *reporter) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span S
 	for i, took := range res.Took {
 		if i > 0 {
 			s := c[i]
+			if c[i-1].Exit() != "" && t.notesFor(s, t.at.Event) != nil {
+				t.noteAt(s, afterSteps(c[:i], t.at.Event))
+			}
 			h.Travel, h.Channel, h.Subscription, h.Dest = flow.InPod, s.Channel, s.Subscription, s.Address
 			h.Attempt, h.Spilled, h.Identity = 1, flow.NoSpill, s.Identity()
 			if h.Start = at; span != nil {
@@ -326,6 +329,7 @@ func (rep *reporter) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span S
 		h.Start, h.Took, h.Result = at, took, res.seen(i)
 		h.Result.Attempts = h.Attempt
 		rep.r.eng.EndHop(h, span)
+		rep.noteSent(h)
 		at = at.Add(took)
 		rep.spilled = flow.NoSpill
 	}

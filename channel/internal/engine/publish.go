@@ -45,6 +45,9 @@ func (eng *Engine) Publish(ctx context.Context, c *flow.Channel, e *event.Event)
 	if route != nil {
 		eng.routed(route)
 	}
+	if err == nil && bid == nil { // else it may be a repeat
+		eng.rooms.Recorder.Entered(nil, c, e)
+	}
 	return err
 }
 
@@ -340,10 +343,7 @@ func (out *writer) publishFor(triggers string, noRoom error, s *flow.Step, leg f
 func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra []backend.Header) (err error) {
 	eng := out.r.eng
 	if leg == flow.ToDeadLetter {
-		run := flow.ContextOf(e) // the sink's flow answers neither the caller nor an outer flow
-		run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil
-		run.Run = run.Run.Within(s.IdentityOf(out.at.Steps, run.Run.Way), "dead letter")
-		e = run.On(e)
+		e = out.forSink(s, e)
 	}
 	if !s.Channel.CarriesData() {
 		if e, err = payload.EnterFlow(c, e); err != nil {
@@ -360,7 +360,18 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	rec.Dedup = out.in.dedup(s, leg, e.Payload)
 	eng.rooms.Waits.AddEntry(c, &rec)
 	out.stored.Publishing(e.Payload)
-	return eng.appendFor(out.r.work, c, &rec)
+	if err = eng.appendFor(out.r.work, c, &rec); err == nil && leg != flow.ToSpill && !c.Broker && !eng.rooms.Waits.IsHeard(c, &rec) {
+		eng.rooms.Recorder.Entered(s, c, e)
+	}
+	return err
+}
+
+// forSink returns a dead letter of s as it enters the flow that is its sink, which answers neither the caller nor an outer flow.
+func (out *writer) forSink(s *flow.Step, e *event.Event) *event.Event {
+	run := flow.ContextOf(e)
+	run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil
+	run.Run = run.Run.Within(s.IdentityOf(out.at.Steps, run.Run.Way), "dead letter")
+	return run.On(e)
 }
 
 // Continue returns an event from a request to c with the Context that another dispatcher has sent in the header

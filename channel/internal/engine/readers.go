@@ -64,6 +64,7 @@ func (r *runner) orderOf(purpose string) *order {
 // foundSides is told of the side logs that there are: all of them, or the ones on the brokers that answer.
 func (eng *Engine) foundSides(names []string, all bool) {
 	eng.ReadSides(names...)
+	eng.rooms.Recorder.Found(names)
 	if !all {
 		return
 	}

@@ -51,6 +51,7 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 		return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
 	}
 	if first == nil {
+		eng.rooms.Recorder.Entered(nil, c, e)
 		return nil, nil
 	}
 	if o, ok := eng.Observer.(flow.RepeatObserver); ok {
@@ -141,5 +142,8 @@ func (eng *Engine) Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e
 		return err
 	}
 	left := PublishHorizon
-	return eng.acceptIn(ctx, &left, c, e, true, bid.AppendTo(repliesLeftHeader(repliesLeft))...)
+	if err = eng.acceptIn(ctx, &left, c, e, true, bid.AppendTo(repliesLeftHeader(repliesLeft))...); err == nil {
+		eng.rooms.Recorder.Entered(s, c, e)
+	}
+	return err
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// This file has all that the engine asks of the rooms. taskforrooms.go and inbox.go have what it offers them.
+// This file and recorder.go have all that the engine asks of the rooms. taskforrooms.go and inbox.go have what it offers them.
 
 // Rooms are the capabilities beyond a plain event. With the zero value there are none.
 type Rooms struct {
@@ -24,6 +24,7 @@ type Rooms struct {
 
 	Waits         Waits
 	Cancellations Cancellations
+	Recorder      Recorder
 
 	// OfferLink returns the link for an attempt at a step that may answer late, or nil. The error is the payload store's.
 	OfferLink func(Task, *flow.Step) (StepLink, error)
@@ -120,6 +121,7 @@ func (r Rooms) withDefaults() Rooms {
 	}
 	maps.Copy(kinds, r.Kinds)
 	r.Kinds, r.Waits, r.Cancellations = kinds, cmp.Or[Waits](r.Waits, noRoom{}), cmp.Or[Cancellations](r.Cancellations, noRoom{})
+	r.Recorder = cmp.Or[Recorder](r.Recorder, noRecorder{})
 	if r.OfferLink == nil {
 		r.OfferLink = func(Task, *flow.Step) (StepLink, error) { return nil, nil }
 	}

@@ -41,6 +41,7 @@ type Place struct {
 // route sets the leg that follows an outcome at s.
 func (t *task) route(s *flow.Step, o Outcome) action {
 	s, o = t.arrive(s, o)
+	t.noteOutcome(s, &o)
 	at := &t.at
 	midChain := at.Leg == flow.ToStep && at.Travel != flow.Stored
 	switch o.Verdict {

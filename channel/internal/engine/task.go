@@ -111,6 +111,7 @@ func (t *task) run() {
 	if t.caller.wakes != nil && ending != flow.GivenBack {
 		ending = t.insist(ending, func() error { return t.r.eng.rooms.WakeCaller(Task{t}, t.caller.wakes) })
 	}
+	ending = t.endNotes(ending)
 	if t.in.lease != nil {
 		ending = t.insist(ending, func() error { return t.in.lease.Settle(ending) })
 		t.in.releaseLease()
@@ -261,6 +262,7 @@ func newest(v *flow.View, b *flow.Broker) *flow.Broker {
 // advance runs legs, from step s on, until one has to wait or the task ends.
 func (t *task) advance(s *flow.Step) action {
 	for ; ; s = t.next(s) {
+		t.noteAt(s, t.at.Event)
 		a := t.route(s, t.do(s))
 		switch {
 		case a.do == proceed:

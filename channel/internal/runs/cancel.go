@@ -72,6 +72,11 @@ func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error)
 	}
 	later, err := q.round(ctx)
 	places = append(places, later...)
+	for i := range places {
+		if r := &places[i]; room.Record != nil && !slices.ContainsFunc(places[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
+			err = errors.Join(err, room.Record(ctx, r.Step, r.Event))
+		}
+	}
 	if err = errors.Join(err, room.endWaits(ctx, waitsOf(places)), room.tellCancelled(ctx, places)); err != nil {
 		err = fmt.Errorf("the run is cancelled, but its links or its caller may not say so: cancel it again: %w", err)
 	}

@@ -3,12 +3,17 @@ package runs
 import (
 	"context"
 
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
 // Room finds and cancels runs. It implements engine.Cancellations.
 type Room struct {
 	*engine.Parts
+	// Record, unless nil, is told of each stored event whose run is cancelled.
+	Record func(context.Context, *flow.Step, *event.Event) error
+
 	engine Engine
 	waits  Waits
 	known  registry

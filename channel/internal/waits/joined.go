@@ -99,6 +99,11 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 			return engine.EndAs(flow.Completed)
 		}
 	}
+	for i := 0; err == nil && !c.late && i < len(whole.Pieces); i++ {
+		if part := whole.Pieces[i].Event; part != nil {
+			t.Joined(s, part)
+		}
+	}
 	if err == nil && c.Reason == join.Dropped {
 		return engine.Outcome{Verdict: engine.Dropped}.At(s, engine.Place{Event: whole.First.Event})
 	}

@@ -48,6 +48,9 @@ type pendingPart struct {
 
 func (p *pendingPart) Host() string { return p.host }
 
+// Awaits tells history whether the event waits for a late answer, rather than for other parts, and until when.
+func (p *pendingPart) Awaits() (answer bool, until time.Time) { return p.AwaitsAnswer(), p.Deadline }
+
 func detourWith(p *pendingPart) engine.Outcome {
 	return engine.Outcome{Verdict: engine.MustDetour, Detour: p}
 }

@@ -60,6 +60,7 @@ type Task interface {
 	// Telling the Observer.
 	Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop
 	Tell(flow.Hop)
+	Joined(s *flow.Step, part *event.Event)
 }
 
 // visit is a task while it works in this room.

@@ -43,6 +43,8 @@ type call struct {
 	queued    *egress.QueueTime // nil unless its task has a timeout
 	cancel    context.CancelFunc
 	abandoned bool
+	again     bool // it is not the first attempt
+	retried   int  // see workflow.Effect.Retried
 
 	result  egress.Result
 	outcome workflow.Outcome
@@ -147,6 +149,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 		c.putOffSince = w.tried(e).UncountedSince
 		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.room.Claims != nil
 	}
+	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()
 	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
 	return c, nil
 }
@@ -167,6 +170,7 @@ func (w *stint) settle(c *call) {
 	if again != nil {
 		h.Pause = again.Pause
 	}
+	w.recordCall(c, h, time.Since(h.Start))
 	switch {
 	case c.abandoned, w.Context().Err() != nil:
 	case again != nil:
@@ -212,6 +216,7 @@ func (w *stint) emit(effect *workflow.Effect) {
 		}
 	}
 	w.ranOnce = w.ranOnce || effect.Once
+	w.recordEmit(effect, e, err)
 	w.deliver(effect, workflow.Outcome{Err: err})
 }
 

@@ -7,6 +7,7 @@
 //	answers.go   calls whose answers come late
 //	waits.go     how a run goes to its mailbox, and wakes; events.go: which events are for it
 //	turns.go     its computing; memory.go: its memory; deaths.go: a run that ends the process
+//	history.go   what is recorded of it
 //	schedule.go  a run that the clock starts
 //	newest.go    a dead run with a corrected definition; overdue.go: the events that it has missed
 //

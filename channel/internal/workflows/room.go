@@ -75,6 +75,7 @@ type Task interface {
 	Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (engine.Outcome, error)
 	Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop
 	Passes(name string)
+	Notes() engine.Notes
 }
 
 // visit is a task while it works in this room. It implements waits.Recipient.

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/recording"
 	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -35,7 +36,7 @@ import (
 // Types of the events that a workflow answers with.
 const (
 	WorkflowCompleted = "dev.sidestep.workflow.completed"
-	WorkflowFaulted   = "dev.sidestep.workflow.faulted"
+	WorkflowFaulted   = recording.WorkflowFaulted
 )
 
 // drainAfter times checkpointAfter is how long a parallel loop works before it lets its calls run out, so that it can be stored.
@@ -58,7 +59,8 @@ type stint struct {
 	memory *runMemory
 	step   *flow.Step
 	run    *workflow.Run
-	tasks  []string // at which the run stands
+	tasks  []string        // at which the run stands
+	page   *recording.Page // nil unless the run is recorded
 
 	leave  turns.Leave // the turn in which the run computes
 	cutOff bool        // the end of the task has interrupted that turn
@@ -113,6 +115,9 @@ func (room *Room) Run(task Task, s *flow.Step) (o engine.Outcome) {
 
 // open starts the run of the event at hand, or restores it.
 func (w *stint) open() engine.Outcome {
+	if w.page = recording.PageOf(w.Notes()); w.page != nil && w.page.HasSink() && !w.AwaitRecord() {
+		return engine.EndAs(flow.GivenBack)
+	}
 	reserved := reservation{of: w.memory}
 	defer reserved.release()
 	switch err := w.load(w.At().Event, &reserved); {
@@ -129,7 +134,7 @@ func (w *stint) open() engine.Outcome {
 	} else if until := w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter); !until.IsZero() {
 		w.run.DoubtAll(until)
 	}
-	if w.run.Began = w.Passes; w.At().Event.Type == flow.StoredRunType {
+	if w.run.Began = w.taskBegins; w.At().Event.Type == flow.StoredRunType {
 		w.links = links.OfRun(w.At().Event)
 		w.restoreAttempts()
 	}
@@ -154,6 +159,7 @@ func (w *stint) load(e *event.Event, memory *reservation) error {
 	if !w.grow(data, func() { w.run, err = w.runOf(e, data) }) {
 		return context.Cause(w.Context())
 	}
+	w.recordOpening(e, data)
 	return err
 }
 
@@ -201,6 +207,7 @@ func (w *stint) turn() engine.Outcome {
 	if !advanced {
 		return engine.EndAs(flow.GivenBack)
 	}
+	w.recordStep(&step)
 	if w.links != "" {
 		w.closeEndedLinks(step)
 	}

@@ -34,12 +34,12 @@ func (c *compiler) labels(n node) (all []label) {
 	return all
 }
 
+// HasLabels reports whether the definition names any.
+func (p *Program) HasLabels() bool { return len(p.labels) > 0 }
+
 // Labels computes the run's labels from its input as it came. One that fails, or is no text, number or boolean, is left out:
 // a label must not end a run.
 func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
-	if len(r.program.labels) == 0 {
-		return
-	}
 	r.startMeter(clock)
 	defer r.meter.leaveGate()
 	root := activation{Run: r, task: r.program.root, frame: r.state.Root}

@@ -15,6 +15,8 @@ import (
 type Wait struct {
 	// Name is the name given to Promise, or for an event one of Filter.Names.
 	Name string
+	// Task is the path of the task that waits.
+	Task string
 	// Event: a listen waits.
 	Event bool
 	// Until is when a promise is broken; zero: never.
@@ -157,6 +159,9 @@ func (at *activation) await(waits ...Wait) error {
 	end := momentOf(at.state.Root.Started.time().Add(MaxLife))
 	if at.hasCome(end) {
 		return LimitError("the run has lasted for %d days", MaxLife/(24*time.Hour))
+	}
+	for i := range waits {
+		waits[i].Task = at.scope.task
 	}
 	if at.step.Waits = append(at.step.Waits, waits...); len(at.step.Waits) > maxWaits {
 		return LimitError("the run waits for more than %d answers and events at once", maxWaits)

@@ -123,6 +123,7 @@ func (r *Replica) Open(e Engine) (err error) {
 		Logger:    r.Logger,
 
 		ShadowSender: r.toShadows,
+		RunHistory:   e.RunHistory,
 	})
 	if err != nil {
 		return err

@@ -49,6 +49,19 @@ func Gauges(reg prometheus.Registerer, d *channel.Dispatcher, b *budget.Budget) 
 		})
 		counter(reg, "sidestep_answers_lost_total", "Answers of flows that the payload store did not take for their callers.", d.AnswersLost)
 	}
+	gauge("sidestep_history_backlog_bytes", "About how many bytes of entries wait in the backend for history's database.", func() float64 {
+		return float64(d.HistoryCounts().Backlog)
+	})
+	gauge("sidestep_history_backlog_limit_bytes", "The backlog beyond which history has a gap.", func() float64 {
+		return float64(d.HistoryCounts().BacklogLimit)
+	})
+	counter(reg, "sidestep_history_entries_lost_total", "Entries that are missing in history.", func() uint64 { return d.HistoryCounts().EntriesLost })
+	counter(reg, "sidestep_history_write_errors_total", "Batches that history's database did not take. They are written again.", func() uint64 {
+		return d.HistoryCounts().WriteErrors
+	})
+	counter(reg, "sidestep_lifecycle_events_lost_total", "Lifecycle events of workflows that will not reach their sinks.", func() uint64 {
+		return d.HistoryCounts().LifecycleEventsLost
+	})
 }
 
 func counter(reg prometheus.Registerer, name, help string, value func() uint64) {

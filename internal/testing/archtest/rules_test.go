@@ -54,7 +54,7 @@ func floorRule(floor int) rule {
 // rooms are the engine and the packages around it, from the lowest up.
 var rooms = []string{
 	"channel/internal/engine", "channel/internal/rollback", "channel/internal/links", "channel/internal/waits",
-	"channel/internal/runs", "channel/internal/workflows",
+	"channel/internal/runs", "channel/internal/recording", "channel/internal/workflows",
 }
 
 // roomRule keeps one of the rooms from importing those above it.
@@ -171,7 +171,7 @@ var rules = []rule{
 		except: []string{"channel/internal/engine/enginetest"},
 		never:  slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
 	},
-	roomRule(0), roomRule(1), roomRule(2), roomRule(3), roomRule(4),
+	roomRule(0), roomRule(1), roomRule(2), roomRule(3), roomRule(4), roomRule(5),
 	{
 		name:    "the engine imports nothing of workflows or joins",
 		instead: "put it into a room, and ask that through engine.Rooms",

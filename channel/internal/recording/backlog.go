@@ -1,0 +1,202 @@
+package recording
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// Many runs share a record: whatever gathers while one write lasts is the next record.
+const (
+	// recordBytes is the size from which a record takes no more entries.
+	recordBytes = 256 << 10
+	// mostQueued bounds the memory of entries that wait for a slow backend.
+	mostQueued = 32 << 20
+)
+
+var errBackendSlow = errors.New("the backend is too slow")
+
+// unwritten are the entries that wait to be written to an outbox, whose mutex guards them.
+type unwritten struct {
+	bundles []*bundle
+	writing bool
+	// definitions has the digests of those that were written since a time.
+	definitions      map[string]bool
+	definitionsSince time.Time
+}
+
+// bundle is a record in the making.
+type bundle struct {
+	flow *recordedFlow
+	coder
+	entries int64
+	since   time.Time
+	stored  chan struct{}
+}
+
+// queue has an entry written. The channel, unless nil, is closed when the entry's task need wait no longer.
+func (room *Room) queue(f *recordedFlow, e *history.Entry, definition string) <-chan struct{} {
+	if room.queued.Load() > mostQueued {
+		room.lose(f, 1, e.Began, errBackendSlow)
+		return nil
+	}
+	o := room.outbox(f.backlog)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.definitions == nil || e.Ended.Sub(o.definitionsSince) > definitionAgain {
+		o.definitions, o.definitionsSince = map[string]bool{}, e.Ended
+	}
+	if definition != "" && !o.definitions[e.Definition] {
+		o.definitions[e.Definition] = true
+		o.add(f, func(c *coder) {
+			c.putDefinition(&history.Definition{Flow: f.name, Digest: e.Definition, Text: definition})
+		})
+	}
+	b := o.add(f, func(c *coder) { c.putEntry(e) })
+	if b.entries++; !o.writing {
+		o.writing = true
+		room.spawn("writer of history", o.writeAll)
+	}
+	if o.refused.Load() {
+		return nil
+	}
+	return b.stored
+}
+
+// definitionAgain is far below history.DefinitionGrace, since the database may have been replaced meanwhile.
+const definitionAgain = time.Minute
+
+// add is called with o.mu held.
+func (o *outbox) add(f *recordedFlow, put func(*coder)) *bundle {
+	if n := len(o.bundles); n == 0 || len(o.bundles[n-1].data) >= min(recordBytes, o.room.Backend.Limits().MaxRecordBytes/4) {
+		o.bundles = append(o.bundles, &bundle{flow: f, coder: coder{data: make([]byte, 0, 2<<10)}, since: time.Now(), stored: make(chan struct{})})
+	}
+	b := o.bundles[len(o.bundles)-1]
+	before := len(b.data)
+	put(&b.coder)
+	o.room.queued.Add(int64(len(b.data) - before))
+	return b
+}
+
+func (o *outbox) writeAll(ctx context.Context) {
+	for b := o.next(); b != nil; b = o.next() {
+		if err := o.write(ctx, b); err != nil {
+			o.room.lose(b.flow, b.entries, b.since, err)
+			o.mu.Lock()
+			o.definitions = nil
+			o.mu.Unlock()
+		}
+	}
+}
+
+// next returns nil if nothing is left, and the writer is to end.
+func (o *outbox) next() (b *bundle) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.writing = len(o.bundles) > 0; o.writing {
+		b, o.bundles[0] = o.bundles[0], nil
+		o.bundles = o.bundles[1:]
+	}
+	return b
+}
+
+// write stores a bundle in the backend. If that refuses, the bundle goes straight to the database, for which no task waits.
+func (o *outbox) write(ctx context.Context, b *bundle) error {
+	defer o.room.queued.Add(-int64(len(b.data)))
+	defer o.release(b)
+	err := o.admit()
+	if err == nil {
+		err = o.publish(ctx, b.flow.first, &backend.Record{Data: b.data})
+	}
+	if err == nil || errors.Is(err, errBacklogFull) {
+		return err
+	}
+	o.refused.Store(true)
+	o.release(b)
+	var batch history.Batch
+	if decode(b.data, o.namespace, &batch) == nil && o.room.writeBatch(ctx, o.namespace, &batch) == nil {
+		return nil
+	}
+	return err
+}
+
+// release lets the tasks go on that wait for b, and after a refusal all others.
+func (o *outbox) release(b *bundle) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if b.release(); o.refused.Load() {
+		for _, later := range o.bundles {
+			later.release()
+		}
+	}
+}
+
+func (b *bundle) release() {
+	if b.stored != nil {
+		close(b.stored)
+		b.stored = nil
+	}
+}
+
+// gaps are the times of which entries are being lost.
+type gaps struct {
+	mu   sync.Mutex
+	open map[flowName]*gap
+}
+
+type gap struct {
+	history.Gap
+	flow    *recordedFlow
+	written int64 // of Entries
+}
+
+// lose counts entries that will never be in history.
+func (room *Room) lose(f *recordedFlow, entries int64, since time.Time, why error) {
+	room.entries.lost.Add(uint64(entries))
+	room.gaps.mu.Lock()
+	defer room.gaps.mu.Unlock()
+	g := room.gaps.open[f.flowName]
+	if g == nil {
+		room.Logger.Warn("history has a gap from now on; the runs go on", "flow", f.namespace+"/"+f.name, "error", why)
+		g = &gap{flow: f, Gap: history.Gap{Namespace: f.namespace, Flow: f.name, From: since, Reason: "neither the backend nor the database took them"}}
+		if errors.Is(why, errBacklogFull) {
+			g.Reason = "the database was away or slow, and the backlog was full"
+		} else if errors.Is(why, errRemoved) {
+			g.Reason = why.Error()
+		}
+		if room.gaps.open == nil {
+			room.gaps.open = map[flowName]*gap{}
+		}
+		room.gaps.open[f.flowName] = g
+	}
+	g.Entries, g.Until = g.Entries+entries, time.Now()
+}
+
+// writeGaps tells of the gaps that have grown, and forgets the others. A gap may pass the limit of the backlog, so that it
+// outlasts this process.
+func (room *Room) writeGaps(ctx context.Context) {
+	grown := map[*gap]history.Gap{}
+	room.gaps.mu.Lock()
+	for name, g := range room.gaps.open {
+		if g.Entries == g.written {
+			delete(room.gaps.open, name)
+		} else {
+			grown[g] = g.Gap
+		}
+	}
+	room.gaps.mu.Unlock()
+	for g, now := range grown {
+		var c coder
+		c.putGap(&now)
+		if g.flow.first != nil && room.outbox(g.flow.backlog).publish(ctx, g.flow.first, &backend.Record{Data: c.data}) == nil ||
+			room.writeBatch(ctx, now.Namespace, &history.Batch{Gaps: []history.Gap{now}}) == nil {
+			room.gaps.mu.Lock()
+			g.written = now.Entries
+			room.gaps.mu.Unlock()
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package recording
+
+import (
+	"context"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+const (
+	// A batch for the database has the records that come within gatherFor, up to batchBytes.
+	gatherFor  = 200 * time.Millisecond
+	batchBytes = 256 << 10
+	// feedsAtOnce bounds the memory of decoded batches, and the connections to the database.
+	feedsAtOnce = 2
+	writeTime   = 30 * time.Second
+)
+
+// feed writes the outbox's entries to the database. A record is settled once they are there.
+func (o *outbox) feed(ctx context.Context, sub backend.Subscription) error {
+	for {
+		records, err := o.gather(ctx, sub)
+		if err != nil {
+			return err
+		}
+		began, pauses := time.Now(), sleep.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second}
+		o.stuckSince = time.Time{}
+		for o.feedOnce(ctx, records) != nil {
+			if o.stuckSince = records[0].Stored; !pauses.Wait(ctx) || time.Since(began) > holdMost {
+				return errHeldTooLong
+			}
+		}
+		for _, rec := range records {
+			o.settle(sub, rec)
+		}
+	}
+}
+
+func (o *outbox) gather(ctx context.Context, sub backend.Subscription) ([]*backend.Delivery, error) {
+	rec, err := sub.Receive(ctx)
+	if err != nil {
+		return nil, err
+	}
+	o.count(0, &rec.Record)
+	ctx, cancel := context.WithTimeout(ctx, gatherFor)
+	defer cancel()
+	records := []*backend.Delivery{rec}
+	for size := len(rec.Data); size < batchBytes && len(records) < readWindow/2; size += len(rec.Data) {
+		if rec, err = sub.Receive(ctx); err != nil {
+			break // any other error than the timeout comes again
+		}
+		records = append(records, rec)
+	}
+	return records, nil
+}
+
+func (o *outbox) feedOnce(ctx context.Context, records []*backend.Delivery) error {
+	room := o.room
+	if ctx.Err() != nil { // the process stops, and its backend may be in memory
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastWrites)
+		defer cancel()
+	}
+	select {
+	case room.feeding <- struct{}{}:
+		defer func() { <-room.feeding }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	var batch history.Batch
+	for _, rec := range records {
+		if err := decode(rec.Data, o.namespace, &batch); err != nil {
+			batch.Gaps = append(batch.Gaps, history.Gap{Namespace: o.namespace, From: rec.Stored, Until: rec.Stored, Reason: err.Error()})
+		}
+	}
+	return room.writeBatch(ctx, o.namespace, &batch)
+}
+
+func (room *Room) writeBatch(ctx context.Context, namespace string, batch *history.Batch) error {
+	store, err := room.store(namespace)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTime)
+	defer cancel()
+	if err = store.Write(ctx, batch); err != nil && room.life.Err() == nil {
+		if room.writeErrors.Add(1); room.MayWarn("history") {
+			room.Logger.Warn("history's database takes no entries; they wait in the backend, and the runs go on", "error", err)
+		}
+	}
+	return err
+}

@@ -1,0 +1,182 @@
+package recording
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// The values of history.Entry.Kind.
+const (
+	kindWorkflow = "Workflow"
+	kindSequence = "Sequence"
+	kindParallel = "Parallel"
+	kindBroker   = "Broker"
+	kindChannel  = "Channel"
+)
+
+type flowName struct{ namespace, name, kind string }
+
+// recordedFlow is a flow with history or a lifecycle sink, as one table has it.
+type recordedFlow struct {
+	flowName
+	// first has the flow's settings and the side logs of this room. backlog is the name of the one for entries.
+	first   *flow.Step
+	backlog string
+	keep    time.Duration // 0 or less: it has no history
+	data    bool
+	labels  []string
+	hasSink bool
+	// digest and definition are "" for a workflow, whose runs bring their own.
+	digest, definition string
+}
+
+// nameOf returns the flow that a step belongs to. The suffixes are those that Knative gives to the names of channels.
+func nameOf(s *flow.Step) flowName {
+	switch c := s.Channel; {
+	case s.Workflow != nil:
+		return flowName{c.Namespace, cmp.Or(s.Name, c.Name), kindWorkflow}
+	case c.Trigger != nil:
+		namespace, name, _ := strings.Cut(c.Trigger.Broker, "/")
+		return flowName{namespace, strings.TrimSuffix(name, "-kn-broker"), kindBroker}
+	case c.Broker:
+		return flowName{c.Namespace, strings.TrimSuffix(c.Name, "-kn-broker"), kindBroker}
+	case s.Part.Parallel:
+		return flowName{c.Namespace, strings.TrimSuffix(s.Part.Flow, "-kn-parallel"), kindParallel}
+	case s.Part.Flow != "":
+		return flowName{c.Namespace, strings.TrimSuffix(s.Part.Flow, "-kn-sequence"), kindSequence}
+	}
+	return flowName{s.Channel.Namespace, s.Channel.Name, kindChannel}
+}
+
+// Follow finds the recorded flows of a new table.
+func (room *Room) Follow(v *flow.View) {
+	steps := map[flowName][]*flow.Step{}
+	for s := range v.Steps() {
+		if s.Workflow != nil || s.Channel.History.Keep > 0 {
+			steps[nameOf(s)] = nil
+		}
+	}
+	for s := range v.Steps() {
+		if others, wanted := steps[nameOf(s)]; wanted {
+			steps[nameOf(s)] = append(others, s)
+		}
+	}
+	byStep := map[string]*recordedFlow{}
+	for _, all := range steps {
+		if f := newFlow(all); f.hasSink || f.keep > 0 && room.source != nil {
+			for _, s := range all {
+				byStep[s.UID] = f
+			}
+			room.tend()
+		}
+	}
+	room.flows.Store(&byStep)
+}
+
+func newFlow(steps []*flow.Step) *recordedFlow {
+	slices.SortFunc(steps, func(a, b *flow.Step) int {
+		return cmp.Or(rank(a)-rank(b), a.Part.Number-b.Part.Number, cmp.Compare(a.Name, b.Name), cmp.Compare(a.UID, b.UID))
+	})
+	first := steps[0]
+	wants := first.Channel.History
+	f := &recordedFlow{flowName: nameOf(first), first: first, backlog: sidelog.Name(first, sidelog.History), keep: wants.Keep, data: wants.Data}
+	if first.Workflow != nil {
+		f.keep = cmp.Or(f.keep, flow.DefaultHistory)
+		_, f.hasSink = first.Workflow.Targets[flow.LifecycleTarget]
+		return f
+	}
+	if wants.Labels != "" {
+		f.labels = strings.Split(wants.Labels, ",")
+	}
+	names := []string{}
+	for _, s := range steps {
+		if !s.Removed() && !s.Channel.Closed && !s.Channel.Broker && !s.Part.Filter {
+			names = append(names, s.StepName())
+		}
+	}
+	text, _ := json.Marshal(map[string][]string{"steps": names}) // of texts
+	f.definition, f.digest = string(text), scope.Of(string(text))
+	return f
+}
+
+// rank sorts the steps by which events enter a flow first, and those that are about to go last.
+func rank(s *flow.Step) int {
+	switch {
+	case s.Channel.Closed || s.Removed():
+		return 2
+	case !isEntrance(s) && !s.Channel.Broker:
+		return 1
+	}
+	return 0
+}
+
+// isEntrance reports whether s gets the events that enter its flow, and no others.
+func isEntrance(s *flow.Step) bool {
+	return s.Part.Filter || !s.Part.Parallel && s.Part.Number == 0 && s.Channel.Trigger == nil
+}
+
+// flowOf returns nil unless the flow of a subscription is recorded.
+func (room *Room) flowOf(s *flow.Subscription) *recordedFlow { return (*room.flows.Load())[s.UID] }
+
+// keeps reports whether the runs of a flow, which may be nil, go into history now.
+func (room *Room) keeps(f *recordedFlow) bool {
+	if f == nil || f.keep <= 0 {
+		return false
+	}
+	_, err := room.store(f.namespace)
+	return err == nil
+}
+
+// HasHistory reports whether the runs that pass a channel go into history now.
+func (room *Room) HasHistory(c *flow.Channel) bool {
+	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return room.keeps(room.flowOf(s)) })
+}
+
+// runName tells a run of a flow from all others. An event keeps its scope while it stays in a flow, and has another one each time
+// that it enters. At a Broker all that follows from one accepted event is one run, so the scope is "".
+type runName struct {
+	flowName
+	entry, scope string
+}
+
+func (f *recordedFlow) runOf(e *event.Event) runName {
+	run := &flow.ContextIn(e).Run
+	if f.kind == kindBroker {
+		return runName{f.flowName, run.Entry, ""}
+	}
+	return runName{f.flowName, run.Entry, short(run.Scope)}
+}
+
+// short cuts a hash that only has to be unique within one run.
+func short(hash string) string { return hash[:min(len(hash), 10)] }
+
+func (n runName) key() history.Key {
+	key := history.Key{Namespace: n.namespace, Flow: n.name, Run: n.entry}
+	if n.scope != "" {
+		key.Run += "." + n.scope
+	}
+	return key
+}
+
+// branchOf returns the history.Entry.Branch of an event at a step. A Parallel's joined event is a branch of its own.
+func (f *recordedFlow) branchOf(s *flow.Step, e *event.Event) string {
+	switch {
+	case f.kind == kindBroker:
+		return s.Name + " " + short(flow.ContextIn(e).Run.Scope)
+	case f.kind == kindChannel:
+		return s.Name
+	case f.kind == kindParallel && !(s.IsBranch() && s.IsJoined(e)):
+		return strconv.Itoa(s.Part.Number)
+	}
+	return ""
+}

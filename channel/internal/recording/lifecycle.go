@@ -1,0 +1,188 @@
+package recording
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+const (
+	lifecycleTypes   = "org.open-workflow-specification.workflow."
+	lifecycleSources = "/sidestep/lifecycle/"
+	// lifecycleLife is how long an event waits for its sink.
+	lifecycleLife = 24 * time.Hour
+	// lanes is how many events a process sends to one sink at once. Those of one run share a lane.
+	lanes = 16
+)
+
+func (p *Page) tellStarted() {
+	p.tell("started", map[string]any{"definition": map[string]string{"namespace": p.flow.namespace, "name": p.flow.name, "version": p.entry.Version}})
+}
+
+func (p *Page) tellEnded() {
+	switch e := &p.entry; {
+	case e.Status == history.Completed:
+		data := map[string]any{}
+		if p.answer != nil && len(p.answer.Data) <= history.MaxData && json.Valid(p.answer.Data) {
+			data["output"] = json.RawMessage(p.answer.Data)
+		}
+		p.tell("completed", data)
+	case e.Status == history.Cancelled && p.task == nil: // the command tells of it, and not each record that ends later
+		p.tell("cancelled", map[string]any{})
+	case e.Error != nil:
+		failure := *e.Error
+		failure.Status = cmp.Or(failure.Status, http.StatusInternalServerError) // the specification requires one
+		p.tell("faulted", map[string]any{"error": failure, "deadLetter": e.Status == history.Dead})
+	}
+}
+
+// tell stores an event for the sink, after the page's earlier ones. The run goes on meanwhile.
+func (p *Page) tell(what string, data map[string]any) {
+	if strings.HasPrefix(p.of.Source, lifecycleSources) {
+		return // a workflow that hears of its own runs would never come to rest
+	}
+	s, now := p.flow.first, time.Now().UTC().Format(time.RFC3339Nano)
+	data["name"], data[what+"At"] = p.flow.name+"-"+s.WorkflowID(p.of)+"."+p.flow.namespace, now
+	names := []string{p.flow.name, what}
+	if p.entry.Status == history.Dead { // after a redrive it may die again
+		names = append(names, p.origin()...)
+	}
+	e := &event.Event{
+		SpecVersion: "1.0", ID: scope.Key(p.entry.Run, names...), Source: lifecycleSources + p.flow.namespace + "/" + p.flow.name,
+		Type: lifecycleTypes + what + ".v1", DataContentType: "application/json",
+		Attributes: []event.Attribute{{Name: "subject", Value: p.of.ID}, {Name: "time", Value: now}},
+	}
+	e.Data, _ = json.Marshal(data) // of texts, numbers and valid JSON
+	o, rec := p.room.outbox(sidelog.Name(s, sidelog.Lifecycle)), event.ToRecord(e)
+	earlier, stored := p.told, make(chan struct{})
+	p.told, p.stored = stored, append(p.stored, stored)
+	done := sync.OnceFunc(func() { close(stored) })
+	p.room.spawn("writer of a lifecycle event", func(ctx context.Context) {
+		defer done()
+		if earlier != nil {
+			<-earlier
+		}
+		err := o.admit()
+		if err == nil {
+			err = o.publish(ctx, s, &rec)
+		}
+		o.loseEvent(err)
+	})
+}
+
+// loseEvent counts an event, unless why is nil.
+func (o *outbox) loseEvent(why error) {
+	if why == nil {
+		return
+	}
+	if o.usage.lost.Add(1); o.room.MayWarn(o.name) {
+		o.room.Logger.Warn("lifecycle events are lost; the runs go on", "workflow", backend.MainLog(o.name), "error", why)
+	}
+}
+
+// sendEvents delivers the outbox's events to the sink that the workflow has by then.
+func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error {
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var last [lanes]chan struct{}
+	for {
+		rec, err := sub.Receive(ctx)
+		if err != nil {
+			return err
+		}
+		o.count(0, &rec.Record)
+		e, err := event.FromRecord(&rec.Record)
+		if err != nil {
+			o.loseEvent(err)
+			o.settle(sub, rec)
+			continue
+		}
+		lane := &last[crc32.ChecksumIEEE([]byte(e.Get("subject")))%lanes]
+		earlier, sent := *lane, make(chan struct{})
+		*lane = sent
+		sending.Go(func() {
+			defer close(sent)
+			if earlier != nil {
+				<-earlier
+			}
+			err := panics.Contain(o.room.Logger, func() error { return o.insist(ctx, e, rec.Stored) })
+			if errors.Is(err, errHeldTooLong) {
+				cancel()
+			}
+			if err == nil || ctx.Err() == nil {
+				o.loseEvent(err)
+				o.settle(sub, rec)
+			}
+		})
+	}
+}
+
+// insist sends an event until the sink takes it, refuses it, or its time is over.
+func (o *outbox) insist(ctx context.Context, e *event.Event, stored time.Time) error {
+	began, pauses := time.Now(), sleep.Backoff{First: 200 * time.Millisecond, Max: holdMost}
+	for ; ctx.Err() == nil; pauses.Wait(ctx) {
+		switch again, err := o.send(ctx, e); {
+		case err == nil, !again, time.Since(stored) > lifecycleLife:
+			return err
+		case time.Since(began) > holdMost:
+			if o.room.MayWarn(o.name + " waits") {
+				o.room.Logger.Warn("the sink of lifecycle events takes none; they wait for a day", "workflow", backend.MainLog(o.name), "error", err)
+			}
+			return errHeldTooLong
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// send makes one attempt, and reports whether another may help.
+func (o *outbox) send(ctx context.Context, e *event.Event) (again bool, _ error) {
+	room := o.room
+	s := room.Tables.Current().Step(o.uid)
+	if s == nil || s.Workflow == nil {
+		return true, errors.New("the workflow was removed")
+	}
+	switch to, wanted := s.Workflow.Targets[flow.LifecycleTarget]; {
+	case !wanted:
+		return false, nil
+	case s.Workflow.Refusals[to.Channel] != "":
+		return true, errors.New(s.Workflow.Refusals[to.Channel])
+	case to.Channel != "":
+		return true, room.publishIn(ctx, to.Channel, e)
+	default:
+		req := egress.Request{Target: &to.Target, Event: e, Namespace: s.Namespace}
+		res := room.Sender.Send(ctx, &req, s.Policy.Format, min(room.Timeout(s), holdMost))
+		return egress.Retryable(res), res.Err
+	}
+}
+
+func (room *Room) publishIn(ctx context.Context, log string, e *event.Event) error {
+	v := room.Hold()
+	defer v.Release()
+	c := v.ByLog(log)
+	if c == nil {
+		return fmt.Errorf("there is no channel %s", log)
+	}
+	if err := room.engine.Room(c); err != nil {
+		return err
+	}
+	return room.engine.Publish(ctx, c, e)
+}

@@ -1,0 +1,249 @@
+package recording
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// notes follow one task. They have a Page for each run and branch that its event comes to: it may pass from one flow to the next
+// without being stored. They implement engine.Notes.
+type notes struct {
+	room  *Room
+	task  engine.Task
+	pages []*Page
+	// step and event are where the task stands. page is nil if that flow is not recorded.
+	step  *flow.Step
+	event *event.Event
+	page  *Page
+
+	// failure is set, with its time, if the event has failed for good in this task.
+	failure  *history.Error
+	failedAt time.Time
+	dropped  bool // by hand, while it waited
+}
+
+// Notes returns nil unless something is recorded of an event at s. An outer flow may be, whatever the inner one asks for.
+func (room *Room) Notes(t engine.Task, s *flow.Step, e *event.Event) engine.Notes {
+	if len(*room.flows.Load()) == 0 || room.flowOf(s.Subscription) == nil && !engine.IsNested(e) {
+		return nil
+	}
+	return &notes{room: room, task: t}
+}
+
+// PageOf returns the Page of the run that a task works on, or nil.
+func PageOf(of engine.Notes) *Page {
+	if n, is := of.(*notes); is {
+		return n.page
+	}
+	return nil
+}
+
+func (n *notes) At(s *flow.Step, e *event.Event) {
+	next := n.pageAt(s, e)
+	if n.page != nil && n.page != next {
+		n.page.finish() // an event leaves a flow or a branch only when that is through with it
+	}
+	n.step, n.event, n.page = s, e, next
+}
+
+func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
+	f := n.room.flowOf(s.Subscription)
+	if f == nil {
+		return nil
+	}
+	run, branch := f.runOf(e), f.branchOf(s, e)
+	if i := slices.IndexFunc(n.pages, func(p *Page) bool { return p.run == run && p.entry.Branch == branch }); i >= 0 {
+		return n.pages[i]
+	}
+	p := n.room.newPage(f, s, e)
+	if p == nil {
+		return nil
+	}
+	p.task, n.pages = &n.task, append(n.pages, p)
+	in, at := n.task.Input(), n.task.At()
+	if in.Lease != nil && n.step == nil || at.Leg != flow.ToStep || !at.Tried.None() || e.Type == flow.StoredRunType {
+		return p
+	}
+	if n.step == nil && !in.SideLog {
+		p.entry.Accepted = in.Record.Stored
+		if engine.UntilDue(e) > 0 {
+			p.Wait(s.StepName(), history.ForTime, e.DeliverAt())
+		}
+	}
+	if returns := s.Kind == flow.CallsFlow && n.step != nil && at.Travel == flow.Stored; !returns && at.Travel != flow.InPod && p.beginsWith(s, e) {
+		p.enter(e)
+	}
+	return p
+}
+
+func (n *notes) Sent(h *flow.Hop) {
+	p := n.page
+	if p == nil || h.Leg == flow.ToDeadLetter {
+		return
+	}
+	tried := n.task.At().Tried
+	step := history.Step{
+		Kind: history.Call, Task: h.Subscription.StepName(), Subscription: h.Subscription.Name, At: h.Start, Took: h.Took, Target: withoutQuery(h.Dest),
+		Attempt: h.Attempt, Status: h.Result.Status, Error: p.ErrorOf(h.Result), Pause: h.Pause, Again: h.Travel == flow.Stored && !tried.None(),
+	}
+	if h.Leg == flow.ToReply {
+		step.Kind = history.Reply
+	} else if h.Travel != flow.InPod { // else only the pod has seen the event
+		step.Input = p.DataOf(h.Event)
+	}
+	if step.Output = p.DataOf(h.Result.Reply); h.Result.Reply == nil && h.Result.Status != 0 {
+		step.Output = p.Data("", h.Result.Body, nil)
+	}
+	if h.Leg == flow.ToStep {
+		p.answer = h.Result.Reply
+	}
+	p.Add("", step)
+}
+
+func (n *notes) Joined(s *flow.Step, part *event.Event) {
+	if s.Channel.Trigger == nil {
+		return
+	}
+	if p := n.pageAt(s, part); p != nil {
+		p.finish()
+	}
+}
+
+func (n *notes) Decided(s *flow.Step, o engine.Outcome) {
+	switch p := n.page; o.Verdict {
+	case engine.StepGone, engine.InputNotKept: // the chain begins anew
+		for _, p := range n.pages {
+			p.entry.Status = ""
+		}
+		n.page, n.failure = nil, nil
+	case engine.Failed:
+		n.failure, n.failedAt = errorOf(&o.Failure.Result), time.Now()
+		if n.failure.Task = o.Failure.Task; s.Workflow == nil {
+			n.failure.Task = s.StepName()
+		}
+	case engine.Dropped:
+		n.dropped = true
+	case engine.Answered:
+		if p == nil {
+			break
+		}
+		if p.answer = o.Answer; o.Earlier {
+			p.Add("", history.Step{Kind: history.Answer, Task: s.StepName(), Subscription: s.Name, At: time.Now(), Output: p.DataOf(o.Answer)})
+		}
+	default:
+	}
+}
+
+func (n *notes) End(ending flow.Ending) flow.Ending {
+	switch ending {
+	case flow.Repeated, flow.Poisoned:
+		return ending
+	case flow.GivenBack:
+		n.giveBack()
+		return ending
+	default:
+	}
+	n.conclude(ending)
+	for _, p := range n.pages {
+		// A long wait passes through several side logs, and each would add an empty entry.
+		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || !n.task.Input().SideLog {
+			p.close()
+		}
+	}
+	for _, p := range n.pages {
+		if p.await(n.task.Context()) != nil {
+			return flow.GivenBack
+		}
+	}
+	return ending
+}
+
+// giveBack keeps the attempts of a task whose record comes back. A workflow's next task tells of its calls anew.
+func (n *notes) giveBack() {
+	if n.task.Input().Record.Stored.IsZero() {
+		return // it had a head start, and its event may never be accepted
+	}
+	for _, p := range n.pages {
+		if p.entry.Status = ""; p.flow.kind != kindWorkflow && len(p.entry.Steps) > 0 {
+			p.identify(p.entry.Began.String())
+			p.close()
+		}
+	}
+}
+
+// conclude sets the status of the run at which the task has ended. An end that no answer follows is that of its outer flows, too.
+func (n *notes) conclude(ending flow.Ending) {
+	var end func(*Page)
+	switch at := n.task.At(); {
+	case ending == flow.Cancelled:
+		end = func(p *Page) { p.stand(history.Cancelled, seqCancelled) }
+	case n.dropped:
+		end = func(p *Page) { p.drop(history.Dropped, droppedWhileWaiting) }
+	case at.Leg != flow.ToDeadLetter:
+		if n.page != nil {
+			n.page.answer = cmp.Or(n.page.answer, at.Reply)
+			n.goOn(n.page, ending, &at)
+		}
+		return
+	case ending == flow.Dropped:
+		end = func(p *Page) { p.drop(history.Dropped, n.failure) }
+	case n.failure != nil:
+		end = func(p *Page) { p.die(n.failure, n.failedAt, sinkOf(n.step, ending)) }
+	default: // an earlier task has told of the failure, and this one has tried the sink again
+		end = func(p *Page) { p.stand(history.Unfinished, seqUnderWay) }
+	}
+	for s, e := range outwards(n.task.View(), n.step, n.event) {
+		if p := n.pageAt(s, e); p != nil {
+			end(p)
+		}
+	}
+}
+
+var droppedWhileWaiting = &history.Error{Type: "dropped", Title: "dropped by hand while it waited"}
+
+// part is a detour that takes an event to a join.
+type part interface {
+	// Awaits returns whether the event waits for a late answer, rather than for other parts, and until when.
+	Awaits() (answer bool, until time.Time)
+}
+
+// goOn sets the status of a run whose event has not failed.
+func (n *notes) goOn(p *Page, ending flow.Ending, at *engine.LegState) {
+	s := n.step
+	switch handedIn, isPart := at.Detour.(part); {
+	case ending == flow.Spilled, ending == flow.SetAside, at.Detour != nil && s.Workflow != nil:
+	case isPart:
+		switch answer, until := handedIn.Awaits(); {
+		case answer:
+			p.Wait(s.StepName(), history.ForAnswer, until)
+		case s.Channel.Trigger != nil:
+			p.Wait(s.StepName(), history.ForParts, until)
+		default: // the joined event has the Parallel's output
+			p.answer = nil
+			p.finish()
+			return
+		}
+	case ending == flow.Replied && at.Leg == flow.ToStep:
+		p.Add("", history.Step{Kind: history.Wait, Task: s.StepName(), Subscription: s.Name, At: p.now(), For: history.ForAnswer, Target: s.Calls})
+	case ending == flow.Replied && s.Exit() == "", s.EntersBranchOverHTTP(flow.ToStep):
+	default:
+		p.finish()
+		return
+	}
+	p.stand(history.Unfinished, seqUnderWay)
+}
+
+// sinkOf returns where a dead letter has gone, or "" if it is in the store.
+func sinkOf(s *flow.Step, ending flow.Ending) string {
+	if ending == flow.Kept || s.DeadLetter == nil {
+		return ""
+	}
+	return cmp.Or(s.DeadLetter.Channel, withoutQuery(egress.Display(s.DeadLetter.Target.URL)))
+}

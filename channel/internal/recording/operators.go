@@ -1,0 +1,75 @@
+package recording
+
+import (
+	"context"
+	"iter"
+	"strconv"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// outwards yields an event at its step, and then at each step of an outer flow that waits for it.
+func outwards(v *flow.View, s *flow.Step, e *event.Event) iter.Seq2[*flow.Step, *event.Event] {
+	return func(yield func(*flow.Step, *event.Event) bool) {
+		for s != nil && yield(s, e) && flow.ContextIn(e).Returns != "" {
+			to, outer := flow.ContextOf(e).Return()
+			s, _ = v.StepOf(to)
+			e = outer.On(e)
+		}
+	}
+}
+
+// change writes what has happened to a stored event without a task, for its run and those of its outer flows.
+func (room *Room) change(s *flow.Step, e *event.Event, happen func(*Page)) (pages []*Page) {
+	for s, e := range outwards(room.Tables.Current(), s, e) {
+		f := room.flowOf(s.Subscription)
+		if f == nil || flow.RunOf(e).Entry == "" {
+			continue
+		}
+		if p := room.newPage(f, s, e); p != nil {
+			happen(p)
+			p.close()
+			pages = append(pages, p)
+		}
+	}
+	return pages
+}
+
+// Cancelled notes that an operator has cancelled the run of an event at s, which may stay in its log for days.
+func (room *Room) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
+	pages := room.change(s, e, func(p *Page) {
+		p.Add("", history.Step{Kind: history.Cancel, Task: s.StepName(), At: time.Now()})
+		p.stand(history.Cancelled, seqCancelled)
+	})
+	for _, p := range pages {
+		if err := p.await(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// LetterLeft notes that a dead letter, which was kept at some time, is Redriven, Discarded or Forgotten.
+func (room *Room) LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time) {
+	pages := room.change(s, e, func(p *Page) {
+		p.entry.Began = at
+		switch p.identify(strconv.FormatInt(kept.UnixMilli(), 10)); how {
+		case flow.Redriven:
+			p.Add("", history.Step{Kind: history.Redriven, At: at})
+			p.stand(history.Unfinished, seqOfDeath(kept)+1)
+		case flow.Forgotten:
+			p.drop(history.Expired, nil)
+		default:
+			p.drop(history.Dropped, nil)
+		}
+	})
+	if how == flow.Forgotten {
+		return // letters expire one after the other, and would each wait for a write
+	}
+	for _, p := range pages {
+		_ = p.await(room.life) // the letter has left in any case
+	}
+}

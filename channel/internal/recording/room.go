@@ -1,0 +1,125 @@
+package recording
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// Room records the runs of one process. It implements engine.Recorder.
+type Room struct {
+	*engine.Parts
+	engine Engine
+	source history.Source // may be nil
+
+	flows    atomic.Pointer[map[string]*recordedFlow] // by the UIDs of their steps
+	arrivals arrivals
+	gaps     gaps
+	feeding  chan struct{} // a place for each batch that is being written to a Store
+
+	entries, events usage
+	queued          atomic.Int64 // bytes of entries that wait to be written
+	writeErrors     atomic.Uint64
+
+	life    context.Context
+	end     context.CancelFunc
+	tending sync.Once
+	running sync.WaitGroup
+
+	mu       sync.Mutex // guards outboxes, and the start of goroutines
+	outboxes map[string]*outbox
+}
+
+// Engine takes lifecycle events for a sink that is a channel, and describes the methods.
+type Engine interface {
+	Room(*flow.Channel) error
+	Publish(context.Context, *flow.Channel, *event.Event) error
+}
+
+// New returns a Room. Without a source it only sends lifecycle events.
+func New(parts *engine.Parts, e Engine, source history.Source) *Room {
+	room := &Room{Parts: parts, engine: e, source: source, outboxes: map[string]*outbox{}, feeding: make(chan struct{}, feedsAtOnce)}
+	room.life, room.end = context.WithCancel(context.Background())
+	room.flows.Store(new(map[string]*recordedFlow))
+	room.entries.limit.Store(MaxBacklog)
+	room.events.limit.Store(MaxBacklog)
+	return room
+}
+
+// lastWrites is how long a process that stops tries to store what no task has waited for.
+const lastWrites = time.Second
+
+// Stop is called when no task is left.
+func (room *Room) Stop() {
+	ctx, cancel := context.WithTimeout(room.life, lastWrites)
+	defer cancel()
+	room.writeArrivals(time.Now())
+	for room.queued.Load() > 0 && ctx.Err() == nil {
+		sleep.For(ctx, time.Millisecond)
+	}
+	room.writeGaps(ctx)
+	room.mu.Lock()
+	room.end()
+	room.mu.Unlock()
+	room.running.Wait()
+}
+
+// spawn runs work in a goroutine, and again if it panics. It does nothing once the room has stopped.
+func (room *Room) spawn(name string, work func(context.Context)) {
+	room.mu.Lock()
+	defer room.mu.Unlock()
+	if room.life.Err() == nil {
+		room.running.Go(func() { panics.Restart(room.life, room.Logger, name, work) })
+	}
+}
+
+// tend starts the background work, which a process without a recorded flow does not need.
+func (room *Room) tend() {
+	room.tending.Do(func() {
+		room.spawn("accepted runs", func(ctx context.Context) {
+			for sleep.For(ctx, arrivalWait) {
+				room.writeArrivals(time.Now().Add(-arrivalWait))
+			}
+		})
+		room.spawn("history's backlog", func(ctx context.Context) {
+			for sleep.For(ctx, measureEvery) {
+				room.writeGaps(ctx)
+				room.measure(ctx)
+			}
+		})
+	})
+}
+
+func (room *Room) store(namespace string) (history.Store, error) {
+	if room.source == nil {
+		return nil, history.ErrOff
+	}
+	return room.source(namespace)
+}
+
+// Counts are the numbers of one process, for metrics.
+type Counts struct {
+	// Backlog is about how many bytes of entries wait for the database. Beyond BacklogLimit entries are lost.
+	Backlog, BacklogLimit int64
+	EntriesLost           uint64
+	// WriteErrors counts the batches that the database did not take. They are written again.
+	WriteErrors uint64
+	// LifecycleEventsLost will never reach their sinks.
+	LifecycleEventsLost uint64
+}
+
+// Counts returns the present numbers.
+func (room *Room) Counts() Counts {
+	return Counts{
+		Backlog: room.entries.bytes.Load(), BacklogLimit: room.entries.limit.Load(), EntriesLost: room.entries.lost.Load(),
+		WriteErrors: room.writeErrors.Load(), LifecycleEventsLost: room.events.lost.Load(),
+	}
+}

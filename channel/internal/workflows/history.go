@@ -1,0 +1,113 @@
+package workflows
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// This file tells the run's page what only a stint knows. Package recording sees by itself how the run ends. A stint of a
+// workflow that is not recorded has no page.
+
+// recordOpening is called when the run of e is loaded. data is that of e.
+func (w *stint) recordOpening(e *event.Event, data []byte) {
+	if w.page == nil || w.run == nil {
+		return
+	}
+	p := w.run.Program()
+	w.page.Follows(p.Digest, p.Version(), p.Text)
+	if w.run.Took = w.recordMail; e.Type == flow.StoredRunType {
+		return
+	}
+	if w.page.Start(e, data); p.HasLabels() {
+		w.withRun(func() { w.run.Labels(time.Now, w.page.Label) })
+	}
+}
+
+func (w *stint) taskBegins(task string) {
+	if w.Passes(task); w.page != nil {
+		w.page.Began(task)
+	}
+}
+
+// recordCall notes an attempt that has ended. Its request has no credentials yet, and its answer is masked already.
+func (w *stint) recordCall(c *call, h *flow.Hop, took time.Duration) {
+	p, e, res := w.page, c.effect, c.result
+	if p == nil || egress.FoundNoPlace(&res) { // nothing was sent
+		return
+	}
+	step := history.Step{
+		Kind: history.Call, Task: e.Task, At: h.Start, Took: took, Method: h.Method, Target: h.Dest, Attempt: h.Attempt + c.retried,
+		Again: c.again, Status: res.Status, Pause: h.Pause, Abandoned: c.abandoned,
+	}
+	if fault, is := c.outcome.Err.(*workflow.Error); is { // of an inner flow, or of a login
+		res.Err = fault
+	} else if c.abandoned && res.Err != nil {
+		res.Err = flow.ErrAbandoned
+	}
+	if step.Error = p.ErrorOf(&res); p.KeepsData() {
+		if step.Input = p.DataOf(c.event); e.Request != nil {
+			sent := cmp.Or(c.outcome.Request, e.Request)
+			step.Input = p.Data(sent.Header["content-type"], sent.Body, nil)
+		}
+		answer := c.outcome.Data
+		if c.link.Text != "" {
+			answer = c.link.Mask(answer)
+		}
+		step.Output = p.Data(c.outcome.ContentType, answer, c.outcome.Attributes)
+	}
+	p.Add(e.Key, step)
+}
+
+// recordEmit notes an event that is stored, or never will be.
+func (w *stint) recordEmit(effect *workflow.Effect, e *event.Event, err error) {
+	if w.page == nil {
+		return
+	}
+	step := history.Step{Kind: history.Emit, Task: effect.Task, At: time.Now(), Target: w.step.Workflow.Broker, Attempt: 1, Input: w.page.DataOf(e)}
+	if step.Error = w.page.ErrorOf(&egress.Result{Err: err}); err == nil {
+		step.Status = http.StatusAccepted
+	}
+	w.page.Add(effect.Key, step)
+}
+
+func (w *stint) recordMail(task string, l *workflow.Mail) {
+	step := history.Step{Kind: history.Answer, Task: task, At: time.Now(), Output: w.page.Data(l.ContentType, l.Data, l.Attributes)}
+	switch {
+	case l.Event != "":
+		step.Kind = history.Heard
+	case l.Failure != nil:
+		step.Error = w.page.ErrorOf(&egress.Result{Err: l.Failure})
+	case l.Choice != nil:
+		step.Output = w.page.Data("text/plain", []byte(*l.Choice), map[string]string{"type": links.ChoiceType})
+	}
+	w.page.Add(l.For+l.Event, step)
+}
+
+// recordStep notes where the run stands after it has advanced. It waits if it has nothing to call.
+func (w *stint) recordStep(step *workflow.Step) {
+	switch {
+	case w.page == nil, step.Output != nil, len(step.Effects) > 0:
+	case step.Fault != nil:
+		w.page.Raised(engine.FirstTask(step.Tasks))
+	default:
+		for _, task := range step.Tasks {
+			what, until := history.ForTime, step.Wake
+			if i := slices.IndexFunc(step.Waits, func(wait workflow.Wait) bool { return wait.Task == task }); i >= 0 {
+				if what, until = history.ForAnswer, step.Waits[i].Until; step.Waits[i].Event {
+					what = history.ForEvent
+				}
+			}
+			w.page.Wait(task, what, until)
+		}
+	}
+}

@@ -87,6 +87,8 @@ type LetterChoice struct {
 	After string
 	// Newest has Redrive give the runs of workflows the definition that these have now.
 	Newest bool
+	// Renames are for Newest: the new names of tasks, by their former names or paths.
+	Renames map[string]string
 }
 
 // Letters lists dead letters as DeadLetters does. ErrCursor: After is no Cursor.

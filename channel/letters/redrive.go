@@ -38,7 +38,7 @@ const lettersAtOnce = 256
 // letter, one at a time.
 func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, tell func(LetterProgress)) error {
 	act := func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
-		return st.sendAgain(l, rec, *letter, c.Newest)
+		return st.sendAgain(l, rec, *letter, &c)
 	}
 	return st.clear(ctx, &clearing{choice: c, pace: paceOf(rate), progress: progressTeller{tell: tell}, ending: flow.Redriven, act: act})
 }
@@ -165,7 +165,7 @@ type canceller interface {
 
 // renewer is an Engine that runs workflows, likewise.
 type renewer interface {
-	WithNewest(ctx context.Context, s *flow.Step, run *event.Event) (*event.Event, error)
+	WithNewest(ctx context.Context, s *flow.Step, run *event.Event, renames map[string]string) (*event.Event, error)
 }
 
 // reopener is an Engine that answers callers, likewise.
@@ -195,7 +195,7 @@ func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at
 var errStays = errors.New("it stays among the dead letters")
 
 // sendAgain stores a dead letter where its subscription reads it.
-func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, newest bool) (err error) {
+func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c *LetterChoice) (err error) {
 	switch {
 	case l.step == nil:
 		return fmt.Errorf("%w: its subscription is gone; make it again, with the same name", errStays)
@@ -207,8 +207,8 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, n
 	if engine, ok := st.Engine.(canceller); ok && engine.IsCancelled(l.step, letter.Event) {
 		return fmt.Errorf("%w, as its run is cancelled: it can only be dropped", errStays)
 	}
-	if engine, ok := st.Engine.(renewer); ok && newest && !letter.Answered {
-		if letter.Event, err = engine.WithNewest(st.Working, l.step, letter.Event); err != nil {
+	if engine, ok := st.Engine.(renewer); ok && c.Newest && !letter.Answered {
+		if letter.Event, err = engine.WithNewest(st.Working, l.step, letter.Event, c.Renames); err != nil {
 			return fmt.Errorf("%w: %w", errStays, err)
 		}
 	}

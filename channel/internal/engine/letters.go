@@ -205,6 +205,6 @@ func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	})
 }
 
-func (e lettersEngine) WithNewest(ctx context.Context, s *flow.Step, of *event.Event) (*event.Event, error) {
-	return e.eng.rooms.WithNewest(ctx, s, of)
+func (e lettersEngine) WithNewest(ctx context.Context, s *flow.Step, of *event.Event, renames map[string]string) (*event.Event, error) {
+	return e.eng.rooms.WithNewest(ctx, s, of, renames)
 }

@@ -33,7 +33,7 @@ type Rooms struct {
 	// WakeCaller brings the answer of a flow to a caller that is a stored run. It is repeated until it succeeds.
 	WakeCaller func(Task, *callers.Owed) error
 	// WithNewest returns a dead letter as a redrive with the newest definition of its step sends it.
-	WithNewest func(context.Context, *flow.Step, *event.Event) (*event.Event, error)
+	WithNewest func(_ context.Context, _ *flow.Step, _ *event.Event, renames map[string]string) (*event.Event, error)
 	// LastDeathAfter returns when a process last died after a time, or zero.
 	LastDeathAfter func(time.Time) time.Time
 }
@@ -132,7 +132,9 @@ func (r Rooms) withDefaults() Rooms {
 		r.WakeCaller = func(Task, *callers.Owed) error { return nil }
 	}
 	if r.WithNewest == nil {
-		r.WithNewest = func(_ context.Context, _ *flow.Step, e *event.Event) (*event.Event, error) { return e, nil }
+		r.WithNewest = func(_ context.Context, _ *flow.Step, e *event.Event, _ map[string]string) (*event.Event, error) {
+			return e, nil
+		}
 	}
 	if r.LastDeathAfter == nil {
 		r.LastDeathAfter = func(time.Time) time.Time { return time.Time{} }

@@ -183,7 +183,7 @@ func (room *Room) Start() {
 	})
 }
 
-// readCancellations learns the cancellations that other processes have stored.
+// readCancellations learns the cancellations and migrations that other processes have stored.
 func (room *Room) readCancellations(ctx context.Context) (err error) {
 	defer panics.AsError(&err)
 	m, store := &room.known, room.Claims.Room()
@@ -195,11 +195,17 @@ func (room *Room) readCancellations(ctx context.Context) (err error) {
 	if version == m.version {
 		return away
 	}
-	known := m.byName()
-	texts, err := store.Notices(ctx, func(name string) bool { return known[name] != nil })
+	known, unlisted := m.byName(), room.migrations.all()
+	texts, err := store.Notices(ctx, func(name string) bool {
+		defer delete(unlisted, name)
+		return known[name] != nil || unlisted[name] != nil
+	})
 	if err == nil {
 		m.version = version
+	} else {
+		clear(unlisted)
 	}
+	room.migrations.change(texts, slices.Collect(maps.Values(unlisted))...)
 	return errors.Join(away, err, room.learn(ctx, texts))
 }
 
@@ -252,7 +258,7 @@ func (room *Room) Cancellations() (all []Cancellation) {
 	return all
 }
 
-// WatchCancellations learns the cancellations of other processes, and removes old ones, until ctx ends.
+// WatchCancellations learns the cancellations and migrations of other processes, and removes old ones, until ctx ends.
 func (room *Room) WatchCancellations(ctx context.Context) {
 	if room.Claims == nil {
 		return
@@ -266,6 +272,7 @@ func (room *Room) WatchCancellations(ctx context.Context) {
 		}
 		if failed = err != nil; time.Since(pruned) >= pruneEvery {
 			unused, pruned = room.prune(ctx, unused), time.Now()
+			room.pruneMigrations(ctx)
 			room.keepFlags(ctx, !failed)
 		} else if time.Since(flagged) >= flagsEvery {
 			room.keepFlags(ctx, false)

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A process that starts while the payload store is away cannot know which runs are cancelled. So the backend says in which
-// namespaces there are any, by an empty side log at one of their steps. Only those namespaces wait for the store.
+// A process that starts while the payload store is away cannot know which runs are cancelled or migrated. So the backend says in
+// which namespaces there are any, by an empty side log at one of their steps. Only those namespaces wait for the store.
 
 // cancelledFlag is the purpose of these side logs.
 const cancelledFlag = backend.FlagPrefix + "cancelled"
@@ -64,6 +64,9 @@ func (room *Room) keepFlags(ctx context.Context, lower bool) {
 	wanted := make(map[string]bool)
 	for _, c := range room.known.byName() {
 		wanted[namespaceOf(c.Channel)] = true
+	}
+	for _, m := range room.migrations.all() {
+		wanted[namespaceOf(m.Workflow)] = true
 	}
 	if len(wanted) == 0 && !lower {
 		return

@@ -18,6 +18,8 @@ type Room struct {
 	waits  Waits
 	known  registry
 	flags  flagCache
+
+	migrations migrations
 }
 
 // Engine is what the room needs of the engine, which describes the methods.

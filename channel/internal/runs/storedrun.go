@@ -72,6 +72,9 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 	default:
 		r.StoreNeed = room.StoreNeed(l.step.UID)
 	}
+	if r.Waits != AsDeadLetter {
+		room.renameTasks(&r)
+	}
 	return r, true
 }
 

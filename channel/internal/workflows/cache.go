@@ -12,6 +12,8 @@ const (
 	documentsKept = 32 << 20
 	filtersKept   = 8 << 20
 	tokensKept    = 8 << 20
+
+	definitionsKept = 2 << 20
 )
 
 // cache lets go of everything when it is full. It still finds an entry that something else holds, so that runs share

@@ -10,6 +10,7 @@
 //	history.go   what is recorded of it
 //	schedule.go  a run that the clock starts
 //	newest.go    a dead run with a corrected definition; overdue.go: the events that it has missed
+//	migrate.go   which waiting runs get the newest definition; migration.go: how each then takes it
 //
 // A call has a goroutine of its own while the run has something else to wait for. Its stint awaits it.
 package workflows

@@ -4,25 +4,47 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
-// WithNewest returns a stored run of the step's workflow with the definition that this has now. Other events stay as they are.
-func (room *Room) WithNewest(ctx context.Context, s *flow.Step, run *event.Event) (_ *event.Event, err error) {
-	if s.Workflow == nil || run.Type != flow.StoredRunType {
-		return run, nil
-	}
-	if !room.Signer.IsStoredRun(s.Channel, run) { // it is about to get our signature
-		return nil, foreignRunError{}
+// WithNewest returns a dead run of the step's workflow with the definition that this has now. Other events stay as they are.
+func (room *Room) WithNewest(ctx context.Context, s *flow.Step, e *event.Event, renames map[string]string) (*event.Event, error) {
+	if s.Workflow == nil || e.Type != flow.StoredRunType {
+		return e, nil
 	}
 	room.moving.Lock()
 	defer room.moving.Unlock()
-	data := run.Data
-	if run.Payload != nil {
-		from, err := run.Payload.Open(ctx)
+	run, err := room.restore(ctx, s, e)
+	if err != nil {
+		return nil, err
+	}
+	c := room.computerOf(s)
+	c.compute(func() {
+		if err = room.move(run, s.Workflow.Definition, workflow.Move{At: room.nextMove(s), Renames: renames}); err == nil {
+			e = room.Signer.StoreRun(s.Channel, e, run.Save())
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	if room.Tight(e) {
+		return nil, errors.New("with the newest definition the run is too large for the log, and there is no payload store")
+	}
+	return room.Claims.Rehome(ctx, s.Channel, e, nil)
+}
+
+// restore returns a copy of a stored run, outside of a stint. The caller holds room.moving.
+func (room *Room) restore(ctx context.Context, s *flow.Step, e *event.Event) (run *workflow.Run, err error) {
+	if !room.Signer.IsStoredRun(s.Channel, e) {
+		return nil, foreignRunError{}
+	}
+	data := e.Data
+	if e.Payload != nil {
+		from, err := e.Payload.Open(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -32,28 +54,23 @@ func (room *Room) WithNewest(ctx context.Context, s *flow.Step, run *event.Event
 		}
 	}
 	c := room.computerOf(s)
-	c.compute(func() { data, err = room.move(data, s.Workflow.Definition) })
-	if err != nil {
-		return nil, err
-	}
-	moved := room.Signer.StoreRun(s.Channel, run, data)
-	if room.Tight(moved) {
-		return nil, errors.New("with the newest definition the run is too large for the log, and there is no payload store")
-	}
-	return room.Claims.Rehome(ctx, s.Channel, moved, nil)
+	c.compute(func() { run, err = workflow.Restore(data, room.program) })
+	return run, err
 }
 
-func (room *Room) move(saved []byte, definition string) ([]byte, error) {
-	newest, err := room.program(definition)
+func (room *Room) move(run *workflow.Run, definition string, how workflow.Move) error {
+	p, err := room.program(definition)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	run, err := workflow.Restore(saved, room.program)
-	if err != nil {
-		return nil, err
+	return run.MoveTo(p, how)
+}
+
+// nextMove returns the time of a move that is decided now. It is after all earlier ones, whatever the clocks of their processes said.
+func (room *Room) nextMove(s *flow.Step) time.Time {
+	at := time.Now().UTC().Truncate(time.Millisecond)
+	if all := room.runs.Migrations(s); len(all) > 0 && !at.After(all[len(all)-1].Time) {
+		return all[len(all)-1].Time.Add(time.Millisecond)
 	}
-	if err := run.MoveTo(newest, workflow.Move{}); err != nil {
-		return nil, err
-	}
-	return run.Save(), nil
+	return at
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
@@ -39,8 +40,10 @@ type Room struct {
 	documents cache[documentName, workflow.Document]
 	tokens    tokens
 	naps      naps
-	// moving is held while a dead run gets the newest definition. The budget does not count its memory, so runs take turns.
+	// moving is held while an operator's command has a run in memory. The budget does not count its memory, so runs take turns.
 	moving sync.Mutex
+	// definitions are those of migrations, by workflow and name.
+	definitions cache[[2]string, string]
 }
 
 // Engine starts other flows, and describes the methods.
@@ -49,9 +52,16 @@ type Engine interface {
 	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *once.Bid) error
 }
 
-// Runs knows which runs are cancelled.
+// Runs finds runs, and knows which are cancelled or migrated. Package runs describes the methods.
 type Runs interface {
 	IsCancelled(*flow.Step, *event.Event) bool
+	Runs(context.Context, runs.RunChoice) ([]runs.StoredRun, error)
+
+	Migrations(*flow.Step) []*runs.Migration
+	MigrationsOf(*flow.Step, flow.Run) []*runs.Migration
+	PutMigration(ctx context.Context, s *flow.Step, m runs.Migration, ids []string) error
+	RemoveMigrations(context.Context, []*runs.Migration)
+	LearnMigrations(context.Context) error
 }
 
 // Task is what the room needs of a task of the engine, which describes the methods.
@@ -88,6 +98,7 @@ type visit struct {
 func New(parts *engine.Parts, e Engine, runs Runs, secrets Secrets) *Room {
 	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, now: time.Now, turns: turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing))}
 	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
+	room.definitions.most = definitionsKept
 	room.gate = make(workflow.Gate, max(parts.Budget.Total()/budgetOfAPlace, 1))
 	if parts.Claims != nil {
 		room.deaths = deaths.New(parts.Claims.Room(), room.turns, parts.Logger)

@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine/enginetest"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -58,10 +59,6 @@ func (*refusal) Send(context.Context, *egress.Request, engine.Link) egress.Resul
 	return egress.Result{Status: http.StatusServiceUnavailable, Err: egress.ErrStatus}
 }
 
-type noCancellations struct{}
-
-func (noCancellations) IsCancelled(*flow.Step, *event.Event) bool { return false }
-
 func TestAStoredRunGoesOnWithItsAttemptsWhicheverReleaseHasStoredIt(t *testing.T) {
 	p, err := workflow.Parse([]byte("document: {dsl: 1.0.3, namespace: ns, name: c, version: 1.0.0}\ndo: [a: {call: event, with: {target: a, event: {type: t}}}]"))
 	if err != nil {
@@ -73,7 +70,7 @@ func TestAStoredRunGoesOnWithItsAttemptsWhicheverReleaseHasStoredIt(t *testing.T
 			parts, s := enginetest.Parts(t, &flow.Subscription{Policy: egress.Policy{Retry: 2}, Workflow: &flow.Workflow{
 				Definition: p.Text, Targets: map[string]flow.Destination{"a": {Target: egress.Target{URL: "http://a"}}},
 			}})
-			room := New(parts, nil, noCancellations{}, nil)
+			room := New(parts, nil, new(runs.Room), nil)
 			defer room.Stop()
 			task := &fakeTask{shares: parts.Shares}
 			task.Task = enginetest.NewTask(t, parts, s, "1")

@@ -138,7 +138,7 @@ func (w *stint) open() engine.Outcome {
 		w.links = links.OfRun(w.At().Event)
 		w.restoreAttempts()
 	}
-	return engine.Outcome{}
+	return w.migrate()
 }
 
 // load makes the run of e the stint's.

@@ -103,7 +103,11 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 		return nil, err
 	}
 	for i := range mail {
-		if p := &mail[i]; p.Role == join.AnswerRole || p.Role == join.LetterRole && !isStale(p, e) {
+		if p := &mail[i]; waits.IsWakeUp(p) {
+			if err := t.learnMigration(s, e, p); err != nil {
+				return nil, err
+			}
+		} else if p.Role == join.AnswerRole || p.Role == join.LetterRole && !isStale(p, e) {
 			l, err := mailOf(t.Context(), p, &reserved)
 			if err != nil {
 				return nil, err

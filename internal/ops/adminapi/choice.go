@@ -45,6 +45,8 @@ type Choice struct {
 
 	// NewestDefinition has a redrive give the runs of workflows the definition that these have now. All else refuses it.
 	NewestDefinition bool
+	// Renames are for such a redrive, and for a migration.
+	Renames Renames
 
 	// NamesOnly has flows listed at once, without the numbers that the broker has to be asked for:
 	// waiting events and dead letters.
@@ -109,6 +111,9 @@ func (c Choice) Query() url.Values {
 	if c.NewestDefinition {
 		q.Set(newest, "true")
 	}
+	if c.Renames != "" {
+		q.Set(renameParameter, string(c.Renames))
+	}
 	if c.NamesOnly {
 		q.Set(namesOnly, "true")
 	}
@@ -164,6 +169,11 @@ func parseChoice(q url.Values, also ...string) (Choice, error) {
 			if c.NewestDefinition, err = strconv.ParseBool(value); err != nil {
 				return c, bad("newest is %.32q: want true or false", value)
 			}
+		case slices.Contains(also, name) && name == renameParameter:
+			c.Renames = Renames(value)
+			if _, err := c.Renames.Parse(); err != nil {
+				return c, bad("rename %v", err)
+			}
 		case slices.Contains(also, name) && name == after:
 			c.After = value
 		case slices.Contains(also, name) && name == entryParameter:
@@ -213,7 +223,7 @@ func (c *Choice) settle() error {
 
 // narrow reports whether something is chosen, rather than all.
 func (c Choice) narrow() bool {
-	c.All, c.NewestDefinition, c.Limit = false, false, 0
+	c.All, c.NewestDefinition, c.Renames, c.Limit = false, false, "", 0
 	return c != Choice{}
 }
 

@@ -19,6 +19,8 @@
 //	GET  /api/v1/runs                   one Run a line
 //	POST /api/v1/runs/cancel            the Run that is cancelled
 //	POST /api/v1/runs/cancelled         nothing
+//	POST /api/v1/runs/migrate           a Migration
+//	POST /api/v1/runs/migrated          nothing
 //	     /api/v1/history...             see ReachPath
 //	GET  /api/v1/joins                  one Join a line
 //	POST /api/v1/joins/release          one Ended

@@ -48,7 +48,7 @@ func Handler(o Operator, guard Guard) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+FlowsPath, h.read(h.flows, namesOnly))
 	mux.HandleFunc("GET "+DeadLettersPath, h.read(h.deadLetters, "data", dataBytes, after, "names"))
-	mux.HandleFunc("POST "+RedrivePath, h.act(h.redrive, "rate", newest))
+	mux.HandleFunc("POST "+RedrivePath, h.act(h.redrive, "rate", newest, renameParameter))
 	mux.HandleFunc("POST "+DropPath, h.act(h.drop))
 	mux.HandleFunc("POST "+PausePath, h.act(h.pause(true)))
 	mux.HandleFunc("POST "+ResumePath, h.act(h.pause(false)))
@@ -105,7 +105,7 @@ func commanded(r *http.Request) bool {
 func Acts(urlPath string) bool {
 	switch path.Clean("/" + urlPath) {
 	case RedrivePath, DropPath, ReplayPath, PausePath, ResumePath, TryNowPath, ReleaseWaitsPath, DropWaitsPath, SendPath, DeliverRemovedPath, DropRemovedPath,
-		CancelPath, CancelledPath, ForgetPath, ForgottenPath:
+		CancelPath, CancelledPath, MigratePath, MigratedPath, ForgetPath, ForgottenPath:
 		return true
 	}
 	return false
@@ -210,6 +210,9 @@ func wantsData(r *http.Request) (data bool, err error) {
 }
 
 func (h *handler) redrive(w http.ResponseWriter, r *http.Request, c Choice) error {
+	if c.Renames != "" && !c.NewestDefinition {
+		return bad("rename is for the newest definition: add newest=true")
+	}
 	rate, err := parseRate(r.URL.Query().Get("rate"))
 	if err != nil {
 		return err

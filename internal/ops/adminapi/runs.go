@@ -107,8 +107,9 @@ func (c Choice) OfRuns() Choice {
 	return Choice{Namespace: c.Namespace, Flow: c.Flow, Channel: c.Channel, ID: c.ID, Source: c.Source, Limit: DefaultLimit}
 }
 
-// RunKeeper finds and cancels runs. An *Error that it returns sets the answer's status.
+// RunKeeper finds, cancels and migrates runs. An *Error that it returns sets the answer's status.
 type RunKeeper interface {
+	Migrator
 	// Runs lists the chosen runs, step by step, with the attributes and data of their events if that is wanted.
 	Runs(ctx context.Context, c Choice, data bool) ([]Run, error)
 	// Cancel cancels the one run that is chosen. With wait it returns when all processes know; else the caller tells them.
@@ -154,6 +155,7 @@ func RunsHandler(k RunKeeper, guard Guard) http.Handler {
 	mux.Handle("POST "+CancelledPath, h.act(func(_ http.ResponseWriter, r *http.Request, c Choice) error {
 		return k.Cancelled(r.Context(), c)
 	}, entryParameter))
+	h.serveMigrations(mux, k)
 	return mux
 }
 

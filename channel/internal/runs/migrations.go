@@ -1,0 +1,178 @@
+package runs
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sort"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+)
+
+// Migration says that some runs of a workflow get another definition when they next wake. Like a Cancellation it is a notice, which
+// each process has in memory. It is a stored format, and does not change.
+type Migration struct {
+	// Workflow is "namespace/name", and Definition the name under which package workflows has stored the new one.
+	Workflow   string `json:"workflow"`
+	Definition string `json:"definition"`
+	// Time orders the migrations of a workflow. By Until all its runs have ended.
+	Time  time.Time `json:"time"`
+	Until time.Time `json:"until"`
+	// Renames are as the operator gave them. Paths are the new paths of the tasks at which the runs stood, where those differ.
+	Renames map[string]string `json:"renames,omitempty"`
+	Paths   map[string]string `json:"paths,omitempty"`
+	// Runs are the hashes of their ids, sorted, one after the other.
+	Runs []byte `json:"runs"`
+
+	name string // of its notice
+}
+
+const (
+	migrationPrefix = "migration-"
+	// maxMigrations limits the notices of one namespace, and so their memory to 32 MiB. Each has up to runsOfANotice.
+	maxMigrations = 4096
+	runsOfANotice = 1024
+	runHashBytes  = 8
+)
+
+func runHash(workflowID string) []byte {
+	sum := sha256.Sum256([]byte(workflowID))
+	return sum[:runHashBytes]
+}
+
+func (m *Migration) has(hash []byte) bool {
+	_, found := sort.Find(len(m.Runs)/runHashBytes, func(i int) int { return bytes.Compare(hash, m.Runs[i*runHashBytes:][:runHashBytes]) })
+	return found
+}
+
+// migrations are those that this process knows.
+type migrations struct {
+	byWorkflow atomic.Pointer[map[string][]*Migration] // the oldest first
+
+	mu     sync.Mutex
+	byName map[string]*Migration
+}
+
+func (ms *migrations) all() map[string]*Migration {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	return maps.Clone(ms.byName)
+}
+
+// change adds the migrations among some notices, and forgets others.
+func (ms *migrations) change(notices map[string][]byte, gone ...*Migration) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if ms.byName == nil {
+		ms.byName = make(map[string]*Migration)
+	}
+	for name, text := range notices {
+		if m := (&Migration{name: name}); strings.HasPrefix(name, migrationPrefix) && ms.byName[name] == nil && json.Unmarshal(text, m) == nil {
+			ms.byName[name] = m
+		}
+	}
+	for _, m := range gone {
+		delete(ms.byName, m.name)
+	}
+	byWorkflow := make(map[string][]*Migration)
+	older := func(a, b *Migration) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.name, b.name)) }
+	for _, m := range slices.SortedFunc(maps.Values(ms.byName), older) {
+		byWorkflow[m.Workflow] = append(byWorkflow[m.Workflow], m)
+	}
+	ms.byWorkflow.Store(&byWorkflow)
+}
+
+// Migrations returns those of the workflow s, the oldest first. Nobody may change the result.
+func (room *Room) Migrations(s *flow.Step) []*Migration {
+	if all := room.migrations.byWorkflow.Load(); all != nil && len(*all) > 0 {
+		return (*all)[s.FullName()]
+	}
+	return nil
+}
+
+// MigrationsOf returns the Migrations that name a run.
+func (room *Room) MigrationsOf(s *flow.Step, run flow.Run) (its []*Migration) {
+	all := room.Migrations(s)
+	if len(all) == 0 {
+		return nil
+	}
+	hash := runHash(s.WorkflowID(run))
+	for _, m := range all {
+		if m.has(hash) {
+			its = append(its, m)
+		}
+	}
+	return its
+}
+
+// renameTasks gives a run that has not woken since a migration the paths at which it will wake.
+func (room *Room) renameTasks(r *StoredRun) {
+	for _, m := range room.MigrationsOf(r.Step, r.Run) {
+		for i, task := range r.Tasks {
+			if r.Since.Before(m.Time) {
+				r.Tasks[i] = cmp.Or(m.Paths[task], task)
+			}
+		}
+	}
+}
+
+// PutMigration stores m for the runs of s that have these values of $workflow.id.
+func (room *Room) PutMigration(ctx context.Context, s *flow.Step, m Migration, ids []string) error {
+	m.Workflow = s.FullName()
+	others := room.migrations.all()
+	maps.DeleteFunc(others, func(_ string, other *Migration) bool { return namespaceOf(other.Workflow) != s.Channel.Namespace })
+	if len(others) >= maxMigrations {
+		return errors.New("too many migrations of the namespace wait for their runs to wake: migrate again when those have")
+	}
+	empty, _ := json.Marshal(m)                                                         // it has no value that fails
+	fitting := min(runsOfANotice, (claimcheck.MaxNotice-len(empty))/4*3/runHashBytes-1) // in Base64
+	if fitting < 1 {
+		return errors.New("too many tasks are renamed at once: rename them in several edits")
+	}
+	room.raiseFlag(ctx, s)
+	for some := range slices.Chunk(ids, fitting) {
+		hashes := make([][]byte, len(some))
+		for i, id := range some {
+			hashes[i] = runHash(id)
+		}
+		slices.SortFunc(hashes, bytes.Compare)
+		m.Runs = slices.Concat(hashes...)
+		text, _ := json.Marshal(m)
+		name := migrationPrefix + join.KeyOf(m.Workflow, string(text)).String()
+		if err := room.Claims.Room().PutNotice(ctx, name, text); err != nil {
+			return fmt.Errorf("the payload store does not confirm the migration, so some runs may not move: migrate again: %w", err)
+		}
+		room.migrations.change(map[string][]byte{name: text})
+	}
+	return nil
+}
+
+// RemoveMigrations removes some that no run needs any more. One that the payload store keeps does no harm.
+func (room *Room) RemoveMigrations(ctx context.Context, done []*Migration) {
+	room.migrations.change(nil, slices.DeleteFunc(done, func(m *Migration) bool { return room.Claims.Room().RemoveNotice(ctx, m.name) != nil })...)
+}
+
+func (room *Room) pruneMigrations(ctx context.Context) {
+	all := slices.Collect(maps.Values(room.migrations.all()))
+	room.RemoveMigrations(ctx, slices.DeleteFunc(all, func(m *Migration) bool { return time.Now().Before(m.Until) }))
+}
+
+// LearnMigrations has this process know at once of the migrations that others have stored.
+func (room *Room) LearnMigrations(ctx context.Context) error {
+	if room.Claims == nil {
+		return fmt.Errorf("migrate runs without a payload store: %w", errors.ErrUnsupported)
+	}
+	return room.readCancellations(ctx)
+}

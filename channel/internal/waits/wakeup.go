@@ -1,0 +1,27 @@
+package waits
+
+import (
+	"context"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+)
+
+// wakeUpName is the name of no wait. So a release that knows no wake-up takes it for an answer that nothing asks for.
+var wakeUpName = join.KeyOf("", "wake up")
+
+// WakeUp sends mail that ends no wait to a mailbox of the workflow s. Its event has the id.
+func WakeUp(ctx context.Context, sides *sidelog.Logs, s *flow.Step, mailbox join.Key, id string) error {
+	now, e := time.Now(), noAnswer(wakeUpName)
+	p := join.PartFor(mailbox, join.AnswerRole, wakeUpName, "", id, now, now.Add(time.Minute))
+	e.ID, p.Outcome = id, join.Empty
+	rec := event.ToRecord(e)
+	rec.Header = append(rec.Header, p.Header())
+	return sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
+}
+
+// IsWakeUp reports whether a piece of mail is from WakeUp.
+func IsWakeUp(p *join.Piece) bool { return p.Role == join.AnswerRole && p.Keys.Has(wakeUpName) }

@@ -1,0 +1,217 @@
+package workflows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/runs"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// MigrateOptions are those of Migrate.
+type MigrateOptions struct {
+	// ID chooses runs as in a RunChoice; "": all.
+	ID string
+	// Renames have the new names of tasks, by their former names. Either may be a path.
+	Renames map[string]string
+	// DryRun changes nothing.
+	DryRun bool
+}
+
+// MigratedRun is what Migrate has decided for one run. Unless it Moves or Stays it has the newest definition already.
+type MigratedRun struct {
+	// ID is the sender's. Version is that of its former definition, and Tasks are the paths at which it stood there.
+	ID, Version string
+	Tasks       []string
+	Moves       bool
+	// Stays says why the run does not fit into the newest definition.
+	Stays error
+}
+
+// ErrRenames says that the new name of a task is not in the newest definition.
+var ErrRenames = errors.New("no run is moved")
+
+const (
+	// migratePage is how many runs are decided on at a time.
+	migratePage   = 4096
+	wakeUpsAtOnce = 32
+	// migrationKnown is how long it takes at most until all processes know a migration.
+	migrationKnown = 10 * time.Minute
+)
+
+// migrator is one call of Migrate.
+type migrator struct {
+	MigrateOptions
+	room     *Room
+	step     *flow.Step
+	newest   *workflow.Program
+	decision runs.Migration
+	tell     func(MigratedRun)
+
+	hasStored bool                     // the newest definition
+	seen      map[string]bool          // by $workflow.id
+	awaited   map[*runs.Migration]bool // earlier ones that some run has yet to apply
+}
+
+// trial is a run that was moved in memory.
+type trial struct {
+	MigratedRun
+	mailbox string            // "": it waits elsewhere
+	paths   map[string]string // see runs.Migration
+	awaits  []*runs.Migration
+}
+
+// Migrate has the waiting runs of the workflow s go on by its present definition, and tells of each. After an error some may
+// have moved, and another call goes on with the rest.
+func (room *Room) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, tell func(MigratedRun)) error {
+	newest, err := room.program(s.Workflow.Definition)
+	if err != nil {
+		return err
+	}
+	if err := newest.CheckRenames(o.Renames); err != nil {
+		return fmt.Errorf("%w: %w", ErrRenames, err)
+	}
+	if err := room.runs.LearnMigrations(ctx); err != nil {
+		return fmt.Errorf("read earlier migrations: %w", err)
+	}
+	earlier, at := slices.Clone(room.runs.Migrations(s)), room.nextMove(s)
+	m := &migrator{
+		MigrateOptions: o, room: room, step: s, newest: newest, tell: tell, seen: map[string]bool{}, awaited: map[*runs.Migration]bool{},
+		decision: runs.Migration{Definition: definitionName(s, s.Workflow.Definition), Time: at, Until: at.Add(migrationLasts), Renames: o.Renames},
+	}
+	for range 2 { // a run may move to a log that was read already
+		for after, more := "", true; more; more = after != "" {
+			if after, err = m.page(ctx, after); err != nil {
+				return err
+			}
+		}
+	}
+	if !o.DryRun && o.ID == "" {
+		room.runs.RemoveMigrations(ctx, slices.DeleteFunc(earlier, func(e *runs.Migration) bool { return m.awaited[e] || at.Sub(e.Time) < migrationKnown }))
+	}
+	return nil
+}
+
+// page decides on the next runs behind a cursor, and returns the cursor of the last; "": there are no more.
+func (m *migrator) page(ctx context.Context, after string) (next string, _ error) {
+	var trials sync.Map // by cursor, also of records that turn out to have gone on
+	found, err := m.room.runs.Runs(ctx, runs.RunChoice{
+		Namespace: m.step.Channel.Namespace, ID: m.ID, Events: true, Limit: migratePage, After: after,
+		Of: func(_ *flow.Channel, s *flow.Subscription) bool { return s.UID == m.step.UID },
+		Fits: func(r *runs.StoredRun) bool {
+			if r.Step.UID != m.step.UID || r.Event.Type != flow.StoredRunType || r.Waits == runs.AsDeadLetter || r.Waits == runs.ForParts ||
+				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] {
+				return false
+			}
+			trials.Store(r.Cursor, m.try(ctx, r))
+			r.Event, r.Key = nil, "" // the list needs neither the data nor the deadlines of links
+			return true
+		},
+	})
+	if err != nil {
+		return "", err
+	}
+	var moving []string
+	var all []*trial
+	m.decision.Paths = map[string]string{}
+	for i := range found {
+		id := m.step.WorkflowID(found[i].Run)
+		if m.seen[id] {
+			continue
+		}
+		stored, _ := trials.Load(found[i].Cursor)
+		t := stored.(*trial)
+		if m.seen[id], all = true, append(all, t); t.Moves {
+			moving = append(moving, id)
+			maps.Copy(m.decision.Paths, t.paths)
+		}
+		for _, earlier := range t.awaits {
+			m.awaited[earlier] = true
+		}
+	}
+	if !m.DryRun {
+		if err := m.store(ctx, moving); err != nil {
+			return "", err
+		}
+		if err := m.wake(ctx, all); err != nil {
+			return "", fmt.Errorf("some runs have moved, but were not woken to take their new definition: migrate again: %w", err)
+		}
+	}
+	for _, t := range all {
+		m.tell(t.MigratedRun)
+	}
+	if len(found) == migratePage {
+		next = found[len(found)-1].Cursor
+	}
+	return next, nil
+}
+
+// try does with a copy of a run what the run will do when it wakes.
+func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
+	room, c := m.room, m.room.computerOf(m.step)
+	room.moving.Lock()
+	defer room.moving.Unlock()
+	t := &trial{MigratedRun: MigratedRun{ID: r.Run.ID, Tasks: r.Tasks}, mailbox: r.Key, awaits: room.runs.MigrationsOf(m.step, r.Run)}
+	var run *workflow.Run
+	if run, t.Stays = room.restore(ctx, m.step, r.Event); t.Stays != nil {
+		return t
+	}
+	t.awaits = slices.DeleteFunc(t.awaits, func(earlier *runs.Migration) bool { return !earlier.Time.After(run.MovedAt()) })
+	for _, earlier := range t.awaits {
+		switch definition, err := room.definitionOf(ctx, m.step, earlier); {
+		case errors.Is(err, event.ErrPayloadUnavailable):
+			t.Stays = err
+			return t
+		case err == nil:
+			c.compute(func() { _ = room.move(run, definition, moveOf(earlier)) }) // the run leaves out one that fails, too
+		}
+	}
+	former, how := run.Program(), moveOf(&m.decision)
+	if t.Version = former.Version(); former.Text == m.newest.Text {
+		return t
+	}
+	c.compute(func() { t.Stays, t.paths = run.MoveTo(m.newest, how), former.RenamedPaths(m.newest, how) })
+	maps.DeleteFunc(t.paths, func(path, _ string) bool { return !slices.Contains(t.Tasks, path) })
+	t.Moves = t.Stays == nil
+	return t
+}
+
+func (m *migrator) store(ctx context.Context, ids []string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	if !m.hasStored {
+		if err := m.room.putDefinition(ctx, m.step); err != nil {
+			return err
+		}
+		m.hasStored = true
+	}
+	if err := m.room.runs.PutMigration(ctx, m.step, m.decision, ids); err != nil {
+		return err
+	}
+	m.room.Logger.Info("runs are migrated", "workflow", m.step.FullName(), "runs", len(ids), "version", m.newest.Version())
+	return nil
+}
+
+// wake has the runs in mailboxes apply their migrations at once. One whose listen was corrected would never wake by itself.
+func (m *migrator) wake(ctx context.Context, all []*trial) error {
+	sending, ctx := errgroup.WithContext(ctx)
+	sending.SetLimit(wakeUpsAtOnce)
+	for _, t := range all {
+		if mailbox, has := join.ParseKey(t.mailbox); has && (t.Moves || len(t.awaits) > 0) {
+			sending.Go(func() error { return waits.WakeUp(ctx, m.room.Sides, m.step, mailbox, wakeUpID(&m.decision)) })
+		}
+	}
+	return sending.Wait()
+}

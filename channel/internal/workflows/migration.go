@@ -1,0 +1,116 @@
+package workflows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/runs"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// A log cannot replace a record, and a second record would be a second run. So Migrate (migrate.go) changes no run: it stores a
+// runs.Migration, and whoever next holds the run applies that.
+
+// migrate gives a run that was just opened the definitions that operators have decided on.
+func (w *stint) migrate() engine.Outcome {
+	if w.At().Event.Type != flow.StoredRunType {
+		return engine.Outcome{}
+	}
+	for _, m := range w.room.runs.MigrationsOf(w.step, flow.RunOf(w.At().Event)) {
+		if !m.Time.After(w.run.MovedAt()) {
+			continue
+		}
+		definition, err := w.room.definitionOf(w.Context(), w.step, m)
+		if errors.Is(err, event.ErrPayloadUnavailable) {
+			w.room.SayStoreAway(w.step.UID, "to get the definition that they were migrated to", err)
+			return engine.Outcome{Verdict: engine.StoreAway}
+		}
+		if err == nil {
+			w.compute(func() { err = w.room.move(w.run, definition, moveOf(m)) })
+		}
+		if err != nil && w.room.MayWarn(w.step.UID+" migration") {
+			w.room.Logger.Warn("a run cannot be migrated now, and keeps its definition until it can",
+				"workflow", w.step.FullName(), "id", flow.RunOf(w.At().Event).ID, "error", err)
+		}
+	}
+	return engine.Outcome{}
+}
+
+func moveOf(m *runs.Migration) workflow.Move {
+	return workflow.Move{At: m.Time, Renames: m.Renames, Waiting: true}
+}
+
+// learnMigration has the process know of the migration that a run is woken for.
+func (t visit) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Piece) error {
+	if slices.ContainsFunc(t.room.runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
+		return nil
+	}
+	if err := t.room.runs.LearnMigrations(t.Context()); err != nil {
+		return fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, err)
+	}
+	return nil
+}
+
+func wakeUpID(m *runs.Migration) string { return strconv.FormatInt(m.Time.UnixMilli(), 10) }
+
+// A workflow may be edited again before a run wakes, so the definition of a migration is stored too. It is in notes, which are signed
+// as a stored run is. Only small notes outlast a day.
+const (
+	definitionPiece = 15 << 10
+	migrationLasts  = workflow.MaxLife + 24*time.Hour
+)
+
+// definitionName includes the workflow, so that no notice can give a run another workflow's definition.
+func definitionName(s *flow.Step, definition string) string {
+	return join.KeyOf(s.FullName(), definition).String()
+}
+
+func pieceName(definition string, offset int) string {
+	return "definition-" + definition + "-" + strconv.Itoa(offset)
+}
+
+// putDefinition stores the present definition of s.
+func (room *Room) putDefinition(ctx context.Context, s *flow.Step) error {
+	name, offset := definitionName(s, s.Workflow.Definition), 0
+	for piece := range slices.Chunk([]byte(s.Workflow.Definition), definitionPiece) {
+		if err := room.Claims.Room().PutGlobalNote(ctx, pieceName(name, offset), piece, migrationLasts); err != nil {
+			return fmt.Errorf("store the newest definition in the payload store: %w", err)
+		}
+		offset += len(piece)
+	}
+	return nil
+}
+
+// definitionOf returns the definition that a migration leads to.
+func (room *Room) definitionOf(ctx context.Context, s *flow.Step, m *runs.Migration) (text string, _ error) {
+	if definitionName(s, s.Workflow.Definition) == m.Definition {
+		return s.Workflow.Definition, nil
+	}
+	key := [2]string{m.Workflow, m.Definition}
+	if known := room.definitions.get(key); known != nil {
+		return *known, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
+	defer cancel()
+	for definitionName(s, text) != m.Definition {
+		piece, err := room.Claims.Room().GlobalNote(ctx, pieceName(m.Definition, len(text)))
+		switch {
+		case errors.Is(err, claimcheck.ErrNotFound), errors.Is(err, claimcheck.ErrName):
+			return "", errors.New("the definition is no longer in the payload store, or was signed with another key: migrate again")
+		case err != nil:
+			return "", fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, err)
+		}
+		text += string(piece)
+	}
+	room.definitions.put(key, &text, len(text))
+	return text, nil
+}

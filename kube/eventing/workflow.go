@@ -102,7 +102,7 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	return missing
 }
 
-var errAwaitsUpgrade = errors.New("a webhook, schedule.after, sidestep.dev/env or sidestep.dev/retry waits until all dispatchers are known to support it")
+var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, schedule.after, sidestep.dev/env or sidestep.dev/retry waits until all dispatchers are known to support it")
 
 // awaitUpgrade keeps a definition from older dispatchers. They would take unsigned posts for a webhook, and fail each run of a
 // workflow with schedule.after, $env or a task's retries. is may be nil.
@@ -119,7 +119,8 @@ func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.Sidestep
 func needsUpgrade(c *v1alpha1.SidestepChannel) bool {
 	var file struct{ Schedule struct{ After any } }
 	text := c.Spec.Workflow.Definition
-	return webhook.In(text) != nil || language.HasRetries(text) || language.HasEnv(text) || json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
+	return webhook.In(text) != nil || language.HasRetries(text) || language.HasEnv(text) || language.HasUnrepeatableBranch(text) ||
+		json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
 }
 
 // ownChannel returns the workflow's channel as it is, or nil.

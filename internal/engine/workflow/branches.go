@@ -3,6 +3,7 @@ package workflow
 import (
 	"errors"
 	"slices"
+	"strings"
 )
 
 type forTask struct {
@@ -23,20 +24,34 @@ func (c *compiler) forTask(n node) (t forTask) {
 		return t
 	}
 	n.get("while").refuse("rounds that run at once have no order; filter the list in for.in")
-	defer c.refuseUnrepeatable(n)()
+	defer c.branchesOf(n)()
 	t.tasks = c.listWith(n.need("do"))
 	return t
 }
 
-// refuseUnrepeatable reports the unrepeatable tasks that are compiled until the function that it returns is called.
-// A run is stored around such a task, which it cannot be while other calls are under way.
-func (c *compiler) refuseUnrepeatable(n node) (end func()) {
+// branchesOf notes the unrepeatable tasks that are compiled until the function that it returns is called. With "durability: start"
+// a run is stored around such a task, which it cannot be while other calls are under way.
+func (c *compiler) branchesOf(n node) (end func()) {
 	before := c.unrepeatable
 	return func() {
-		if c.unrepeatable > before {
-			n.problem("has a task with %s: \"false\", which cannot run beside others; move that task out", repeatableKey)
+		if c.unrepeatable == before {
+			return
+		}
+		c.program.unrepeatableBranch = true
+		if object(c.root.get("document").get("metadata").get(ownPrefix + "channel").data)["durability"] == "start" {
+			n.problem("has a task with %s: \"false\", which cannot run beside others with durability: start; move that task out, or leave durability out", repeatableKey)
 		}
 	}
+}
+
+// HasUnrepeatableBranch reports whether a Program.Text has an unrepeatable task within a fork or a parallel loop. Release 53ad2099
+// cannot compile that.
+func HasUnrepeatableBranch(text string) bool {
+	if !strings.Contains(text, repeatableKey) {
+		return false
+	}
+	p, err := Compile(text)
+	return err == nil && p.unrepeatableBranch
 }
 
 func (t forTask) resume(at *activation) (*value, error) {
@@ -125,7 +140,7 @@ type forkTask struct {
 }
 
 func (c *compiler) forkTask(n node) (t forkTask) {
-	defer c.refuseUnrepeatable(n)()
+	defer c.branchesOf(n)()
 	t.compete = n.only("branches", "compete").get("compete").boolean()
 	names, items := n.need("branches").namedItems()
 	for i, item := range items {

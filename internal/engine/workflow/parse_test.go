@@ -28,7 +28,6 @@ var mistakes = []struct{ text, want string }{
 	{"do:\n- a: {listen: {to: {one: {with: {type: t}, correlate: {id: {from: .id, expect: .id}}}}}}", `line 3: do[0].a.listen.to.one.correlate.id.expect: would be taken as a text; write ${ .id }`},
 	{"do:\n- a: {wait: PT1S, metadata: {sidestep.dev/answers-within: 1h}}", `line 3: do[0].a.metadata.sidestep.dev/answers-within: is only for call: http, openapi and event`},
 	{"do:\n- a: {run: {workflow: {namespace: other, name: b}}}", `line 3: do[0].a.run.workflow.namespace: is not supported: name a workflow of another namespace as a target, and use call: event`},
-	{"do:\n- a: {fork: {branches: [b: {wait: PT1S, metadata: {sidestep.dev/repeatable: 'false'}}]}}", `cannot run beside others`},
 	{"do:\n- a: {wait: PT1S, metadata: {sidestep.dev/repeatble: 'false'}}", `did you mean "sidestep.dev/repeatable"?`},
 	{"use: {functions: {f: {call: f}}}\ndo: [a: {call: f}]", `the function calls itself`},
 	{"input: {schema: {document: {$ref: 'file:///schema.json'}}}\ndo: [a: {wait: PT1S}]", `refer within the schema`},

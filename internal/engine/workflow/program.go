@@ -43,6 +43,8 @@ type Program struct {
 	definition any
 	labels     []label
 	memory     int
+
+	unrepeatableBranch bool
 }
 
 // taskBytes is the memory of a compiled task, without its expressions and schemas.

@@ -22,7 +22,7 @@ TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-upgrade e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench generate release clean
+.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-upgrade e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -178,6 +178,9 @@ bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and
 
 bench-workflows: ## compare a workflow with the same calls as a Sequence, and let a million runs sleep (about 8 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./workflows -rounds $(ROUNDS) -sleepers 1000000 -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
+
+bench-history: ## time the queries of history among RUNS=10000000 runs, on DB=SQLite or PostgreSQL (about 10 minutes, and 12 GiB in TMPDIR)
+	SIDESTEP_RUNS=$(or $(RUNS),10000000) $(GO) test -vet=off -timeout 0 -run '^$$' -bench 'AmongMany/$(or $(DB),SQLite)' -benchtime 1x ./internal/process/historydb/
 
 bench: ## the microbenchmarks, with allocations
 	$(GO) test -run '^$$' -bench . -benchmem ./channel/...

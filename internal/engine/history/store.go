@@ -47,7 +47,7 @@ const (
 type Query struct {
 	Namespaces []string `json:"namespaces,omitempty"`
 	Flow       string   `json:"flow,omitempty"`
-	// ID and Source are the sender's.
+	// ID and Source are the sender's. If no run has that ID, it may be a $workflow.id.
 	ID       string   `json:"id,omitempty"`
 	Source   string   `json:"source,omitempty"`
 	Statuses []Status `json:"statuses,omitempty"`

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
 )
 
@@ -83,8 +85,15 @@ func (d *dialect) choose(q *history.Query) *selection {
 	s := ofFlows(d.runsBy("started"), q)
 	labels := slices.Sorted(maps.Keys(q.Labels))
 	switch {
+	case uuid.Validate(q.ID) == nil:
+		s.from = "sidestep_runs r"
+		if d.hints {
+			s.from += " NOT INDEXED"
+		}
+		s.and("r.n IN ("+d.withEitherID()+")", q.ID, q.ID)
 	case q.ID != "":
 		s.from = d.runsBy("id")
+		s.equal("r.id", q.ID)
 	case len(labels) > 0:
 		s.from, s.order = "sidestep_labels l CROSS JOIN sidestep_runs r", "l"
 		s.and("r.n = l.n AND l.name = ? AND l.value = ?", fit(labels[0]), fit(q.Labels[labels[0]]))
@@ -99,12 +108,22 @@ func (d *dialect) choose(q *history.Query) *selection {
 		s.and("EXISTS (SELECT 1 FROM sidestep_labels o WHERE o.name = ? AND o.value = ? AND o.started = "+s.order+".started AND o.n = "+s.order+".n)",
 			fit(name), fit(q.Labels[name]))
 	}
-	s.equal("r.id", q.ID)
 	s.equal("r.source", q.Source)
 	if q.SlowerThan > 0 {
 		s.and("r.took > ?", q.SlowerThan.Microseconds())
 	}
 	return s.ofGroups(q)
+}
+
+// withEitherID returns the query for the runs that have a sender's id, or else a $workflow.id. The latter is random, and a plain
+// index would cost each run a page to write. So runs are indexed in blocks, and this looks into each block.
+func (d *dialect) withEitherID() string {
+	return `WITH RECURSIVE sent AS (SELECT n FROM ` + d.runsBy("id") + ` WHERE id = ?),
+		blocks (b) AS (
+			SELECT (SELECT min(n) FROM sidestep_runs) / 4096 WHERE NOT EXISTS (SELECT 1 FROM sent)
+			UNION ALL SELECT (SELECT min(n) FROM sidestep_runs WHERE n >= (b + 1) * 4096) / 4096 FROM blocks WHERE b IS NOT NULL)
+		SELECT n FROM sent
+		UNION ALL SELECT n FROM blocks CROSS JOIN ` + d.runsBy("workflow_id") + ` WHERE n / 4096 = b AND workflow_id = ?`
 }
 
 func onlyUncompleted(q *history.Query) bool {

@@ -31,7 +31,7 @@ const (
 	labelOverhead = 150
 )
 
-const runColumns = "n, namespace, flow, run, id, source, type, kind, definition, version, status, started, took, updated, " +
+const runColumns = "n, namespace, flow, run, id, workflow_id, source, type, kind, definition, version, status, started, took, updated, " +
 	"calls, retries, error, labels, progress, stints, bytes, keep, expires"
 
 var selectRuns = "SELECT r." + strings.ReplaceAll(runColumns, ", ", ", r.") + " FROM "
@@ -39,6 +39,7 @@ var selectRuns = "SELECT r." + strings.ReplaceAll(runColumns, ", ", ", r.") + " 
 // row is a row of sidestep_runs.
 type row struct {
 	history.Summary
+	workflowID       sql.NullString
 	n, stints, bytes int64
 	keep             time.Duration
 }
@@ -58,7 +59,7 @@ func (r *row) addTo(l *load) {
 	if len(r.Labels) > 0 {
 		labels = toJSON(r.Labels)
 	}
-	l.add(r.n, r.Namespace, r.Flow, r.Run, r.ID, r.Source, r.Type, r.Kind, r.Definition, r.Version,
+	l.add(r.n, r.Namespace, r.Flow, r.Run, r.ID, r.workflowID, r.Source, r.Type, r.Kind, r.Definition, r.Version,
 		string(r.Status), r.Started.UnixMicro(), took, r.Updated.UnixMicro(), int64(r.Calls), int64(r.Retries), failure, labels,
 		toJSON(&r.Progress), r.stints, r.bytes, r.keep.Microseconds(), expires.UnixMicro())
 }
@@ -68,7 +69,7 @@ func scanRow(rows *sql.Rows) (*row, error) {
 	var started, updated, keep, expires int64
 	var took sql.NullInt64
 	var failure, labels, progress []byte
-	err := rows.Scan(&r.n, &r.Namespace, &r.Flow, &r.Run, &r.ID, &r.Source, &r.Type, &r.Kind, &r.Definition, &r.Version,
+	err := rows.Scan(&r.n, &r.Namespace, &r.Flow, &r.Run, &r.ID, &r.workflowID, &r.Source, &r.Type, &r.Kind, &r.Definition, &r.Version,
 		(*string)(&r.Status), &started, &took, &updated, &r.Calls, &r.Retries, &failure, &labels, &progress, &r.stints, &r.bytes, &keep, &expires)
 	r.Started, r.Updated, r.keep = timeOf(started), timeOf(updated), time.Duration(keep)*time.Microsecond
 	if took.Valid {
@@ -140,7 +141,7 @@ func fitKey(k history.Key) history.Key {
 // fitEntry returns e with texts that fit wherever they go into a column.
 func fitEntry(e history.Entry) history.Entry {
 	e.Key = fitKey(e.Key)
-	for _, s := range [...]*string{&e.Stint, &e.ID, &e.Source, &e.Type, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status)} {
+	for _, s := range [...]*string{&e.Stint, &e.ID, &e.WorkflowID, &e.Source, &e.Type, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status)} {
 		*s = fit(*s)
 	}
 	if labels := e.Labels; len(labels) > 0 {

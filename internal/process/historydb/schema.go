@@ -11,7 +11,7 @@ var migrations = []string{`
 CREATE TABLE sidestep_runs (
 	n {rowid} PRIMARY KEY,
 	namespace TEXT NOT NULL, flow TEXT NOT NULL, run TEXT NOT NULL,
-	id TEXT NOT NULL, source TEXT NOT NULL, type TEXT NOT NULL,
+	id TEXT NOT NULL, workflow_id TEXT, source TEXT NOT NULL, type TEXT NOT NULL,
 	kind TEXT NOT NULL, definition TEXT NOT NULL, version TEXT NOT NULL,
 	status TEXT NOT NULL, started BIGINT NOT NULL, took BIGINT, updated BIGINT NOT NULL,
 	calls BIGINT NOT NULL, retries BIGINT NOT NULL, error TEXT, labels TEXT,
@@ -19,6 +19,7 @@ CREATE TABLE sidestep_runs (
 );
 CREATE INDEX sidestep_runs_run ON sidestep_runs (run);
 CREATE INDEX sidestep_runs_id ON sidestep_runs (id, started);
+CREATE INDEX sidestep_runs_workflow_id ON sidestep_runs ((n / 4096), workflow_id) WHERE workflow_id IS NOT NULL;
 CREATE INDEX sidestep_runs_started ON sidestep_runs (started, n, took);
 CREATE INDEX sidestep_runs_flow ON sidestep_runs (namespace, flow, started, n, took);
 CREATE INDEX sidestep_runs_status ON sidestep_runs (status, started, n, namespace, flow) WHERE status <> 'completed';

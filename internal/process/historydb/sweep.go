@@ -13,6 +13,8 @@ const (
 	// sweepRuns and sweepBytes bound what is deleted in one turn, so that writes get theirs in between.
 	sweepRuns  = 500
 	sweepBytes = 16 << 20
+	// sweepFor bounds one Sweep.
+	sweepFor = 20 * time.Second
 	// diskReserve is left free on the disk of a file, which may also hold events. A file may always have leastFile.
 	diskReserve = 512 << 20
 	leastFile   = 16 << 20
@@ -72,10 +74,11 @@ func upTo(rows []*row, bytes int64) (_ []*row, sum int64) {
 	return rows, sum
 }
 
-// Sweep deletes the runs that have expired or exceed the cap, and what only they have needed.
+// Sweep deletes the runs that have expired or exceed the cap, and what only they have needed. If there are very many, it
+// leaves some for the next time.
 func (db *DB) Sweep(ctx context.Context) error {
 	now := db.now()
-	for more := !db.Unused(); more; {
+	for more := !db.Unused(); more && db.now().Sub(now) < sweepFor; {
 		err := db.update(ctx, func(t *tx) error {
 			expired, err := t.runs(selectRuns+t.runsBy("expires")+" WHERE expires <= ? ORDER BY expires LIMIT ?", now.UnixMicro(), sweepRuns)
 			if err != nil {

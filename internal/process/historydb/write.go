@@ -174,7 +174,7 @@ func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
 			continue
 		case was.stints == 0:
 			r.addTo(&fresh)
-		case r.ID == was.ID && r.Started.Equal(was.Started):
+		case r.ID == was.ID && r.workflowID == was.workflowID && r.Started.Equal(was.Started):
 			r.addTo(&updated)
 		default:
 			r.addTo(&rewritten)
@@ -205,6 +205,9 @@ func (r *row) add(s *stint) {
 		}
 	}
 	r.Add(&s.Entry)
+	if s.WorkflowID != "" {
+		r.workflowID = sql.NullString{String: s.WorkflowID, Valid: true}
+	}
 	r.stints++
 	r.bytes += int64(stintOverhead + len(s.text))
 	r.keep = max(r.keep, s.Keep)

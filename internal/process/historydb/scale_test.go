@@ -1,0 +1,121 @@
+package historydb
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"
+)
+
+const week = 7 * 24 * time.Hour
+
+// oneOfMany returns the i-th of so many runs of a week. One flow has most of them, one in a hundred has failed, and a
+// few of the oldest are all that there is of their flow, status and label.
+func oneOfMany(i, runs int) history.Entry {
+	e := order(i)
+	e.Began = noon.Add(week / time.Duration(runs) * time.Duration(i))
+	e.Accepted, e.Ended, e.Keep = e.Began, e.Began.Add(time.Duration(i%200)*time.Millisecond), week
+	e.Labels["customer"], e.WorkflowID = strconv.Itoa(i/20), uuid.NewSHA1(uuid.Nil, []byte(e.ID)).String()
+	switch {
+	case i < 10:
+		e.Namespace, e.Flow, e.Status, e.Ended = "quiet", "rare", history.Cancelled, e.Began.Add(time.Hour)
+	case i%100 == 0:
+		e.Status, e.Error = history.Faulted, &history.Error{Status: 402, Title: "Declined", Task: "charge"}
+	case i%10 == 1:
+		e.Flow, e.Labels["customer"] = "flow-"+strconv.Itoa(i%9), "large"
+	}
+	return e
+}
+
+func (f fixture) fill(runs int, entry func(int) history.Entry) {
+	f.db.SetMaxBytes(1 << 40)
+	var batch []history.Entry
+	for i := range runs {
+		if batch = append(batch, entry(i)); len(batch) == 2000 || i == runs-1 {
+			f.write(batch...)
+			batch = batch[:0]
+		}
+	}
+}
+
+func onBoth(b *testing.B, measure func(*testing.B, fixture)) {
+	b.Run("SQLite", func(b *testing.B) { measure(b, onSQLite(b)) })
+	b.Run("PostgreSQL", func(b *testing.B) { measure(b, onPostgres(b, postgrestest.New(b))) })
+}
+
+// BenchmarkWrite measures a workflow's run of five calls. Its ids are random, which costs most.
+func BenchmarkWrite(b *testing.B) {
+	onBoth(b, func(b *testing.B, f fixture) {
+		b.ResetTimer()
+		f.fill(b.N, func(i int) history.Entry {
+			e := oneOfMany(i, 1e9)
+			e.ID = uuid.NewString()
+			e.Steps = append(e.Steps, e.Steps[0], e.Steps[0], e.Steps[0], e.Steps[0])
+			return e
+		})
+		b.ReportMetric(float64(f.extent(history.Query{}).Bytes)/float64(b.N), "stored-B/op")
+	})
+}
+
+// BenchmarkAmongMany is "make bench-history".
+func BenchmarkAmongMany(b *testing.B) {
+	runs, _ := strconv.Atoi(os.Getenv("SIDESTEP_RUNS"))
+	if runs < 100_000 {
+		b.Skip("needs SIDESTEP_RUNS=100000, or more")
+	}
+	onBoth(b, func(b *testing.B, f fixture) {
+		f.fill(runs, func(i int) history.Entry {
+			if i%(runs/5) == runs/5-1 {
+				fmt.Printf("%d runs, %d MiB, %s\n", i+1, f.extent(history.Query{}).Bytes>>20, peakMemory())
+			}
+			return oneOfMany(i, runs)
+		})
+		f.must(f.db.Close())
+		f = f.another()
+		f.db.SetMaxBytes(1 << 40)
+		measure := func(name string, want int, ask func(fixture) int) {
+			b.Run(name, func(b *testing.B) {
+				for f := (fixture{b, f.db}); b.Loop(); {
+					f.same(name, ask(f), want)
+				}
+			})
+		}
+		list := func(name string, want int, q history.Query) {
+			measure(name, want, func(f fixture) int { return len(f.ids(q)) })
+		}
+		large, cancelled := map[string]string{"customer": "large"}, []history.Status{history.Cancelled}
+		list("id", 1, history.Query{ID: strconv.Itoa(runs / 3)})
+		list("workflow id", 1, history.Query{ID: oneOfMany(runs/3, runs).WorkflowID})
+		measure("run", 1, func(f fixture) int { return f.run(order(25).Key).Calls })
+		list("all", 100, history.Query{})
+		list("busy flow", 100, history.Query{Flow: "order"})
+		list("rare flow", 10, history.Query{Flow: "rare"})
+		list("busy namespace", 100, history.Query{Namespaces: []string{"shop"}})
+		list("completed", 100, history.Query{Statuses: []history.Status{history.Completed}})
+		list("faulted or dead", 100, history.Query{Flow: "order", Statuses: []history.Status{history.Faulted, history.Dead}})
+		list("rare status", 10, history.Query{Statuses: cancelled})
+		list("time", 100, history.Query{Since: noon.Add(time.Hour), Until: noon.Add(48 * time.Hour)})
+		list("late page", 100, history.Query{Flow: "order", After: fmt.Sprint(noon.Add(time.Hour).UnixMicro(), "_0")})
+		list("rare label", 18, history.Query{Labels: map[string]string{"customer": "7"}})
+		list("common label", 100, history.Query{Labels: large})
+		list("common label and rare status", 0, history.Query{Labels: large, Statuses: cancelled})
+		list("few are slow", 10, history.Query{SlowerThan: time.Minute})
+		measure("count", runs, func(f fixture) int { return int(f.total(history.Query{})) })
+		measure("count a common label", runs/10-1, func(f fixture) int { return int(f.total(history.Query{Labels: large})) })
+		measure("sweep and extent", 0, func(f fixture) int { f.sweepAfter(0); return len(f.extent(history.Query{}).Gaps) })
+		fmt.Println(peakMemory())
+	})
+}
+
+// peakMemory is "" except on Linux.
+func peakMemory() string {
+	status, _ := os.ReadFile("/proc/self/status")
+	return regexp.MustCompile("VmHWM.*").FindString(string(status))
+}

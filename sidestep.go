@@ -3,12 +3,13 @@
 //	err := sidestep.Run(ctx, sidestep.Config{Files: []string{"flows.yaml"}, Data: "data"})
 //
 // Events are stored by a JetStream server within the process, or on NATS, and large payloads in a folder.
-// The clients of Kafka, S3 and trace collectors are large, so a program has only those that its Config names.
+// SQLite and the clients of Kafka, S3, PostgreSQL and trace collectors are large, so a program has only those that its Config names.
 package sidestep
 
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"log/slog"
 	"time"
@@ -48,6 +49,10 @@ type Config struct {
 	// Traces is needed for traces: set it to Exporter of package with/otlp. Run then replaces
 	// OpenTelemetry's global error handler with one that writes to Logger.
 	Traces func(ctx context.Context, protocol, endpoint string) (sdk.SpanExporter, error)
+	// SQLite is needed for the history of runs, which is then kept in Data: set it to Open of package with/sqlite.
+	SQLite func(file string) (*sql.DB, error)
+	// Postgres is needed for history in PostgreSQL: set it to Open of package with/postgres.
+	Postgres func(login func(context.Context) (url, password string, err error)) *sql.DB
 }
 
 // Address is the URL at which an object of the files takes events.
@@ -68,6 +73,6 @@ func Run(ctx context.Context, c Config) error {
 	return standalone.Run(ctx, standalone.Config{
 		Paths: c.Files, Data: c.Data, Listen: cmp.Or(c.Listen, "127.0.0.1:8080"), Admin: cmp.Or(c.Admin, "127.0.0.1:9090"),
 		Drain: cmp.Or(c.Drain, 30*time.Second), Announce: c.Ready, Logger: cmp.Or(c.Logger, slog.Default()), Guest: true,
-		Secrets: c.Secrets, Clients: standalone.Clients{Kafka: c.Kafka, Buckets: c.Buckets, Traces: c.Traces},
+		Secrets: c.Secrets, Clients: standalone.Clients{Kafka: c.Kafka, Buckets: c.Buckets, Traces: c.Traces, SQLite: c.SQLite, Postgres: c.Postgres},
 	})
 }

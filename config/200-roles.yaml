@@ -133,16 +133,20 @@ rules:
   verbs: [get, list, watch]             # which dispatchers there are
 - apiGroups: [""]
   resources: [secrets]
-  resourceNames: [sidestep-store, sidestep-signing, sidestep-slip-key, sidestep-injector-tls]
-  verbs: [get, update]                  # filled at its first start; the last two are renewed
+  resourceNames: [sidestep-store, sidestep-history, sidestep-signing, sidestep-slip-key, sidestep-injector-tls]
+  verbs: [get, update]                  # filled at its first start, and renewed
 - apiGroups: [""]
   resources: [secrets]
   resourceNames: [sidestep-dispatcher-server-tls]
   verbs: [get, list, watch]             # the CA in channels' addresses
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
-  resourceNames: [data-sidestep-store-0, data-sidestep-store-1, data-sidestep-store-2]
-  verbs: [get]                          # to say why the store does not start
+  resourceNames: [data-sidestep-store-0, data-sidestep-store-1, data-sidestep-store-2, data-sidestep-history-0]
+  verbs: [get]                          # to say why the store does not start, or history is off
+- apiGroups: [apps]
+  resources: [statefulsets/scale]
+  resourceNames: [sidestep-history]
+  verbs: [get, update]                  # to 0 while it has no volume, or is not needed
 # Leader election. Other controllers have leases here, too.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -247,7 +251,7 @@ metadata:
 subjects: [{kind: ServiceAccount, name: sidestep-dispatcher, namespace: knative-eventing}]
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sidestep-dispatcher}
 ---
-# The Secrets that config-sidestep may name: of the broker, and of the store of payloads.
+# The Secrets that config-sidestep may name: of the broker, the store of payloads, and PostgreSQL.
 # Add yours, or give yours these names.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -258,7 +262,7 @@ metadata:
 rules:
 - apiGroups: [""]
   resources: [secrets]
-  resourceNames: [sidestep-nats, sidestep-kafka, sidestep-kafka-tls, sidestep-claims]
+  resourceNames: [sidestep-nats, sidestep-kafka, sidestep-kafka-tls, sidestep-claims, sidestep-postgres]
   verbs: [get]                          # by name, every 10 s: to watch them would be to list them
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -31,3 +31,11 @@ metadata:
   name: sidestep-injector-tls
   namespace: knative-eventing
   labels: {app.kubernetes.io/name: sidestep}
+---
+# The certificate by which dispatchers and the pod of history know each other.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: sidestep-history
+  namespace: knative-eventing
+  labels: {app.kubernetes.io/name: sidestep}

@@ -81,6 +81,7 @@ spec:
         - {name: store, mountPath: /etc/sidestep/store, readOnly: true}
         - {name: secrets, mountPath: /run/sidestep}
         - {name: slip-key, mountPath: /etc/sidestep/slip-key, readOnly: true}
+        - {name: history, mountPath: /etc/sidestep/history, readOnly: true}
       volumes:
       - name: secrets                   # those that config-sidestep names
         emptyDir: {medium: Memory, sizeLimit: 4Mi}
@@ -90,6 +91,8 @@ spec:
         secret: {secretName: sidestep-store, items: [{key: password, path: password}, {key: ca.crt, path: ca.crt}, {key: tls, path: tls}]}
       - name: slip-key
         secret: {secretName: sidestep-slip-key, items: [{key: current, path: current}]}
+      - name: history
+        secret: {secretName: sidestep-history, items: [{key: current, path: tls.pem}, {key: ca.crt, path: ca.crt}]}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

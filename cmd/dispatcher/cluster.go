@@ -24,7 +24,7 @@ import (
 )
 
 // clusterCommands are the commands that need Kubernetes, which is half of the code to compile.
-var clusterCommands = []cli.Command{runCommand, storeCommand}
+var clusterCommands = []cli.Command{runCommand, storeCommand, historyCommand}
 
 var runCommand = cli.Command{
 	Name:  "run",
@@ -77,6 +77,8 @@ func runCluster(ctx context.Context, p cli.Program, args []string) error {
 	f.StringVar(&c.Store.URL, "store", "nats://sidestep-store:4222", "`URL` of the store, for backend embedded")
 	f.StringVar(&c.Store.PasswordFile, "store-password-file", "/etc/sidestep/store/password", "`FILE` with what clients of the store show")
 	f.IntVar(&c.Store.Replicas, "store-replicas", 1, "copies of each record in the store: 1 or 3")
+	f.StringVar(&c.History, "history", "sidestep-history:7443", "`HOST:PORT` of the pod that keeps the history of runs")
+	f.StringVar(&c.HistoryCertificates, "history-certificates", historyCertificates, historyCertificatesUsage)
 	f.StringVar(&c.SlipKeyFile, "slip-key-file", "/etc/sidestep/slip-key/current",
 		"`FILE` with the key that says what sidecars may run, empty for no chains in pods")
 	f.StringVar(&c.Secrets, "secrets", "/run/sidestep", "`FOLDER` in memory for the Secrets that config-sidestep names")

@@ -3,7 +3,7 @@
 #
 #     kubectl apply -f config/egress/dispatcher.yaml
 #
-# In Istio's ambient mode add the port 15008, and with Linkerd 4143, to the rules for channels, activators and the store.
+# In Istio's ambient mode add the port 15008, and with Linkerd 4143, to the rules for channels, activators, the store and history.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -29,7 +29,10 @@ spec:
   # The store that comes with Sidestep.
   - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: sidestep, app.kubernetes.io/component: store}}}]
     ports: [{port: 4222}]
-  # Steps outside the cluster, on public addresses. Add your broker, bucket and proxy, if they are on private ones.
+  # The pod of history.
+  - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: sidestep, app.kubernetes.io/component: history}}}]
+    ports: [{port: 7443}]
+  # Steps outside the cluster, on public addresses. Add your broker, bucket, PostgreSQL and proxy, if they are on private ones.
   - to:
     - ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16]}
     - ipBlock: {cidr: "::/0", except: ["::1/128", "fc00::/7", "fe80::/10"]}

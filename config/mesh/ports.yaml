@@ -33,3 +33,19 @@ spec:
     ports: [{port: 15008}, {port: 4143}]
   - from: [{ipBlock: {cidr: 169.254.7.127/32}}, {ipBlock: {cidr: "fd16:9254:7127:1337:ffff:ffff:ffff:ffff/128"}}]
     ports: [{port: 8222}]
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: sidestep-history-mesh
+  namespace: knative-eventing
+  labels: {app.kubernetes.io/name: sidestep, app.kubernetes.io/component: history}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: sidestep, app.kubernetes.io/component: history}
+  policyTypes: [Ingress]
+  ingress:
+  - from: [{podSelector: {matchLabels: {app.kubernetes.io/name: sidestep}}}]
+    ports: [{port: 15008}, {port: 4143}]
+  - from: [{ipBlock: {cidr: 169.254.7.127/32}}, {ipBlock: {cidr: "fd16:9254:7127:1337:ffff:ffff:ffff:ffff/128"}}]
+    ports: [{port: 8081}]

@@ -134,3 +134,23 @@ spec:
       annotations:
         summary: 'payloads cannot be used ({{ $labels.op }}: {{ $labels.reason }})'
         action: 'look at the payload store that claim-check.store names: its room, its address, the rights of its keys'
+    - alert: SidestepHistoryFails
+      expr: max(sidestep_history_database_failing) > 0 or sum(rate(sidestep_history_write_errors_total[2m])) > 0
+      for: 10m
+      labels: {severity: warning}
+      annotations:
+        summary: 'the database of history cannot be used; flows go on'
+        action: 'the log of the dispatchers says why: look at the pod sidestep-history-0 and its volume, or at your PostgreSQL'
+    - alert: SidestepHistoryBehind
+      expr: max(sidestep_history_backlog_bytes / (sidestep_history_backlog_limit_bytes > 0)) > 0.5
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: 'the backlog of history is more than half full; when it is full, runs are left out'
+        action: 'give the database more processor time or a faster disk, or turn history off for the busiest flows'
+    - alert: SidestepHistoryHasGap
+      expr: sum(increase(sidestep_history_entries_lost_total[15m])) > 0 or time() - max(sidestep_history_last_gap_timestamp_seconds > 0) < 900
+      labels: {severity: warning}
+      annotations:
+        summary: 'runs are missing from history'
+        action: 'the page shows the gap and its reason: see docs/history-database.md'

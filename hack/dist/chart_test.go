@@ -164,7 +164,7 @@ func TestValuesChangeWhatTheySay(t *testing.T) {
 	}{
 		{"config: {backend: nats, nats: {url: 'nats://a:1', secret: mine}}", []any{"ConfigMap config-sidestep", "data", "nats"}, `"secret: mine\nurl: nats://a:1"`},
 		{"config: {backend: nats, nats: {url: 'nats://a:1', secret: mine}}", []any{"Role sidestep-secrets", "rules", 0, "resourceNames", 4}, `"mine"`},
-		{"config: {kafka: {tls: {secret: sidestep-kafka-tls}}}\nsecrets: [other]", []any{"Role sidestep-secrets", "rules", 0, "resourceNames"}, `["sidestep-nats","sidestep-kafka","sidestep-kafka-tls","sidestep-claims","other"]`},
+		{"config: {kafka: {tls: {secret: sidestep-kafka-tls}}}\nsecrets: [other]", []any{"Role sidestep-secrets", "rules", 0, "resourceNames"}, `["sidestep-nats","sidestep-kafka","sidestep-kafka-tls","sidestep-claims","sidestep-postgres","other"]`},
 		{"images: {pullSecrets: [a]}", pod("Deployment", "controller", "imagePullSecrets"), `[{"name":"a"}]`},
 		{"images: {pullSecrets: [a]}", pod("StatefulSet", "store", "imagePullSecrets"), `[{"name":"a"}]`},
 		{"images: {tag: v2, registry: r.example/x}", pod("Deployment", "dispatcher", "containers", 0, "image"), `"r.example/x/dispatcher:v2"`},
@@ -183,6 +183,9 @@ func TestValuesChangeWhatTheySay(t *testing.T) {
 		{"dispatcher: {readAutoscalers: true}", []any{"ClusterRole sidestep-dispatcher-autoscalers", "rules", 0, "resources"}, `["podautoscalers","metrics"]`},
 		{"store: {resources: {limits: {memory: 512Mi}}}", pod("StatefulSet", "store", "containers", 0, "env", 0, "value"), `"400MiB"`},
 		{"store: {size: 1Ti, storageClass: fast}", []any{"StatefulSet sidestep-store", "spec", "volumeClaimTemplates", 0, "spec"}, `{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Ti"}},"storageClassName":"fast"}`},
+		{"store: {storageClass: fast}\nhistory: {size: 50Gi}", []any{"StatefulSet sidestep-history", "spec", "volumeClaimTemplates", 0, "spec"}, `{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"50Gi"}},"storageClassName":"fast"}`},
+		{"history: null", []any{"StatefulSet sidestep-history", "spec", "serviceName"}, `"sidestep-history"`},
+		{"history: {enabled: false}", []any{"StatefulSet sidestep-history"}, `null`},
 		{"store: {enabled: false}\nconfig: {backend: kafka, kafka: {brokers: ['a:1']}}", []any{"StatefulSet sidestep-store"}, `null`},
 		{"injector: {enabled: false}", []any{"MutatingWebhookConfiguration sidestep-injector"}, `null`},
 		{"tls: {enabled: true, issuer: {name: ours}}", []any{"Certificate sidestep-dispatcher-server-tls", "spec", "issuerRef"}, `{"group":"cert-manager.io","kind":"ClusterIssuer","name":"ours"}`},

@@ -2,6 +2,7 @@ package standalone
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
 	"github.com/sidestep-dev/sidestep/internal/process/tracing"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -60,9 +62,11 @@ type Config struct {
 // Clients are large, and so are handed in: a program compiles only the clients that it names. Each
 // may be nil.
 type Clients struct {
-	Kafka   backends.Kafka
-	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
-	Traces  tracing.OTLP
+	Kafka    backends.Kafka
+	Buckets  func(ctx context.Context, url string) (claimcheck.Store, error)
+	Traces   tracing.OTLP
+	SQLite   func(file string) (*sql.DB, error)
+	Postgres runhistory.Postgres
 }
 
 // Flow is a flow that a caller runs privately, in place of files: it sends no traces.

@@ -104,8 +104,8 @@ func TestRestrictedClustersTakeInstalledPods(t *testing.T) {
 			}
 		}
 	}
-	if found != 3 {
-		t.Errorf("found %d kinds of pods, want controller, dispatcher and store", found)
+	if found != 4 {
+		t.Errorf("found %d kinds of pods, want controller, dispatcher, store and history", found)
 	}
 }
 

@@ -76,14 +76,14 @@ func renewSecrets(ctx context.Context, c client.Client, namespace string, now ti
 	if err != nil {
 		return err
 	}
-	hosts := []string{
-		StoreSecret, StoreSecret + "." + namespace, StoreSecret + "." + namespace + ".svc",
-		network.GetServiceHostname(StoreSecret, namespace),
-	}
 	return errors.Join(
 		change(ctx, c, namespace, StoreSecret, func(s *corev1.Secret) error {
-			return renewStore(s, hosts, now, users, older)
+			return renewStore(s, hostsOf(StoreSecret, namespace), now, users, older)
 		}),
+		// An installation without it only lacks history.
+		client.IgnoreNotFound(change(ctx, c, namespace, historyName, func(s *corev1.Secret) error {
+			return renewCertificate(s, hostsOf(historyName, namespace), now)
+		})),
 		change(ctx, c, namespace, SigningSecret, func(s *corev1.Secret) error {
 			r := ring.SigningKeyRing()
 			r.Known, r.Oldest = users.allTake(SigningSecret, ring.SigningKeys) && !users.replaced(), oldest
@@ -126,19 +126,27 @@ func fill(s *corev1.Secret, key string) {
 	s.Data[key] = []byte(base64.RawURLEncoding.EncodeToString(b))
 }
 
+// hostsOf returns the names of a Service.
+func hostsOf(service, namespace string) []string {
+	return []string{service, service + "." + namespace, service + "." + namespace + ".svc", network.GetServiceHostname(service, namespace)}
+}
+
+// renewCertificate brings a shared certificate up to date, and the list of those that are trusted.
+func renewCertificate(s *corev1.Secret, hosts []string, now time.Time) (err error) {
+	r := ring.Members(hosts...)
+	if _, err = r.Turn(s, now); err == nil {
+		s.Data[TrustKey], err = r.Trusted(s)
+	}
+	return err
+}
+
 // renewStore brings the store's Secret up to date. Nobody is served without TLS any more once all
 // know it, unless an older release is to come that does not.
 func renewStore(s *corev1.Secret, hosts []string, now time.Time, u users, older bool) error {
 	fill(s, PasswordKey)
-	r := ring.Members(hosts...)
-	if _, err := r.Turn(s, now); err != nil {
+	if err := renewCertificate(s, hosts, now); err != nil {
 		return err
 	}
-	trusted, err := r.Trusted(s)
-	if err != nil {
-		return err
-	}
-	s.Data[TrustKey] = trusted
 	switch {
 	case older, !u.allTake(StoreSecret, TrustKey), len(s.Data[modeKey]) == 0 && u.replaced():
 		s.Data[modeKey] = []byte(offered)

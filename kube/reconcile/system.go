@@ -149,6 +149,7 @@ func (s *System) Start(ctx context.Context) error {
 	s.background(ctx, "backends", func(ctx context.Context) { s.pool.Watch(ctx, s.poke) })
 	if s.Dispatchers != nil {
 		s.background(ctx, "early steps", s.letStepsBeginEarly)
+		s.background(ctx, "history", s.keepHistory)
 	}
 	panics.Restart(ctx, s.Logger, "settings", s.followConfig)
 	return nil

@@ -33,6 +33,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
 	"github.com/sidestep-dev/sidestep/internal/process/schedule"
 	"github.com/sidestep-dev/sidestep/internal/process/settings"
 	"github.com/sidestep-dev/sidestep/internal/process/signing"
@@ -67,6 +68,8 @@ type Config struct {
 	Dispatcher, ClusterDomain string
 	// Store says how the store that comes with Sidestep is reached.
 	Store clusterbackends.Store
+	// History is HOST:PORT of the pod of history, and HistoryCertificates the folder of its Secret.
+	History, HistoryCertificates string
 	// Servers, if set, replaces the code that opens backends and stores.
 	Servers Servers
 	// KeyFile holds the key that signs internal headers, the same for all dispatchers; beside it are
@@ -97,6 +100,7 @@ type process struct {
 	mirror     *secrets.Mirror
 	resources  *resources
 	access     *access
+	history    *runhistory.Keeper
 	watcher    *watch.Watcher
 	eventTypes *eventTypes
 	colocation colocation
@@ -140,6 +144,8 @@ func Run(ctx context.Context, c Config) (err error) {
 	if err != nil {
 		return unlessStopped(ctx, err)
 	}
+	p.openHistory()
+	defer func() { err = errors.Join(err, p.history.Close()) }()
 	p.tracer = p.newTracer(p.work)
 	defer func() { err = errors.Join(err, inTime(ctx, p.tracer.Shutdown)) }()
 	if p.replica, err = p.newReplica(); err != nil {
@@ -250,6 +256,7 @@ func (p *process) serve(ctx context.Context) error {
 		Ready: p.ready, Guard: who.admit, Actors: who.admitActors, Handlers: map[string]http.Handler{dispatcherstatus.Path: status},
 		Run: []func(context.Context){
 			p.mirror.Run,
+			p.history.Run,
 			leads.Run, // ends with the engine
 			func(ctx context.Context) { p.resources.run(ctx, func() { p.changed(r) }) },
 			func(ctx context.Context) { p.resources.pool.Watch(ctx, func() {}) },
@@ -285,6 +292,7 @@ func (p *process) changed(r *replica.Replica) {
 	if err := r.Use(settings.Of(&p.resources.now().Config)); err != nil {
 		p.Logger.Error("settings stay as they were", "error", err)
 	}
+	p.useHistory()
 	p.watcher.Mark()
 }
 
@@ -424,14 +432,15 @@ func (p *process) engine() (replica.Engine, error) {
 	return replica.Engine{
 		Backend: p.resources.pool.Swap, Key: p.keys[0].Bytes,
 		Claims: payloads, Links: p.access.links(p.resources.stores.Room().Handler()),
-		SlipKey:   slips,
-		Secrets:   (&secrets.Granted{Reader: p.mirror.Reader}).Read,
-		Egress:    p.egress(),
-		Settings:  settings.Of(&p.resources.now().Config),
-		Circle:    p.failures.circle,
-		Entered:   p.eventTypes.entered,
-		HeadStart: p.headStart,
-		Tracer:    p.tracer.Engine(),
-		Admit:     p.access.admit(false), AdmitTLS: p.access.admit(true), AdmitLink: p.access.admitLink,
+		SlipKey:    slips,
+		Secrets:    (&secrets.Granted{Reader: p.mirror.Reader}).Read,
+		Egress:     p.egress(),
+		RunHistory: p.history.Source,
+		Settings:   settings.Of(&p.resources.now().Config),
+		Circle:     p.failures.circle,
+		Entered:    p.eventTypes.entered,
+		HeadStart:  p.headStart,
+		Tracer:     p.tracer.Engine(),
+		Admit:      p.access.admit(false), AdmitTLS: p.access.admit(true), AdmitLink: p.access.admitLink,
 	}, nil
 }

@@ -48,6 +48,7 @@ type Config struct {
 	RetainBytes int64
 	Quotas      Quotas
 	History     History
+	RunHistory  RunHistory
 	Dispatchers Dispatchers
 	Tracing     Tracing
 }
@@ -254,9 +255,10 @@ func (d *document) decodeConfig(root value) {
 						v.object(fields{"maxBytes": func(v value) { c.RetainBytes = byteCount(v, leastDeadLetterBytes) }})
 					})
 				},
-				"quotas":     func(v value) { v.embedded(func(v value) { quotas(v, &c.Quotas) }) },
-				"history":    func(v value) { v.embedded(func(v value) { history(v, &c.History) }) },
-				"namespaces": func(v value) { v.embedded(func(v value) { c.Namespaces = namespaces(v, chosen) }) },
+				"quotas":      func(v value) { v.embedded(func(v value) { quotas(v, &c.Quotas) }) },
+				"history":     func(v value) { v.embedded(func(v value) { history(v, &c.History) }) },
+				"run-history": func(v value) { v.embedded(func(v value) { runHistory(v, &c.RunHistory) }) },
+				"namespaces":  func(v value) { v.embedded(func(v value) { c.Namespaces = namespaces(v, chosen) }) },
 			})
 		},
 	}))
@@ -366,20 +368,10 @@ func quotas(v value, q *Quotas) {
 	v.object(fields{"log": bytes(&q.Log), "payloads": bytes(&q.Payloads)})
 }
 
-// leastHistoryBytes has room for some thousand hops.
-const leastHistoryBytes = 1 << 20
-
 // history reads the data key history.
 func history(v value, h *History) {
 	v.object(fields{
-		"maxBytes": func(v value) {
-			switch h.MaxBytes = byteCount(v, 0); {
-			case h.MaxBytes == 0:
-				h.MaxBytes = -1
-			case h.MaxBytes < leastHistoryBytes:
-				v.problem("want 0 for no history, or at least 1Mi, got %q", v.text())
-			}
-		},
+		"maxBytes": func(v value) { h.MaxBytes = historyBytes(v) },
 		"sample": func(v value) {
 			if h.Sample = share(v); h.Sample == 0 {
 				h.Sample = -1

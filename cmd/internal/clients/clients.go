@@ -6,8 +6,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/standalone"
 	"github.com/sidestep-dev/sidestep/with/kafka"
 	"github.com/sidestep-dev/sidestep/with/otlp"
+	"github.com/sidestep-dev/sidestep/with/postgres"
 	"github.com/sidestep-dev/sidestep/with/s3"
+	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
 
 // All are the clients of this build.
-var All = standalone.Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter}
+var All = standalone.Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter, SQLite: sqlite.Open, Postgres: postgres.Open}

@@ -50,6 +50,17 @@ store:
   affinity: {}
   priorityClassName: ""
 
+# Keeps the history of runs, unless config.run-history names a PostgreSQL. Without a volume history is off.
+history:
+  enabled: true
+  size: 4Gi                     # from the installation on; 1Gi more than config.run-history.maxBytes, at least
+  storageClass: ""              # default: the store's, from the installation on; store.fsGroup applies, too
+  resources: {}                 # limits.memory in Mi or Gi
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+
 # Puts the sidecar into pods that are labelled sidestep.dev/inject: "true".
 injector:
   enabled: true
@@ -62,7 +73,7 @@ tls:
 
 # See docs/mesh.md.
 mesh:
-  istio: false                  # gives controller, dispatchers and store Istio's sidecar
+  istio: false                  # gives all of Sidestep's pods Istio's sidecar
   openPorts: false              # lets Istio's ambient mode and Linkerd through the NetworkPolicies
 
 # What Prometheus' operator reads.

@@ -360,3 +360,58 @@ tests:
       exp_annotations:
         action: report the stack that its log has with "internal error". "kubectl sidestep dead list -A --reason internal-error" lists the events
         summary: a has met a bug in Sidestep, which has cost an event or a request
+- name: the database of history cannot be used
+  interval: 1m
+  input_series:
+  - series: sidestep_history_database_failing{pod="a"}
+    values: 0x4 1x20
+  alert_rule_test:
+  - eval_time: 14m
+    alertname: SidestepHistoryFails
+    exp_alerts: []
+  - eval_time: 15m
+    alertname: SidestepHistoryFails
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+      exp_annotations:
+        action: 'the log of the dispatchers says why: look at the pod sidestep-history-0 and its volume, or at your PostgreSQL'
+        summary: 'the database of history cannot be used; flows go on'
+- name: the backlog of history is more than half full
+  interval: 1m
+  input_series:
+  - series: sidestep_history_backlog_bytes{pod="a"}
+    values: 40x4 60x20
+  - series: sidestep_history_backlog_limit_bytes{pod="a"}
+    values: 100x25
+  alert_rule_test:
+  - eval_time: 9m
+    alertname: SidestepHistoryBehind
+    exp_alerts: []
+  - eval_time: 10m
+    alertname: SidestepHistoryBehind
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+      exp_annotations:
+        action: 'give the database more processor time or a faster disk, or turn history off for the busiest flows'
+        summary: 'the backlog of history is more than half full; when it is full, runs are left out'
+- name: runs are missing from history
+  interval: 1m
+  input_series:
+  - series: sidestep_history_entries_lost_total{pod="a"}
+    values: 0x9 5x20
+  - series: sidestep_history_last_gap_timestamp_seconds{pod="a"}
+    values: 0x30
+  alert_rule_test:
+  - eval_time: 9m
+    alertname: SidestepHistoryHasGap
+    exp_alerts: []
+  - eval_time: 10m
+    alertname: SidestepHistoryHasGap
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+      exp_annotations:
+        action: 'the page shows the gap and its reason: see docs/history-database.md'
+        summary: 'runs are missing from history'

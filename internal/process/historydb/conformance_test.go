@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"
 )
@@ -16,6 +18,7 @@ import (
 var properties = map[string]func(fixture){
 	"a run comes back as it was written":   comesBack,
 	"lists and counts are as in the model": agreesWithTheModel,
+	"a run is found by either id":          findsByEitherID,
 	"any text can be stored and found":     takesAnyText,
 	"a large run has its two ends":         cutsLargeRuns,
 	"a forgotten run stays forgotten":      forgets,
@@ -37,6 +40,7 @@ func TestPostgreSQL(t *testing.T) {
 	for name, holds := range properties {
 		t.Run(name, func(t *testing.T) { holds(onPostgres(t, server)) })
 	}
+	t.Run("the manual's queries work", func(t *testing.T) { answersGrafana(onPostgres(t, server)) })
 	t.Run("processes begin together and write the same runs", func(t *testing.T) {
 		f := onPostgres(t, server)
 		var all sync.WaitGroup
@@ -88,6 +92,25 @@ func comesBack(f fixture) {
 	f.same("entries", run.Entries, []history.Entry{dead, redriven})
 	f.same("definitions", run.Definitions, map[string]string{"d1": "old", "d2": "new"})
 	f.same("summary", []any{run.Status, run.Error, run.Calls, run.Started, run.Ended}, []any{history.Completed, nil, 2, dead.Began, redriven.Ended})
+}
+
+func findsByEitherID(f fixture) {
+	var all []history.Entry
+	for i := range 3 {
+		e := order(i)
+		later := next(e, history.Completed)
+		later.ID, later.WorkflowID = uuid.NewString(), uuid.NewString()
+		e.ID = later.ID
+		f.write(e)
+		f.write(later)
+		f.must(f.db.writer.script(f.Context(), "UPDATE sidestep_schema SET last_run = last_run + 10000")) // to another block
+		all = append(all, later)
+	}
+	for _, e := range all {
+		f.same("by the sender's", f.ids(history.Query{ID: e.ID}), []string{e.ID})
+		f.same("by the workflow's", f.ids(history.Query{ID: e.WorkflowID, Flow: "order"}), []string{e.ID})
+		f.same("by a stranger", f.total(history.Query{ID: e.WorkflowID, Namespaces: []string{"zoo"}}), 0)
+	}
 }
 
 func takesAnyText(f fixture) {

@@ -29,6 +29,7 @@
 {{- else if hasSuffix "-roles-pods.yaml" .path }}{{ if .Values.dispatcher.readPods }}yes{{ end }}
 {{- else if hasSuffix "-roles-serving.yaml" .path }}{{ if .Values.dispatcher.readIngresses }}yes{{ end }}
 {{- else if hasSuffix "-store.yaml" .path }}{{ if .Values.store.enabled }}yes{{ end }}
+{{- else if hasSuffix "-history.yaml" .path }}{{ if dig "enabled" true (default (dict) .Values.history) }}yes{{ end }}
 {{- else }}yes{{ end }}
 {{- end }}
 
@@ -69,20 +70,20 @@
 {{- define "sidestep.secrets" -}}
 {{- $names := .Values.secrets }}
 {{- $c := .Values.config }}
-{{- range list (dig "nats" "secret" "" $c) (dig "kafka" "sasl" "secret" "" $c) (dig "kafka" "tls" "secret" "" $c) (dig "claim-check" "secret" "" $c) }}
+{{- range list (dig "nats" "secret" "" $c) (dig "kafka" "sasl" "secret" "" $c) (dig "kafka" "tls" "secret" "" $c) (dig "claim-check" "secret" "" $c) (dig "run-history" "postgres" "secret" "" $c) }}
 {{- if . }}{{ $names = append $names . }}{{ end }}
 {{- end }}
 {{- toJson $names }}
 {{- end }}
 
-{{- /* Changes the pods of one part: controller, dispatcher or store. */ -}}
+{{- /* Changes the pods of one part: controller, dispatcher, store or history. The values of an older release (--reuse-values) have no history. */ -}}
 {{- define "sidestep.pods" -}}
 {{- $o := .object }}
-{{- $set := index .Values .part }}
+{{- $set := default (dict) (index .Values .part) }}
 {{- $pod := $o.spec.template.spec }}
 {{- $container := first $pod.containers }}
 {{- $store := .Values.store }}
-{{- if ne .part "dispatcher" }}
+{{- if $set.replicas }}
 {{- $_ := set $o.spec "replicas" $set.replicas }}
 {{- end }}
 {{- if .Values.mesh.istio }}
@@ -95,7 +96,7 @@
 {{- range .Values.images.pullSecrets }}{{ $secrets = append $secrets (dict "name" .) }}{{ end }}
 {{- if $secrets }}{{ $_ := set $pod "imagePullSecrets" $secrets }}{{ end }}
 {{- if .Values.images.pullPolicy }}{{ $_ := set $container "imagePullPolicy" .Values.images.pullPolicy }}{{ end }}
-{{- $_ := set $container "resources" (mergeOverwrite $container.resources $set.resources) }}
+{{- $_ := set $container "resources" (mergeOverwrite $container.resources (default (dict) $set.resources)) }}
 {{- $args := list }}
 {{- range $container.args }}{{ $args = append $args (replace "--store-replicas=1" (printf "--store-replicas=%d" (int $store.replicas)) .) }}{{ end }}
 {{- if eq .part "store" }}
@@ -104,9 +105,11 @@
 {{- range until (int $store.replicas) }}{{ $peers = append $peers (printf "sidestep-store-%d.sidestep-store:6222" .) }}{{ end }}
 {{- $args = append $args (printf "--peers=%s" (join "," $peers)) }}
 {{- end }}
+{{- end }}
+{{- if $o.spec.volumeClaimTemplates }}
 {{- $claim := first $o.spec.volumeClaimTemplates }}
-{{- $_ := set $claim.spec.resources.requests "storage" $store.size }}
-{{- if $store.storageClass }}{{ $_ := set $claim.spec "storageClassName" $store.storageClass }}{{ end }}
+{{- if $set.size }}{{ $_ := set $claim.spec.resources.requests "storage" $set.size }}{{ end }}
+{{- with default $store.storageClass $set.storageClass }}{{ $_ := set $claim.spec "storageClassName" . }}{{ end }}
 {{- $_ := unset $pod.securityContext "fsGroup" }}
 {{- if $store.fsGroup }}{{ $_ := set $pod.securityContext "fsGroup" (int64 $store.fsGroup) }}{{ end }}
 {{- /* The heap's bound stays below the limit: 1600 MiB of 2 GiB. */}}

@@ -1,0 +1,34 @@
+package serve
+
+import (
+	"os"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/sidestep-dev/sidestep/internal/process/historypod"
+	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
+	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
+	"github.com/sidestep-dev/sidestep/with/postgres"
+)
+
+// openHistory prepares the database of runs, and waits for nothing.
+func (p *process) openHistory() {
+	p.history = &runhistory.Keeper{
+		Default: historypod.NewClient(p.History, p.HistoryCertificates), Postgres: postgres.Open, Secrets: p.mirror.Keep, Logger: p.Logger,
+	}
+	p.useHistory()
+	p.history.Register(p.registry)
+}
+
+// useHistory follows the controller's decision, so that all dispatchers record in the same place or none does.
+func (p *process) useHistory() {
+	state := new(corev1.ConfigMap)
+	// The cache fails only if there is no such object, which turns history off.
+	_ = p.cache.Get(p.work, types.NamespacedName{Namespace: p.Namespace, Name: clusterbackends.StateName}, state)
+	config, off := &p.resources.now().Config, clusterbackends.HistoryOff(state)
+	if _, err := os.Stat(p.HistoryCertificates); err != nil && off == "" && config.RunHistory.Postgres.URL == "" {
+		off = "this dispatcher does not mount the Secret sidestep-history: apply the whole install file"
+	}
+	p.history.Use(config, off)
+}

@@ -164,6 +164,7 @@ func (r *release) make(ctx context.Context, chosen []platform) error {
 		func() error { return r.archives(chosen, built) },
 		func() error { return r.bom(built) },
 		r.notes,
+		r.schemas,
 	}
 	if len(digests) == len(onCluster) {
 		steps = append(steps, func() error { return r.install(ctx, digests) }, func() error { return r.chart(digests) })
@@ -172,6 +173,20 @@ func (r *release) make(ctx context.Context, chosen []platform) error {
 	}
 	for _, step := range append(steps, r.checksums) { // the last one is of all others' files
 		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// schemas copies the JSON Schemas, which editors can then load by their URLs.
+func (r *release) schemas() error {
+	for _, kind := range []string{"workflow", "test"} {
+		text, err := os.ReadFile(filepath.Join(r.root, "schemas", kind+".json"))
+		if err == nil {
+			err = r.write(fmt.Sprintf("sidestep-%s-%s.schema.json", r.version, kind), text)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -28,7 +28,7 @@ func run() int {
 	return command.Run(ctx, command.Program{
 		Name: os.Args[0], Args: os.Args[1:], Version: version.String(),
 		In: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Connect: tunnel.Connect,
-		Local: local(cli.Check, cli.Standalone),
+		Local: local(cli.Init, cli.Test, cli.Check, cli.Standalone, cli.Schema),
 	})
 }
 

@@ -67,17 +67,8 @@ func (c *call) makeWithLink(ctx context.Context) {
 	if c.result.Body = c.link.Mask(c.result.Body); c.result.Err != nil {
 		c.outcome.Data = c.link.Mask(c.outcome.Data[:min(len(c.outcome.Data), egress.MaxErrorBody)])
 	}
-	if !links.IsPromise(&c.result) {
-		return
-	}
-	if c.effect.Request != nil {
-		for _, name := range links.TermFields {
-			c.result.Fields = append(c.result.Fields, c.outcome.Header[name])
-		}
-	}
-	within, err := links.ReadTerms(c.room.Parts, c.step, c.effect.AnswersWithin, &c.result, &l.Wait)
-	if err != nil {
-		c.outcome = workflow.Outcome{Err: workflow.AnswerError(http.StatusBadGateway, "Invalid terms", err.Error())}
+	within, promised := c.readPromise(&l.Wait)
+	if !promised {
 		return
 	}
 	if !l.Settled || l.Wait.Until.IsZero() {
@@ -87,6 +78,24 @@ func (c *call) makeWithLink(ctx context.Context) {
 		_ = links.In(c.room.Claims).PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
 	}
 	c.promise = &promise{l.Wait.Until, l.Wait.Choices}
+}
+
+// readPromise reports whether the call has promised an answer, and within what time. terms gets its other terms.
+func (c *call) readPromise(terms *links.Wait) (within time.Duration, promised bool) {
+	if !links.IsPromise(&c.result) {
+		return 0, false
+	}
+	if c.effect.Request != nil {
+		for _, name := range links.TermFields {
+			c.result.Fields = append(c.result.Fields, c.outcome.Header[name])
+		}
+	}
+	within, err := links.ReadTerms(c.room.Parts, c.step, c.effect.AnswersWithin, &c.result, terms)
+	if err != nil {
+		c.outcome = workflow.Outcome{Err: workflow.AnswerError(http.StatusBadGateway, "Invalid terms", err.Error())}
+		return 0, false
+	}
+	return within, true
 }
 
 // putOff ends a call that was not made, and is to be tried again.

@@ -58,6 +58,14 @@ const (
 	maxDetail = 512
 )
 
+// ErrorType returns the standard type for a name such as "timeout". A URI stays as it is.
+func ErrorType(name string) string {
+	if strings.ContainsAny(name, ":/") {
+		return name
+	}
+	return standardTypes + name
+}
+
 func newError(errorType string, status int, title, format string, args ...any) *Error {
 	return &Error{Type: errorType, Status: status, Title: title, Detail: shorten(fmt.Sprintf(format, args...))}
 }

@@ -56,6 +56,27 @@ func (p *Program) Outline() []Outlined {
 	return all
 }
 
+// TargetsOf returns the targets and inner workflows that the task with a path may call. For the call of a function they are
+// those of all functions.
+func (p *Program) TargetsOf(path string) (names []string) {
+	for _, t := range p.tasks {
+		if t.path != path {
+			continue
+		}
+		switch b := t.body.(type) {
+		case effectBody:
+			if call, is := b.task.(eventTask); is && call.target != "" {
+				names = append(names, call.target)
+			}
+		case functionCall:
+			if path != "" {
+				return p.TargetsOf("")
+			}
+		}
+	}
+	return names
+}
+
 func casesOf(fields map[string]any) (all []Case) {
 	items, _ := fields["switch"].([]any)
 	for _, item := range items {

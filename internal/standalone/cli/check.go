@@ -25,6 +25,7 @@ func runCheck(_ context.Context, p Program, args []string) error {
 		flags.PrintDefaults()
 	}
 	pathFlag(flags, &paths)
+	env := envFlag(flags)
 	if err := p.parseFlags(flags, args); err != nil {
 		return err
 	}
@@ -34,7 +35,10 @@ func runCheck(_ context.Context, p Program, args []string) error {
 	if len(paths) == 0 {
 		return usageError{errNoFile}
 	}
-	set, err := manifest.Load(paths)
+	set, err := manifest.Loader{Env: env}.Load(paths)
+	if err == nil {
+		err = set.CheckEnv("--env", env)
+	}
 	if err != nil {
 		return usageError{err}
 	}

@@ -35,6 +35,29 @@ func (p Program) parseFlags(f *flag.FlagSet, args []string) error {
 	return nil
 }
 
+// parseArguments is parseFlags for a command with other arguments, which it returns. Flags may follow them.
+func (p Program) parseArguments(f *flag.FlagSet, args []string) (others []string, _ error) {
+	for {
+		if err := p.parseFlags(f, args); err != nil || f.NArg() == 0 {
+			return others, err
+		}
+		others, args = append(others, f.Arg(0)), f.Args()[1:]
+	}
+}
+
+// envFlag defines the flag --env, and returns the map that gets its values.
+func envFlag(f *flag.FlagSet) map[string]string {
+	env := map[string]string{}
+	f.Func("env", "`NAME=VALUE` of $env.NAME, in each workflow that declares it; may be given several times", func(pair string) error {
+		name, value, found := strings.Cut(pair, "=")
+		if env[name] = value; !found {
+			return errors.New("want NAME=VALUE")
+		}
+		return nil
+	})
+	return env
+}
+
 // nearFlag names the flag that was most likely meant by an undefined flag.
 func nearFlag(f *flag.FlagSet, err error) string {
 	_, name, undefined := strings.Cut(err.Error(), "not defined: -")

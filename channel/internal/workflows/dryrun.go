@@ -1,0 +1,235 @@
+package workflows
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// DryRun makes the calls of one run for "sidestep test", without a network, a store or a real clock. Hosts, logins, masks, OpenAPI and
+// retries go through the code that a stint uses.
+type DryRun struct {
+	*workflow.Run
+	// Secrets, Serve and Document must be set before the first Attempt.
+	Secrets Secrets
+	// Serve answers a request, and says how long that takes. An Outcome.Err is one of package egress.
+	Serve func(*workflow.Request) (workflow.Outcome, time.Duration)
+	// Document returns the OpenAPI document at a URL.
+	Document func(*workflow.Effect, *url.URL) []byte
+
+	id    string
+	stint *stint
+}
+
+// NewDryRun starts a run of the workflow of c, whose definition is p. The error is a *workflow.Error.
+func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.Message, clock func() time.Time) (*DryRun, error) {
+	run, err := p.Start(id, input)
+	if err != nil {
+		return nil, err
+	}
+	run.GiveWay = func(workflow.Pause) bool { return true }
+	d, subscription := &DryRun{Run: run, id: id}, *c.Subscriptions[0]
+	subscription.Policy.NoJitter = true
+	parts := &engine.Parts{Config: engine.Config{
+		Budget: budget.New(1 << 40), AttemptTimeout: engine.DefaultAttemptTimeout, Logger: slog.New(slog.DiscardHandler),
+	}}
+	room := New(parts, nil, nil, func(ctx context.Context, namespace, name string) (map[string]string, error) {
+		return d.Secrets(ctx, namespace, name)
+	})
+	room.now = clock
+	room.programs.put(p.Text, p, 0)
+	step := &flow.Step{Subscription: &subscription, Channel: c}
+	holder := &growth.Holder{Shares: growth.NewShares(parts.Budget), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
+	d.stint = &stint{
+		visit: visit{room: room}, computer: room.computerOf(step), step: step, run: run,
+		memory: &runMemory{Holder: holder, turn: make(chan struct{}, 1)},
+	}
+	return d, nil
+}
+
+// DryAttempt is a call under way.
+type DryAttempt struct {
+	// Takes is when End is to be called, unless the run no longer wants the effect by then.
+	Takes time.Duration
+	// Status is the answer's; without one Err says why.
+	Status int
+	Err    error
+	// Promised: the answer is to come by Mail for the effect's Key. It has to be one of the Choices, if there are any.
+	Promised bool
+	Choices  []string
+
+	stint  *stint
+	call   *call
+	within time.Duration
+}
+
+// Attempt begins an attempt at an effect that calls a server. The error is for the run to get at once.
+func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt, err error) {
+	w, server := d.stint, &dryServer{run: d, effect: e}
+	c := &call{computer: &w.computer, room: w.room, step: w.step, effect: e, key: d.Key(e), memory: reservation{of: w.memory}, attempt: server}
+	if e.Request != nil {
+		_, err = w.destinationOf(e.Request)
+	} else {
+		c.event, err = parseEvent(e)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if e.AnswersWithin > 0 {
+		c.link.Text = "https://sidestep.invalid/" + c.key
+	}
+	w.room.Sender = drySender{Caller: server}
+	c.dispatch(ctx)
+	c.memory.release()
+	a := &DryAttempt{Takes: server.took, Status: c.result.Status, Err: c.result.Err, stint: w, call: c}
+	if e.AnswersWithin > 0 {
+		var terms links.Wait
+		a.within, a.Promised = c.readPromise(&terms)
+		a.Choices = terms.Choices
+	}
+	return a, nil
+}
+
+// End gives the run the outcome, unless the call is to be made again after a pause.
+func (a *DryAttempt) End() (pause time.Duration, again bool) {
+	w, c, now := a.stint, a.call, a.stint.room.now()
+	w.run.EndAttempt(c.effect, true)
+	c.outcome.RetryAfter = min(c.result.RetryAfter, *c.policy().RetryAfterMax)
+	switch r := w.nextAttempt(c); {
+	case r != nil:
+		w.run.SetAttempts(c.effect, workflow.Attempts{Counted: r.Tried.Attempts, Due: now.Add(r.Pause)})
+		return r.Pause, true
+	case a.Promised:
+		w.run.Promise(c.effect, c.effect.Key, now.Add(a.within), a.Choices)
+	default:
+		w.run.Deliver(c.effect, c.outcome)
+	}
+	return 0, false
+}
+
+// Key returns the Idempotency-Key of an effect.
+func (d *DryRun) Key(e *workflow.Effect) string {
+	return flow.Run{ID: d.id, Entry: d.id}.Key("", e.Key)
+}
+
+// Event returns the event that an effect sends, also as a request. The error is for the run to get.
+func (d *DryRun) Event(effect *workflow.Effect) (workflow.Message, *workflow.Request, error) {
+	e, err := parseEvent(effect)
+	if err != nil {
+		return workflow.Message{}, nil, err
+	}
+	m, to := messageOf(e, e.Data), d.stint.step.Workflow.Targets[effect.Target]
+	r := &workflow.Request{Method: http.MethodPost, Header: map[string]string{"content-type": m.ContentType}, Body: m.Data}
+	for name, value := range m.Attributes {
+		r.Header["ce-"+name] = value
+	}
+	delete(r.Header, "ce-datacontenttype")
+	r.URL, err = url.Parse(cmp.Or(to.Target.URL, "/"+to.Channel))
+	return m, r, err
+}
+
+func parseEvent(effect *workflow.Effect) (*event.Event, error) {
+	e, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, effect.Event)
+	if err != nil {
+		return nil, workflow.ConfigurationError("%v", err)
+	}
+	return e, nil
+}
+
+// ErrorOfFlow returns the error of a task whose flow has ended with a fault.
+func (*DryRun) ErrorOfFlow(fault *workflow.Error) *workflow.Error {
+	return errorOfFlow(&callers.Failure{Error: callers.JSON(fault.JSON())})
+}
+
+// drySender makes plain HTTP calls only: events are sent by the engine.Attempt.
+type drySender struct {
+	egress.Sender
+	egress.Caller
+}
+
+// dryServer is the network of one attempt.
+type dryServer struct {
+	run    *DryRun
+	effect *workflow.Effect
+	took   time.Duration
+}
+
+func (*dryServer) Hop() *flow.Hop        { return &flow.Hop{Event: new(event.Event)} }
+func (*dryServer) Called() *atomic.Int64 { return nil }
+func (*dryServer) End(*egress.Result)    {}
+
+// Call implements egress.Caller.
+func (s *dryServer) Call(_ context.Context, c *egress.Call, timeout time.Duration) (*egress.Response, egress.Result) {
+	switch {
+	case c.MaxAnswer == maxAuthorityAnswer: // one answer does for discovery and for the token
+		issuer, _, _ := strings.Cut(c.URL.String(), "/.well-known/")
+		body, _ := json.Marshal(map[string]string{"issuer": issuer, "token_endpoint": issuer + "/token", "access_token": "test-token"})
+		return &egress.Response{Body: body}, egress.Result{Status: http.StatusOK}
+	case c.IdempotencyKey == "":
+		return &egress.Response{Body: s.run.Document(s.effect, c.URL)}, egress.Result{Status: http.StatusOK}
+	}
+	r := &workflow.Request{Method: c.Method, URL: c.URL, Header: map[string]string{"idempotency-key": c.IdempotencyKey}, Body: c.Body}
+	for _, field := range c.Extra {
+		r.Header[field.Name] = field.Value
+	}
+	maps.Copy(r.Header, c.Header)
+	return s.exchange(r, timeout)
+}
+
+func (s *dryServer) exchange(r *workflow.Request, timeout time.Duration) (*egress.Response, egress.Result) {
+	o, takes := s.run.Serve(r)
+	if o.TimedOut || takes >= timeout {
+		o.Err, takes = fmt.Errorf("no answer within %v: %w", timeout, os.ErrDeadlineExceeded), timeout
+	} else if len(o.Data) > workflow.MaxData {
+		o.Err = egress.ErrAnswerTooLarge
+	}
+	if s.took += takes; o.Err != nil {
+		return nil, egress.Result{Err: o.Err}
+	}
+	response := &egress.Response{Header: o.Header, Body: o.Data}
+	return response, response.Result(o.Status, s.run.stint.room.now)
+}
+
+// Send implements engine.Attempt. A body is the data of an event, whose attributes may be given as headers.
+func (s *dryServer) Send(_ context.Context, sent *egress.Request, _ engine.Link) egress.Result {
+	_, r, _ := s.run.Event(s.effect) // Attempt has read it
+	r.Header["idempotency-key"] = sent.IdempotencyKey
+	response, res := s.exchange(r, s.run.stint.room.Timeout(s.run.stint.step))
+	switch {
+	case response == nil:
+	case res.Status >= http.StatusMultipleChoices:
+		res.Refusal, res.Err = response, cmp.Or(res.Err, egress.ErrStatus)
+	case res.Status == http.StatusAccepted && s.effect.AnswersWithin > 0:
+		for _, name := range links.TermFields {
+			res.Fields = append(res.Fields, response.Header[name])
+		}
+	case len(response.Body) > 0 || response.Header["ce-type"] != "":
+		header := map[string]string{"ce-specversion": "1.0", "ce-id": sent.IdempotencyKey, "ce-source": "/test", "ce-type": "test"}
+		maps.Copy(header, response.Header)
+		var fields []event.Attribute
+		for name, value := range header {
+			fields = append(fields, event.Attribute{Name: name, Value: value})
+		}
+		res.Reply, res.Err = event.FromFields(fields, response.Body)
+	}
+	return res
+}

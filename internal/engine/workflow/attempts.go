@@ -23,6 +23,9 @@ func (r *Run) Attempts(e *Effect) (a Attempts) {
 func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	if e.frame.effect == e {
 		e.frame.Attempts = &a
+		if r.tapeEffect(opAttempts, e) {
+			r.tape.json(a)
+		}
 	}
 }
 

@@ -54,6 +54,5 @@ func (at *activation) withinTimeout() error {
 	if f.Left != 0 {
 		return nil
 	}
-	f.addQueued()
 	return at.within(at.task.timeout, &f.Deadline)
 }

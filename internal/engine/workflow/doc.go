@@ -18,6 +18,7 @@
 //	yaml.go, node.go        read a file, and report mistakes with their lines
 //	program.go, task.go     compile the document, and the fields that all tasks have
 //	run.go, state.go        advance, save and restore a run; exact.go keeps the values that JSON would change
+//	tape.go, replay.go      record what a run is told, and tell it the same again
 //	control.go              do, set, switch, raise, wait, and calls of functions
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go

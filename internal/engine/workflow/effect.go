@@ -35,6 +35,7 @@ type Effect struct {
 	// Detached: the Target is a flow that is only started. The task gives its own input.
 	Detached bool
 
+	number   int // among the Effects of the last Step that has it
 	frame    *frame
 	task     effectTask
 	pointer  string
@@ -126,6 +127,9 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 	f := e.frame
 	if f.effect != e {
 		return // it is no longer wanted
+	}
+	if r.tapeEffect(opDeliver, e) {
+		r.tapeOutcome(e, &o)
 	}
 	f.effect, f.Attempts = nil, nil
 	var data any

@@ -3,6 +3,7 @@ package workflow
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -358,10 +359,16 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	if a.form != "response" {
 		return content, err
 	}
-	sent := anyValues(o.Request.Header)
-	delete(sent, "authorization")
+	sent := anyValues(sentHeader(o.Request))
 	return map[string]any{
 		"request":    map[string]any{"method": o.Request.Method, "uri": o.Request.URL.String(), "headers": sent},
 		"statusCode": o.Status, "headers": anyValues(o.Header), "content": content,
 	}, err
+}
+
+// sentHeader returns the fields of a request as its task may read them.
+func sentHeader(r *Request) map[string]string {
+	header := maps.Clone(r.Header)
+	delete(header, "authorization")
+	return header
 }

@@ -96,7 +96,7 @@ func (r *Run) Memory() int {
 			}
 		}
 	})
-	memory += r.refusalMemory()
+	memory += r.refusalMemory() + cap(r.tape.data)
 	for _, l := range r.state.Mail {
 		memory += frameBytes + len(l.Data)
 	}

@@ -145,9 +145,7 @@ func (m *meter) pause(await func()) {
 	} else if await != nil {
 		await()
 	}
-	if m.read = m.clock(); m.run != nil { // a timeout that begins after this must not have lost the time so far
-		m.run.now = m.read.Truncate(time.Millisecond)
-	}
+	m.read = m.clock()
 }
 
 // needs passes the gate if so many bytes, beside the results so far, are much.

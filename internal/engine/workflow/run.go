@@ -27,6 +27,7 @@ type Run struct {
 	visits  int // walks over the values
 	entered int // bytes of data that the run has read or made, and that its values may still hold: see tidy
 	ledger  ledger
+	tape    tape
 
 	// These are for one Advance.
 	now     time.Time
@@ -76,7 +77,17 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 // Advance runs tasks until the run has ended, or all its branches wait. clock tells the time.
 func (r *Run) Advance(clock func() time.Time) Step {
 	r.startMeter(clock)
+	r.state.Root.walk((*frame).addQueued)
+	if r.tape.readings = nil; r.tape.on {
+		r.tapeAdvance()
+		defer r.tapeReadings()
+	}
+	return r.advance()
+}
+
+func (r *Run) advance() Step {
 	defer r.meter.leaveGate()
+	r.tape.ticks = 0
 	r.dropMail()
 	var output *value
 	err := errWaiting
@@ -89,6 +100,9 @@ func (r *Run) Advance(clock func() time.Time) Step {
 	if errors.Is(err, errWaiting) {
 		if err = r.checkSize(); err == nil {
 			r.tidy(32 << 10)
+			for i, e := range r.step.Effects {
+				e.number = i
+			}
 			return r.step
 		}
 	}
@@ -218,6 +232,7 @@ func (at *activation) proceed() (output *value, err error) {
 			return f.Raw, err
 		}
 	}
+	at.tick()
 	if err := at.withinTimeout(); err != nil {
 		return nil, err
 	}
@@ -241,6 +256,7 @@ func (at *activation) begin() (wanted bool, err error) {
 	if err := at.meter.spend(stepsOfATask, 0); err != nil {
 		return false, err
 	}
+	at.tick()
 	f.Started = momentOf(at.now)
 	if wanted, err := at.holds(t.when, f.Raw, true); err != nil || !wanted {
 		return false, err

@@ -28,12 +28,13 @@ func mustParse(t *testing.T, text string) *Program {
 //
 //	/status/N  with that status       /slow  after a minute       /flaky  with 503, twice       else with the body
 type world struct {
-	now     time.Time
-	saves   bool // the run is saved and restored before each Advance
-	perform func(*Effect) Outcome
-	calls   []string // as "second path"
-	keys    []string
-	tasks   []string
+	now      time.Time
+	saves    bool // the run is saved and restored before each Advance
+	perform  func(*Effect) Outcome
+	advanced func(*Run, Step)
+	calls    []string // as "second path"
+	keys     []string
+	tasks    []string
 }
 
 func (w *world) start(p *Program, input string) (Step, *Run) {
@@ -59,6 +60,9 @@ func (w *world) finish(r *Run) (Step, *Run) {
 		}
 		r.Began = func(task string) { w.tasks = append(w.tasks, nameOf(task)) }
 		step := r.Advance(func() time.Time { return w.now })
+		if w.advanced != nil {
+			w.advanced(r, step)
+		}
 		if step.Output != nil || step.Fault != nil {
 			return step, r
 		}

@@ -21,6 +21,8 @@ type state struct {
 	UnsureUntil moment `json:"unsureUntil,omitempty"`
 	// Moved is Move.At of the last MoveTo.
 	Moved moment `json:"moved,omitempty"`
+	// Bookmark is for whoever keeps the tape.
+	Bookmark string `json:"bookmark,omitempty"`
 }
 
 // frame is a position in a list of tasks, and the progress of the task there.
@@ -72,6 +74,7 @@ type frame struct {
 	// Left, unless 0, is the milliseconds of a call's timeout that stands still, in place of Deadline: see calltime.go.
 	Left  moment `json:"left,omitempty"`
 	clock *callTime
+	taped timers // as Replay has them
 }
 
 // moment is a time in Unix milliseconds; 0 is none.

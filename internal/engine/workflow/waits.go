@@ -74,6 +74,9 @@ func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string)
 		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices}); !until.IsZero() {
 			f.Promise.Until = momentOf(until)
 		}
+		if r.tapeEffect(opPromise, e) {
+			r.tape.json(f.Promise)
+		}
 	}
 }
 
@@ -95,8 +98,12 @@ func (r *Run) Post(l Mail) {
 	}
 	if !slices.ContainsFunc(r.state.Mail, func(kept *keptMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
 		r.state.Mail = append(r.state.Mail, &keptMail{Mail: l})
-		slices.SortStableFunc(r.state.Mail, func(a, b *keptMail) int { return a.At.Compare(b.At) })
+		r.sortMail()
 	}
+}
+
+func (r *Run) sortMail() {
+	slices.SortStableFunc(r.state.Mail, func(a, b *keptMail) int { return a.At.Compare(b.At) })
 }
 
 // openMail lets tasks see one more piece of mail. It reports false if all is open.

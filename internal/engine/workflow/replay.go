@@ -1,0 +1,192 @@
+package workflow
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// ErrOtherWay says that a tape is not of this run, or that this release computes it otherwise than the one that has made it.
+var ErrOtherWay = errors.New("the recorded results do not fit the run")
+
+// Replayer tells a run once more what its tape has. The run is as it was when the tape began, and does not record meanwhile.
+type Replayer struct {
+	Run *Run
+	// Clock only says when to give way.
+	Clock func() time.Time
+	// Noted gets what Run.Note was given, and Delivered is told of each outcome.
+	Noted     func(kind byte, text []byte)
+	Delivered func(*Effect, Outcome)
+
+	// Step is the result of the last Advance.
+	Step Step
+
+	rest   []byte
+	broken bool
+}
+
+// Replay goes through one result of TakeTape. It computes, as Advance does.
+func (p *Replayer) Replay(data []byte) error {
+	r := p.Run
+	for p.rest = data; len(p.rest) > 0 && !p.broken; {
+		switch p.number() {
+		case opAdvance:
+			p.advance()
+		case opDeliver:
+			if e, o := p.effect(), p.outcome(); !p.broken {
+				r.Deliver(e, o)
+				p.Delivered(e, o)
+			}
+		case opPromise:
+			e, promised := p.effect(), new(promise)
+			if p.json(promised); !p.broken {
+				e.frame.effect, e.frame.Promise = nil, promised
+			}
+		case opAttempts:
+			e, a := p.effect(), Attempts{}
+			if p.json(&a); !p.broken {
+				r.SetAttempts(e, a)
+			}
+		case opNote:
+			p.Noted(byte(p.number()), p.text())
+		default:
+			p.broken = true
+		}
+	}
+	if p.broken {
+		return ErrOtherWay
+	}
+	return nil
+}
+
+// HasUnseenMail reports whether the run has been woken with mail that the tape does not have.
+func (p *Replayer) HasUnseenMail() bool { return len(p.Run.tape.unseen) > 0 }
+
+// Resume lets the run go on and record. It gets its unseen mail, and the calls that were under way have their time anew.
+func (p *Replayer) Resume() {
+	r := p.Run
+	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })
+	for _, e := range p.Step.Effects {
+		if e.frame.effect == e {
+			r.StopClock(e)
+			r.Doubt(e)
+		}
+	}
+	for _, l := range r.tape.unseen {
+		if !slices.Contains(r.state.Heard, l.Event) {
+			r.state.Mail = append(r.state.Mail, l)
+		}
+	}
+	r.Record(true)
+}
+
+func (p *Replayer) advance() {
+	r, t := p.Run, &p.Run.tape
+	r.startMeter(p.Clock)
+	r.now, r.Draining = moment(p.number()).time(), p.flag()
+	number, changed := int64(0), p.number()
+	r.state.Root.walk(func(f *frame) {
+		if number++; number != changed {
+			return
+		}
+		f.Deadline, f.Left = moment(p.number()), moment(p.number())
+		if until := moment(p.number()); f.Promise != nil {
+			f.Promise.Until = until
+		}
+		changed = p.number()
+	})
+	p.replaceMail()
+	t.readings = nil
+	for tick := p.number(); tick != 0; tick = p.number() {
+		t.readings = append(t.readings, clockReading{int(tick), moment(p.number())})
+	}
+	if p.broken = p.broken || changed != 0; !p.broken {
+		t.replaying = true
+		p.Step = r.advance()
+		t.replaying = false
+	}
+}
+
+// replaceMail gives the run the unopened mail of the tape in place of its own. More may have come since.
+func (p *Replayer) replaceMail() {
+	r, t := p.Run, &p.Run.tape
+	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *keptMail) bool {
+		if l.Opened == 0 {
+			t.unseen = append(t.unseen, l)
+		}
+		return l.Opened == 0
+	})
+	for p.flag() {
+		seen := new(keptMail)
+		p.json(seen)
+		r.state.Mail = append(r.state.Mail, seen)
+		t.unseen = slices.DeleteFunc(t.unseen, func(l *keptMail) bool { return l.For == seen.For && l.Event == seen.Event })
+	}
+	r.sortMail()
+}
+
+func (p *Replayer) effect() *Effect {
+	number, sum := p.number(), p.number()
+	if all := p.Step.Effects; number >= 0 && number < int64(len(all)) && checksumOf(all[number]) == sum {
+		return all[number]
+	}
+	p.broken = true
+	return nil
+}
+
+func (p *Replayer) outcome() Outcome {
+	o := Outcome{Status: int(p.number()), RetryAfter: time.Duration(p.number()), Request: &Request{URL: new(url.URL)}}
+	if p.flag() {
+		fault := new(Error)
+		p.json(fault)
+		o.Err = fault
+		return o
+	}
+	o.Header, o.Attributes, o.ContentType = p.fields(), p.fields(), string(p.text())
+	if p.flag() { // an opaque URL is written as it is
+		o.Request.Method, o.Request.URL.Opaque, o.Request.Header = string(p.text()), string(p.text()), p.fields()
+	}
+	o.Data = p.text()
+	return o
+}
+
+// number returns 0 once the tape is broken, which ends every list.
+func (p *Replayer) number() int64 {
+	n, length := binary.Varint(p.rest)
+	if p.broken = p.broken || length <= 0; p.broken {
+		return 0
+	}
+	p.rest = p.rest[length:]
+	return n
+}
+
+func (p *Replayer) flag() bool { return p.number() != 0 }
+
+func (p *Replayer) text() (text []byte) {
+	n := p.number()
+	if p.broken = p.broken || n < 0 || n > int64(len(p.rest)); !p.broken {
+		text, p.rest = p.rest[:n], p.rest[n:]
+	}
+	return text
+}
+
+func (p *Replayer) fields() map[string]string {
+	if !p.flag() {
+		return nil
+	}
+	all := map[string]string{}
+	for n := p.number(); n > 0 && !p.broken; n-- {
+		name := string(p.text())
+		all[name] = string(p.text())
+	}
+	return all
+}
+
+func (p *Replayer) json(into any) {
+	if json.Unmarshal(p.text(), into) != nil {
+		p.broken = true
+	}
+}

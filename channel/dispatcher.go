@@ -50,6 +50,7 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	d.workflows = workflows.New(&core.Parts, core, d.runs, c.Secrets)
 	core.Start(rooms(d))
 	d.runs.Start()
+	core.Loop("call logs", d.workflows.TrimCallLogs)
 	return d, nil
 }
 

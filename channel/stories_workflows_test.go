@@ -32,7 +32,9 @@ var workflowStories = map[string]func(s *story){
 		s.startRun(c)
 	},
 	"a-run-is-stored-around-an-unrepeatable-call": func(s *story) {
-		s.startRun(s.workflow(callsA + `, once: {metadata: {sidestep.dev/repeatable: "false"}, do: [` + callsB + "]}, c: " + callOf("a")))
+		table := s.workflow(callsA + `, once: {metadata: {sidestep.dev/repeatable: "false"}, do: [` + callsB + "]}, c: " + callOf("a"))
+		table[len(table)-2].Durability = flow.DurableStart // a call log needs no such stores
+		s.startRun(table)
 	},
 	"a-run-repeats-a-call-after-503": func(s *story) {
 		c := s.workflow(callsA + ", " + callsB)

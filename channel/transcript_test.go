@@ -185,6 +185,9 @@ type storyBackend struct {
 }
 
 func (b storyBackend) Publish(ctx context.Context, log string, r *backend.Record) error {
+	if strings.HasSuffix(log, backend.CallLog) { // runs share its records as it happens; workflowcrashes_test.go is about it
+		return b.Backend.Publish(ctx, log, r)
+	}
 	b.s.mu.Lock()
 	err := b.s.refusals[log]
 	delete(b.s.refusals, log)
@@ -208,7 +211,7 @@ func internalHeaders(r *backend.Record) (all string) {
 	for _, h := range r.Header {
 		name, ours := strings.CutPrefix(h.Name, "sidestep-")
 		switch {
-		case !ours, strings.HasPrefix(name, "answer-ce"), name == "run", name == "answer-sidestep-run": // each record has its run
+		case !ours, strings.HasPrefix(name, "answer-ce"), name == "run", name == "answer-sidestep-run", name == "record": // these only name it
 			continue
 		case name == "steps", name == "cause", name == "replies-left":
 			name += "=" + h.Value

@@ -82,6 +82,10 @@ func IsRetained(name string) bool {
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
+// CallLog is the purpose of the side log that has the results of a workflow's calls. With its prefix older releases leave it alone,
+// and a full quota keeps no run from ending.
+const CallLog = RetainedPrefix + "calls" + OrderedSuffix
+
 // FlagPrefix begins the purposes of side logs that stay empty: that they exist is all they say.
 const FlagPrefix = "flag-"
 

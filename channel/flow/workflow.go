@@ -3,6 +3,7 @@ package flow
 import (
 	"cmp"
 	"encoding/base64"
+	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/scope"
@@ -87,6 +88,25 @@ func (s *Signer) IsStoredRun(c *Channel, e *event.Event) bool {
 
 // SameState reports whether two events of one run have it at the same point: stored with the same data, or not begun.
 func SameState(a, b *event.Event) bool { return a.Get(sealAttribute) == b.Get(sealAttribute) }
+
+// SealOf returns the signature of a stored run, which differs for each state.
+func SealOf(e *event.Event) string { return e.Get(sealAttribute) }
+
+// SealDefinition returns a definition of a workflow with our signature, as it says which calls to make.
+func (s *Signer) SealDefinition(of *Step, definition string) []byte {
+	seal := s.sign(new(event.Event), "definition "+of.FullName()+" "+definition)
+	return []byte(base64.RawURLEncoding.EncodeToString(seal) + " " + definition)
+}
+
+// OpenDefinition undoes SealDefinition. It returns "" unless one of our keys has signed the text for this workflow.
+func (s *Signer) OpenDefinition(of *Step, sealed []byte) string {
+	text, definition, _ := strings.Cut(string(sealed), " ")
+	seal, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || !s.signed(seal, new(event.Event), "definition "+of.FullName()+" "+definition) {
+		return ""
+	}
+	return definition
+}
 
 // addWorkflow adds the logs in which a run may store events.
 func (r *reach) addWorkflow(w *Workflow) {

@@ -100,7 +100,7 @@ func LagsOf(ctx context.Context, b backend.Admin, names []string) (all Lags, _ e
 			return all, err
 		}
 		switch {
-		case purpose == History, purpose == Lifecycle: // they refer to no payload
+		case purpose == History, purpose == Lifecycle, purpose == backend.CallLog: // they refer to no payload
 		case IsLater(purpose):
 			all.Later = Sum(all.Later, lag)
 		case purpose == JoinJournal:

@@ -58,3 +58,11 @@ func (r *refusals) note(name string, err error) {
 	maps.DeleteFunc(r.last, func(_ string, old refusal) bool { return time.Since(old.at) > refusalAge })
 	r.last[name] = refusal{err, time.Now()}
 }
+
+// IsRefused reports whether the last attempt to make a side log has failed.
+func (s *Logs) IsRefused(name string) bool {
+	s.refusals.mu.Lock()
+	defer s.refusals.mu.Unlock()
+	_, refused := s.refusals.last[name]
+	return refused
+}

@@ -51,7 +51,7 @@ func (m *Move) Run(ctx context.Context, b backend.Backend) error {
 	}
 	for _, name := range sides {
 		log, group, purpose, _ := backend.ParseSideLog(name)
-		if log != m.From.Log || group != m.From.Name || backend.IsRetained(name) {
+		if log != m.From.Log || group != m.From.Name || backend.IsRetained(name) && purpose != backend.CallLog {
 			continue
 		}
 		to := backend.SideLog(m.To.Log, m.To.Name, purpose)

@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -29,9 +30,17 @@ type input struct {
 	trigger string
 	effect  string // the key of the emit for which a workflow stores an event just now
 
+	checkpoint checkpoint // the zero value for nearly all
+
 	lease Lease      // nil for nearly all
 	job   *Job       // nil unless a room has started the task
 	ahead *headStart // set while the task has a head start, and rec is provisional; nil for nearly all
+}
+
+// checkpoint is a state that a room has brought the task's event to: see Task.Checkpoint.
+type checkpoint struct {
+	name string
+	mark func() error
 }
 
 // open decodes the record: the event that is to go on, how far it has come, and the answer, if it
@@ -119,6 +128,24 @@ func (in *input) view() Input {
 // Position tells the record from all others.
 func (in Input) Position() []string {
 	return []string{string(in.Record.Incarnation), strconv.Itoa(int(in.Record.Partition)), strconv.FormatUint(in.Record.Offset, 10)}
+}
+
+// nameHeader is on the records of a workflow's log. Older releases ignore it.
+const nameHeader = "sidestep-record"
+
+// addEntry adds the headers of a record that enters c.
+func (eng *Engine) addEntry(c *flow.Channel, r *backend.Record) {
+	if eng.rooms.Waits.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
+		r.Header = append(r.Header, backend.Header{Name: nameHeader, Value: eng.Nonces.Next()})
+	}
+}
+
+// Name tells the record from all others. In a workflow's log it is the same before the record is stored, and after it has moved.
+func (in Input) Name() string {
+	if name := cmp.Or(flow.HeaderValue(&in.Record.Record, nameHeader), flow.HeaderValue(&in.Record.Record, headStartHeader)); name != "" && !in.IsRedriven() {
+		return name
+	}
+	return strings.Join(in.Position(), "/")
 }
 
 // IsRedriven reports whether an operator has just sent the record's event again.

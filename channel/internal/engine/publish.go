@@ -114,7 +114,7 @@ func (eng *Engine) acceptIn(
 	// The nonce is per call and not derived from the event: the same event
 	// posted twice is two events.
 	r.Dedup = eng.Nonces.Next()
-	eng.rooms.Waits.AddEntry(c, &r)
+	eng.addEntry(c, &r)
 	var ahead *headStart
 	if eng.HeadStart != nil && once.Of(&r) == nil && !eng.rooms.Waits.IsHeard(c, &r) { // only a stored record may take a name
 		ahead = eng.headStart(c, e, &r)
@@ -237,6 +237,8 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	}
 	if in.effect != "" {
 		uid += "/" + in.effect // a run may emit many events
+	} else if in.checkpoint.name != "" {
+		uid += "/" + in.checkpoint.name // if the record comes back, its run may be stored at a later point
 	}
 	return dedup(in.rec, uid, leg, p)
 }
@@ -358,7 +360,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 		return err
 	}
 	rec.Dedup = out.in.dedup(s, leg, e.Payload)
-	eng.rooms.Waits.AddEntry(c, &rec)
+	eng.addEntry(c, &rec)
 	out.stored.Publishing(e.Payload)
 	if err = eng.appendFor(out.r.work, c, &rec); err == nil && leg != flow.ToSpill && !c.Broker && !eng.rooms.Waits.IsHeard(c, &rec) {
 		eng.rooms.Recorder.Entered(s, c, e)

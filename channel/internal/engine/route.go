@@ -93,7 +93,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		at.Detour, at.uid = o.Detour, o.Detour.Host()
 	case LeaseLost: // the task repeats the detour on which it took the lease
 		t.in.releaseLease()
-		*at = *t.beforeLease
+		*at, t.in.checkpoint = *t.beforeLease, checkpoint{}
 	case Cancelled:
 		if t.r.eng.rooms.Cancellations.Ended(t.r.work, s, at.Event); hasCaller(at.Event) {
 			t.caller.tellCaller(s, CancelledAt(s.StepName()))
@@ -130,6 +130,7 @@ func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 // begin puts the task at the head of its chain, or where its event has waited.
 func (t *task) begin() {
 	in, at := &t.in, &t.at
+	in.checkpoint = checkpoint{}
 	t.chain.Ran, t.chain.RepliesLeft, t.chain.returned, t.hops.spilled = t.chain.ranFirst[:0], in.repliesAtHead, nil, flow.NoSpill
 	*at = LegState{Leg: flow.ToStep, uid: in.first(), Place: Place{Event: in.head, Steps: in.steps, Travel: flow.Stored}}
 	if in.job != nil {

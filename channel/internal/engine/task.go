@@ -112,6 +112,9 @@ func (t *task) run() {
 		ending = t.insist(ending, func() error { return t.r.eng.rooms.WakeCaller(Task{t}, t.caller.wakes) })
 	}
 	ending = t.endNotes(ending)
+	if t.in.checkpoint.mark != nil {
+		ending = t.insist(ending, t.in.checkpoint.mark)
+	}
 	if t.in.lease != nil {
 		ending = t.insist(ending, func() error { return t.in.lease.Settle(ending) })
 		t.in.releaseLease()

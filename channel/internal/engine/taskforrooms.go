@@ -53,6 +53,10 @@ type Chain struct {
 // Chain returns the task's Chain, for the room to keep up to date.
 func (t Task) Chain() *Chain { return &t.t.chain.Chain }
 
+// Checkpoint names the state that the event is in now. mark is called once that state or a later one is safe, before the record is
+// settled, and again until it succeeds. It is not called if the task goes back to an earlier state, or passes another checkpoint.
+func (t Task) Checkpoint(name string, mark func() error) { t.t.in.checkpoint = checkpoint{name, mark} }
+
 // BeforeAttempt is Undecided if the step is to be called now: see retry.go.
 func (t Task) BeforeAttempt(s *flow.Step) Outcome { return t.t.beforeStep(s) }
 

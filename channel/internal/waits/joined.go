@@ -45,6 +45,8 @@ type lease struct {
 	late     bool // it is the wait for a late answer
 	// woken is the run of a workflow with its mail, if both are stored.
 	woken *event.Event
+	// mail is what the run has been woken with.
+	mail []join.Piece
 }
 
 // lease returns the wait that the task holds, or nil.
@@ -62,6 +64,17 @@ func (c *lease) Since() (due, led time.Time) {
 		due = c.dueSince
 	}
 	return due, c.term.Opened()
+}
+
+// CheckLease is Undecided unless another process may have taken a lease over.
+func CheckLease(l engine.Lease) engine.Outcome {
+	switch c, is := l.(*lease); {
+	case !is || c.term.holds():
+		return engine.Outcome{}
+	case c.due || c.last.inInbox:
+		return engine.EndAs(flow.GivenBack)
+	}
+	return engine.Outcome{Verdict: engine.LeaseLost}
 }
 
 // JoinObserver is an Observer that is also told of waits that have ended. It is optional.
@@ -125,10 +138,8 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 	}
 	switch {
 	case err == nil:
-	case (c.due || c.last.inInbox) && !c.term.holds():
-		return engine.EndAs(flow.GivenBack)
 	case !c.term.holds():
-		return engine.Outcome{Verdict: engine.LeaseLost}
+		return CheckLease(c)
 	default:
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}

@@ -54,6 +54,24 @@ func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	return mailbox, nil
 }
 
+// ReturnMail puts the mail of a lease, which may be nil, back into its mailbox at the workflow s. After an error it may be called again.
+func ReturnMail(l engine.Lease, s *flow.Step) error {
+	for c, is := l.(*lease); is && len(c.mail) > 0; c.mail = c.mail[1:] {
+		p := &pendingPart{Part: c.mail[0].Part, event: c.mail[0].Event, stored: true}
+		if p.Role == join.RunRole {
+			continue
+		}
+		p.ID = join.MovedID(1, 2, &p.Part) // the mark of the lease ends the former ID
+		if least := time.Now().Add(mailWait); p.Deadline.Before(least) {
+			p.Deadline = least
+		}
+		if _, err := c.holder.storePart(s, p); err != nil && !engine.RefusedForGood(err) {
+			return err
+		}
+	}
+	return nil
+}
+
 // mailWait is how long mail waits at least for its run, which is out of its mailbox only while it works.
 const mailWait = time.Hour
 
@@ -97,6 +115,7 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 			t.releaseParts(c.charged) // the task may wait for long
 			return o
 		case engine.Undecided:
+			c.mail = whole.Pieces
 			if e = o.Place.Event; c.last == nil || c.last.Role != join.RunRole || c.last.inInbox {
 				c.woken = e // else the run has found mail before it was stored
 			}

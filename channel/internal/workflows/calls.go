@@ -161,6 +161,7 @@ func (w *stint) settle(c *call) {
 	w.ranOnce = w.ranOnce || e.Once && !engine.NotSent(*res)
 	if c.noted {
 		w.links = w.links.With(c.linkKey)
+		w.run.Note(noteLink, []byte(c.linkKey.String()))
 	}
 	w.run.EndAttempt(e, !egress.FoundNoPlace(res))
 	if res.RetryAfter > 0 {

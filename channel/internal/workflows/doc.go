@@ -3,6 +3,7 @@
 //	room.go      what the room needs, and what all runs share (cache.go)
 //	stint.go     a run, from when it is read until it ends or is stored; naps.go: its short waits
 //	calls.go     its effects; http.go for plain HTTP, logins.go for secrets and tokens
+//	commit.go    its results are stored before it acts on them, in calllogs.go; recovery.go: how it goes on after a crash
 //	attempts.go  which calls are made again, and when
 //	answers.go   calls whose answers come late
 //	waits.go     how a run goes to its mailbox, and wakes; events.go: which events are for it

@@ -18,6 +18,7 @@ import (
 // engine.Workspace, and so outlasts short waits.
 type runMemory struct {
 	*growth.Holder
+	loggedTask
 	forRun *computer // nil before the first stint
 	data   int64     // for the run's own data
 	// turn has an element from when a large input or answer is about to be read, until the run has taken it. So 64 calls at

@@ -2,6 +2,7 @@ package workflows
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -35,7 +36,7 @@ func (w *stint) migrate() engine.Outcome {
 			return engine.Outcome{Verdict: engine.StoreAway}
 		}
 		if err == nil {
-			w.compute(func() { err = w.room.move(w.run, definition, moveOf(m)) })
+			w.compute(func() { err = w.move(definition, moveOf(m)) })
 		}
 		if err != nil && w.room.MayWarn(w.step.UID+" migration") {
 			w.room.Logger.Warn("a run cannot be migrated now, and keeps its definition until it can",
@@ -43,6 +44,34 @@ func (w *stint) migrate() engine.Outcome {
 		}
 	}
 	return engine.Outcome{}
+}
+
+// tapedMove is a migration in the call log.
+type tapedMove struct {
+	workflow.Move
+	Sealed string `json:"sealed"` // the definition
+}
+
+func (w *stint) move(definition string, how workflow.Move) error {
+	if err := w.room.move(w.run, definition, how); err != nil || w.log == nil {
+		return err
+	}
+	text, err := json.Marshal(tapedMove{how, string(w.room.Signer.SealDefinition(w.step, definition))})
+	w.run.Note(noteMoved, text)
+	return err
+}
+
+// moveAgain replays the note of move.
+func (w *stint) moveAgain(note []byte) error {
+	var m tapedMove
+	if err := json.Unmarshal(note, &m); err != nil {
+		return err
+	}
+	definition := w.room.Signer.OpenDefinition(w.step, []byte(m.Sealed))
+	if definition == "" {
+		return errNoDefinition
+	}
+	return w.room.move(w.run, definition, m.Move)
 }
 
 func moveOf(m *runs.Migration) workflow.Move {

@@ -4,7 +4,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
 // A run that sleeps is saved, and restored when it wakes. A loop with a short wait would so pay for all its data in each
@@ -36,16 +38,20 @@ func (n *naps) add(uid string, runs int) int {
 	return n.of[uid]
 }
 
-// nap waits until a time that is near, or until the process stops. It returns false at once if the run is to sleep instead.
-func (w *stint) nap(until time.Time) bool {
+// nap waits until a time that is near, or until the process stops. It is Undecided unless the run sleeps instead.
+func (w *stint) nap(step workflow.Step) engine.Outcome {
+	until := step.Wake
 	if w.stopping() || w.run.Size() < largeRun {
-		return false
+		return w.sleep(step)
 	}
 	defer w.room.naps.add(w.step.UID, -1)
 	if w.room.naps.add(w.step.UID, 1) > max(w.Input().Window/napShare, 1) && time.Until(until) > briefNap {
-		return false
+		return w.sleep(step)
 	}
 	w.unsaved = true // so a loop of nothing but naps has its checkpoints, too
-	sleep.For(w.Fetching(), time.Until(until))
-	return true
+	o := w.commit()
+	if o.Verdict == engine.Undecided {
+		sleep.For(w.Fetching(), time.Until(until))
+	}
+	return o
 }

@@ -25,6 +25,7 @@ func (room *Room) WithNewest(ctx context.Context, s *flow.Step, e *event.Event, 
 	c := room.computerOf(s)
 	c.compute(func() {
 		if err = room.move(run, s.Workflow.Definition, workflow.Move{At: room.nextMove(s), Renames: renames}); err == nil {
+			run.SetBookmark("") // a tape of the former definition would not fit
 			e = room.Signer.StoreRun(s.Channel, e, run.Save())
 		}
 	})

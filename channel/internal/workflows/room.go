@@ -40,6 +40,7 @@ type Room struct {
 	documents cache[documentName, workflow.Document]
 	tokens    tokens
 	naps      naps
+	callLogs  callLogs
 	// moving is held while an operator's command has a run in memory. The budget does not count its memory, so runs take turns.
 	moving sync.Mutex
 	// definitions are those of migrations, by workflow and name.
@@ -75,6 +76,8 @@ type Task interface {
 	AwaitRecord() bool
 	At() engine.LegState
 	Chain() *engine.Chain
+	SetEvent(*event.Event)
+	Checkpoint(name string, mark func() error)
 
 	// Memory for the run.
 	Workspace() *engine.Workspace
@@ -99,6 +102,7 @@ func New(parts *engine.Parts, e Engine, runs Runs, secrets Secrets) *Room {
 	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, now: time.Now, turns: turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing))}
 	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
 	room.definitions.most = definitionsKept
+	room.callLogs.opened = time.Now()
 	room.gate = make(workflow.Gate, max(parts.Budget.Total()/budgetOfAPlace, 1))
 	if parts.Claims != nil {
 		room.deaths = deaths.New(parts.Claims.Room(), room.turns, parts.Logger)

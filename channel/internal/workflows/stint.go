@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
-// A workflow is one step, whose work is an interpreter. Its run stays in memory while it works, so a quick run costs the
-// one write of its event. A stint lasts from the reading of the event until the run has ended, or has to leave memory:
+// A workflow is one step, whose work is an interpreter. Its run stays in memory while it works, and writes only the
+// results of its calls (commit.go). A stint lasts from the reading of the event until the run has ended, or has to leave memory:
 //
 //	event --> advance --effects--> calls, emits (calls.go)
 //	           | ^--------outcomes--------'
@@ -56,11 +56,14 @@ func (foreignRunError) Error() string {
 type stint struct {
 	visit
 	computer
+	logged
 	memory *runMemory
 	step   *flow.Step
 	run    *workflow.Run
 	tasks  []string        // at which the run stands
 	page   *recording.Page // nil unless the run is recorded
+
+	definition string // for a run that begins
 
 	leave  turns.Leave // the turn in which the run computes
 	cutOff bool        // the end of the task has interrupted that turn
@@ -80,16 +83,25 @@ type stint struct {
 }
 
 // Run is the work of a step that is a workflow.
-func (room *Room) Run(task Task, s *flow.Step) (o engine.Outcome) {
-	t, at, in := visit{task, room}, task.At(), task.Input()
-	if pause := time.Until(at.Tried.NotBefore); pause > 0 {
+func (room *Room) Run(task Task, s *flow.Step) engine.Outcome {
+	if pause := time.Until(task.At().Tried.NotBefore); pause > 0 {
 		return engine.WaitFor(pause)
 	}
+	for {
+		w := &stint{visit: visit{task, room}, step: s, definition: s.Workflow.Definition}
+		if o := w.work(); !w.overtaken {
+			return o
+		}
+	}
+}
+
+func (w *stint) work() (o engine.Outcome) {
+	t, room, s, at, in := w.visit, w.room, w.step, w.At(), w.Input()
 	_, woken := waits.FromMailbox(in.Lease)
 	saved, memory := cmp.Or(woken, in.Event), t.memoryAt(s)
-	w := &stint{visit: t, step: s, memory: memory, pauses: at.Pauses, unsaved: !flow.SameState(at.Event, saved)}
+	w.memory, w.pauses, w.unsaved = memory, at.Pauses, !flow.SameState(at.Event, saved)
 	if !w.unsaved {
-		t.Chain().Started = time.Now()
+		t.Chain().Started, memory.bytes = time.Now(), 0
 	}
 	defer w.noteFailure(&o)
 	if memory.forRun == nil {
@@ -109,6 +121,7 @@ func (room *Room) Run(task Task, s *flow.Step) (o engine.Outcome) {
 	if o.Verdict == engine.Cancelled {
 		links.In(room.Claims).Close(t.Context(), s, w.links, links.LinkCancelled)
 	}
+	w.markWhenSafe(&o)
 	o.Unrepeatable = w.ranOnce || w.unsaved // so that a stop stores the run, even during a short wait in memory
 	return o
 }
@@ -133,10 +146,16 @@ func (w *stint) open() engine.Outcome {
 		w.run.DoubtAll(w.Received())
 	} else if until := w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter); !until.IsZero() {
 		w.run.DoubtAll(until)
+		w.memory.recovering = true
 	}
+	reserved.release()
+	w.openChain()
 	if w.run.Began = w.taskBegins; w.At().Event.Type == flow.StoredRunType {
 		w.links = links.OfRun(w.At().Event)
 		w.restoreAttempts()
+	}
+	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // a call under way keeps its body
+		return o
 	}
 	return w.migrate()
 }
@@ -183,7 +202,7 @@ func (w *stint) runOf(e *event.Event, data []byte) (*workflow.Run, error) {
 	if e.Type == flow.StoredRunType {
 		return workflow.Restore(data, w.room.program)
 	}
-	p, err := w.room.program(w.step.Workflow.Definition)
+	p, err := w.room.program(w.definition)
 	if err != nil {
 		return nil, err
 	}
@@ -207,17 +226,8 @@ func (w *stint) turn() engine.Outcome {
 	if !advanced {
 		return engine.EndAs(flow.GivenBack)
 	}
-	w.recordStep(&step)
-	if w.links != "" {
-		w.closeEndedLinks(step)
-	}
-	switch {
-	case step.Fault != nil:
-		return w.faulted(step.Fault)
-	case step.Output != nil:
-		answer := w.answer(WorkflowCompleted, step.Output)
-		w.halt(flow.RunCompleted, w.At().Event, egress.Result{Reply: answer})
-		return engine.AnsweredWith(answer)
+	if o := w.end(step); o.Verdict != engine.Undecided {
+		return o
 	}
 	ready := w.reconcile(step.Effects)
 	if len(w.calls) == 0 {
@@ -227,22 +237,48 @@ func (w *stint) turn() engine.Outcome {
 	} else if w.stopping() {
 		ready = nil
 	}
+	if w.log != nil && len(w.results) > 0 { // calls that have ended together share a write
+		w.settle(<-w.results)
+		return engine.Outcome{}
+	}
+	if o := w.commit(); o.Verdict != engine.Undecided {
+		return o
+	}
 	return w.perform(ready, w.wakeTime(step))
 }
 
+// end closes the links that the run no longer wants, and is Undecided unless the run has ended.
+func (w *stint) end(step workflow.Step) engine.Outcome {
+	w.recordStep(&step)
+	ended := w.dropEndedLinks(step)
+	if ended == "" && step.Fault == nil && step.Output == nil {
+		return engine.Outcome{}
+	}
+	if o := w.commit(); o.Verdict != engine.Undecided {
+		return o
+	}
+	if ended != "" {
+		links.In(w.room.Claims).Close(w.Context(), w.step, ended, links.LinkOver)
+	}
+	switch {
+	case step.Fault != nil:
+		return w.faulted(step.Fault)
+	case step.Output != nil:
+		answer := w.answer(WorkflowCompleted, step.Output)
+		w.halt(flow.RunCompleted, w.At().Event, egress.Result{Reply: answer})
+		return engine.AnsweredWith(answer)
+	}
+	return engine.Outcome{}
+}
+
 func (w *stint) advance() (step workflow.Step, advanced bool) {
-	w.run.Draining = len(w.calls) > 0 && (len(w.notDue)+len(w.unstored) > 0 || w.atRisk(drainAfter))
+	w.run.Draining = len(w.calls) > 0 && (len(w.notDue)+len(w.unstored) > 0 || w.checkpointIsDue(drainAfter))
 	advanced = w.grow(nil, func() { step = w.run.Advance(time.Now) })
 	w.tasks = step.Tasks
 	return step, advanced
 }
 
 func (w *stint) stopping() bool { return w.Fetching().Err() != nil }
-
-// atRisk reports whether a crash would repeat the work of so many checkpoints.
-func (w *stint) atRisk(checkpoints int64) bool {
-	return time.Since(w.Chain().Started) >= time.Duration(checkpoints)*w.room.CheckpointAfter()
-}
 
 // reconcile cancels the calls that the run no longer wants, and returns the effects that can be started.
 func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) {
@@ -280,9 +316,8 @@ func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) engin
 		return w.sleep(step)
 	case w.mustStore(ready):
 		return w.suspend(engine.Outcome{Verdict: engine.MustBeStored})
-	case sleeps && w.nap(step.Wake):
 	case sleeps:
-		return w.sleep(step)
+		return w.nap(step)
 	case len(ready) == 0:
 		return w.tryLater(step)
 	}
@@ -290,8 +325,8 @@ func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) engin
 }
 
 func (w *stint) mustStore(ready []*workflow.Effect) bool {
-	return w.unsaved && (w.stopping() || w.atRisk(1) || w.step.Channel.ShortCircuit == flow.Never ||
-		w.ranOnce || len(ready) > 0 && ready[0].Once) // such an effect runs alone
+	eachCall := w.step.Channel.ShortCircuit == flow.Never || w.ranOnce || len(ready) > 0 && ready[0].Once
+	return w.unsaved && (w.stopping() || w.checkpointIsDue(1) || eachCall && w.log == nil)
 }
 
 // sleep has the stored run wait until it is to wake.
@@ -317,6 +352,9 @@ func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.
 	if w.room.Tight(stored) {
 		return w.fail(workflow.LimitError("the run is too large for the log, and there is no payload store"))
 	}
+	if ended := w.commitLeave(o.Verdict); ended.Verdict != engine.Undecided {
+		return ended
+	}
 	o.Retry = cmp.Or(o.Retry, &engine.Retry{Pauses: w.pauses})
 	return o.At(w.step, engine.Place{Event: stored.With(attributes...), Steps: w.At().Steps, Travel: flow.Stored})
 }
@@ -325,7 +363,7 @@ func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.
 const deliverAtAttribute = "deliverat"
 
 func (w *stint) stored() *event.Event {
-	e := w.At().Event.Without(deliverAtAttribute, links.RunAttribute, triedAttribute, unsureAttribute)
+	e := w.At().Event.Without(deliverAtAttribute, links.RunAttribute, triedAttribute, unsureAttribute, endedAttribute)
 	if e.Type != flow.StoredRunType {
 		e = e.Without(waits.WakesAttribute) // a sender may have set it
 	}

@@ -102,6 +102,7 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
+	w.run.SetBookmark(bookmarkOf(w.stintOf(e, strconv.Itoa(waits.WakesOf(e))))) // the same after a crash, whatever mail has come by then
 	for i := range mail {
 		if p := &mail[i]; waits.IsWakeUp(p) {
 			if err := t.learnMigration(s, e, p); err != nil {
@@ -154,9 +155,9 @@ func mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.M
 	return l, nil
 }
 
-// closeEndedLinks closes the links whose answers the run no longer wants: a timeout has ended, or another branch has won.
-func (w *stint) closeEndedLinks(step workflow.Step) {
-	var open, ended join.Keys
+// dropEndedLinks returns the links whose answers the run no longer wants: a timeout has ended, or another branch has won.
+func (w *stint) dropEndedLinks(step workflow.Step) (ended join.Keys) {
+	var open join.Keys
 	for key := range w.links.All() {
 		if slices.ContainsFunc(step.Waits, func(wait workflow.Wait) bool { return wait.Name == key.String() }) ||
 			slices.ContainsFunc(step.Effects, func(e *workflow.Effect) bool { return w.linkKey(e) == key }) {
@@ -166,5 +167,5 @@ func (w *stint) closeEndedLinks(step workflow.Step) {
 		}
 	}
 	w.links = open
-	links.In(w.room.Claims).Close(w.Context(), w.step, ended, links.LinkOver)
+	return ended
 }

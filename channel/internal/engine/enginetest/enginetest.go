@@ -64,6 +64,8 @@ func (deaf) End(*flow.End) {}
 type Task struct {
 	// State is for the test to change, as the engine would after an outcome.
 	State engine.LegState
+	// Mark is that of the last Checkpoint.
+	Mark func() error
 
 	t     *testing.T
 	view  *flow.View
@@ -103,3 +105,5 @@ func (t *Task) Chain() *engine.Chain      { return &t.chain }
 func (t *Task) Hop(_ *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	return &flow.Hop{Leg: leg, Dest: dest, Event: e}
 }
+
+func (t *Task) Checkpoint(_ string, mark func() error) { t.Mark = mark }

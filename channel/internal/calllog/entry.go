@@ -1,0 +1,108 @@
+package calllog
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"iter"
+)
+
+// Key names a run, or a shared text.
+type Key [16]byte
+
+// KeyOf returns the key for some texts.
+func KeyOf(texts ...string) Key {
+	all := make([]byte, 0, 256)
+	for _, text := range texts {
+		all = append(binary.AppendUvarint(all, uint64(len(text))), text...)
+	}
+	sum := sha256.Sum256(all)
+	return Key(sum[:])
+}
+
+// Stint names the work of a run from one checkpoint to the next. Their numbers rise.
+type Stint struct {
+	Run    Key
+	Number uint32
+}
+
+type flags byte
+
+const (
+	isMark flags = 1 << iota
+	// isCopy: the entry counts, and has been copied forward. A rival may now stand before it in the log.
+	isCopy
+	// isShared: the entry belongs to a text that many runs need, and that no mark ends.
+	isShared
+	// A large write is cut into entries. One that a crash has left without its end is skipped.
+	beginsWrite
+	endsWrite
+)
+
+// entry is a link of a chain, or a mark. Times are in Unix milliseconds.
+type entry struct {
+	flags flags
+	Stint
+	at int64
+	// due is for a mark: it is needed while an unsettled record has been due since then.
+	due int64
+
+	id, after uint64 // the first of a chain is after 0
+	holder    uint64
+	data      []byte
+}
+
+// A record is a byte with its format, and then entries. Numbers are little-endian:
+//
+//	flags:1 run:16 number:4 at:8, and for a mark due:8, or else id:8 after:8 holder:8 length:4 data
+const (
+	format     = 1
+	commonSize = 1 + len(Key{}) + 4 + 8
+	markSize   = commonSize + 8
+	headSize   = commonSize + 3*8 + 4
+)
+
+var order = binary.LittleEndian
+
+func (e *entry) size() int {
+	if e.flags&isMark != 0 {
+		return markSize
+	}
+	return headSize + len(e.data)
+}
+
+func (e *entry) appendTo(record []byte) []byte {
+	if len(record) == 0 {
+		record = append(record, format)
+	}
+	record = append(append(record, byte(e.flags)), e.Run[:]...)
+	record = order.AppendUint64(order.AppendUint32(record, e.Number), uint64(e.at))
+	if e.flags&isMark != 0 {
+		return order.AppendUint64(record, uint64(e.due))
+	}
+	record = order.AppendUint64(order.AppendUint64(order.AppendUint64(record, e.id), e.after), e.holder)
+	return append(order.AppendUint32(record, uint32(len(e.data))), e.data...)
+}
+
+// entriesOf yields the entries of a record, as far as it is one of ours. Their data is part of the record.
+func entriesOf(record []byte) iter.Seq[entry] {
+	return func(yield func(entry) bool) {
+		if len(record) == 0 || record[0] != format {
+			return
+		}
+		for rest := record[1:]; len(rest) >= markSize; {
+			e := entry{flags: flags(rest[0]), Stint: Stint{Key(rest[1:]), order.Uint32(rest[17:])}, at: int64(order.Uint64(rest[21:]))}
+			switch own := rest[commonSize:]; {
+			case e.flags&isMark != 0:
+				e.due = int64(order.Uint64(own))
+			case len(rest) < headSize || int64(order.Uint32(own[24:])) > int64(len(rest)-headSize):
+				return
+			default:
+				e.id, e.after, e.holder = order.Uint64(own), order.Uint64(own[8:]), order.Uint64(own[16:])
+				e.data = rest[headSize:][:order.Uint32(own[24:])]
+			}
+			if rest = rest[e.size():]; !yield(e) {
+				return
+			}
+		}
+	}
+}

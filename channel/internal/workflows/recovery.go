@@ -1,0 +1,242 @@
+package workflows
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/calllog"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+)
+
+// No record says for certain whether it has been at work. A stint finds that out with its first commit, before any effect: it is
+// then overtaken, and begins again by reading the call log. A record that is likely to have been at work reads at once.
+
+const (
+	// rivalPatience is for how long a rival may be silent before a task takes the run from it. It doubles with each loss, so that
+	// two tasks do not take a slow call from each other for ever.
+	rivalPatience = 5 * time.Second
+)
+
+// recover brings the run to where the call log has it. It is Undecided if the run goes on from there.
+func (w *stint) recover() engine.Outcome {
+	if w.log == nil {
+		return engine.Outcome{}
+	}
+	if !w.memory.recovering {
+		w.run.Record(true)
+		return engine.Outcome{}
+	}
+	r := &replay{stint: w}
+	r.Replayer = workflow.Replayer{Run: w.run, Clock: time.Now, Noted: r.noted, Delivered: r.delivered}
+	err := w.awaitRival()
+	if err == nil {
+		err = w.chain.Read(w.Context(), r.take)
+	}
+	switch {
+	case errors.Is(err, event.ErrPayloadUnavailable):
+		return w.afterLogError(calllog.ErrOvertaken) // the next stint waits for the store
+	case r.failure != nil && w.Context().Err() == nil:
+		return w.fail(fmt.Errorf("the run cannot go on after a crash: %w; a redrive repeats its calls since it was last stored", r.failure))
+	case err != nil:
+		return w.afterLogError(err)
+	case r.writes == 0:
+		w.memory.recovering = false
+		w.run.Record(true)
+		return engine.Outcome{}
+	}
+	w.tasks, w.unsaved = r.Step.Tasks, true
+	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
+		r.Resume()
+		return engine.Outcome{}
+	}
+	return r.endAgain()
+}
+
+// awaitRival waits while another copy of the run is at work. A task that has got the same record again need not wait: the backend
+// has taken it from its former holder.
+func (w *stint) awaitRival() error {
+	patience := sleep.Doubled(rivalPatience, w.memory.losses, time.Hour)
+	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
+		holder, at, err := w.chain.Latest(w.Context())
+		if err != nil || holder == w.chain.Holder && w.memory.losses == 0 || time.Since(at) >= patience {
+			return err
+		}
+		if !pauses.Wait(w.Fetching()) {
+			return engine.ErrStopped
+		}
+	}
+}
+
+// replay is a stint that reads its entries.
+type replay struct {
+	*stint
+	workflow.Replayer
+	writes  int
+	left    byte // noteLeft or noteParked, once the tape has that
+	failure error
+}
+
+func (r *replay) take(tape []byte) (err error) {
+	if r.writes++; r.writes == 1 && r.At().Event.Type != flow.StoredRunType {
+		if tape, err = r.restoreDefinition(tape); err != nil {
+			return err
+		}
+	}
+	r.memory.bytes += len(tape)
+	if !r.grow(tape, func() { err = r.Replay(tape) }) {
+		return engine.ErrStopped
+	}
+	r.failure = cmp.Or(r.failure, err)
+	return r.failure
+}
+
+var errNoDefinition = errors.New("its definition is gone, or was signed with another key")
+
+// restoreDefinition starts the run anew if it has begun with another definition, and returns the rest of its first write.
+func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
+	const size = len(calllog.Key{})
+	if len(first) < 2*size {
+		r.failure = workflow.ErrOtherWay
+		return nil, r.failure
+	}
+	if calllog.Key(first) == r.log.digestOf(r.definition) {
+		return first[2*size:], nil
+	}
+	sealed, err := r.chain.Shared(r.Context(), calllog.Key(first[size:]))
+	if err != nil {
+		return nil, err
+	}
+	r.failure = errNoDefinition
+	if r.definition = r.room.Signer.OpenDefinition(r.step, sealed); r.definition != "" {
+		r.failure = r.reload()
+	}
+	return first[2*size:], r.failure
+}
+
+func (r *replay) reload() error {
+	reserved, former := reservation{of: r.memory}, r.run
+	defer reserved.release()
+	if err := r.load(r.At().Event, &reserved); err != nil {
+		r.run = former
+		return err
+	}
+	r.Run, r.run.Began = r.run, former.Began
+	r.run.SetBookmark(former.Bookmark())
+	return nil
+}
+
+func (r *replay) noted(kind byte, text []byte) {
+	switch kind {
+	case noteLink:
+		key, _ := join.ParseKey(string(text))
+		r.links, r.succeeded = r.links.With(key), true
+	case noteMoved:
+		r.failure = cmp.Or(r.failure, r.moveAgain(text))
+	case noteLeft, noteParked:
+		r.left = kind
+	}
+}
+
+func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
+	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
+}
+
+// endAgain ends a stint as its tape does. Nobody knows whether that outcome was stored, so there may be two copies of it from now on.
+// They are equal, and the first to go on ends the other.
+func (r *replay) endAgain() engine.Outcome {
+	step, until := r.Step, time.Now()
+	if r.left == noteLeft {
+		until = later(until, step.Wake)
+	}
+	for _, e := range step.Effects {
+		until = later(until, r.run.Attempts(e).Due)
+	}
+	if step.Output == nil {
+		r.memory.twinsUntil = later(r.memory.twinsUntil, until.Add(calllog.Remember))
+		if r.HasUnseenMail() && !r.returnMail() {
+			return engine.EndAs(flow.GivenBack)
+		}
+	}
+	switch o := r.end(step); {
+	case o.Verdict != engine.Undecided:
+		return o
+	case r.left == noteParked && len(step.Effects) > 0:
+		return r.park(step, time.Now())
+	case r.left == noteParked:
+		return r.park(step, step.Wake)
+	case len(step.Effects) == 0:
+		return r.sleep(step)
+	}
+	return r.suspend(engine.Outcome{Verdict: engine.Moved})
+}
+
+// endAsCopy settles the record of a run that is further on elsewhere.
+func (w *stint) endAsCopy() engine.Outcome {
+	if !w.returnMail() {
+		return engine.EndAs(flow.GivenBack)
+	}
+	return engine.EndAs(flow.Repeated)
+}
+
+// returnMail leaves the mail that has woken this copy of the run to the copy that goes on.
+func (w *stint) returnMail() bool {
+	for attempt := 1; ; attempt++ {
+		err := waits.ReturnMail(w.Input().Lease, w.step)
+		if err == nil || w.retryLog(err, attempt) != nil {
+			return err == nil
+		}
+	}
+}
+
+// checkHold is Undecided unless this process has slept through all the rest of the run, of which the call log has no trace any more.
+// The backend knows: the record is settled then.
+func (w *stint) checkHold() engine.Outcome {
+	since := w.Input().Origin().Due
+	if w.Input().Ahead || since.After(w.Received()) {
+		since = w.Received()
+	}
+	if !w.log.MayHaveMissed(later(since, w.room.callLogs.opened)) {
+		return engine.Outcome{}
+	}
+	if !w.AwaitRecord() {
+		return engine.EndAs(flow.GivenBack)
+	}
+	if lease := w.Input().Lease; lease != nil {
+		return waits.CheckLease(lease)
+	}
+	for attempt := 1; ; attempt++ {
+		switch settled, err := w.isSettled(); {
+		case settled:
+			return engine.EndAs(flow.Repeated)
+		case err == nil, errors.Is(err, errors.ErrUnsupported):
+			return engine.Outcome{}
+		case w.retryLog(err, attempt) != nil:
+			return engine.EndAs(flow.GivenBack)
+		}
+	}
+}
+
+// isSettled says no when in doubt, as while the log moves to another backend: that may repeat calls, but loses no run.
+func (w *stint) isSettled() (bool, error) {
+	in := w.Input()
+	own := in.Record.Position()
+	for d, err := range records.OfGroup(w.Context(), w.room.Backend, in.Log, in.UID, calllog.Before(own)) {
+		switch {
+		case err != nil || d.Incarnation != own.Incarnation:
+			return false, err
+		case d.Partition > own.Partition || d.Partition == own.Partition && d.Offset >= own.Offset:
+			return d.Position() != own, nil
+		}
+	}
+	return true, nil
+}

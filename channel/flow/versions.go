@@ -53,21 +53,7 @@ func (r *row) remember(addresses []string, replies Steps) {
 // Remember sets Channel.Versions in next, for each flow that is edited or has been: former is the table before. A
 // Dispatcher remembers the versions of the tables that it gets; a program that stores its table needs this to bridge a restart.
 // It changes the channels of next that begin such a flow.
-func Remember(former, next *Table) {
-	first := make(map[rowKey]*Channel)
-	for _, c := range next.Channels {
-		for _, s := range c.Subscriptions {
-			if s.Part.Flow != "" && s.Part.Number == 0 && !c.Draining {
-				first[s.rowKey()] = c
-			}
-		}
-	}
-	for key, r := range newRows(next, newRows(former, nil)) {
-		if c := first[key]; c != nil && len(r.versions()) > 1 {
-			c.Versions = r.versions()
-		}
-	}
-}
+func Remember(former, next *Table) { Unapplied(nil).Remember(former, next) }
 
 // between returns the versions from one to a later one, or nil if the flow does not remember both in that order.
 func (r *row) between(from, to Steps) []Version {

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/nats-io/nats.go"
 
@@ -24,20 +25,25 @@ const claimFolder = "claims"
 type claimLedger struct {
 	state *state
 	lock  sync.Locker // of state
+	// stores is a copy, as each edit reads it, and must not wait while a removal has the lock.
+	stores atomic.Pointer[[]string]
+}
+
+func newClaimLedger(s *state, lock sync.Locker) *claimLedger {
+	l, stores := &claimLedger{state: s, lock: lock}, s.ClaimStores
+	l.stores.Store(&stores)
+	return l
 }
 
 // Stores implements payloadstores.Ledger.
-func (l claimLedger) Stores() []string {
-	l.lock.Lock()
-	defer l.lock.Unlock()
-	return slices.Clone(l.state.ClaimStores)
-}
+func (l *claimLedger) Stores() []string { return slices.Clone(*l.stores.Load()) }
 
 // SetStores implements payloadstores.Ledger.
-func (l claimLedger) SetStores(urls []string) error {
+func (l *claimLedger) SetStores(urls []string) error {
 	l.lock.Lock()
 	defer l.lock.Unlock()
 	l.state.ClaimStores = urls
+	l.stores.Store(&urls)
 	return l.state.save()
 }
 
@@ -56,7 +62,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 		return nil, err
 	}
 	p.claims, err = payloadstores.Open(ctx, url, payloadstores.Config{
-		Ledger: claimLedger{p.state, &p.reconciler.mu}, Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
+		Ledger: newClaimLedger(p.state, &p.reconciler.mu), Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
 		Dial: func() (*nats.Conn, error) { return p.brokers.dial("sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
 		Buckets: p.Clients.Buckets, MayBeAway: true,
 	})

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	flows "github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 	"github.com/sidestep-dev/sidestep/internal/process/remover"
 )
@@ -53,7 +52,7 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 		gone.Draining = true
 		next.Channels = append(next.Channels, gone)
 	}
-	flows.Remember(&s.Table, next)
+	s.unapplied.remember(&s.Table, next)
 	return next, nil
 }
 

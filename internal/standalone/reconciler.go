@@ -91,8 +91,10 @@ func (l *reconciler) apply(
 		// The file may be ahead of the actual state. A restart makes the logs and groups that it names,
 		// or drains them.
 		l.state.Table, l.state.Deadlines, l.state.Paused = table, deadlines, paused
+		return err
 	}
-	return err
+	l.state.unapplied.applied(next)
+	return nil
 }
 
 // carryOut writes the state file before it makes logs and groups: the UIDs name groups, and an

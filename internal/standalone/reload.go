@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/process/settings"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
@@ -32,21 +33,60 @@ type passingError struct{ error }
 
 func (e passingError) Unwrap() error { return e.error }
 
-// follow applies the edits of the files until ctx ends. Invalid files change nothing.
-func (p *process) follow(ctx context.Context) {
-	edited := make(chan struct{}, 1)
-	var watching sync.WaitGroup
-	defer watching.Wait()
+// readEdits reads the files after each edit, from now until undo. It waits neither for the start nor for an edit that is
+// being applied: both can take long enough for several more edits, and events need each version to find their steps.
+func (p *process) readEdits(ctx context.Context, undo *closers) {
+	if p.files == nil {
+		return
+	}
+	if len(p.state.Table.Channels) > 0 {
+		p.noteVersions(p.set)
+	}
+	p.edited, p.invalid = make(chan *manifest.Set, 1), make(chan error, 1)
+	var reading sync.WaitGroup
 	ctx, stop := context.WithCancel(ctx)
-	defer stop() // after a panic, too
-	watching.Go(func() {
-		p.files.run(ctx, p.Logger, func() {
-			select {
-			case edited <- struct{}{}:
-			default:
-			}
-		})
+	undo.add(func() error { stop(); reading.Wait(); return nil })
+	reading.Go(func() {
+		panics.Restart(ctx, p.Logger, "reading edits", func(ctx context.Context) { p.files.run(ctx, p.Logger, p.readEdit) })
 	})
+}
+
+func (p *process) readEdit() {
+	set, err := p.load()
+	if err == nil && len(set.NeverMatch) > 0 {
+		err = set.NeverMatch
+	}
+	if err != nil {
+		sendNewest(p.invalid, err)
+		return
+	}
+	p.filled = withContent(set.Files)
+	p.noteVersions(set)
+	sendNewest(p.edited, set)
+}
+
+// sendNewest replaces what waits in c, which has room for one value and no other sender.
+func sendNewest[T any](c chan T, v T) {
+	select {
+	case <-c:
+	default:
+	}
+	c <- v
+}
+
+// noteVersions notes the versions of the flows in a set, which a later set may overtake.
+func (p *process) noteVersions(set *manifest.Set) {
+	table, _, err := set.Table(manifest.TableOptions{BaseURL: p.base(), UID: uidKey})
+	if err != nil {
+		return // applying the set reports it
+	}
+	if err := p.state.unapplied.add(table); err != nil {
+		p.Logger.Warn("cannot write down an edit: after a crash it would count as part of the next one", "error", err)
+	}
+}
+
+// follow applies the newest files that were read, until ctx ends. Invalid files change nothing.
+func (p *process) follow(ctx context.Context) {
 	var last *manifest.Set     // the last valid files, until they are applied
 	var again <-chan time.Time // nil: nothing is to be applied again
 	pauses := sleep.Backoff{First: applyAgain, Max: applyAgainMax}
@@ -55,17 +95,11 @@ func (p *process) follow(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-again:
-		case <-edited:
-			set, err := p.load()
-			if err == nil && len(set.NeverMatch) > 0 {
-				err = set.NeverMatch
-			}
-			if err != nil {
-				p.notApplied(err)
-				continue
-			}
-			p.warnRestart(set)
-			last = set
+		case err := <-p.invalid:
+			p.notApplied(err)
+			continue
+		case last = <-p.edited:
+			p.warnRestart(last)
 			pauses.Reset()
 		}
 		if p.applyEdit(ctx, last) {
@@ -85,7 +119,6 @@ func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool)
 	if err != nil {
 		return p.notApplied(err)
 	}
-	p.filled = withContent(set.Files)
 	p.Logger.Info("applied the changed files", "content", set.String())
 	p.reloads.WithLabelValues(reloadApplied).Inc()
 	return false

@@ -56,6 +56,9 @@ type process struct {
 	page       *page.Page
 	files      *watcher // nil: see unseen
 	unseen     error    // why edits to the files are not seen
+
+	edited  chan *manifest.Set // the newest valid files that follow has yet to take
+	invalid chan error         // likewise, why files were not valid
 }
 
 // Run serves until ctx ends, and then stops in order. Problems with the files
@@ -166,6 +169,7 @@ func (p *process) open(ctx context.Context, undo *closers) (err error) {
 		if err := p.openData(undo); err != nil {
 			return err
 		}
+		p.readEdits(ctx, undo)
 		payloads, err := p.openStores(ctx, undo)
 		if err != nil {
 			return err

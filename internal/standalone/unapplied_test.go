@@ -1,0 +1,81 @@
+package standalone
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
+
+// Compared at once, [a b c] and [a x y c] leave it open which step b is. The version between them tells.
+func TestEditsThatAreAppliedTogetherStillTellWhichStepIsWhich(t *testing.T) {
+	t.Parallel()
+	for _, restart := range []bool{false, true} {
+		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			a, b, c, x, y := s.step("a"), s.step("b"), s.step("c"), s.step("x"), s.step("y")
+			write := func(spec string, steps ...string) {
+				s.write("a.yaml", sequenceYAML("seq", "Never", steps...)+"---\n"+channelYAML+spec)
+			}
+			write("", a, b, c)
+			r := s.start(func(c *Config) { c.Drain = 1 })
+			release := s.stall("b")
+			r.accept("/default/seq-kn-sequence-0", "1")
+			s.waitFor("b 1")
+
+			between, wantX := []string{a, c}, 1 // b answers, and both are new steps behind it
+			if restart {
+				between, wantX = []string{a, x, b, c}, 0 // b is called again, at its new address y
+			}
+			write("spec: {ordering: PerKey}\n", between...) // the other channel keeps this from being applied
+			await.For(t, "the edit to fail", func() bool { return r.metric(`sidestep_reloads_total{result="failed"} 1`) })
+			if restart {
+				r.stop()
+				_ = r.end() // it may say that it has cut off the call
+				write("", a, x, y, c)
+				s.start()
+			} else {
+				write("", a, x, y, c)
+				r.applied(1)
+			}
+			release()
+			s.wantDelivered("c", "1")
+			if atX, atY := s.got("x")["1"], s.got("y")["1"]; atX != wantX || atY != 1 {
+				t.Errorf("x got the event %d times and y %d times, want %d and 1", atX, atY, wantX)
+			}
+			if _, err := os.Stat(filepath.Join(s.data, unappliedFile)); err == nil {
+				t.Errorf("%s is left, although all edits are applied", unappliedFile)
+			}
+		})
+	}
+}
+
+// Each edit asks for them before it interrupts the count of a removal.
+func TestThePayloadStoresAreListedWhileARemovalHasTheLock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, lock, want := newWorld(t), make(channelLock, 1), []string{"file:///payloads"}
+		ledger := newClaimLedger(w.l.state, lock)
+		if err := ledger.SetStores(want); err != nil {
+			t.Fatal(err)
+		}
+		lock.Lock()
+		defer lock.Unlock()
+		var got []string
+		go func() { got = ledger.Stores() }()
+		if synctest.Wait(); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+// channelLock is a lock that synctest can wait for.
+type channelLock chan struct{}
+
+func (l channelLock) Lock()   { l <- struct{}{} }
+func (l channelLock) Unlock() { <-l }

@@ -171,10 +171,23 @@ func (v *View) Recall(s *Step, seen []Version) {
 			return
 		}
 	}
-	if oldest := lastIndex(seen, own[0].Steps); oldest >= 0 {
-		seen = seen[:oldest]
+	for n := len(own); n > 0; n-- { // up to a version that both have, the other process may know more
+		if upTo := seen[:lastIndex(seen, own[n-1].Steps)+1]; hasInOrder(upTo, own[:n]) {
+			r.setVersions(slices.Concat(upTo, own[n:]))
+			return
+		}
 	}
 	r.setVersions(slices.Concat(seen, own))
+}
+
+// hasInOrder reports whether all has some versions in their order, with or without others between them.
+func hasInOrder(all, some []Version) bool {
+	for _, v := range all {
+		if len(some) > 0 && sameSteps(v, some[0]) {
+			some = some[1:]
+		}
+	}
+	return len(some) == 0
 }
 
 // Recalled returns when Recall was last called for the flow of s; the zero time if it was not.

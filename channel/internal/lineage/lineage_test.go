@@ -65,6 +65,8 @@ func TestAProcessLearnsTheVersionsThatOthersHaveSeen(t *testing.T) {
 		"it lags":                            {[]string{"ab ay axy"}, "ay", "ab ay"},
 		"a writer has lagged":                {[]string{"ab ay axy", "ab ay"}, "axy", "ab ay axy"},
 		"a writer has started late":          {[]string{"ab ay", "ay axy"}, "axy", "ab ay axy"},
+		"a writer has missed one":            {[]string{"ab ay axy", "ab axy xy"}, "xy", "ab ay axy xy"},
+		"it has missed one, and is ahead":    {[]string{"ab ay axy"}, "ab axy xy", "ab ay axy xy"},
 		"an edit was undone":                 {[]string{"ab ay", "ab ay ab"}, "ab", "ab ay ab"},
 		"nobody has seen the last edit come": {[]string{"ab ay"}, "axy", "ab ay axy"},
 	} {

@@ -339,8 +339,8 @@ func (s *subscription) Receive(ctx context.Context) (*backend.Delivery, error) {
 				r.running.Wait()
 				sleep.For(ctx, time.Millisecond)
 			}
-		case errors.Is(err, backend.ErrNotFound) && s.gone(r):
-			// The move has deleted the log on this member, and Set has yet to announce it.
+		case errors.Is(err, backend.ErrNotFound) && (s.gone(r) || r.ctx.Err() != nil):
+			// The move has deleted the log on this member. Set has yet to announce it, or has done so since the check above.
 			sleep.For(ctx, toldPause)
 		default:
 			return nil, err

@@ -21,6 +21,8 @@ type Backlog struct {
 	// Journaled records of Unsettled are in the journals of joins: parts that wait, and parts and marks that have
 	// gone on lately.
 	Journaled int64
+	// OldestDue is Unsettled.Oldest without delayed events and journals, which wait by design. Only BacklogOf sets it.
+	OldestDue time.Time
 }
 
 // Oldest returns when the oldest record was stored, including dead letters and delivered events,
@@ -58,6 +60,7 @@ func BacklogOf(ctx context.Context, b backend.Admin, groups ...Group) (Backlog, 
 	if err == nil && left.Unsettled.Records+beside.Waiting.Records+beside.Later.Records+beside.Journaled.Records == 0 {
 		beside, err = inSideLogs(ctx, b, groups)
 	}
+	left.OldestDue = Older(left.Unsettled.Oldest, beside.Waiting.Oldest)
 	left.Unsettled = Sum(Sum(left.Unsettled, beside.Waiting), Sum(beside.Later, beside.Journaled))
 	left.Journaled = beside.Journaled.Records
 	left.Kept, left.Retained = beside.Kept, beside.Retained

@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
 	"github.com/sidestep-dev/sidestep/internal/process/remover"
@@ -114,6 +116,9 @@ type counted struct {
 	told   bool
 	// foreign are groups of other processes in its log, whose events count too. A deletion that they stop finds them.
 	foreign []string
+	// inner more events were in inner flows when these were last searched.
+	inner    int64
+	searched time.Time
 }
 
 func newTally() *tally {
@@ -182,18 +187,18 @@ func (t *tally) report(removals []removal, logger *slog.Logger) {
 		if still[r.key()] = known; known.state != r.state() {
 			continue
 		}
-		l := line{r.flow(), known.state == lifecycle.Held}
+		l, n := line{r.flow(), known.state == lifecycle.Held}, known.events+known.inner
 		if l.held {
-			sums[r.reason()] += known.events
+			sums[r.reason()] += n
 		}
-		if known.told || known.events == 0 || !l.held && !r.until.Before(untilDelivered) {
+		if known.told || n == 0 || !l.held && !r.until.Before(untilDelivered) {
 			continue
 		}
 		known.told = true
 		if events[l] == 0 {
 			lines = append(lines, l)
 		}
-		events[l] += known.events
+		events[l] += n
 	}
 	t.of = still
 	for reason, n := range sums {
@@ -234,28 +239,68 @@ func (l *reconciler) Removed(ctx context.Context) (all []adminapi.Removed, _ err
 	ctx, cancel := context.WithTimeout(ctx, recountLimit)
 	defer cancel()
 	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(ctx, l.backend) })
+	var names []string
+	held := make(map[string][]removal)
 	for _, r := range l.state.removals() {
-		if r.state() == lifecycle.Held && r.sub == nil && ctx.Err() == nil {
+		if r.state() != lifecycle.Held {
+			continue
+		}
+		if r.sub == nil && ctx.Err() == nil {
 			if left, err := l.left(ctx, r, l.tally.foreign(r), sides); err == nil {
 				l.tally.count(r, left)
 			}
 		}
-		n := l.tally.events(r)
-		if r.state() != lifecycle.Held || n == 0 {
-			continue
+		if held[r.flow()] = append(held[r.flow()], r); len(held[r.flow()]) == 1 {
+			names = append(names, r.flow())
 		}
-		kind, name, _ := strings.Cut(r.flow(), " ")
-		if at := slices.IndexFunc(all, func(is adminapi.Removed) bool { return is.Kind == kind && is.Name == name }); at >= 0 {
-			all[at].Events += n
-			continue
+	}
+	for _, flow := range names {
+		if n := l.eventsOf(ctx, held[flow]); n > 0 {
+			kind, name, _ := strings.Cut(flow, " ")
+			all = append(all, adminapi.Removed{Kind: kind, Name: name, Events: n})
 		}
-		all = append(all, adminapi.Removed{Kind: kind, Name: name, Events: n})
 	}
 	return all, nil
 }
 
+// mostRead limits the records that a listing reads to tell the events of a flow apart.
+const mostRead = 1000
+
+// eventsOf counts the events that the held removals of one flow have. If it cannot read their records, it counts these.
+func (l *reconciler) eventsOf(ctx context.Context, held []removal) int64 {
+	var stored, inner int64
+	var groups []records.Group
+	for _, r := range held {
+		if known := l.tally.of[r.key()]; known != nil {
+			stored, inner = stored+l.tally.events(r), inner+known.inner
+		}
+		for _, g := range r.groupsWith(l.tally.foreign(r)) {
+			groups = append(groups, records.Group{Log: g.Log, Name: g.UID, Partitions: r.channel.Partitions})
+		}
+	}
+	events, isMoving := make(remover.Events), func(r removal) bool { return r.sub != nil }
+	if stored > mostRead || slices.ContainsFunc(held, isMoving) || stored > 0 && events.AddStored(ctx, l.backend, groups) != nil {
+		return stored + inner
+	}
+	for _, r := range held {
+		if events.AddInInnerFlows(ctx, l.backend, &l.state.Table, r.channel) != nil {
+			return stored + inner
+		}
+	}
+	return cmp.Or(int64(len(events)), stored) // whatever keeps a flow held has to be listed
+}
+
 // Decide implements adminapi.Holder.
 func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) error {
+	delivered, err := l.decide(ctx, flow, deliver)
+	if err != nil {
+		return err
+	}
+	return l.redriveReturned(ctx, delivered)
+}
+
+// decide returns the removals that are served again.
+func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]removal, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	held := slices.DeleteFunc(l.state.removals(), func(r removal) bool {
@@ -264,11 +309,11 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 	})
 	switch {
 	case len(held) == 0:
-		return &adminapi.Error{Status: http.StatusNotFound, Text: fmt.Sprintf("no events wait for a removed flow %.80q: GET %s lists those that do", flow, adminapi.RemovedPath)}
+		return nil, &adminapi.Error{Status: http.StatusNotFound, Text: fmt.Sprintf("no events wait for a removed flow %.80q: GET %s lists those that do", flow, adminapi.RemovedPath)}
 	case !deliver:
-		return l.drop(ctx, flow, held)
+		return nil, l.drop(ctx, flow, held)
 	case slices.ContainsFunc(held, func(r removal) bool { return r.sub != nil }):
-		return &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf("the events of %s are still being set aside: try again in a moment", flow)}
+		return nil, &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf("the events of %s are still being set aside: try again in a moment", flow)}
 	}
 	needed := remover.FlowsOf(&l.state.Table).Needed(logsOf(held)...)
 	held = slices.DeleteFunc(l.state.removals(), func(r removal) bool {
@@ -277,11 +322,11 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 	for _, r := range held {
 		for _, sub := range r.groups() {
 			if l.state.isAdopted(r.channel, sub) {
-				return &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf(
+				return nil, &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf(
 					"the address of its step %s was lost with the data folder: name it in the files again, and its events are delivered", sub.Name)}
 			}
 			if to := sub.Reply; to != nil && to.Channel != "" && l.state.channel(to.Channel) == nil {
-				return &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf(
+				return nil, &adminapi.Error{Status: http.StatusConflict, Text: fmt.Sprintf(
 					"its step %s answers to channel %s, which was removed, too: name the flow in the files again, and its events are delivered", sub.Name, to.Channel)}
 			}
 		}
@@ -292,7 +337,7 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 	if err != nil {
 		l.state.Paused = paused
 	}
-	return err
+	return held, err
 }
 
 // drop deletes the held removals of a flow with their events.

@@ -92,15 +92,24 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		if err != nil {
 			errs[i] = fmt.Errorf("remove %s: %w", r, err)
 		}
-		dropped := f.Dropped && (f.Late || r.state() == lifecycle.Held)
-		if r.sub == nil && (errs[i] != nil || f.Growing || f.Left && !dropped) {
+		if r.sub == nil && (errs[i] != nil || f.Growing || f.Left && !r.isDropped(*f)) {
 			busy = append(busy, log)
+		}
+	}
+	needed := flows.Needed(busy...)
+	for i, r := range removals { // last, as it reads records
+		log := r.channel.LogName()
+		if needed[log] || !r.callsFlows() || flows.Lives(log) || r.isDropped(facts[i]) {
+			continue
+		}
+		var awaits bool
+		if awaits, errs[i] = l.awaitsInnerFlows(counting, r); awaits || errs[i] != nil {
+			maps.Copy(needed, flows.Needed(log))
 		}
 	}
 	if !endCount() {
 		return nil // the next look counts by the edited table
 	}
-	needed := flows.Needed(busy...)
 	next := make(map[lifecycle.State][]removal)
 	for i, r := range removals {
 		if errs[i] == nil {
@@ -112,6 +121,11 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	errs = append(errs, l.hold(ctx, append(next[lifecycle.Held], next[lifecycle.Moving]...)))
 	_, err := l.remove(ctx, next[lifecycle.Leaving], func(r removal) bool { return l.discard && l.tally.events(r) > 0 })
 	return errors.Join(append(errs, err)...)
+}
+
+// isDropped reports whether r goes now, whatever events it has.
+func (r removal) isDropped(f lifecycle.Facts) bool {
+	return f.Dropped && (f.Late || r.state() == lifecycle.Held)
 }
 
 func logsOf(removals []removal) []string {
@@ -207,15 +221,21 @@ func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until
 	return err
 }
 
+// groupsWith returns the groups of r, and some that other processes have in its log.
+func (r removal) groupsWith(foreign []string) []channel.Group {
+	groups := groupsOf(r.channel.LogName(), r.groups())
+	for _, uid := range foreign {
+		groups = append(groups, channel.Group{Log: r.channel.LogName(), UID: uid})
+	}
+	return groups
+}
+
 // left counts the unsettled records of a removal, and of other processes' groups in its log. Side logs count. Their
 // list from the start of this round is enough to show that records are left. That none are, only the engine can
 // tell, as it knows how events move between side logs. Nobody trims the journal of a held join, so there only the parts
 // that wait are counted.
 func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
-	groups := groupsOf(r.channel.Log().Name, r.groups())
-	for _, uid := range foreign {
-		groups = append(groups, channel.Group{Log: r.channel.Log().Name, UID: uid})
-	}
+	groups := r.groupsWith(foreign)
 	sides, err := list()
 	if err != nil {
 		return 0, err

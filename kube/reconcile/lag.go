@@ -48,7 +48,14 @@ func (w *work) lags(ctx context.Context) error {
 			events += parts
 		}
 		most = max(most, events)
-		status.OldestUnsettled = oldest(status.OldestUnsettled, left.Unsettled.Oldest)
+		status.OldestUnsettled = oldest(status.OldestUnsettled, left.OldestDue)
+	}
+	if isHeld(w.c) {
+		inner, err := w.inInnerFlows(ctx, w.c)
+		if err != nil {
+			return err
+		}
+		most += inner
 	}
 	status.Lag = &most
 	return nil

@@ -138,7 +138,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 		case left > 0:
 			w.noteEventsLeft()
 		case together:
-			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "other channels of its flow have events left")
+			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "its flow has events left in other channels")
 		case fed != "":
 			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "channel %s still leads here", fed)
 		case open && f != nil:

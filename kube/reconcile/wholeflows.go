@@ -66,7 +66,7 @@ func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	return f, nil
 }
 
-// haveEvents reports whether any of the channels has events that it is to deliver, or dead letters.
+// haveEvents reports whether any of the channels has events that it is to deliver or that are in inner flows, or dead letters.
 func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChannel) (bool, error) {
 	for _, c := range channels {
 		var groups []channel.Group
@@ -84,16 +84,25 @@ func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChan
 			}
 		}
 	}
+	for _, c := range channels { // last, as it reads records
+		if n, err := w.inInnerFlows(ctx, c); err != nil || n > 0 {
+			return err == nil, err
+		}
+	}
 	return false, nil
 }
 
-// flowDrains reports whether the channel is part of a deleted flow whose other channels have events.
+// flowDrains reports whether the channel is part of a deleted flow that has events in its other channels, or in inner flows.
 func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil || isHeld(w.c) {
 		return false, err
 	}
-	return w.haveEvents(ctx, slices.Concat(f.deleted, f.held))
+	if has, err := w.haveEvents(ctx, slices.Concat(f.deleted, f.held)); err != nil || has {
+		return has, err
+	}
+	n, err := w.inInnerFlows(ctx, w.c)
+	return n > 0, err
 }
 
 // flowIsHeld reports whether the channel is part of a deleted flow that has held events, or is about to.

@@ -1,0 +1,63 @@
+package standalone
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	flows "github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
+)
+
+// A deleted flow also drains, and is held, for the events that it has handed to inner flows. One that returns while the flow is
+// held becomes a dead letter of the inner flow, and goes on counting.
+
+// innerPoll is how often the inner flows of a draining flow are searched while they have some of its events.
+const innerPoll = 2 * time.Second
+
+// callsFlows reports whether r is a whole channel with a step that awaits an inner flow.
+func (r removal) callsFlows() bool {
+	return r.sub == nil && slices.ContainsFunc(r.channel.Subscriptions, func(s *channel.Subscription) bool { return s.Calls != "" })
+}
+
+// awaitsInnerFlows reports whether a removal, which was just counted, has events in inner flows.
+func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, error) {
+	known, pause := l.tally.of[r.key()], innerPoll
+	if r.state() == lifecycle.Held {
+		pause = heldPoll
+	}
+	if known.inner == 0 || time.Since(known.searched) >= pause {
+		events := make(remover.Events)
+		if err := events.AddInInnerFlows(ctx, l.backend, &l.state.Table, r.channel); err != nil {
+			return false, fmt.Errorf("look for events of %s in inner flows: %w", r, err)
+		}
+		known.inner, known.searched = int64(len(events)), time.Now()
+	}
+	return known.inner > 0, nil
+}
+
+// redriveReturned sends on the events that could not return to some removals while these were held.
+func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) error {
+	if removals = slices.DeleteFunc(removals, func(r removal) bool { return !r.callsFlows() }); len(removals) == 0 {
+		return nil
+	}
+	logs := logsOf(removals)
+	err := l.dispatcher.Redrive(ctx, channel.LetterChoice{
+		Of:    func(log string, _ *channel.Subscription) bool { return slices.Contains(logs, log) },
+		Inner: func(string) bool { return true },
+		Fits: func(letter *channel.Letter) bool {
+			if letter.Cause != flows.StepRemoved || letter.Event == nil {
+				return false
+			}
+			to, _ := flows.ContextOf(letter.Event).Return()
+			return slices.ContainsFunc(removals, func(r removal) bool { return remover.IsReturnTo(to, r.channel) })
+		},
+	}, 0, func(channel.LetterProgress) {})
+	if err != nil {
+		return fmt.Errorf("the flow delivers again, but its dead letters in inner flows still need a redrive: %w", err)
+	}
+	return nil
+}

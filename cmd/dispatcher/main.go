@@ -2,6 +2,7 @@
 //
 //	dispatcher run                                 on a cluster: deliver the events of its channels
 //	dispatcher store                               on a cluster: keep their logs, where there is no broker
+//	dispatcher history                             on a cluster: keep the history of runs
 //	dispatcher standalone -f PATH [-f PATH ...]    run flows from YAML files
 //	dispatcher standalone --replay FILE            run one captured event again, and report its outcome
 //	dispatcher check -f PATH [-f PATH ...]         report their problems, and start nothing

@@ -31,10 +31,10 @@ var (
 	}
 	postgres = &dialect{
 		types: strings.NewReplacer("{rowid}", "BIGINT", "{clustered}", ""),
-		// A process that freezes in its turn must not stop the others. And a prepared statement keeps its plan: one that
-		// was made for an empty table would go on reading all of it.
+		// A process that freezes in its turn must not stop the others. And no plan is kept: one that was made for
+		// an empty table would go on reading all of it.
 		begin: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '20s'; " +
-			"SET LOCAL enable_seqscan = off; SET LOCAL jit = off",
+			"SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off",
 		lockSchema: "SELECT pg_advisory_xact_lock(hashtext('sidestep_schema'))",
 		snapshot:   sql.LevelRepeatableRead, rows: 64, numbered: true, forUpdate: " FOR UPDATE",
 	}
@@ -62,6 +62,10 @@ func (d *dialect) runsBy(index string) string {
 	}
 	return "sidestep_runs r"
 }
+
+// unindexed returns a column such that no index is chosen for it. PostgreSQL takes a flow that is newer than its statistics
+// for a small one, and would read all of its runs to find one.
+func unindexed(column string) string { return "(" + column + " || '')" }
 
 // marks returns a list of n parameters in parentheses.
 func marks(n int) string { return "(?" + strings.Repeat(",?", n-1) + ")" }

@@ -62,7 +62,11 @@ func (s *selection) String() string {
 // ofFlows selects the rows of a table r that belong to the namespaces and the flow of q.
 func ofFlows(from string, q *history.Query) *selection {
 	s := &selection{from: from, order: "r"}
-	oneOf(s, "r.namespace", q.Namespaces...)
+	namespace := "r.namespace"
+	if q.ID != "" {
+		namespace = unindexed(namespace)
+	}
+	oneOf(s, namespace, q.Namespaces...)
 	s.equal("r.flow", q.Flow)
 	return s
 }

@@ -93,7 +93,8 @@ func (r *reader) runs(query string, args ...any) (all []*row, err error) {
 // find returns a run, or history.ErrNotFound.
 func (r *reader) find(key history.Key) (*row, error) {
 	key = fitKey(key)
-	found, err := r.runs(selectRuns+r.runsBy("run")+" WHERE run = ? AND namespace = ? AND flow = ?", key.Run, key.Namespace, key.Flow)
+	found, err := r.runs(selectRuns+r.runsBy("run")+" WHERE run = ? AND "+unindexed("namespace")+" = ? AND flow = ?",
+		key.Run, key.Namespace, key.Flow)
 	if err != nil || len(found) == 0 {
 		return nil, cmp.Or(err, history.ErrNotFound)
 	}

@@ -91,7 +91,7 @@ func BenchmarkAmongMany(b *testing.B) {
 			measure(name, want, func(f fixture) int { return len(f.ids(q)) })
 		}
 		large, cancelled := map[string]string{"customer": "large"}, []history.Status{history.Cancelled}
-		list("id", 1, history.Query{ID: strconv.Itoa(runs / 3)})
+		list("id", 1, history.Query{ID: "25", Namespaces: []string{"shop"}, Flow: "order"})
 		list("workflow id", 1, history.Query{ID: oneOfMany(runs/3, runs).WorkflowID})
 		measure("run", 1, func(f fixture) int { return f.run(order(25).Key).Calls })
 		list("all", 100, history.Query{})

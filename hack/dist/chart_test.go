@@ -163,7 +163,7 @@ func TestValuesChangeWhatTheySay(t *testing.T) {
 		want   string // as JSON
 	}{
 		{"config: {backend: nats, nats: {url: 'nats://a:1', secret: mine}}", []any{"ConfigMap config-sidestep", "data", "nats"}, `"secret: mine\nurl: nats://a:1"`},
-		{"config: {backend: nats, nats: {url: 'nats://a:1', secret: mine}}", []any{"Role sidestep-secrets", "rules", 0, "resourceNames", 4}, `"mine"`},
+		{"config: {backend: nats, nats: {url: 'nats://a:1', secret: mine}}", []any{"Role sidestep-secrets", "rules", 0, "resourceNames", 5}, `"mine"`},
 		{"config: {kafka: {tls: {secret: sidestep-kafka-tls}}}\nsecrets: [other]", []any{"Role sidestep-secrets", "rules", 0, "resourceNames"}, `["sidestep-nats","sidestep-kafka","sidestep-kafka-tls","sidestep-claims","sidestep-postgres","other"]`},
 		{"images: {pullSecrets: [a]}", pod("Deployment", "controller", "imagePullSecrets"), `[{"name":"a"}]`},
 		{"images: {pullSecrets: [a]}", pod("StatefulSet", "store", "imagePullSecrets"), `[{"name":"a"}]`},

@@ -170,6 +170,7 @@ func (p *process) reload(ctx context.Context, set *manifest.Set) error {
 	if err := p.replica.Use(settings.Of(&set.Config)); err != nil {
 		return err
 	}
+	p.useHistory(&set.Config)
 	var table *channel.Table
 	err := p.reconciler.apply(ctx, set.Config.Dispatch.DrainOnDelete,
 		func(uid func(kind, namespace, name string) string) (_ *channel.Table, err error) {

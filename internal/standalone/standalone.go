@@ -21,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/ops/page"
 	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
 	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
 	"github.com/sidestep-dev/sidestep/internal/process/schedule"
 	"github.com/sidestep-dev/sidestep/internal/process/settings"
 	"github.com/sidestep-dev/sidestep/internal/process/signing"
@@ -43,6 +44,7 @@ type process struct {
 	claimKeys  claimcheck.Keys
 	slipKey    ed25519.PrivateKey // nil: none
 	reconciler *reconciler
+	history    *runhistory.Keeper
 	progress   *progress
 	scheduler  *schedule.Scheduler
 	successor  *successor      // nil: others have the same names, or nobody needs them later
@@ -180,6 +182,7 @@ func (p *process) open(ctx context.Context, undo *closers) (err error) {
 		if err = p.openTracer(ctx, undo); err != nil {
 			return err
 		}
+		p.openHistory(undo)
 		// The replica is closed before its backends and stores.
 		opened = true
 		undo.add(r.Close)
@@ -304,12 +307,13 @@ func (p *process) openEngine(payloads *channel.Claims) error {
 	err = p.replica.Open(replica.Engine{
 		Backend: p.brokers.swap, Key: keys[0].Bytes,
 		Claims: payloads, Links: p.claims.Room().Handler(),
-		SlipKey:   p.slipKey,
-		Secrets:   secretsIn(p.Secrets),
-		Settings:  settings.Of(&p.set.Config),
-		HeadStart: p.brokers.headStart(&p.set.Config),
-		Tracer:    p.tracer.Engine(),
-		OwnName:   p.page.IsNamed,
+		SlipKey:    p.slipKey,
+		Secrets:    secretsIn(p.Secrets),
+		RunHistory: p.history.Source,
+		Settings:   settings.Of(&p.set.Config),
+		HeadStart:  p.brokers.headStart(&p.set.Config),
+		Tracer:     p.tracer.Engine(),
+		OwnName:    p.page.IsNamed,
 	})
 	if err != nil {
 		return err
@@ -339,7 +343,7 @@ func (p *process) useKeys(keys []signing.Key) error {
 func (p *process) life() replica.Life {
 	life := replica.Life{
 		Run: []func(context.Context){
-			p.reconciler.run, p.brokers.run,
+			p.reconciler.run, p.brokers.run, p.history.Run,
 			func(ctx context.Context) { p.brokers.pool.Watch(ctx, func() {}) },
 			func(ctx context.Context) { p.scheduler.Run(ctx, p.replica.Dispatcher) },
 			func(ctx context.Context) { p.claims.Run(ctx, p.reconciler.oldest) },

@@ -36,6 +36,8 @@ type Failure struct {
 	Error JSON `json:"error,omitempty"`
 	// Cancelled: nothing has failed, but an operator has cancelled the run.
 	Cancelled bool `json:"cancelled,omitempty"`
+	// Erased: nothing has failed, but an operator has erased the answer.
+	Erased bool `json:"erased,omitempty"`
 }
 
 // JSON is the text of a JSON value. Unlike a json.RawMessage it leaves a struct comparable.

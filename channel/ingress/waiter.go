@@ -93,6 +93,8 @@ func (w *waiter) outcome(ctx context.Context) *http.Response {
 		return w.storeAway(ctx)
 	case f != nil && f.Cancelled:
 		return problemResponse(http.StatusGone, "the run was cancelled", f)
+	case f != nil && f.Erased:
+		return problemResponse(http.StatusGone, "the run has ended, and its answer was erased", nil)
 	case f != nil:
 		return problemResponse(http.StatusBadGateway, "step "+f.Step+": "+f.Reason, f)
 	case w.answer.Event == nil:

@@ -45,6 +45,8 @@ type Step struct {
 	DeadLetterSink string `json:"deadLetterSink,omitempty"`
 	// URL is where events for the channel are posted; "": it takes none from outside, like a Trigger's channel.
 	URL string `json:"url,omitempty"`
+	// History: the runs of its flow are recorded.
+	History bool `json:"history,omitempty"`
 	// PerKey: the channel keeps the order of the events of each key.
 	PerKey bool `json:"perKey,omitempty"`
 

@@ -206,7 +206,7 @@ func (a *app) root() *cobra.Command {
 		"`name` of a ServiceAccount to act as, if the kubeconfig has no token")
 	section(root, "Write and run, on this machine", append(a.localCommands(), a.wrapCommand())...)
 	section(root, "Send and watch", a.flowsCommand(), a.sendCommand(), a.eventsCommand(), a.whyCommand(), a.runsCommand(), a.joinsCommand(), a.uiCommand())
-	section(root, "Repair", a.cancelCommand(), a.captureCommand(), a.deadCommand(), a.migrateCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false),
+	section(root, "Repair", a.cancelCommand(), a.forgetCommand(), a.captureCommand(), a.deadCommand(), a.migrateCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false),
 		a.removedCommand())
 	section(root, "Plan", a.shadowCommand(), a.adviseCommand(), a.capacityCommand())
 	plainUse(root)

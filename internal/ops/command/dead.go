@@ -216,6 +216,11 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 	field("data", strings.TrimSpace(terminal.Size(l.Bytes)+" "+terminal.Text(l.ContentType)))
 	if l.DataError != "" {
 		field("", "cannot be read: "+terminal.Text(l.DataError))
+	} else if state := l.State; state != nil && state.Error == "" {
+		s.Printf("\n%s\n%s\n\n%s\n%s\n", s.Bold("input of "+terminal.Text(cmp.Or(l.Task, "the run"))), lines(state.Input), s.Bold("$context"), lines(state.Context))
+		if state.Cut {
+			s.Printf("%s\n", s.Dim("... and more than is shown"))
+		}
 	} else if isText(l) {
 		s.Printf("\n%s\n", lines(strings.TrimRight(string(l.Data), "\n")))
 		if int64(len(l.Data)) < l.Bytes {
@@ -226,6 +231,9 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 		s.Printf("\nIt is of a Parallel's branch. %s\n", inJoinNote)
 	}
 	s.Printf("\n%s\n", s.Dim("Send it again:  "+a.next("dead redrive --id "+words(l.ID))))
+	if l.State != nil {
+		s.Printf("%s\n", s.Dim("After an edit:  "+a.next("dead redrive --newest --id "+words(l.ID))))
+	}
 }
 
 // reported reports whether an attribute is told of in other words.

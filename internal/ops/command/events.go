@@ -152,11 +152,15 @@ func (a *app) draw(e *adminapi.Event) string {
 	h := &slices.Concat(e.Hops, e.UnderWay)[0]
 	s := a.screen
 	id := s.Cut(terminal.Text(e.ID()), 36)
-	about := fmt.Sprintf("%s, %s, type %s, from %s", clock(h.Start), terminal.Size(h.Bytes), terminal.Text(h.Type), terminal.Text(h.Source))
+	came := clock(h.Start)
+	if e.Run == nil { // history keeps no size
+		came += ", " + terminal.Size(h.Bytes)
+	}
+	about := fmt.Sprintf("%s, type %s, from %s", came, terminal.Text(h.Type), terminal.Text(h.Source))
 	text := a.drawer().Draw(&timeline.Journey{
-		Title: id, About: s.Cut(about, s.Width-4-terminal.Columns(id)), Hops: slices.Concat(e.Hops, e.UnderWay),
+		Title: id, About: s.Cut(about, s.Width-4-terminal.Columns(id)), Hops: slices.Concat(e.Hops, e.UnderWay), Recorded: e.Run != nil,
 	})
-	if e.Cut {
+	if e.Cut && !slices.ContainsFunc(e.Hops, func(h adminapi.Hop) bool { return h.Omitted > 0 }) {
 		text += "  ... and more hops than are shown\n"
 	}
 	return text

@@ -19,11 +19,14 @@ import (
 
 func (a *app) runsCommand() *cobra.Command {
 	var choice adminapi.Choice
+	var past *historyFlags
 	c := &cobra.Command{
 		Use:   "runs [FLOW [STEP]]",
-		Short: "List the unfinished runs, and why each waits",
+		Short: "List the runs that wait and why, or those in history",
 		Long: "Lists the unfinished runs by the ids that their senders gave them, step by step,\n" +
-			"the oldest first. A run that is in several branches has a line for each.",
+			"the oldest first. A run that is in several branches has a line for each.\n\n" +
+			"With --status, --since, --until, --label, --slower-than or --count it lists the\n" +
+			"runs in history, finished or not, the latest first.",
 		Args:              cobra.MaximumNArgs(2),
 		ValidArgsFunction: a.completeSteps,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -31,7 +34,9 @@ func (a *app) runsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			choice.Namespace = f.Namespace
+			if choice.Namespace = f.Namespace; past.any() {
+				return a.runsInHistory(c.Context(), f, args, choice, past)
+			}
 			if err := a.chosen(c.Context(), f, args, &choice); err != nil {
 				if len(args) > 1 || !a.hasHeldRuns(c.Context(), f, args[0]) {
 					return err
@@ -57,6 +62,7 @@ func (a *app) runsCommand() *cobra.Command {
 		},
 	}
 	filters(c, &choice)
+	past = addHistoryFlags(c)
 	f := c.Flags()
 	f.StringVar(&choice.ID, "id", "", "only the run with this id")
 	f.StringVar(&choice.Reason, "reason", "", "only runs that wait for this reason: "+strings.Join(adminapi.RunReasons(), ", "))

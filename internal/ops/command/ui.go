@@ -90,6 +90,9 @@ func (a *app) api(f *Fleet) http.Handler {
 	runs := adminapi.RunsHandler(all, nil)
 	mux.Handle(adminapi.RunsPath, runs)
 	mux.Handle(adminapi.RunsPath+"/", runs)
+	recorded := adminapi.ArchiveHandler(all, all.Why, nil)
+	mux.Handle(adminapi.ReachPath, recorded)
+	mux.Handle(adminapi.ReachPath+"/", recorded)
 	mux.Handle(adminapi.HoursPath, adminapi.HoursHandler(all.Hours, nil))
 	mux.Handle(adminapi.WorkflowsPath, adminapi.WorkflowsHandler(all.Workflows, nil))
 	return mux

@@ -18,6 +18,7 @@ import (
 
 func (a *app) whyCommand() *cobra.Command {
 	var source string
+	var data bool
 	c := &cobra.Command{
 		Use:   "why ID",
 		Short: "Say what became of an event: done, waiting, or dead, and why",
@@ -32,17 +33,18 @@ func (a *app) whyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.why(c.Context(), f, args[0], source)
+			return a.why(c.Context(), f, args[0], source, data)
 		},
 	}
 	c.Flags().StringVar(&source, "source", "", "the event's source, if several have its id")
+	c.Flags().BoolVar(&data, "data", false, "add what the run and its calls got and gave, if history keeps that")
 	return c
 }
 
-func (a *app) why(ctx context.Context, f *Fleet, id, source string) error {
+func (a *app) why(ctx context.Context, f *Fleet, id, source string, data bool) error {
 	choice := f.choice()
 	choice.ID, choice.Source = id, source
-	seen, err := a.located(ctx, f, choice)
+	seen, err := (&mergedFleet{a, f}).Why(ctx, choice, data)
 	if err != nil {
 		return err
 	}
@@ -57,16 +59,26 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string) error {
 	}
 	var repeats []*adminapi.Event // the latest first
 	for i := range seen.Events {
-		if e := &seen.Events[i]; e.IsRepeat() {
+		e := &seen.Events[i]
+		if e.IsRepeat() {
 			repeats = append(repeats, e)
-		} else if err := a.printNow(named(e.Now), e); err != nil {
+			continue
+		}
+		if i > 0 && seen.Events[i-1].Run != nil && !a.asJSON() {
+			a.screen.Printf("\n")
+		}
+		if err := a.printNow(named(e.Now), e); err != nil {
 			return err
+		}
+		if data {
+			a.printData(e)
 		}
 	}
 	if err := a.printRepeats(id, repeats, len(repeats) == len(seen.Events)+len(seen.Stored)); err != nil {
 		return err
 	}
 	if len(seen.Events)+len(seen.Stored) > 0 {
+		a.warn(a.doubtsOf(id, &seen))
 		return nil
 	}
 	var letters []adminapi.DeadLetter
@@ -161,9 +173,7 @@ const mostWaiting = 5
 // unknown lists the possible fates of an event that no dispatcher remembers.
 func (a *app) unknown(ctx context.Context, f *Fleet, id string, seen *adminapi.Seen) error {
 	if seen.Searched {
-		text := fmt.Sprintf("no run %q is unfinished%s, and none was seen since %s.", id, inNamespace(f), clock(seen.Since))
-		return errors.New(text + "\nIt ended before that, was dropped, has expired, or was never accepted.\n" +
-			"A sender that got no 2xx has to send again.")
+		return notFound(f, id, seen)
 	}
 	steps, err := a.steps(ctx, f, f.choice())
 	if err != nil {
@@ -233,7 +243,7 @@ func (a *app) inWords(n *adminapi.Now) (state, rest string, paint func(string) s
 		if state, paint = "a dead letter", s.Red; strings.HasPrefix(n.Text, "at ") {
 			rest = " " + terminal.Text(n.Text)
 		}
-	case adminapi.Gone, adminapi.Cancelled:
+	case adminapi.Gone, adminapi.Cancelled, adminapi.Faulted:
 		paint = s.Red
 	case adminapi.AtStep:
 		state, rest, paint = terminal.Text(n.Text), "", s.Blue
@@ -264,7 +274,7 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 		}
 	}
 	if a.asJSON() {
-		return printJSON(a, all...)
+		return printJSON(a, withRun(all, e)...)
 	}
 	s := a.screen
 	field := func(name, value string) {
@@ -287,7 +297,16 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 			field("next", next)
 		}
 		if n.Until != nil {
-			field("until", clock(*n.Until)+", when its timeout ends, in "+terminal.Age(time.Until(*n.Until)))
+			when := "its timeout ends"
+			if n.Wakes {
+				when = "it goes on by itself"
+			}
+			field("until", clock(*n.Until)+", when "+when+", in "+terminal.Age(time.Until(*n.Until)))
+		}
+		if e != nil && e.Run != nil && i == 0 {
+			for _, about := range a.aboutRun(e.Run) {
+				field(about[0], about[1])
+			}
 		}
 		field("seen by", strings.Join(n.Seen, ", "))
 		field("edit", leftOut(n.LeftOut))

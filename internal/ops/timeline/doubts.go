@@ -207,7 +207,9 @@ func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 // withDoubts adds to the places of an event that others are not known, unless the store has nothing in those flows.
 // It adds nothing where the event is known not to be done, and nothing that it waited for is in doubt.
 func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
-	open := slices.ContainsFunc(all, func(n adminapi.Now) bool { return n.State != adminapi.Done && n.State != adminapi.Gone })
+	open := slices.ContainsFunc(all, func(n adminapi.Now) bool {
+		return n.State != adminapi.Done && n.State != adminapi.Faulted && n.State != adminapi.Gone
+	})
 	for _, d := range w.doubts {
 		s := w.stepIn(d.channel)
 		if s == nil || open && d.because != wasEdited {

@@ -19,6 +19,8 @@ type Journey struct {
 	Accepted time.Duration
 	// Hops in the order in which they began.
 	Hops []adminapi.Hop
+	// Recorded: they are from history, which does not know how the event has travelled.
+	Recorded bool
 }
 
 // begin returns when the journey was first seen.
@@ -44,6 +46,7 @@ type Tally struct {
 	Steps  time.Duration // in which a step, or more than one, was at work
 	Pauses time.Duration // before another attempt, and nothing else going on
 	Waits  time.Duration // for a person, the other parts of a join, or a time of delivery, and nothing else going on
+	Hidden time.Duration // of the hops that are not shown
 	Rest   time.Duration // Sidestep and the network
 
 	Writes      int // to the log
@@ -63,11 +66,15 @@ func (j *Journey) Tally() Tally {
 	begin := j.begin()
 	busy := make([]span, 0, len(j.Hops))
 	pauses := make([]span, 0, len(j.Hops))
+	var hidden []span
 	tried := make(map[string]time.Duration) // end of the last failure, by destination
 	for i := range j.Hops {
 		h := &j.Hops[i]
 		start := h.Start.Sub(begin)
-		if h.Ending != "" || inMemory(h) {
+		if t.Calls += h.Omitted; h.Omitted > 0 && i > 0 {
+			hidden = append(hidden, span{min(start, j.Hops[i-1].End().Sub(begin)), start})
+		}
+		if h.Ending != "" || h.EndsRun() || inMemory(h) {
 			continue
 		}
 		if stores(h) {
@@ -82,7 +89,7 @@ func (j *Journey) Tally() Tally {
 		if last, again := tried[h.Leg+h.Dest]; again && h.Attempt > 1 {
 			pauses = append(pauses, span{last, start})
 		}
-		if h.Failed() {
+		if h.Failed() && !h.Abandoned {
 			t.Failures++
 			tried[h.Leg+h.Dest] = start + h.Took
 		} else if h.Leg == adminapi.ToDeadLetter {
@@ -92,7 +99,8 @@ func (j *Journey) Tally() Tally {
 	t.Steps = union(busy)
 	t.Pauses = union(append(pauses, busy...)) - t.Steps
 	t.Waits = union(slices.Concat(j.waits(), pauses, busy)) - t.Steps - t.Pauses
-	t.Rest = t.Total - t.Steps - t.Pauses - t.Waits
+	t.Hidden = union(slices.Concat(hidden, j.waits(), pauses, busy)) - t.Steps - t.Pauses - t.Waits
+	t.Rest = t.Total - t.Steps - t.Pauses - t.Waits - t.Hidden
 	return t
 }
 
@@ -108,6 +116,10 @@ func (j *Journey) waits() (all []span) {
 		}
 		since, waits := began[key]
 		switch {
+		case j.Recorded:
+			if (isWait(h) || h.Ending == adminapi.Dead) && i+1 < len(j.Hops) {
+				all = append(all, span{start, j.Hops[i+1].Start.Sub(begin)})
+			}
 		case h.Failed():
 		case strings.HasSuffix(h.Dest, fromJoin), h.Ending == adminapi.Redriven, h.Ending == adminapi.Dropped:
 			if delete(began, key); waits {
@@ -125,7 +137,9 @@ func (j *Journey) waits() (all []span) {
 }
 
 // stores reports whether the hop was a publish to a channel of ours.
-func stores(h *adminapi.Hop) bool { return !strings.Contains(h.Dest, "://") }
+func stores(h *adminapi.Hop) bool {
+	return !strings.Contains(h.Dest, "://") && !h.IsCall() && !h.EndsRun()
+}
 
 type span struct{ from, to time.Duration }
 

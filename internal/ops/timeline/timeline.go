@@ -59,11 +59,14 @@ func (d *Drawer) Draw(j *Journey) string {
 		if i > 0 && sameJoining(&j.Hops[i-1], &j.Hops[i]) {
 			continue
 		}
+		if n := j.Hops[i].Omitted; n > 0 {
+			fmt.Fprintf(&b, "  %*s  %s\n", d.layout().clock, "...", d.Dim(terminal.Count(n, "call")+" not shown"))
+		}
 		r := d.rowOf(&j.Hops[i], j.Hops[i+1:])
 		r.at = j.Hops[i].Start.Sub(begin)
 		d.row(&b, t.Total, r)
 	}
-	d.outcome(&b, &t)
+	d.outcome(&b, &t, j.Recorded)
 	return b.String()
 }
 
@@ -93,10 +96,8 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		if h.Leg == adminapi.ToSpill {
 			r.remark, r.short = "stored, and goes on from here", "stored, goes on"
 		}
-	case isTaskCall(h):
+	case isTaskCall(h), h.Travel == "" && h.Leg == adminapi.ToStep:
 		r.how = "call"
-	case h.Task != "" && h.Leg == adminapi.ToStep:
-		r.how = "ends the run"
 	case h.Leg == adminapi.ToDeadLetter:
 		r.how, r.paint = "dead letter", d.Yellow
 	case h.Leg != adminapi.ToStep:
@@ -140,6 +141,14 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 			r.status = "---"
 		}
 		r.remark, r.short = strings.TrimSpace(r.remark+" failed"), ""
+	}
+	switch {
+	case h.EndsRun():
+		r.status, r.how, r.remark = "   ", "ends the run", ""
+	case h.Abandoned:
+		r.paint, r.remark = d.Yellow, "cut off"
+	case h.Ending == adminapi.Faulted, h.Ending == adminapi.Dead, h.Ending == adminapi.Cancelled:
+		r.paint = d.Red
 	}
 	return r
 }
@@ -247,7 +256,7 @@ func IsKept(dest string) bool {
 	return !strings.Contains(dest, "://") && strings.Contains(dest, "//") && !isJoin(dest)
 }
 
-func (d *Drawer) outcome(b *strings.Builder, t *Tally) {
+func (d *Drawer) outcome(b *strings.Builder, t *Tally, recorded bool) {
 	l := d.layout()
 	parts := []string{"steps " + terminal.Brief(t.Steps)}
 	if t.Pauses > 0 {
@@ -256,9 +265,17 @@ func (d *Drawer) outcome(b *strings.Builder, t *Tally) {
 	if t.Waits > 0 {
 		parts = append(parts, "waits "+terminal.Brief(t.Waits))
 	}
+	if t.Hidden > 0 {
+		parts = append(parts, "not shown "+terminal.Brief(t.Hidden))
+	}
 	parts = append(parts, "Sidestep "+terminal.Brief(t.Rest))
 	counts := fmt.Sprintf("%s to the log, %s, %d short-circuited",
 		terminal.Count(t.Writes, "write"), terminal.Count(t.Calls, "call"), t.Short)
+	if recorded {
+		if counts = terminal.Count(t.Calls, "call"); t.Failures > 0 && t.Hidden == 0 {
+			counts += fmt.Sprintf(", %d failed", t.Failures)
+		}
+	}
 	between := "; "
 	if l.merged {
 		between = fmt.Sprintf("\n  %*s    ", l.clock, "")

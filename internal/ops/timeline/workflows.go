@@ -14,7 +14,7 @@ import (
 func (w *whereabouts) followWorkflow(h *adminapi.Hop) bool {
 	at := subscriptionOf(h)
 	if h.Ending == adminapi.Faulted {
-		now := adminapi.Now{State: adminapi.Done, Since: h.End(), Text: stepOf(h) + " has ended with an error", Because: h.Answer}
+		now := adminapi.Now{State: adminapi.Faulted, Since: h.End(), Text: stepOf(h) + " has ended with an error", Because: h.Answer}
 		now.Tasks = tasksOf(h)
 		w.ends = append(w.ends, w.about(at, now))
 	}
@@ -98,7 +98,7 @@ func withStoredTasks(places, stored []adminapi.Now) {
 // releasing it would end neither wait.
 func inMailbox(n adminapi.Now, step string) adminapi.Now {
 	n.Step, n.Text = step, forMail+withTasks(step, n.Tasks...)
-	n.Because, n.Wait, n.Late = "", "", false
+	n.Because, n.Wait, n.Late, n.Wakes = "", "", false, n.Until != nil
 	return n
 }
 

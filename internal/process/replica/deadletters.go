@@ -73,6 +73,7 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 		all[i].Task = names.taskOf(l)
 		if data && l.Event != nil {
 			show(ctx, &all[i], l.Event, cmp.Or(c.DataBytes, adminapi.MaxDataBytes))
+			all[i].State = o.stateOf(ctx, l, all[i].Task)
 		}
 	}
 	return all, ctx.Err()

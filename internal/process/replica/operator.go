@@ -50,6 +50,7 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 	steps := make([]adminapi.Step, 0, len(statuses))
 	for i := range statuses {
 		step := stepOf(&statuses[i])
+		step.History = o.Dispatcher.HasHistory(statuses[i].Channel)
 		if s := statuses[i].Subscription; s != nil {
 			edits := o.Dispatcher.Edits(s.UID)
 			step.Edited, step.EditedBefore = edits.Last, edits.Before

@@ -34,6 +34,7 @@ type Replica struct {
 	toShadows *egress.Client
 	pods      *colocate.Pods // nil: none
 	ready     readiness
+	erased    erasures
 
 	events, eventsTLS, admin net.Listener
 }

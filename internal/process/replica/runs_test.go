@@ -32,9 +32,12 @@ func admitting(tokens ...string) Guard {
 }
 
 // pausedFleet serves two replicas that share their stores, and have a paused step at n/c.
-func pausedFleet(t *testing.T) (all []*Replica) {
+func pausedFleet(t *testing.T, changes ...func(*Engine)) (all []*Replica) {
 	t.Helper()
 	c, e := config(t)
+	for _, change := range changes {
+		change(&e)
+	}
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	if err != nil {
 		t.Fatal(err)

@@ -43,7 +43,7 @@ func (h historian) Events(c adminapi.Choice) adminapi.Seen {
 // located returns the history, and where its hops say that each event is.
 func (h historian) located(ctx context.Context, c adminapi.Choice, asked time.Time) adminapi.Seen {
 	seen := h.history.Events(c)
-	if len(seen.Events) == 0 {
+	if seen.Events = h.erased.hide(seen.Events); len(seen.Events) == 0 {
 		return seen
 	}
 	steps, err := h.Flows(ctx, adminapi.Choice{Namespace: c.Namespace, NamesOnly: true})

@@ -13,7 +13,7 @@ import (
 )
 
 // withSequence runs a test once the event "e" was posted to the Sequence a, b, c, d, and a has answered. atB is the step b.
-func withSequence(t *testing.T, atB http.HandlerFunc, test func(t *testing.T, h *history)) {
+func withSequence(t *testing.T, atB http.HandlerFunc, test func(t *testing.T, h *simulation)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHistory(t, 0)
 		h.healthy, h.mode = true, channel.Always
@@ -37,14 +37,14 @@ func withSequence(t *testing.T, atB http.HandlerFunc, test func(t *testing.T, h 
 	})
 }
 
-func (h *history) editTo(steps ...string) {
+func (h *simulation) editTo(steps ...string) {
 	h.steps = steps
 	h.apply()
 	time.Sleep(time.Second / 2)
 }
 
 // onlyPlace returns the way of the event "e", and where it is.
-func (h *history) onlyPlace() (adminapi.Event, adminapi.Now) {
+func (h *simulation) onlyPlace() (adminapi.Event, adminapi.Now) {
 	h.t.Helper()
 	seen := historian{h.operator}.Events(adminapi.Choice{ID: "e"})
 	if len(seen.Events) != 1 || len(seen.Events[0].Now) != 1 || len(seen.Stored) > 0 {
@@ -58,7 +58,7 @@ func answering(status int) http.HandlerFunc {
 }
 
 func TestACallIsCreditedToItsStepWhicheverNumberThatHasNow(t *testing.T) {
-	withSequence(t, func(http.ResponseWriter, *http.Request) { time.Sleep(3 * time.Second) }, func(t *testing.T, h *history) {
+	withSequence(t, func(http.ResponseWriter, *http.Request) { time.Sleep(3 * time.Second) }, func(t *testing.T, h *simulation) {
 		for _, tt := range []struct{ steps, called []string }{
 			{[]string{"a", "x", "b", "c", "d"}, []string{"0", "2", "3", "4"}},
 			{[]string{"x", "c", "d"}, []string{"1", "2"}},
@@ -82,7 +82,7 @@ func TestACallIsCreditedToItsStepWhicheverNumberThatHasNow(t *testing.T) {
 }
 
 func TestAnEventIsSaidToLeaveARemovedStepOut(t *testing.T) {
-	withSequence(t, answering(http.StatusInternalServerError), func(t *testing.T, h *history) {
+	withSequence(t, answering(http.StatusInternalServerError), func(t *testing.T, h *simulation) {
 		h.editTo("a", "c", "d")
 		if _, now := h.onlyPlace(); now.Step != adminapi.RemovedStep || now.Text != "to go on without its step, which an edit has removed" {
 			t.Errorf("before its retry is due it is %+v", now)
@@ -108,7 +108,7 @@ func TestADeadLetterIsNotSaidToBeAtTheStepThatHasItsNumberNow(t *testing.T) {
 		{[]string{"a", "c", "d"}, adminapi.RemovedStep},
 		{[]string{"a"}, adminapi.RemovedStep},
 	} {
-		withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *history) {
+		withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *simulation) {
 			h.editTo(tt.steps...)
 			time.Sleep(time.Minute)
 			if _, now := h.onlyPlace(); now.State != adminapi.Dead || now.Step != "b" {
@@ -123,7 +123,7 @@ func TestADeadLetterIsNotSaidToBeAtTheStepThatHasItsNumberNow(t *testing.T) {
 }
 
 func TestARedrivenDeadLetterIsSaidToLeaveItsRemovedStepOut(t *testing.T) {
-	withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *history) {
+	withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *simulation) {
 		h.editTo("a", "c", "d")
 		h.must(h.Redrive(t.Context(), adminapi.Choice{}, 0, func(adminapi.Progress) {}))
 		time.Sleep(time.Minute)

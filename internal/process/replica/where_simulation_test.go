@@ -80,8 +80,8 @@ func TestWhereAnEventIsIsTrueInAnySimulatedHistory(t *testing.T) {
 	}
 }
 
-// history is one flow, what happens to it, and what was said of its events.
-type history struct {
+// simulation is one flow, what happens to it, and what was said of its events.
+type simulation struct {
 	t     *testing.T
 	r     *rand.Rand
 	store *membackend.Store
@@ -124,8 +124,8 @@ type answer struct {
 	dropped bool     // a dead letter of it was dropped before
 }
 
-func newHistory(t *testing.T, seed int) *history {
-	h := &history{
+func newHistory(t *testing.T, seed int) *simulation {
+	h := &simulation{
 		t: t, r: rand.New(rand.NewPCG(uint64(seed), 1)), store: membackend.NewStore(membackend.Options{}),
 		conns: pipes{make(chan net.Conn), make(chan struct{})}, kind: []string{"Sequence", "Parallel", "Broker"}[seed%3],
 		edits: seed%4 == 1, restarts: seed%4 == 2, forgets: seed%16 == 3, steps: []string{"a", "b", "c", "d"},
@@ -135,7 +135,7 @@ func newHistory(t *testing.T, seed int) *history {
 	return h
 }
 
-func (h *history) run() {
+func (h *simulation) run() {
 	server := &http.Server{Handler: h}
 	go func() { _ = server.Serve(h.conns) }()
 	defer server.Close()
@@ -155,7 +155,7 @@ func (h *history) run() {
 	h.ask()
 }
 
-func (h *history) must(err error) {
+func (h *simulation) must(err error) {
 	h.t.Helper()
 	if err != nil {
 		h.t.Fatal(err)
@@ -163,7 +163,7 @@ func (h *history) must(err error) {
 }
 
 // start starts a process, which remembers nothing.
-func (h *history) start() {
+func (h *simulation) start() {
 	r := &Replica{
 		Config:  Config{Logger: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry()},
 		history: telemetry.NewHistory(telemetry.HistoryLimits{}),
@@ -180,12 +180,12 @@ func (h *history) start() {
 	h.apply()
 }
 
-func (h *history) stop() {
+func (h *simulation) stop() {
 	_ = h.Replica.Close() // it may end attempts
 	h.must(h.engine.Backend.Close(context.Background()))
 }
 
-func (h *history) apply() {
+func (h *simulation) apply() {
 	table := map[string]func() []*channel.Channel{"Sequence": h.sequence, "Parallel": h.parallel, "Broker": h.broker}[h.kind]
 	if len(h.longest) > len(h.steps) {
 		h.longest = append(slices.Clone(h.steps), h.longest[len(h.steps):]...)
@@ -207,14 +207,14 @@ func (h *history) apply() {
 }
 
 // step returns the channel of the step with a number. A step whose number is gone drains.
-func (h *history) step(name string, n int) *channel.Channel {
+func (h *simulation) step(name string, n int) *channel.Channel {
 	return &channel.Channel{Name: name, Draining: n >= len(h.steps), Subscriptions: []*channel.Subscription{{
 		Name: name, Step: h.longest[n], Subscriber: &egress.Target{URL: "http://" + h.longest[n]}, Paused: h.paused[n] && n < len(h.steps),
 		Policy: egress.Policy{Retry: 2, Delay: []time.Duration{time.Second / 4, 15 * time.Second}[n%2], Timeout: 5 * time.Second},
 	}}}
 }
 
-func (h *history) sequence() (all []*channel.Channel) {
+func (h *simulation) sequence() (all []*channel.Channel) {
 	for n := range h.longest {
 		c := h.step(fmt.Sprint("f-kn-sequence-", n), n)
 		s := c.Subscriptions[0]
@@ -226,7 +226,7 @@ func (h *history) sequence() (all []*channel.Channel) {
 	return all
 }
 
-func (h *history) parallel() []*channel.Channel {
+func (h *simulation) parallel() []*channel.Channel {
 	all := []*channel.Channel{{Name: "f-kn-parallel"}}
 	for n := range h.longest {
 		c := h.step(fmt.Sprint("f-kn-parallel-", n), n)
@@ -242,7 +242,7 @@ func (h *history) parallel() []*channel.Channel {
 
 // broker has two Triggers for the events that are posted, a third for what the first answers, and a fourth for
 // what the third answers.
-func (h *history) broker() []*channel.Channel {
+func (h *simulation) broker() []*channel.Channel {
 	all := []*channel.Channel{{Name: "f-kn-broker", Broker: true, Subscriptions: []*channel.Subscription{{Name: "f-kn-broker"}}}}
 	for n, wants := range []string{"posted", "posted", "of-a", "of-c"} {
 		f, err := filter.New(filter.Spec{Attributes: map[string]string{"type": wants}})
@@ -254,14 +254,14 @@ func (h *history) broker() []*channel.Channel {
 	return all
 }
 
-func (h *history) note(format string, args ...any) {
+func (h *simulation) note(format string, args ...any) {
 	h.did = append(h.did, clock(time.Now())+" "+fmt.Sprintf(format, args...))
 }
 
 func clock(t time.Time) string { return t.Format("04:05.000") }
 
 // something is what senders and people do.
-func (h *history) something() {
+func (h *simulation) something() {
 	switch op := h.r.IntN(20); {
 	case op < 2:
 		n := h.r.IntN(len(h.steps))
@@ -293,7 +293,7 @@ func (h *history) something() {
 	}
 }
 
-func (h *history) edit() {
+func (h *simulation) edit() {
 	at, fresh := h.r.IntN(len(h.steps)), fmt.Sprint("x", len(h.did))
 	switch op := h.r.IntN(4); {
 	case op == 0 && len(h.steps) > 2:
@@ -313,7 +313,7 @@ func (h *history) edit() {
 }
 
 // post does what ingress does.
-func (h *history) post() {
+func (h *simulation) post() {
 	e := &event.Event{SpecVersion: "1.0", ID: fmt.Sprint("e", len(h.events)), Source: "/test", Type: "posted"}
 	switch h.r.IntN(8) {
 	case 0:
@@ -337,7 +337,7 @@ func posted(id string) string {
 }
 
 // ServeHTTP is every step.
-func (h *history) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *simulation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	id, source := r.Header.Get("Ce-Id"), r.Header.Get("Ce-Source")
 	c := &call{step: r.Host, begin: time.Now()}
@@ -377,7 +377,7 @@ func (h *history) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // ask asks where some events are, as "sidestep why" does.
-func (h *history) ask() {
+func (h *simulation) ask() {
 	synctest.Wait()
 	letters, err := h.DeadLetters(h.t.Context(), adminapi.Choice{Limit: adminapi.MaxListed}, false)
 	h.must(err)
@@ -402,7 +402,7 @@ func (h *history) ask() {
 }
 
 // judge returns what is untrue in an answer, "" for nothing.
-func (h *history) judge(a *answer) string {
+func (h *simulation) judge(a *answer) string {
 	var has, next []*call // the calls under way then, and the later ones
 	for _, c := range h.calls[a.id] {
 		switch {
@@ -471,23 +471,23 @@ func (h *history) judge(a *answer) string {
 }
 
 // wasRemoved reports whether a step can have been left out. One with a new address is still known by its former name.
-func (h *history) wasRemoved(step string) bool {
+func (h *simulation) wasRemoved(step string) bool {
 	return len(h.removed) > 0 && !slices.Contains(h.steps, step)
 }
 
 // leavesOutLater reports whether the event is said to have left a removed step out by the end, or dies of an edit.
-func (h *history) leavesOutLater(a *answer) bool {
+func (h *simulation) leavesOutLater(a *answer) bool {
 	return h.edits && h.diesLater(a) || slices.ContainsFunc(h.answers, func(b answer) bool {
 		return b.id == a.id && b.at.After(a.at) && slices.ContainsFunc(b.now, func(n adminapi.Now) bool { return len(n.LeftOut) > 0 })
 	})
 }
 
 // diesLater reports whether the event became a dead letter after an answer.
-func (h *history) diesLater(a *answer) bool {
+func (h *simulation) diesLater(a *answer) bool {
 	return h.dropped[a.id] || slices.ContainsFunc(h.answers, func(b answer) bool { return b.id == a.id && b.at.After(a.at) && len(b.letters) > 0 })
 }
 
-func (h *history) report(a *answer) string {
+func (h *simulation) report(a *answer) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "at %s of %s in a %s, with dead letters at %v:\n", clock(a.at), a.id, h.kind, a.letters)
 	for _, n := range a.now {

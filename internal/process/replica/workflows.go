@@ -98,3 +98,15 @@ func (n stepNames) taskOf(l *channel.Letter) string {
 	}
 	return ""
 }
+
+// stateOf returns the data that a dead letter has at a task, if it is a workflow's stored run.
+func (o *operator) stateOf(ctx context.Context, l *channel.Letter, task string) *adminapi.RunState {
+	if l.For == nil || l.For.Workflow == nil || l.Event.Type != flow.StoredRunType {
+		return nil
+	}
+	data, err := o.Dispatcher.Inspect(ctx, l.For, l.Event, task, adminapi.MaxDataBytes)
+	if err != nil {
+		return &adminapi.RunState{Error: err.Error()}
+	}
+	return &adminapi.RunState{Input: string(data.Input), Context: string(data.Context), Cut: data.Cut}
+}

@@ -1,0 +1,30 @@
+package callers
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+)
+
+// Forget erases the answer that is kept for c, and returns it; nil: there was none. A note that says so takes its place,
+// or a repeat would wait for an answer that never comes.
+func (s *Notes) Forget(ctx context.Context, c flow.Caller) (*Answer, error) {
+	answer, err := s.Answer(ctx, c)
+	switch {
+	case errors.Is(err, ErrUnknown), answer.Failure != nil && answer.Failure.Erased:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	text, err := json.Marshal(&answerNote{Failure: &Failure{Reason: "its answer was erased", Erased: true}})
+	if err != nil {
+		return nil, err
+	}
+	room := s.Codec.Claims.Room()
+	if err := room.DeleteNote(ctx, c.Namespace, c.ID); err != nil { // also from former stores
+		return nil, err
+	}
+	return &answer, room.PutNote(ctx, c.Namespace, c.ID, text)
+}

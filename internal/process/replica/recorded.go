@@ -1,0 +1,167 @@
+package replica
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
+)
+
+// archive serves the history of runs. It implements adminapi.Archive.
+type archive struct{ *operator }
+
+// askHistory asks the database of a namespace for some time at most, and gives its errors their statuses.
+func askHistory[T any](ctx context.Context, a archive, namespace string, most time.Duration, ask func(context.Context, history.Store) (T, error)) (answer T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, most)
+	defer cancel()
+	var store history.Store
+	if a.engine.RunHistory == nil {
+		err = fmt.Errorf("%w: this program has no database for it", history.ErrOff)
+	} else if store, err = a.engine.RunHistory(namespace); err == nil {
+		answer, err = ask(ctx, store)
+	}
+	switch {
+	case err == nil, errors.As(err, new(*adminapi.Error)):
+		return answer, err
+	case errors.Is(err, history.ErrOff):
+		return answer, &adminapi.Error{Status: http.StatusNotImplemented, Text: err.Error()}
+	case errors.Is(err, history.ErrQuery):
+		return answer, &adminapi.Error{Status: http.StatusBadRequest, Text: err.Error()}
+	case errors.Is(err, context.DeadlineExceeded):
+		return answer, fmt.Errorf("the database of history has not answered within %s", most)
+	}
+	return answer, fmt.Errorf("the database of history cannot be asked: %w", err)
+}
+
+// Reach implements adminapi.Archive.
+func (a archive) Reach(ctx context.Context, c adminapi.Choice) (adminapi.Reach, error) {
+	extent, err := askHistory(ctx, a, c.Namespace, whereMost, func(ctx context.Context, s history.Store) (history.Extent, error) {
+		return s.Extent(ctx, c.HistoryQuery(adminapi.RunFilter{}))
+	})
+	var refused *adminapi.Error
+	switch {
+	case err == nil:
+		return adminapi.Reach{Extent: extent}, nil
+	case errors.As(err, &refused) && refused.Status == http.StatusNotImplemented:
+		return adminapi.Reach{Off: err.Error()}, nil
+	}
+	return adminapi.Reach{Away: err.Error()}, nil
+}
+
+// Summaries implements adminapi.Archive.
+func (a archive) Summaries(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter) ([]history.Summary, error) {
+	return askHistory(ctx, a, c.Namespace, searchMost, func(ctx context.Context, s history.Store) ([]history.Summary, error) {
+		return s.List(ctx, c.HistoryQuery(f))
+	})
+}
+
+// Counts implements adminapi.Archive.
+func (a archive) Counts(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter, by history.Grouping) ([]history.Count, error) {
+	return askHistory(ctx, a, c.Namespace, searchMost, func(ctx context.Context, s history.Store) ([]history.Count, error) {
+		return s.Count(ctx, c.HistoryQuery(f), by)
+	})
+}
+
+// Inner flows have their sender's id too. The limit for each flow keeps those of a loop from hiding the outer run.
+const (
+	mostTold       = 20
+	mostToldOfFlow = 5
+)
+
+// Recorded implements adminapi.Archive.
+func (a archive) Recorded(ctx context.Context, c adminapi.Choice, data bool) (adminapi.Recorded, error) {
+	reach, _ := a.Reach(ctx, c)
+	if reach.Off+reach.Away != "" {
+		return adminapi.Recorded{Reach: reach}, nil
+	}
+	found, err := askHistory(ctx, a, c.Namespace, searchMost, func(ctx context.Context, s history.Store) (adminapi.Recorded, error) {
+		return a.read(ctx, s, c, data)
+	})
+	if found.Reach = reach; err != nil {
+		found.Runs, found.Reach.Away = nil, err.Error()
+	}
+	return found, nil
+}
+
+func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, data bool) (found adminapi.Recorded, _ error) {
+	c.Limit = history.MaxLimit
+	all, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{}))
+	told := make(map[[2]string]int)
+	for i := range all {
+		key := all[i].Key
+		if c.Run != "" && c.Run != key.Run {
+			continue
+		}
+		of := [2]string{key.Namespace, key.Flow}
+		if told[of]++; told[of] > mostToldOfFlow || len(found.Runs) == mostTold {
+			found.More = true
+			continue
+		}
+		switch run, err := s.Run(ctx, key); {
+		case err == nil:
+			found.Runs = append(found.Runs, a.shown(run, data))
+		case !errors.Is(err, history.ErrNotFound): // else it has just expired
+			return found, err
+		}
+	}
+	return found, err
+}
+
+// shown takes out of a run what the asker is not to see.
+func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
+	out := adminapi.RecordedRun{Run: *run}
+	out.Definitions, out.Tasks = nil, a.tasksOf(run.Kind, run.Definitions[run.Definition])
+	hide := func(input, output **history.Data, failure *history.Error) {
+		if out.HasData = out.HasData || *input != nil || *output != nil; data {
+			return
+		}
+		if *input, *output = nil, nil; failure != nil {
+			failure.Detail = ""
+		}
+	}
+	for i := range out.Entries {
+		e := &out.Entries[i]
+		e.Caller = ""
+		hide(&e.Input, &e.Output, e.Error)
+		for k := range e.Steps {
+			hide(&e.Steps[k].Input, &e.Steps[k].Output, e.Steps[k].Error)
+		}
+	}
+	return out
+}
+
+// tasksOf returns the outline of a definition, or nil if that cannot be drawn: the calls are of use without it.
+func (a archive) tasksOf(kind, definition string) (tasks []adminapi.Task) {
+	var list struct{ Steps []string }
+	switch {
+	case kind == timeline.WorkflowKind:
+		outline, _ := a.Dispatcher.Outline(&flow.Workflow{Definition: definition})
+		for _, task := range outline {
+			tasks = append(tasks, adminapi.Task(task))
+		}
+	case kind == "Sequence" && json.Unmarshal([]byte(definition), &list) == nil:
+		for i, name := range list.Steps {
+			if slices.Contains(list.Steps[:i], name) {
+				return nil // a call does not say which of them it is for
+			}
+			tasks = append(tasks, adminapi.Task{Path: name, Name: name, List: "steps", Kind: "step"})
+		}
+	}
+	return tasks
+}
+
+// why tells all that this process can learn of an id.
+func (a archive) why(ctx context.Context, c adminapi.Choice, data bool) (adminapi.Seen, error) {
+	seen := historian(a).Events(c.OfID())
+	recorded, err := a.Recorded(ctx, c, data)
+	timeline.WithRecorded(&seen, &recorded)
+	return seen, err
+}

@@ -1,5 +1,7 @@
 // Calls of the routes under /api/v1/.
 
+/** @typedef {Record<string, string | string[] | number | boolean | undefined>} Choice */
+
 /** @type {Promise<Session> | undefined} */
 let session
 
@@ -15,11 +17,11 @@ export function about() {
 
 /**
  * @param {string} path
- * @param {Record<string, string | number | boolean | undefined>} choice
+ * @param {Choice} choice
  */
 function address(path, choice) {
   const query = new URLSearchParams()
-  for (const [name, value] of Object.entries(choice)) if (value) query.set(name, String(value))
+  for (const [name, values] of Object.entries(choice)) for (const value of [values].flat()) if (value) query.append(name, String(value))
   return `/api/v1/${path}?${query}`
 }
 
@@ -41,7 +43,7 @@ async function wrong(answer) {
 
 /**
  * @param {string} path
- * @param {Record<string, string | number | boolean | undefined>} [choice]
+ * @param {Choice} [choice]
  * @returns {Promise<any[]>}
  */
 export async function get(path, choice = {}) {
@@ -53,7 +55,7 @@ export async function get(path, choice = {}) {
 /**
  * Posts to a route that changes something, and returns the response whatever its status is.
  * @param {string} path
- * @param {Record<string, string | number | boolean | undefined>} choice
+ * @param {Choice} choice
  * @param {{headers?: Record<string, string>, body?: string, signal?: AbortSignal}} how
  */
 export async function command(path, choice, how) {
@@ -69,7 +71,7 @@ export async function command(path, choice, how) {
 /**
  * Has something be done. tell gets each line of the answer as it comes.
  * @param {string} path
- * @param {Record<string, string | number | boolean | undefined>} choice
+ * @param {Choice} choice
  * @param {AbortSignal} [signal] ends it
  * @param {(line: any) => void} [tell]
  */

@@ -1,5 +1,6 @@
 // What is looked at, how it is kept up to date, and what buttons do.
 
+import { here, withQuery } from "./address.js"
 import { about, act, get } from "./api.js"
 import { bars, sums } from "./bars.js"
 import { byId, h, show } from "./dom.js"
@@ -9,6 +10,8 @@ import { find, join, waiting } from "./flows.js"
 import { card } from "./card.js"
 import * as letters from "./letters.js"
 import { copy, postTo } from "./post.js"
+import { extent, warnings } from "./reach.js"
+import * as runlist from "./runlist.js"
 import * as runs from "./runs.js"
 import { fates, thinOut, timeline } from "./timeline.js"
 import { clock, count, lastName, learn, percent, rateOf, short, ways } from "./words.js"
@@ -30,7 +33,6 @@ const now = {
   /** @type {Step[]} */ steps: [],
   /** @type {Seen} */ seen: nothing,
   /** @type {DeadLetter[]} */ letters: [],
-  /** @type {Run[]} */ runs: [],
   /** @type {Session} */ session: { token: "", payloads: false, place: "" },
   /** @type {import("./card.js").More} */ more: { subscription: "", shadows: [], joins: [] }, // of the chosen step
   dead: -1, // dead letters that are kept, when letters were asked for
@@ -51,12 +53,6 @@ const tasksShown = new Map()
 
 // ---- where we are
 
-/** @returns {{page: string, query: URLSearchParams}} */
-function here() {
-  const [page, query] = location.hash.slice(1).split(/\?(.*)/s)
-  return { page: page || "flows", query: new URLSearchParams(query ?? "") }
-}
-
 const pages = {
   flows: { title: "Flows", find: "Find a flow, step or pod", load: loadFlows, draw: drawFlows },
   events: { title: "Events", find: "Find by id, type, source or trace", load: loadEvents, draw: drawEvents },
@@ -67,6 +63,12 @@ const pages = {
 
 const current = () => pages[/** @type {keyof typeof pages} */ (here().page)] ?? pages.flows
 
+/**
+ * The list that a page belongs to.
+ * @param {string} page
+ */
+const listOf = page => (page !== "event" ? page : here().query.has("run") ? "runs" : "events")
+
 function arrive() {
   const { page, query } = here()
   const at = current()
@@ -75,7 +77,7 @@ function arrive() {
   finder.setAttribute("aria-label", at.find)
   if (document.activeElement !== finder) finder.value = query.get("find") ?? ""
   for (const link of document.querySelectorAll("nav a")) {
-    const own = link.getAttribute("href") === `#${page === "event" ? "events" : page}`
+    const own = link.getAttribute("href") === `#${listOf(page)}`
     if (own) link.setAttribute("aria-current", "page")
     else link.removeAttribute("aria-current")
   }
@@ -86,28 +88,14 @@ function arrive() {
 }
 
 /**
- * The address of what is looked at, with some changes.
- * @param {Record<string, string>} changes to its query; "" removes what is there
- */
-function withQuery(changes) {
-  const { page, query } = here()
-  for (const [name, value] of Object.entries(changes)) {
-    if (value) query.set(name, value)
-    else query.delete(name)
-  }
-  const text = query.toString()
-  return `#${page}${text && "?" + text}`
-}
-
-/**
  * Keeps what is looked for in the address, so that it can be sent to others.
- * @param {Record<string, string>} changes
+ * @param {Record<string, string | string[]>} changes
  */
 function look(changes) {
   const { page } = here()
   const other = { after: "" } // it is a cursor in another list
   history.replaceState(null, "", page === "event"
-    ? withQuery({ ...other, id: "", source: "", ...changes }).replace("#event", "#events") : withQuery({ ...other, ...changes }))
+    ? withQuery({ ...other, id: "", source: "", run: "", task: "", ...changes }).replace("#event", `#${listOf(page)}`) : withQuery({ ...other, ...changes }))
   if (page !== "flows") return arrive()
   draw()
   if (changes.step) refresh()
@@ -214,10 +202,16 @@ async function loadEvents() {
 async function loadEvent() {
   const { query } = here()
   const choice = { id: query.get("id") ?? "", source: query.get("source") ?? "" }
-  const [seen, kept] = await Promise.all([get("events", choice), get("dead-letters", choice), loadSteps()])
+  now.session = await about()
+  const data = now.session.payloads
+  const [seen, kept] = await Promise.all([get("history/why", { ...choice, run: query.get("run") ?? "", data }), get("dead-letters", { ...choice, data }), loadSteps()])
   /** @type {Seen} */
   const found = seen[0] ?? nothing
-  const ways = found.events ?? []
+  if (query.has("run") && found.events?.some(way => way.run)) { // not the others with its id
+    found.events = found.events.filter(way => way.run)
+    found.stored = []
+  }
+  const ways = (found.events ?? []).filter(way => !way.run)
   const workflows = workflow.visited(ways.flatMap(hopsOf), [...found.stored ?? [], ...ways.flatMap(way => way.now ?? [])])
   await Promise.all(workflows.map(one => workflow.load(one, false)))
   now.seen = found
@@ -226,10 +220,7 @@ async function loadEvent() {
 }
 
 async function loadRuns() {
-  const { query } = here()
-  const choice = Object.fromEntries(["flow", "channel", "subscription", "task", "reason", "after"].map(name => [name, query.get(name) ?? ""]))
-  const [found] = await Promise.all([get("runs", { ...choice, namespace: namespace(), id: query.get("find") ?? "" }), loadSteps()])
-  now.runs = found
+  await Promise.all([runlist.load(), loadSteps()])
 }
 
 /** The choice of dead letters that is looked at, as the routes take it. */
@@ -364,31 +355,30 @@ function drawEvent() {
   const found = now.seen.events ?? []
   const id = here().query.get("id") ?? ""
   if (!now.known) return head(id, "Asking the dispatcher ...")
-  head(id, found.length > 1 ? `It went ${found.length} ways: it was sent to several flows, or again.` : "The way of one event.")
+  head(id, found.length > 1 ? `It went ${found.length} ways: it was sent to several flows, or again.` : found[0]?.run ? `A run of ${found[0].run.flow} in ${found[0].run.namespace}.` : "The way of one event.")
   const stored = now.seen.stored ?? []
   const open = [...stored, ...found.flatMap(way => way.now ?? [])].some(one => one.state === "waiting" || one.state === "under way")
   const width = view.clientWidth - 38
+  const run = found[0]?.run
+  const none = !found.length && !stored.length
+  const how = { width, task: here().query.get("task") ?? "", payloads: now.session.payloads, letters: now.letters }
   show(view,
+    warnings(now.seen.reach, run ? Date.parse(run.started) : none ? -Infinity : Infinity, Date.parse(run?.ended ?? "") || Infinity),
     stored.length > 0 && h("article", { class: "way", "data-key": "stored" }, fates(stored), workflow.waysOf([], stored, width)),
-    found.map(way => timeline(way, width)),
+    found.map(way => timeline(way, how)),
     open && h("p", { class: "acts" }, runs.cancelButton({ id, source: here().query.get("source") ?? "" })),
-    !found.length && !stored.length && h("p", { class: "empty" }, `${id} was not seen since ${clock(now.seen.since)}. `,
-      now.letters.length > 0 && h("a", { href: `#dead?${new URLSearchParams({ id })}` }, "It is a dead letter.")))
+    run && h("p", { class: "hint" }, now.seen.more && "More runs have this id. ", h("a", { href: `#runs?${new URLSearchParams({ find: id })}` }, "All runs with this id")),
+    none && h("p", { class: "empty" }, `${id} was not seen since ${clock(now.seen.since)}. `,
+      now.letters.length > 0 && h("a", { href: `#dead?${new URLSearchParams({ id })}` }, "It is a dead letter.")),
+    none && extent(now.seen.reach))
   thinOut(view)
 }
 
 function drawRuns() {
   if (!now.known) return head("Runs", "Asking the dispatcher ...")
-  const { query } = here()
-  const full = now.runs.length === 100
-  const many = count(new Set(now.runs.map(run => run.entry)).size, query.get("reason") === "cancelled" ? "cancelled run" : "unfinished run")
-  head(now.runs.length ? many + (full ? " or more" : "") : "No such run", "By the ids that their senders gave them. A run that is in several branches has a line for each.")
-  show(view,
-    runs.filters(query, now.flows),
-    now.runs.length > 0 && runs.list(now.runs),
-    h("p", { class: "pages" },
-      query.has("after") && h("a", { href: withQuery({ after: "" }) }, "First page"),
-      full && h("a", { href: withQuery({ after: now.runs[99].cursor }) }, "Next page")))
+  const { title, summary, parts } = runlist.draw(now.flows, now.steps)
+  head(title, summary)
+  show(view, parts)
 }
 
 /** How many dead letters there are: no more than 100 are listed. */
@@ -406,6 +396,7 @@ function drawLetters() {
   show(view,
     now.letters.length > 0 && h("div", { class: "acts" },
       h("button", { type: "button", class: "main", "data-do": "redrive" }, `Send ${some} again`),
+      now.letters.some(l => l.type === "dev.sidestep.run") && letters.newestButton(),
       h("button", { type: "button", "data-do": "drop" }, `Drop ${some} ...`),
       (choice.id || choice.subscription) && h("a", { href: "#dead" }, "Show all")),
     now.letters.length > 0 && letters.list(now.letters, picked, now.session.payloads),
@@ -433,10 +424,12 @@ function note(text, button = "Close") {
 /**
  * Sends dead letters again, or drops them: those that were picked, or else all that are looked at.
  * @param {"redrive" | "drop"} what
+ * @param {HTMLElement} from may name one dead letter, and ask for the newest definition
  */
-async function settle(what) {
+async function settle(what, { dataset: { letter, newest } }) {
   if (work) return
-  const chosen = now.letters.filter(l => picked.has(letters.keyOf(l)))
+  const chosen = now.letters.filter(l => (letter ? letter === letters.keyOf(l) : picked.has(letters.keyOf(l))))
+  if (letter && !chosen.length) return
   const choices = chosen.length
     ? chosen.map(l => ({ id: l.id, source: l.source, subscription: l.subscription }))
     : [{ ...chosenLetters(), all: true }]
@@ -449,7 +442,7 @@ async function settle(what) {
   try {
     for (const choice of choices) {
       let last = 0
-      await act(`dead-letters/${what}`, choice, work.signal, /** @param {Progress} p */ p => {
+      await act(`dead-letters/${what}`, { ...choice, newest }, work.signal, /** @param {Progress} p */ p => {
         last = p.done
         why ||= p.error || p.why || ""
         note(`${sum + last} ${done} ...`, "Stop")
@@ -503,6 +496,13 @@ async function hold(from) {
   refresh()
 }
 
+/** @param {string} task whose attempts are shown; "" for none */
+function chooseTask(task) {
+  history.replaceState(null, "", withQuery({ task }))
+  draw()
+  view.querySelector(".panel.chosen")?.scrollIntoView({ block: "nearest" })
+}
+
 /** @type {Record<string, (from: HTMLElement) => void>} */
 const deeds = {
   skip: () => byId("main").focus(),
@@ -522,6 +522,7 @@ const deeds = {
     draw()
     refresh()
   },
+  task: from => chooseTask(here().query.get("task") === from.dataset.task ? "" : from.dataset.task ?? ""),
   copy,
   choose: from => {
     const { step = "" } = from.dataset
@@ -536,8 +537,8 @@ const deeds = {
   hold,
   cancel,
   troubled: () => look({ troubled: here().query.has("troubled") ? "" : "true" }),
-  redrive: () => settle("redrive"),
-  drop: () => settle("drop"),
+  redrive: from => settle("redrive", from),
+  drop: from => settle("drop", from),
   "end-note": () => (work ? work.abort() : note("")),
 }
 
@@ -553,6 +554,8 @@ function closeLast() {
   if (last instanceof HTMLDetailsElement) {
     last.open = false
     last.querySelector("summary")?.focus()
+  } else if (view.querySelector(".panel.chosen")) {
+    chooseTask("")
   } else if (chosen()) {
     const box = view.querySelector(`[data-step="${CSS.escape(chosen())}"]`)
     look({ step: "" })
@@ -588,8 +591,14 @@ view.addEventListener("change", event => {
   // A flow may also be a channel of its own.
   const flow = now.flows.find(f => f.name === field.value)
   if (field.dataset.look === "flow") look(flow?.kind === "Channel" ? { channel: flow.name, flow: "" } : { flow: field.value, channel: "" })
-  else if (field.dataset.look === "reason") look({ reason: field.value })
-  else look({ [field.dataset.look]: field.value && new Date(field.value).toISOString() })
+  else if (field.dataset.look === "period") look({ period: field.value, since: "", until: "" })
+  else if (field.type === "datetime-local") look({ [field.dataset.look]: field.value && new Date(field.value).toISOString() })
+  else if (field.dataset.look !== "label") look({ [field.dataset.look]: field.value.replaceAll(" ", "") })
+  else {
+    const label = field.value.trim()
+    field.value = "" // it becomes a chip, in place of one with the same name
+    look({ label: [...here().query.getAll("label").filter(other => other.split("=")[0] !== label.split("=")[0]), label] })
+  }
 })
 spaces.addEventListener("change", () => { now.shown = more; look({ namespace: spaces.value }) })
 addEventListener("hashchange", arrive)

@@ -1,9 +1,17 @@
 // The last events, each with its way in small, and what chooses among them.
 
 import { h } from "./dom.js"
-import { ended, failed, hopsOf } from "./fate.js"
+import { ended, failed, hopsOf, isCall } from "./fate.js"
 import { kind, scale } from "./timeline.js"
 import { brief, clock, lastName, percent, size, ways as travels } from "./words.js"
+
+/**
+ * Whether a failed attempt was made again. A workflow may also catch a failure, and go another way.
+ * @param {Hop} hop
+ * @param {Hop[]} hops
+ * @param {number} i its index
+ */
+const isRetried = (hop, hops, i) => failed(hop) && !hop.abandoned && (!hop.task || hops.slice(i + 1).some(later => later.task === hop.task && isCall(later)))
 
 /**
  * @param {Way} way
@@ -12,10 +20,11 @@ import { brief, clock, lastName, percent, size, ways as travels } from "./words.
 const worst = (way, hops) => {
   const states = new Set(way.now?.map(now => now.state))
   if (states.has("cancelled")) return "cancelled"
+  if (states.has("faulted")) return "faulted"
   if (states.size === 1 && states.has("done") && hops.some(hop => hop.ending === "redriven" && hop.leg === "dead-letter")) return "retried"
   if (states.has("dead") || hops.some(hop => hop.leg === "dead-letter") || failed(hops[hops.length - 1])) return states.has("waiting") ? "waiting" : "failed"
   if (states.has("under way")) return "at work"
-  return hops.some(failed) ? "retried" : hops.some(hop => hop.slow) ? "slow" : states.has("waiting") ? "waiting" : "fine"
+  return hops.some((hop, i) => isRetried(hop, hops, i)) ? "retried" : hops.some(hop => hop.slow) ? "slow" : states.has("waiting") ? "waiting" : "fine"
 }
 
 /** @param {Hop} hop */
@@ -43,7 +52,7 @@ export function filters(query, flows) {
  * A time as fields for a time have it: here, and not in UTC.
  * @param {string} time
  */
-function local(time) {
+export function local(time) {
   const at = new Date(time)
   return new Date(at.getTime() - at.getTimezoneOffset() * 60e3).toISOString().slice(0, 19)
 }
@@ -86,7 +95,7 @@ export function list(ways, steps) {
  * @param {Seen} seen
  */
 export function memory(seen) {
-  if (!seen.maxBytes) return seen.events?.length ? "" : "The history is turned off: config-sidestep has it as history.maxBytes."
+  if (!seen.maxBytes) return seen.events?.length ? "" : "Recent calls are not remembered: config-sidestep has that as history.maxBytes."
   const share = seen.sample ? ` and ${percent(seen.sample, 1)} of the others` : ""
   return `Remembered are all events since ${clock(seen.since)}, and of earlier ones those that failed or were slow${share}: ` +
     `${size(seen.bytes)} of ${size(seen.maxBytes)} of memory.`

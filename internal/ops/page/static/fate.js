@@ -21,10 +21,19 @@ export const hopsOf = way => [...way.hops ?? [], ...way.underWay ?? []]
 export const meetsEdit = hop => hop.ending === "left-out" || hop.ending === "way-ended"
 
 /**
+ * Whether the hop is the failure of a workflow's run. A call that has led to that is a hop of its own.
+ * @param {Hop} hop
+ */
+const endsRun = hop => hop.leg === "step" && Boolean(hop.final && (hop.task || hop.workflowId))
+
+/** @param {Hop} hop */
+export const isCall = hop => !hop.ending && !endsRun(hop) && (hop.dest.includes("://") || (hop.leg === "step" && Boolean(hop.task)))
+
+/**
  * Whether the hop was to a channel, rather than to an address.
  * @param {Hop} hop
  */
-export const stores = hop => !hop.dest.includes("://") && !meetsEdit(hop)
+export const stores = hop => !hop.dest.includes("://") && !meetsEdit(hop) && !isCall(hop) && !endsRun(hop)
 
 /**
  * Whether a dead letter was kept for want of a sink: in a log beside that of its channel.
@@ -39,7 +48,7 @@ export const isKept = hop => hop.leg === "dead-letter" && stores(hop) && hop.des
 export const further = now => [
   now.because && `: ${now.because}`,
   now.next && !now.text.startsWith("due at") && now.step !== "a removed step" && (since(now.next) < 0 ? `. The next attempt is in ${age(-since(now.next))}` : ". The next attempt is due"),
-  now.until && since(now.until) < 0 && `. Its timeout ends in ${age(-since(now.until))}, at ${clock(now.until)}`,
+  now.until && since(now.until) < 0 && `. ${now.wakes ? "It goes on by itself" : "Its timeout ends"} in ${age(-since(now.until))}, at ${clock(now.until)}`,
   ...(now.leftOut ?? []).map(name => (name === "a removed step" ? ". A removed step was left out" : `. The removed step ${name} was left out`)),
 ].filter(Boolean).join("")
 

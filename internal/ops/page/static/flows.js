@@ -75,13 +75,14 @@ export function atWork({ attempts }) {
  * How many events wait at a step, also for a person or in a join.
  * @param {BusyStep} s
  */
-export const waiting = s => s.lag + (s.unanswered ?? 0) + (s.unjoined ?? 0)
+export const waiting = s => s.lag + (s.unanswered ?? 0) + (s.unjoined ?? 0) + (s.limited ?? 0)
 
 /**
  * The runs that wait for a late answer or in a join, in words; "" for none.
  * @param {BusyStep} s
  */
-export const openWaits = s => (s.unanswered ? `${count(s.unanswered, "waits", "wait")} for an answer` : s.unjoined ? `${count(s.unjoined, "waits", "wait")} in the join` : "")
+export const openWaits = s => (s.unanswered ? `${count(s.unanswered, "waits", "wait")} for an answer` : s.unjoined ? `${count(s.unjoined, "waits", "wait")} in the join`
+  : s.limited ? `${count(s.limited, "waits", "wait")} for a limit` : "")
 
 /**
  * How a step does: the worst that can be said of it.

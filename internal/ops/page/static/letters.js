@@ -1,5 +1,6 @@
 // Dead letters: which there are, why, and what to do with them.
 
+import { block, decoded } from "./data.js"
 import { h } from "./dom.js"
 import { ageOf, reason } from "./fate.js"
 import { clock, count, lastName, place, size } from "./words.js"
@@ -43,23 +44,36 @@ function details(l, payloads) {
     ["id", l.runId ? l.id : ""],
     ["source", l.source],
     // What Knative adds to dead letters says the same as the lines above.
-    ...Object.entries(l.attributes ?? {}).filter(([name]) => !/^(id|source|type|sidesteptask|knativeerror.*)$/.test(name)),
-    ["data", l.bytes === undefined ? "" : `${size(l.bytes)} ${l.contentType ?? ""}`],
+    ...Object.entries(l.attributes ?? {}).filter(([name]) => !/^(id|source|type|sidesteptask|knativeerror.*)$/.test(name) && !(l.state && name.startsWith("sidestep"))),
+    ["data", l.bytes === undefined || l.state ? "" : `${size(l.bytes)} ${l.contentType ?? ""}`],
   ]
   return h("div", { class: "letter" },
     h("dl", null, rows.filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value)))),
     l.dataError && h("p", null, `The data cannot be read: ${l.dataError}`),
     payloads ? l.data && payload(l) : h("p", { class: "hint" }, "Payloads are not shown: --show-payloads allows it."),
-    h("p", null, h("a", { href: `#event?${new URLSearchParams({ id: l.id, source: l.source })}` }, "See its way")))
+    h("p", null, h("a", { href: `#event?${new URLSearchParams({ id: l.runId ?? l.id, source: l.runSource ?? l.source })}` }, "See its way")))
 }
 
-/** @param {DeadLetter} l */
+/**
+ * The data of a dead letter. Of a workflow's run that is what its task got, and not how the run is stored.
+ * @param {DeadLetter} l
+ */
 function payload(l) {
-  const bytes = Uint8Array.from(atob(l.data ?? ""), c => c.charCodeAt(0))
-  let text = "It is no text."
-  try {
-    // The last character may have been cut.
-    text = new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: true })
-  } catch { /* said above */ }
-  return h("pre", { tabindex: 0, "aria-label": "Payload" }, text, bytes.length < (l.bytes ?? 0) ? "\n..." : "")
+  const { state } = l
+  if (state?.error) return h("p", null, `The data cannot be read: ${state.error}`)
+  if (state) return h("div", { class: "data" }, block(`Input of ${l.task || "the run"}`, state.input, state.cut ? "not whole" : ""), state.context !== "{}" && block("$context", state.context))
+  const { length, text } = decoded(l.data ?? "")
+  return h("pre", { tabindex: 0, "aria-label": "Payload" }, text, length < (l.bytes ?? 0) ? "\n..." : "")
 }
+
+/** @param {string} [letter] its key; none: those that are looked at */
+export const newestButton = letter => h("button", {
+  type: "button", "data-do": "redrive", "data-letter": letter, "data-newest": "true", title: "As sidestep dead redrive --newest: it goes on at the task of the same name",
+}, "Send again by the newest definition")
+
+/**
+ * What has broken a run, and the ways to go on with it.
+ * @param {DeadLetter} l
+ */
+export const remedy = l => h("section", { class: "remedy", "data-key": keyOf(l) }, l.data && payload(l),
+  h("p", { class: "acts" }, h("button", { type: "button", class: "main", "data-do": "redrive", "data-letter": keyOf(l) }, "Send again"), l.task && newestButton(keyOf(l))))

@@ -16,6 +16,7 @@ import { directives } from "./outline.js"
  * @property {string} [badge] the runs that are there
  * @property {string} [link] to those runs
  * @property {string} [error]
+ * @property {boolean} [chosen] whether its attempts are shown; undefined: they cannot be
  */
 
 const second = 16 // the height of a second line
@@ -60,7 +61,7 @@ export function picture(top, room, tell, lit) {
  * @param {TaskNode} node
  * @param {Told} told
  */
-function box(node, { lit, level, facts, badge, link, error }) {
+function box(node, { lit, level, facts, badge, link, error, chosen }) {
   const { task, lists } = node
   const jumps = directives(task)
   const kind = [
@@ -68,7 +69,8 @@ function box(node, { lit, level, facts, badge, link, error }) {
     ...(lists.length ? jumps.map(({ name, then }) => `${name} → ${then}`) : []),
   ]
   const about = (level ? [...facts, ...kind] : [...kind, ...facts]).filter(Boolean) // the last ones are left out where there is no room
-  return h(link ? "a" : "div", {
+  return h(link ? "a" : chosen === undefined ? "div" : "button", {
+    ...(chosen !== undefined && { type: "button", "data-do": "task", "aria-expanded": String(chosen) }),
     class: `box task level${level}${isLarge(node) ? " large" : ""}${lists.length ? " head" : ""}${lit ? " lit" : ""}${badge ? " has-runs" : ""}`,
     href: link, "data-task": task.path, title: [task.path, about.join(" · "), error].filter(Boolean).join("\n"),
   },

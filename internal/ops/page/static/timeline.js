@@ -1,9 +1,12 @@
 // The way of one event in time.
 
 import { h } from "./dom.js"
-import { ended, failed, further, hopsOf, isKept, meetsEdit, stores } from "./fate.js"
+import { ended, failed, further, hopsOf, isCall, isKept, meetsEdit, stores } from "./fate.js"
+import { remedy } from "./letters.js"
+import { panel } from "./panel.js"
+import { labelsOf } from "./runlist.js"
 import { brief, clock, count, exact, size, target, times, ways } from "./words.js"
-import { waysOf } from "./workflow.js"
+import { oneRun, waysOf } from "./workflow.js"
 
 /** @typedef {"failed" | "dead" | "log" | "direct" | "pod" | "stored"} Kind */
 
@@ -13,10 +16,10 @@ import { waysOf } from "./workflow.js"
  * @returns {Kind}
  */
 export function kind(hop) {
-  if (failed(hop)) return "failed"
-  if (hop.leg === "dead-letter") return "dead"
+  if ((failed(hop) && !hop.abandoned) || hop.ending === "faulted") return "failed"
+  if (hop.leg === "dead-letter" || hop.ending === "dead") return "dead"
   if (stores(hop)) return "log"
-  return hop.travel === "short-circuited" ? "direct" : hop.travel === "colocated" ? "pod" : "stored"
+  return hop.travel === "short-circuited" || !hop.travel ? "direct" : hop.travel === "colocated" ? "pod" : "stored"
 }
 
 /** @type {Record<Kind, string>} */
@@ -118,17 +121,42 @@ export const fates = all => h("ul", { class: "fates", "aria-label": "Where it is
     now.letter && ". ", now.letter && h("a", { href: `#dead?${new URLSearchParams({ id: now.letter })}` }, "See the dead letter")))))
 
 /**
- * @param {Way} way
- * @param {number} room
+ * @typedef {object} How a way is drawn
+ * @property {number} width
+ * @property {string} task whose attempts are shown
+ * @property {boolean} payloads may be shown
+ * @property {DeadLetter[]} letters with its id
  */
-export function timeline(way, room) {
+
+const panelWidth = 440
+
+/**
+ * A run in history on the definition that it has followed.
+ * @param {Way} way
+ * @param {How} how
+ */
+function recorded(way, { width, task, payloads }) {
+  const tasks = way.run?.tasks
+  const beside = tasks && width > 2 * panelWidth
+  const own = tasks?.some(one => one.path === task) || hopsOf(way).some(hop => hop.task === task) ? task : ""
+  return h("section", { class: `tasks recorded${beside ? " beside" : ""}`, "data-key": "recorded", style: { "--panel": `${panelWidth - 20}px` } },
+    tasks && h("div", null, oneRun({ tasks }, hopsOf(way), way.now ?? [], beside ? width - panelWidth : width, own)), panel(way, own, payloads))
+}
+
+/**
+ * @param {Way} way
+ * @param {How} how
+ */
+export function timeline(way, how) {
+  const { run } = way
   const hops = hopsOf(way)
   const first = hops[0]
   const begin = Date.parse(first.start)
   const on = scale(hops)
   const { at, cut } = on
   const total = Math.max(...hops.map(ended)) - begin
-  const calls = hops.filter(hop => !stores(hop) && !hop.ending)
+  const calls = hops.filter(isCall)
+  const omitted = hops.reduce((sum, hop) => sum + (hop.omitted ?? 0), 0)
   const direct = calls.filter(hop => hop.travel !== "stored").length
   const marks = ticks(begin, on)
   const ground = [
@@ -136,41 +164,52 @@ export function timeline(way, room) {
     ...cut.map(p => h("i", { class: "pause", style: { left: `${at(p.from)}%`, width: `${at(p.to) - at(p.from)}%` } })),
   ]
   const trace = hops.find(hop => hop.trace)?.trace ?? ""
-  return h("article", { class: "way", "data-key": first.start },
+  return h("article", { class: "way", "data-key": run ? run.flow + run.run : first.start },
     fates(way.now ?? []),
+    how.letters.filter(l => way.now?.some(now => now.letter === l.id && now.subscription === l.subscription)).slice(0, 3).map(remedy),
     h("dl", { class: "facts" }, [
-      ["came", clock(first.start)], ["took", brief(total)], ["type", first.type], ["source", first.source], ["size", size(first.bytes)],
-      ["trace", trace],
-    ].filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", { title: value }, value)))),
-    waysOf(hops, way.now ?? [], room),
+      ["flow", run && `${run.flow} ${run.version ?? ""}`], ["came", clock(first.start)], ["took", run && !run.ended ? "" : brief(total)],
+      ["type", first.type], ["source", first.source], ["size", run ? "" : size(first.bytes)],
+      ["error", [run?.error?.type, run?.error?.status].filter(Boolean).join(", status ")], ["trace", trace],
+    ].filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", { title: value }, value))),
+    run?.labels && h("div", null, h("dt", null, "labels"), h("dd", null, labelsOf(run)))),
+    run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width),
     h("div", { class: "lanes" },
       h("p", { class: "axis", "aria-hidden": "true" }, h("span", null,
         marks.map(t => h("i", { style: { left: `${t.x}%` } }, t.text)),
         cut.map(p => h("i", { class: "gap", style: { left: `${(at(p.from) + at(p.to)) / 2}%` } }, brief(p.to - p.from))))),
       h("ol", { class: "timeline", "aria-label": "Its way" }, hops.map((hop, i) => {
         const from = at(Date.parse(hop.start))
-        const how = kind(hop)
-        return h("li", { class: how, "data-key": i },
-          where(hop, how),
+        return h("li", { class: kind(hop), "data-key": i },
+          hop.omitted && h("span", { class: "omitted" }, `${count(hop.omitted, "call")} not shown`),
+          where(hop, run),
           h("span", { class: "track", "aria-hidden": "true" }, ground.map(g => g.cloneNode()),
             h("i", { class: "bar", style: { left: `${from}%`, width: `${Math.max(0.6, at(ended(hop)) - from)}%` } })),
-          h("span", { class: "took" }, brief(hop.tookNs / 1e6)),
+          h("span", { class: "took" }, !(run && hop.ending) && brief(hop.tookNs / 1e6)),
           h("span", { class: "said" }, said(hop), hop.answer && !(hop.task && hop.final) && h("q", null, hop.answer.trim())))
       }))),
-    way.cut && h("p", { class: "about" }, "... and more hops than are shown"),
-    h("p", { class: "about" }, `${count(calls.length, "call")}, ${direct} of them directly from the step before; stored ${times(hops.filter(stores).length)}` +
+    way.cut && !omitted && h("p", { class: "about" }, "... and more hops than are shown"),
+    h("p", { class: "about" }, count(calls.length + omitted, "call") +
+      (run || omitted ? "" : `, ${direct} of them directly from the step before; stored ${times(hops.filter(stores).length)}`) +
       (cut.length ? `. Striped: ${cut.length === 1 ? "a pause, drawn" : "pauses, drawn"} short.` : ".")))
 }
 
 /**
  * Where a hop took its event. A task has its name first, as the end of its path would be cut.
  * @param {Hop} hop
- * @param {Kind} how
+ * @param {ToldRun} [run]
  */
-function where(hop, how) {
-  const names = hop.leg === "step" || hop.late ? hop.task?.split("/") : undefined
-  const [name, about] = names ? [names.pop(), names.length ? `in ${names.join("/")}` : "task"] : [target(hop), meetsEdit(hop) ? "after an edit" : kinds[how]]
-  return h("span", { class: "where" }, h("b", { title: hop.dest }, name), h("small", { title: hop.task }, about))
+function where(hop, run) {
+  const { task, leg } = hop
+  let [name, about] = [target(hop), meetsEdit(hop) ? "after an edit" : !run ? kinds[kind(hop)] : leg === "step" && hop.ending ? "the run" : leg]
+  if (task && run && run.kind !== "Workflow") {
+    [name, about] = [task, "step"]
+  } else if (task && (leg === "step" || hop.late)) {
+    const at = task.lastIndexOf("/");
+    [name, about] = [task.slice(at + 1), at < 0 ? "task" : `in ${task.slice(0, at)}`]
+  }
+  return h(run && task ? "button" : "span", { class: "where", ...(run && task && { type: "button", "data-do": "task", "data-task": task }) },
+    h("b", { title: hop.dest }, name), h("small", { title: task }, about))
 }
 
 /**
@@ -179,7 +218,8 @@ function where(hop, how) {
  */
 function said(hop) {
   if (meetsEdit(hop)) return hop.ending?.replace("-", " ")
-  if (hop.ending && hop.leg === "step") return hop.ending // of a workflow's run
+  if (hop.ending && hop.leg === "step") return hop.ending + (hop.due ? ` until ${clock(hop.due)}${hop.ending === "waits" ? " at most" : ""}` : "") // of a workflow's run
+  if (hop.abandoned) return "cut off"
   return [
     hop.attempt > 1 && `attempt ${hop.attempt}`,
     stores(hop) && !failed(hop) ? (isKept(hop) ? "in the store" : hop.late ? (hop.answered ? "the wait is over" : "waits for it") : "") : hop.underWay ? "has it now" : hop.why || (hop.status ? `answered ${hop.status}` : "no answer"),

@@ -8,6 +8,7 @@ interface Step {
   name?: string
   callsFlow?: string
   workflow?: boolean
+  history?: boolean
   destination?: string
   reply?: string
   deadLetterSink?: string
@@ -24,6 +25,7 @@ interface Step {
   later?: number
   unanswered?: number
   unjoined?: number
+  limited?: number
   inFlight: number
   deadLetters: number
   paused: boolean
@@ -117,6 +119,8 @@ interface Workflow {
   activity?: Record<string, { begun?: number, calls?: number, failed?: number, tookNs?: number, faults?: number, underWay?: number }>
   stored?: Record<string, { waiting?: number, deadLetters?: number }>
   partly?: boolean
+  /** The page adds them. */
+  versions?: Count[]
 }
 
 interface Task {
@@ -176,6 +180,11 @@ interface Hop {
   runSource?: string
   late?: boolean
   ending?: string
+  workflowId?: string
+  due?: string
+  omitted?: number
+  input?: Datum
+  output?: Datum
 }
 
 interface Now {
@@ -190,6 +199,7 @@ interface Now {
   tasks?: string[]
   letter?: string
   letterSource?: string
+  wakes?: boolean
   leftOut?: string[]
 }
 
@@ -198,6 +208,7 @@ interface Way {
   underWay?: Hop[]
   now?: Now[]
   cut?: boolean
+  run?: ToldRun
 }
 
 interface Seen {
@@ -208,6 +219,66 @@ interface Seen {
   events: Way[] | null
   stored?: Now[]
   older?: string
+  reach?: Reach
+  more?: boolean
+}
+
+interface Summary {
+  namespace: string
+  flow: string
+  run: string
+  id: string
+  source: string
+  kind?: string
+  version?: string
+  labels?: Record<string, string>
+  status: string
+  error?: { type?: string, status?: number, title?: string, task?: string }
+  started: string
+  ended?: string
+  calls: number
+  retries?: number
+  cursor?: string
+}
+
+interface ToldRun extends Summary {
+  tasks?: Task[]
+  hasData?: boolean
+  input?: Datum
+  output?: Datum
+}
+
+interface Datum {
+  body?: string
+  cut?: boolean
+  size?: number
+}
+
+interface Count {
+  status: string
+  runs: number
+  from?: string
+  namespace?: string
+  flow?: string
+  definition?: string
+  version?: string
+}
+
+interface Gap {
+  flow?: string
+  from: string
+  until: string
+  reason?: string
+}
+
+interface Reach {
+  oldest?: string
+  trimmed?: string
+  gaps?: Gap[]
+  bytes: number
+  maxBytes: number
+  off?: string
+  away?: string
 }
 
 interface Run {
@@ -250,6 +321,8 @@ interface DeadLetter {
   bytes?: number
   data?: string
   dataError?: string
+  runSource?: string
+  state?: { input: string, context: string, cut?: boolean, error?: string }
 }
 
 interface Progress {

@@ -1,6 +1,7 @@
 // What the picture of a workflow says: of all its runs, or of one.
 
 import { get } from "./api.js"
+import { versions } from "./counts.js"
 import { h } from "./dom.js"
 import { failed } from "./fate.js"
 import { busyLines, takenLines, treeOf } from "./outline.js"
@@ -24,9 +25,16 @@ export async function load(subscription, counted) {
   const counts = counted && began >= (before?.countAgain ?? 0)
   /** @type {Workflow[]} */
   const [workflow] = await get("workflows", { subscription, "names-only": !counts }).catch(() => []) // the page is of use without it
+  if (workflow) workflow.versions = counts ? await versionsOf(workflow) : before?.workflow.versions
   if (!workflow) known.delete(subscription)
   else if (counts) known.set(subscription, { workflow, countAgain: began + Math.min(20 * (performance.now() - began), 60e3) })
   else known.set(subscription, { workflow: { ...workflow, stored: before?.workflow.stored, partly: before?.workflow.partly }, countAgain: before?.countAgain ?? 0 })
+}
+
+/** @param {Workflow} w */
+async function versionsOf({ channel, stored }) {
+  const [reach] = stored ? await get("history", { channel }).catch(() => []) : []
+  return reach?.oldest ? get("history/counts", { channel, status: "unfinished", by: "version" }).catch(() => []) : []
 }
 
 /**
@@ -57,6 +65,7 @@ export function allRuns(subscription, room) {
   const elsewhere = [...stored].filter(([path]) => !w.tasks.some(task => task.path === path)).map(([path]) => path)
   return [
     picture(top, room, tell, busyLines(top, task => tell(task).lit)),
+    versions(w.versions ?? []),
     w.partly && h("p", { class: "hint" }, "Not all stored runs are counted: there are very many, or the store has not answered."),
     gone("Runs of an older definition are at", elsewhere),
   ]
@@ -94,16 +103,18 @@ export const waysOf = (hops, places, room) => visited(hops, places).map(subscrip
 })
 
 /**
- * @param {Workflow} w
+ * @param {{tasks: Task[]}} w
  * @param {Hop[]} hops
  * @param {Now[]} places
  * @param {number} room
+ * @param {string} [chosen] the task whose attempts are shown, or ""; undefined: none can be chosen
  */
-function oneRun(w, hops, places, room) {
-  const begun = hops.flatMap(hop => hop.began ?? [])
+export function oneRun(w, hops, places, room, chosen) {
   const calls = hops.filter(hop => hop.leg === "step" && hop.task && !hop.ending && !hop.final)
+  const ofSteps = w.tasks[0]?.kind === "step" // a Sequence
+  const begun = ofSteps ? calls.map(hop => ({ task: hop.task ?? "", times: 1 })) : hops.flatMap(hop => hop.began ?? [])
   const completed = hops.some(hop => hop.ending === "completed")
-  const standing = new Map(places.flatMap(now => (now.tasks ?? []).map(path => [path, now])))
+  const standing = new Map(places.flatMap(now => (now.tasks ?? (ofSteps && now.step ? [now.step] : [])).map(path => [path, now])))
   const atWork = new Set(calls.filter(hop => hop.underWay).map(hop => hop.task))
   const byPath = new Map(w.tasks.map(task => [task.path, task]))
   /** @type {Set<string>} the tasks that the run has not left */
@@ -139,9 +150,9 @@ function oneRun(w, hops, places, room) {
   }
   const top = treeOf(w.tasks)
   return [
-    picture(top, room, task => /** @type {Told} */ (told.get(task.path)), takenLines(top, begun, isOver)),
+    picture(top, room, ({ path }) => ({ .../** @type {Told} */ (told.get(path)), chosen: chosen === undefined ? chosen : chosen === path }), takenLines(top, begun, isOver)),
     !hops.length && h("p", { class: "hint" }, "How it came there is not remembered."),
-    gone("It has an older definition, with", [...new Set([...standing.keys(), ...begun.map(one => one.task)])].filter(path => !byPath.has(path))),
+    gone(chosen === undefined ? "It has an older definition, with" : "Before an edit it has been at", [...new Set([...standing.keys(), ...begun.map(one => one.task)])].filter(path => !byPath.has(path))),
   ]
 }
 

@@ -1,0 +1,56 @@
+// Beside the picture of a run: the attempts of the chosen task, or else the run's own input and output.
+
+import { datum } from "./data.js"
+import { h } from "./dom.js"
+import { failed, hopsOf, isCall } from "./fate.js"
+import { brief, clock, count, times } from "./words.js"
+
+/** Of a task in a long loop so many of the first and of the last attempts are shown, and so many failures between them. */
+const most = 20
+
+/**
+ * @param {Way} way
+ * @param {string} task "" for none
+ * @param {boolean} payloads may be shown
+ */
+export function panel(way, task, payloads) {
+  const { run } = way
+  const hint = !run?.hasData ? "No data is kept: the flow asks for that with history: {data: true}." : !payloads && "Its data is not shown: --show-payloads allows it."
+  return h("aside", { class: `panel${task ? " chosen" : ""}`, "aria-label": task || "The run" },
+    h("header", null, h("h3", null, task || "The run"), task && h("button", { type: "button", class: "plain", "data-do": "task", "data-task": task }, "Close")),
+    task ? attempts(way, task) : [
+      h("p", { class: "about" }, `Choose a ${run?.kind === "Workflow" ? "task" : "step"} to see its attempts.`), datum("Input", run?.input), datum("Output", run?.output),
+    ],
+    hint && h("p", { class: "hint" }, hint))
+}
+
+/**
+ * @param {Way} way
+ * @param {string} task
+ */
+function attempts(way, task) {
+  const hops = hopsOf(way)
+  const own = hops.filter(hop => hop.task === task)
+  const begun = hops.flatMap(hop => hop.began ?? []).reduce((sum, one) => sum + (one.task === task ? one.times : 0), 0)
+  const calls = own.filter(isCall)
+  const shown = new Set([...own.slice(0, most), ...own.filter(failed).slice(-most), ...own.slice(-most)])
+  const said = calls.length ? count(calls.length, "call") + (way.cut ? " or more" : "") : begun ? `It began ${times(begun)}` : own.length ? "No call" : "The run has not come here"
+  return [
+    h("p", { class: "about" }, said, shown.size < own.length ? "; the first, the last and failed ones are shown." : "."),
+    h("ol", { class: "attempts" }, own.filter(hop => shown.has(hop)).map(hop => attempt(hop, calls.indexOf(hop) + 1))),
+  ]
+}
+
+/**
+ * @param {Hop} hop
+ * @param {number} number among the task's calls; 0: it is none
+ */
+function attempt(hop, number) {
+  const bad = (failed(hop) && !hop.abandoned) || hop.ending === "faulted" || hop.ending === "dead"
+  const outcome = hop.ending ?? (hop.underWay ? "under way" : hop.abandoned ? "cut off" : hop.why || `answered ${hop.status}`)
+  return h("li", null,
+    h("p", null, h("b", { class: `status ${bad ? "faulted" : number && !hop.underWay && !hop.abandoned ? "completed" : "unfinished"}` }, number > 0 && `${number}. `, outcome),
+      h("span", { class: "about" }, clock(hop.start), number > 0 && ` · ${brief(hop.tookNs / 1e6)}`)),
+    h("p", { class: "about" }, [hop.dest, hop.due && `until ${clock(hop.due)}`, hop.pauseNs && `next attempt after ${brief(hop.pauseNs / 1e6)}`].filter(Boolean).join(", ")),
+    hop.answer && !hop.output && h("q", null, hop.answer.trim()), datum("Input", hop.input), datum("Output", hop.output))
+}

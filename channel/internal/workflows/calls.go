@@ -167,6 +167,7 @@ func (w *stint) settle(c *call) {
 	if res.RetryAfter > 0 {
 		c.outcome.RetryAfter = min(res.RetryAfter, *c.policy().RetryAfterMax)
 	}
+	w.lastTask, w.lastAttempt = e.Task, h.Attempt+c.retried
 	again := w.nextAttempt(c)
 	if again != nil {
 		h.Pause = again.Pause

@@ -75,6 +75,10 @@ type stint struct {
 	unstored    map[*workflow.Effect]engine.Outcome // emits that a log has refused for now, and how the task waits for that
 	pauses      int                                 // made for them
 
+	// The call that has ended last. If that ends the run, the dead letter has its attempts.
+	lastTask    string
+	lastAttempt int
+
 	links join.Keys // of the late answers that the run may still get
 
 	unsaved   bool // a crash would repeat effects
@@ -187,7 +191,9 @@ func (w *stint) fail(why error) engine.Outcome {
 	o := failure(why)
 	h := w.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
 	h.Result, h.Final, h.Task = &o.Failure.Result, true, engine.FirstTask(w.tasks)
-	o.Failure.Task = h.Task
+	if o.Failure.Task = h.Task; h.Task != "" && h.Task == w.lastTask {
+		h.Result.Attempts = w.lastAttempt
+	}
 	w.room.EndHop(h, nil)
 	return o
 }

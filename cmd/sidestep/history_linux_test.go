@@ -1,0 +1,194 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// shop has a way for each value of .do. The Sequence gives the session its address.
+const shop = `apiVersion: flows.knative.dev/v1
+kind: Sequence
+metadata: {name: greet}
+spec:
+  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {history: %[2]s}}
+  steps: [{uri: %[1]s/print}]
+---
+apiVersion: eventing.knative.dev/v1
+kind: Broker
+metadata: {name: news, annotations: {eventing.knative.dev/broker.class: Sidestep}}
+---
+document:
+  dsl: '1.0.3'
+  namespace: default
+  name: order
+  version: '1.0.0'
+  metadata:
+    sidestep.dev/broker: news
+    sidestep.dev/channel: {deduplicate: 1h, history: %[2]s}
+    sidestep.dev/labels: {way: '${ .do }'}
+do:
+  - charge:
+      call: http
+      with: {method: post, endpoint: '%[1]s/charge', body: '${ . }'}
+      output: {as: '${ $input + . }'}
+  - many:
+      if: .do == "many"
+      for: {in: '[range(1099)]'}
+      do: [{ping: {call: http, with: {method: get, endpoint: '%[1]s/charge'}}}]
+  - decline:
+      if: .do == "decline"
+      raise: {error: {type: 'https://shop.example/declined', status: 402, title: Declined}}
+  - either:
+      if: .do == "sleep"
+      fork:
+        compete: true
+        branches:
+          - hear: {listen: {to: {one: {with: {type: paid}}}}}
+          - rest: {wait: P1D}
+  - ship:
+      if: .do == "fail"
+      metadata: {sidestep.dev/retry: {retry: 2, backoffDelay: PT0.01S}}
+      call: http
+      with: {method: post, endpoint: '%[1]s/broken'}
+  - insist:
+      if: .do == "insist"
+      try: [{ship: {call: http, with: {method: post, endpoint: '%[1]s/broken'}}}]
+      catch: {retry: {delay: PT0.01S, limit: {attempt: {count: 2}}}}
+`
+
+// openShop runs shop with a setting of history. restart stops its dispatcher, and starts another.
+func openShop(t *testing.T, history string) (w *session, restart func()) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("builds the programs")
+	}
+	programs, err := build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	services := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/broken":
+			w.WriteHeader(http.StatusInternalServerError)
+		case "/charge":
+			w.Header().Set("Content-Type", "application/json")
+			io.WriteString(w, `{"receipt":"r-77"}`)
+		}
+	}))
+	t.Cleanup(services.Close)
+	w = &session{t: t, dir: t.TempDir(), sidestep: filepath.Join(programs, "sidestep")}
+	file := filepath.Join(w.dir, "shop.yaml")
+	if err := os.WriteFile(file, fmt.Appendf(nil, shop, services.URL, history), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var run *exec.Cmd
+	restart = func() {
+		if run != nil {
+			run.Process.Signal(os.Interrupt)
+			run.Wait()
+		}
+		run = exec.Command(filepath.Join(programs, "dispatcher"), "standalone", "-f", file, "--listen", "127.0.0.1:0",
+			"--admin", "127.0.0.1:0", "--data", filepath.Join(w.dir, "data"), "--output", "json", "--log-format", "json")
+		w.admin, w.url = "", ""
+		w.start(run)
+	}
+	restart()
+	return w, restart
+}
+
+// order posts an order whose id is its way, and wants a status. For any but 202 it waits for the answer.
+func (w *session) order(way string, want int) {
+	w.t.Helper()
+	address := strings.Replace(w.url, "greet-kn-sequence-0", "order", 1)
+	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodPost, address, strings.NewReader(`{"do":"`+way+`"}`))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	req.Header = http.Header{"Idempotency-Key": {way}, "Content-Type": {"application/json"}}
+	if want != http.StatusAccepted {
+		req.Header.Set("Prefer", "wait=60")
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	if resp.Body.Close(); resp.StatusCode != want {
+		w.t.Fatalf("%s was answered %s, want %d", way, resp.Status, want)
+	}
+}
+
+// tells wants a command to print some texts, and none of those that begin with "!".
+func (w *session) tells(line string, texts ...string) {
+	w.t.Helper()
+	out, _ := exec.Command(w.sidestep, append(strings.Fields(line), "--address", w.admin)...).CombinedOutput()
+	for _, text := range texts {
+		if bare, not := strings.CutPrefix(text, "!"); strings.Contains(string(out), bare) == not {
+			w.t.Errorf("sidestep %s: want %q in\n%.2500s", line, text, out)
+		}
+	}
+}
+
+// takesEachWay posts an order for each way, and waits until they stand still.
+func (w *session) takesEachWay() {
+	w.t.Helper()
+	for way, end := range map[string]string{"many": "is done", "decline": "is faulted", "sleep": "  until  ", "fail": "dead redrive", "insist": "dead redrive"} {
+		w.order(way, http.StatusAccepted)
+		w.until(end, "why "+way)
+	}
+}
+
+func (w *session) tellsTheTruth() {
+	w.t.Helper()
+	w.tells("why many", "many is done", "!is at", "1100 calls", "calls not shown")
+	w.tells("why decline", "decline is faulted", "Declined", "!is done")
+	w.tells("why sleep", "sleep is waiting", "when it goes on by itself", "!timeout")
+	w.tells("why fail", "dead letter at task ship", "after 3 attempts", " 4 calls")
+	w.tells("why insist", "dead letter at task insist/ship", "after 3 attempts", " 4 calls")
+	w.tells("dead show fail", "after 3 attempts", "input of ship\n"+`{"do":"fail","receipt":"r-77"}`, `!"definition"`, "--newest")
+}
+
+func TestRunsAreToldTrulyWithoutHistory(t *testing.T) {
+	w, _ := openShop(t, "{keep: 0s}")
+	w.takesEachWay()
+	w.tellsTheTruth()
+	w.tells("runs --status all", "History has no such run")
+}
+
+func TestHistoryTellsRunsAfterARestart(t *testing.T) {
+	w, restart := openShop(t, "{data: true}")
+	w.takesEachWay()
+	w.order("plain", http.StatusOK)
+	w.post("hello")
+	w.until("3  completed\n1  faulted\n1  unfinished\n2  dead\n0  cancelled\n7  in all", "runs --count")
+	w.tellsTheTruth()
+	restart()
+	w.tellsTheTruth()
+	w.tells("why plain", "default/order 1.0.0, completed after", "way=plain", "!r-77")
+	w.tells("why plain --data", "charge gave 200", `{"receipt":"r-77"}`)
+	w.tells("why plain -o json", `"state":"done"`, `"status":"completed"`, `"task":"charge"`)
+	w.tells("why hello --data", "hello is done", "print got", `{"hello":"world"}`)
+	w.tells("runs order --status faulted,dead --since yesterday", "decline: Declined", "way=fail", "!plain")
+	w.tells("runs --label way=plain", "plain", "!decline")
+	w.tells("runs greet --status all", "hello", "!plain")
+	w.tells("runs --slower-than 1h", "no such run")
+	w.tells("runs --until 1h", "no such run")
+	w.tells("runs", "sleep", "!plain")
+
+	w.tells("forget plain", "add --yes")
+	w.tells("forget sleep --yes", "is unfinished in order")
+	w.tells("forget fail --yes", "its dead letter at order")
+	if out, status := onTerminal(t, w.dir, "n\n", w.sidestep, "forget", "plain", "--address", w.admin); status != 1 || !strings.Contains(out, "nothing was erased") {
+		t.Errorf("after a no, forget ends with %d and\n%s", status, out)
+	}
+	w.order("plain", http.StatusOK)
+	w.tells("forget plain --yes", "1 run and 1 kept answer")
+	w.tells("why plain", "no run", "was erased")
+	w.order("plain", http.StatusGone) // its name is still there
+}

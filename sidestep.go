@@ -34,6 +34,8 @@ type Config struct {
 	Admin string
 	// Secrets is a folder with the files NAMESPACE/NAME/KEY of the secrets that workflows may use. Default: none.
 	Secrets string
+	// Env overrides the values of $env, in each workflow that declares their names.
+	Env map[string]string
 	// Drain is how long calls in progress may take once the context has ended. Default: 30 s.
 	Drain time.Duration
 	// Ready is called for each flow, Broker and channel once its address takes events, also for
@@ -73,6 +75,6 @@ func Run(ctx context.Context, c Config) error {
 	return standalone.Run(ctx, standalone.Config{
 		Paths: c.Files, Data: c.Data, Listen: cmp.Or(c.Listen, "127.0.0.1:8080"), Admin: cmp.Or(c.Admin, "127.0.0.1:9090"),
 		Drain: cmp.Or(c.Drain, 30*time.Second), Announce: c.Ready, Logger: cmp.Or(c.Logger, slog.Default()), Guest: true,
-		Secrets: c.Secrets, Clients: standalone.Clients{Kafka: c.Kafka, Buckets: c.Buckets, Traces: c.Traces, SQLite: c.SQLite, Postgres: c.Postgres},
+		Secrets: c.Secrets, Env: c.Env, Clients: standalone.Clients{Kafka: c.Kafka, Buckets: c.Buckets, Traces: c.Traces, SQLite: c.SQLite, Postgres: c.Postgres},
 	})
 }

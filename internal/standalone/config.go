@@ -34,6 +34,8 @@ type Config struct {
 	Key string
 	// Secrets is the folder of the secrets that workflows may use; "" for none.
 	Secrets string
+	// Env overrides values of the workflows' $env.
+	Env map[string]string
 	// JSON prints addresses as one JSON object a line instead of text.
 	JSON bool
 	// DiscardRemoved discards the events of flows that the files no longer name, if they cannot be

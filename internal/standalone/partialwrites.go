@@ -23,7 +23,7 @@ func (p *process) load() (*manifest.Set, error) {
 	if err := emptied(p.filled); err != nil {
 		return nil, err
 	}
-	set, err := manifest.Load(p.Paths)
+	set, err := manifest.Loader{Env: p.Env}.Load(p.Paths)
 	if err != nil {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written
 		return 0, 0, err
 	}
 	p := &process{Config: c, progress: newProgress(c.Logger)}
-	if p.set, err = manifest.Load(c.Paths); err != nil {
+	if p.set, err = (manifest.Loader{Env: c.Env}).Load(c.Paths); err != nil {
 		return 0, 0, err
 	}
 	var undo closers

@@ -105,7 +105,10 @@ func (p *process) read() (err error) {
 	}
 	// Before they are read: no edit falls in between.
 	p.files, p.unseen = openWatcher(p.Paths)
-	if p.set, err = manifest.Load(p.Paths); err != nil {
+	if p.set, err = (manifest.Loader{Env: p.Env}).Load(p.Paths); err != nil {
+		return err
+	}
+	if err := p.set.CheckEnv("--env", p.Env); err != nil { // not for an edit, which may remove the last workflow with a name
 		return err
 	}
 	p.notice(p.set)

@@ -57,6 +57,7 @@ func (p Program) standaloneFlags(args []string) (standalone.Config, error) {
 		flags.PrintDefaults()
 	}
 	pathFlag(flags, &c.Paths)
+	c.Env = envFlag(flags)
 	flags.StringVar(&c.Listen, "listen", "127.0.0.1:8080", "`ADDRESS` that takes events; port 0 chooses a free one")
 	flags.StringVar(&c.Admin, "admin", "127.0.0.1:9090",
 		"`ADDRESS` of the page of flows, /healthz, /readyz, /metrics, /debug/hops, /debug/dead-letters and /debug/pprof")

@@ -48,6 +48,9 @@ type RecordedRun struct {
 	Tasks []Task `json:"tasks,omitempty"`
 	// HasData: its data is kept, whether or not it was asked for.
 	HasData bool `json:"hasData,omitempty"`
+	// Env and Secrets come with its data, for a test: the run's $env, and made-up values for the keys that it reads of secrets.
+	Env     map[string]string            `json:"env,omitempty"`
+	Secrets map[string]map[string]string `json:"secrets,omitempty"`
 }
 
 // Forgotten says what was erased.

@@ -7,4 +7,6 @@
 // The file has a document of the kind Capture, and the objects of the flow as they would be
 // applied. Possible secrets in addresses, texts and objects are left out (secrets.go); the event's
 // data is there as it is.
+//
+// The run of a workflow becomes a case for "sidestep test" instead: testcase.go makes it of the run's history, and testfile.go writes it.
 package capture

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -25,17 +24,20 @@ import (
 
 // capturing has the flags of capture.
 type capturing struct {
-	source, step string
-	file, data   string
-	noData       bool
+	source, step   string
+	file, data     string
+	flow, workflow string
+	noData         bool
 }
 
 func (a *app) captureCommand() *cobra.Command {
 	var o capturing
 	c := &cobra.Command{
 		Use:   "capture ID",
-		Short: "Write an event and its flow to a file, to run it again elsewhere",
-		Long: "Writes one file for one event: the event with its data, the attempts, and the\n" +
+		Short: "Write a run as a test, or an event as a file to run it again",
+		Long: "Writes the run of a workflow as a case for \"sidestep test\", from its history.\n" +
+			"The workflow needs history: {data: true}.\n\n" +
+			"For other flows it writes the event with its data, the attempts, and the\n" +
 			"YAML of the flow. What looks like a password or a token is left out, but not in\n" +
 			"the event's data. \"dispatcher standalone --replay FILE\" runs the event again.",
 		Args: func(c *cobra.Command, args []string) error {
@@ -58,11 +60,13 @@ func (a *app) captureCommand() *cobra.Command {
 		},
 	}
 	flags := c.Flags()
-	flags.StringVarP(&o.file, "output", "o", "", "`file` to write, or - for the standard output (default ID.yaml)")
+	flags.StringVarP(&o.file, "output", "o", "", "`file` to write, or - for the standard output (default ID.test.yaml, or ID.yaml)")
 	flags.StringVar(&o.data, "data", "", "`file` with the event's data, where it is not known or is to be another")
 	flags.BoolVar(&o.noData, "no-data", false, "leave out what is in the event")
 	flags.StringVar(&o.source, "source", "", "the event's source, if several have its id")
 	flags.StringVar(&o.step, "step", "", "the step that failed, if several did")
+	flags.StringVar(&o.flow, "flow", "", "the workflow, if several have a run with the id")
+	flags.StringVar(&o.workflow, "workflow", "", "`file` of the workflow, for the test to name (default FLOW.yaml)")
 	return c
 }
 
@@ -87,11 +91,19 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		letter, err = a.waitingEvent(ctx, f, choice)
 		waits, seen.Searched = letter != nil, err == nil // after an error, unknown says that the event may wait
 	}
+	// The data of a stored run has the definition, with any password in it.
+	onlyAsTest := o.flow+o.workflow != "" || letter != nil && letter.Type == adminapi.StoredRunType
+	if o.step+o.data != "" || o.noData {
+		if onlyAsTest {
+			return usagef("--step, --data and --no-data are not for the run of a workflow, which becomes a test with its own data")
+		}
+	} else if run, err := a.workflowRun(ctx, f, choice, o.flow); err == nil && (onlyAsTest || isOfRun(run, letter, way)) {
+		return a.captureRun(run, o)
+	} else if onlyAsTest {
+		return fmt.Errorf("%s cannot be captured: %w", id, err)
+	}
 	if letter == nil && way == nil {
 		return a.unknown(ctx, f, id, &seen)
-	}
-	if letter != nil && letter.Type == adminapi.StoredRunType { // whose data has the definition, with any password in it
-		return fmt.Errorf("%s is a run of a workflow, which cannot be captured: \"sidestep why\" shows its calls, and \"sidestep dead show\" its data", terminal.Text(id))
 	}
 	c := capture.Of(letter, way)
 	if waits {
@@ -279,23 +291,7 @@ func (a *app) writeCapture(c *capture.Capture, objects []map[string]any, id, pat
 	if err != nil {
 		return err
 	}
-	if path == "-" {
-		_, err = a.Stdout.Write(text)
-		return err
-	}
-	flags := os.O_WRONLY | os.O_CREATE | os.O_TRUNC
-	if path == "" {
-		flags |= os.O_EXCL // somebody may have worked on it
-	}
-	to, err := os.OpenFile(name, flags, 0o600)
-	if errors.Is(err, fs.ErrExist) && path == "" {
-		return fmt.Errorf("%s is there already: -o FILE writes to another one, or over it", name)
-	}
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(to, bytes.NewReader(text))
-	if err = errors.Join(err, to.Close()); err != nil {
+	if err := a.writeFile(name, path != "", text); err != nil || name == "-" {
 		return err
 	}
 	s := a.screen
@@ -310,6 +306,27 @@ func (a *app) writeCapture(c *capture.Capture, objects []map[string]any, id, pat
 	}
 	s.Printf("\n%s\n", s.Dim("Run it on this machine: "+terminal.Text(replay)))
 	return nil
+}
+
+// writeFile writes a file that only its owner can read, or for "-" to the standard output.
+func (a *app) writeFile(name string, replace bool, text []byte) error {
+	if name == "-" {
+		_, err := a.Stdout.Write(text)
+		return err
+	}
+	flags := os.O_WRONLY | os.O_CREATE | os.O_TRUNC
+	if !replace {
+		flags |= os.O_EXCL // somebody may have worked on it
+	}
+	to, err := os.OpenFile(name, flags, 0o600)
+	if errors.Is(err, fs.ErrExist) && !replace {
+		return fmt.Errorf("%s is there already: -o FILE writes to another one, or over it", name)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = to.Write(text)
+	return errors.Join(err, to.Close())
 }
 
 // fileName returns a file name for an event's id that any system accepts.

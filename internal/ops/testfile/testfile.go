@@ -60,6 +60,7 @@ func (a Answers) MarshalJSON() ([]byte, error) {
 
 // Answer is how one attempt ends.
 type Answer struct {
+	To       *Request          `json:"to,omitzero"`
 	After    Duration          `json:"after,omitzero"`
 	Status   int               `json:"status,omitzero"`
 	Headers  map[string]string `json:"headers,omitempty"`

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
 )
@@ -134,6 +135,9 @@ func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 		for k := range e.Steps {
 			hide(&e.Steps[k].Input, &e.Steps[k].Output, e.Steps[k].Error)
 		}
+	}
+	if data && out.HasData && run.Kind == timeline.WorkflowKind {
+		out.Env, out.Secrets = workflow.StandIns(run.Definitions[run.Definition])
 	}
 	return out
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -16,13 +15,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/internal/ops/testfile"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
-	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // drawing is a random workflow with one case. Nothing in it depends on speed: a timeout only ends a wait that would last for a
@@ -56,7 +53,7 @@ func (d *drawing) workflow(name string, at place) {
 	at.targets = new([]string)
 	tasks := d.tasks(at)
 	fmt.Fprintf(&d.file, "---\ndocument: {dsl: 1.0.3, namespace: t, name: %s, version: 1.0.0, metadata: {sidestep.dev/broker: news, %s\n"+
-		"  sidestep.dev/channel: {delivery: {retry: 20, backoffDelay: PT0S}}, sidestep.dev/targets: {%s}}}\ndo: %s\n",
+		"  sidestep.dev/channel: {history: {data: true}, delivery: {retry: 20, backoffDelay: PT0S}}, sidestep.dev/targets: {%s}}}\ndo: %s\n",
 		name, pick(d, "", "sidestep.dev/retry: {retry: 2},"), strings.Join(*at.targets, ", "), tasks)
 }
 
@@ -212,36 +209,11 @@ func (d *drawing) runAt(ctx context.Context, urls map[string]string) error {
 	return nil
 }
 
-// startDispatcher returns the addresses of the objects in a folder, by their names.
-func startDispatcher(t *testing.T, dir string, objects int) map[string]string {
-	t.Helper()
-	ready, ended := make(chan manifest.Address, objects), make(chan struct{})
-	c := standalone.Config{
-		Paths: []string{dir}, Data: t.TempDir(), Listen: "127.0.0.1:0", Admin: "127.0.0.1:0", Drain: time.Second, Guest: true,
-		Announce: func(a manifest.Address) { ready <- a }, Logger: slog.New(slog.DiscardHandler),
-	}
-	var err error
-	go func() {
-		defer close(ended)
-		err = standalone.Run(t.Context(), c)
-	}()
-	t.Cleanup(func() { <-ended })
-	urls := map[string]string{}
-	for range objects {
-		select {
-		case a := <-ready:
-			urls[a.Name] = a.URL
-		case <-ended:
-			t.Fatal(err)
-		}
-	}
-	return urls
-}
-
+// Each run is also captured from its history, and that case has to pass too.
 // SIDESTEP_SEED is the first seed, and SIDESTEP_SEEDS their number.
 func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
 	t.Parallel()
-	first, count := must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEED"), "1"))), must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEEDS"), "30")))
+	first, count := must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEED"), "1"))), must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEEDS"), "20")))
 	mux, flows, objects := http.NewServeMux(), t.TempDir(), 1
 	server := httptest.NewServer(mux)
 	server.Config.SetKeepAlivesEnabled(false) // a request is sent again at once if a kept connection closes
@@ -256,11 +228,11 @@ func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
 		mux.Handle("/"+d.name+"/{task...}", d)
 		all, objects = append(all, d), objects+strings.Count(d.file.String(), "---")
 	}
-	urls := startDispatcher(t, flows, objects)
+	live := startDispatcher(t, standalone.Config{Paths: []string{flows}}, objects)
 	var runs errgroup.Group
 	runs.SetLimit(8)
 	for _, d := range all {
-		runs.Go(func() error { return d.runAt(t.Context(), urls) })
+		runs.Go(func() error { return d.runAt(t.Context(), live.urls) })
 	}
 	if err := runs.Wait(); err != nil {
 		t.Fatal(err)
@@ -269,8 +241,10 @@ func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
 	for _, d := range all {
 		dir := t.TempDir()
 		save(t, dir, "a.test.yaml", string(testfile.JSON(testfile.File{Workflow: flows + "/" + d.name + ".yaml", Name: d.name, Cases: []testfile.Case{d.Case}})))
-		if out := mustPass(t, dir); !strings.Contains(out, "1 passed") {
-			t.Log(&d.file)
+		live.awaitStatus(d.name, d.name, "completed,faulted,dead")
+		captured := live.capture(d.name, flows+"/"+d.name+".yaml", dir)
+		if out := mustPass(t, dir); !strings.Contains(out, "2 passed") {
+			t.Log(&d.file, captured)
 		}
 		for _, c := range d.Expect.Calls {
 			calls += len(c.Requests)

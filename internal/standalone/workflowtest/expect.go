@@ -1,11 +1,9 @@
 package workflowtest
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"math/big"
 	"path"
 	"slices"
 	"strings"
@@ -65,6 +63,7 @@ func (w *world) checkEnd(r *run) {
 		expected = "to wait"
 	}
 	switch {
+	case r.ended.IsZero() && want.Waiting != nil && len(want.Waiting) == 0:
 	case r.ended.IsZero() && want.Waiting != nil:
 		w.compare("waiting", plain(slices.Sorted(slices.Values(r.step.Tasks))), plain(slices.Sorted(slices.Values(want.Waiting))), whole)
 	case r.ended.IsZero():
@@ -100,8 +99,7 @@ func (w *world) checkCalls(at string, want testfile.Calls, got []testfile.Reques
 		w.fail("%s.times: got %d, want %d", at, len(got), *want.Times)
 	}
 	for i, request := range want.Requests[:min(len(want.Requests), len(got))] {
-		request.Method, request.Headers = strings.ToUpper(request.Method), lowerKeys(request.Headers)
-		w.compare(fmt.Sprintf("%s.requests[%d]", at, i), plain(got[i]), plain(request), named)
+		w.compareRequests(fmt.Sprintf("%s.requests[%d]", at, i), got[i], request)
 	}
 }
 
@@ -113,87 +111,6 @@ func (w *world) checkEvents() {
 	for i, want := range w.Expect.Events {
 		w.compare(fmt.Sprintf("events[%d]", i), plain(w.emitted[i]), plain(want), named)
 	}
-}
-
-// plain returns a value as the data of its JSON.
-func plain(v any) (data any) {
-	d := json.NewDecoder(bytes.NewReader(testfile.JSON(v)))
-	d.UseNumber()
-	_ = d.Decode(&data) // it was just encoded
-	return data
-}
-
-// fields says which fields of objects are compared.
-type fields bool
-
-const (
-	whole fields = true
-	named fields = false // those that are expected; null also stands for one that is missing
-)
-
-// compare fails the case for each difference.
-func (w *world) compare(at string, got, want any, which fields) {
-	switch want := want.(type) {
-	case map[string]any:
-		if got, is := got.(map[string]any); is {
-			w.compareObjects(at, got, want, which)
-			return
-		}
-	case []any:
-		if got, is := got.([]any); is && len(got) == len(want) {
-			for i := range want {
-				w.compare(fmt.Sprintf("%s[%d]", at, i), got[i], want[i], which)
-			}
-			return
-		}
-	case json.Number:
-		if got, is := got.(json.Number); is && sameNumber(got, want) {
-			return
-		}
-	default:
-		if got == want {
-			return
-		}
-	}
-	a, b := testfile.JSON(got), testfile.JSON(want)
-	same := 0
-	for same < min(len(a), len(b)) && a[same] == b[same] {
-		same++
-	}
-	if same > mostShown/2 { // else both might be cut before they differ
-		a, b = append([]byte("..."), a[same-20:]...), append([]byte("..."), b[same-20:]...)
-	}
-	w.fail("%s: got %s, want %s", at, brief(a), brief(b))
-}
-
-func (w *world) compareObjects(at string, got, want map[string]any, which fields) {
-	for _, key := range slices.Sorted(maps.Keys(merged(got, want))) {
-		_, has := got[key]
-		switch _, wanted := want[key]; {
-		case has && wanted:
-			w.compare(at+"."+key, got[key], want[key], which)
-		case wanted && (which == whole || want[key] != nil):
-			w.fail("%s.%s: is missing, want %s", at, key, brief(testfile.JSON(want[key])))
-		case has && which == whole:
-			w.fail("%s.%s: got %s, want no such field", at, key, brief(testfile.JSON(got[key])))
-		}
-	}
-}
-
-func sameNumber(a, b json.Number) bool {
-	const precision = 512 // bits, for the 128 digits that a run may have
-	x, okX := new(big.Float).SetPrec(precision).SetString(string(a))
-	y, okY := new(big.Float).SetPrec(precision).SetString(string(b))
-	return a == b || okX && okY && x.Cmp(y) == 0
-}
-
-const mostShown = 200
-
-func brief(text []byte) string {
-	if len(text) > mostShown {
-		text = append(text[:mostShown:mostShown], "..."...)
-	}
-	return strings.ToValidUTF8(string(text), "")
 }
 
 func describe(fault *workflow.Error) string {

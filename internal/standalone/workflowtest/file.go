@@ -193,6 +193,8 @@ func (s *suite) choose(channels []*channel.Channel) (string, error) {
 	switch {
 	case len(all) == 0:
 		return "", fmt.Errorf("%s: workflow: %s has no workflow", s.path, s.Workflow)
+	case len(all) == 1: // on a cluster, where a case was captured, it may have another name
+		return all[0], nil
 	case len(meant) != 1:
 		return "", fmt.Errorf("%s: name: want one of the workflows in %s: %s", s.path, s.Workflow, strings.Join(all, ", "))
 	}

@@ -44,7 +44,7 @@ type world struct {
 	emitted  []any
 	sent     int // bytes of both
 	way      way
-	failures []string
+	verdict
 }
 
 type appointment struct {
@@ -71,13 +71,6 @@ func newWorld(s *suite, c *testfile.Case) *world {
 func (w *world) clock() time.Time { return w.now }
 
 func (w *world) elapsed() testfile.Duration { return testfile.Duration(w.now.Sub(w.Start)) }
-
-// fail also ends the case, if that is still running.
-func (w *world) fail(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); len(w.failures) < 20 && !slices.Contains(w.failures, text) {
-		w.failures = append(w.failures, text)
-	}
-}
 
 func (w *world) note(task, format string, args ...any) {
 	w.way.add(wayLine{w.elapsed(), task, fmt.Sprintf(format, args...)})
@@ -185,19 +178,23 @@ func contentOf(m workflow.Message) json.RawMessage {
 	return testfile.JSON(data)
 }
 
-// answer returns the answer to the last request of a task.
+// answer returns the answer to the last request of a task: the first that is left, and is not meant for another request.
 func (w *world) answer(task string) testfile.Answer {
 	answers, given := w.Calls[task]
-	switch n := len(w.requests[task]); {
+	n := len(w.requests[task])
+	r := w.requests[task][n-1]
+	switch i := slices.IndexFunc(answers.List, func(a testfile.Answer) bool { return a.To == nil || fits(r, *a.To) }); {
 	case !given:
-		r := w.requests[task][n-1]
 		w.fail("calls has no answer for %s, which sends %s %s: add one, such as %[1]s: {body: {}}", task, r.Method, r.URL)
+	case len(answers.List) == 0:
+		w.fail("calls has no answer for call %d of %s: add one to its list, or give one answer for all calls, without [ ]", n, task)
+	case i < 0:
+		w.fail("calls has no answer for %s whose field to fits %s %s with %s", task, r.Method, r.URL, brief(r.Body))
 	case answers.Always:
 		return answers.List[0]
-	case n > len(answers.List):
-		w.fail("calls has no answer for call %d of %s: add one to its list, or give one answer for all calls, without [ ]", n, task)
 	default:
-		return answers.List[n-1]
+		w.Calls[task] = testfile.Answers{List: slices.Concat(answers.List[:i], answers.List[i+1:])} // other cases may share the list
+		return answers.List[i]
 	}
 	return testfile.Answer{}
 }

@@ -59,4 +59,8 @@ cases:
   - {name: an event comes as the listen begins, input: early, events: [{after: 1h, type: all, data: 2}], expect: {output: [2]}}
   - {name: it still waits, input: early, stopAfter: 2h, expect: {waiting: [early/hear], took: 2h}}
   - {name: calls overlap, input: wide, calls: {wide/one: {after: 10s}}, expect: {took: 30s}}
+  - name: an answer is for one request
+    input: wide
+    calls: {wide/one: [{to: {query: {n: 3}}, body: 3}, {}, {}, {}, {}]}
+    expect: {output: [null, null, null, 3, null]}
   - {name: the clock is set, input: time, start: 2031-05-01T12:00:00+02:00, expect: {output: 2031-05-01T10:00:00Z}}

@@ -35,5 +35,5 @@ do:
       if: . == "wide"
       metadata: {sidestep.dev/parallel: 2}
       for: {in: '[range(5)]'}
-      do: [one: {call: http, with: {method: get, endpoint: '${ $env.SHOP }'}}]
+      do: [one: {call: http, with: {method: get, endpoint: '${ $env.SHOP }', query: {n: '${ $item }'}}}]
   - time: {if: . == "time", set: 'now | todate'}

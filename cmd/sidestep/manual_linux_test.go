@@ -226,10 +226,10 @@ func (r *reader) shell(command string) *exec.Cmd {
 	return cmd
 }
 
-// run types a command. One that only looks at files is repeated, as events take a moment to arrive.
+// run types a command. One that only looks at files or runs is repeated, as events take a moment to arrive.
 func (r *reader) run(command, shown string) {
 	r.t.Helper()
-	looks := strings.HasPrefix(command, "ls ") || strings.HasPrefix(command, "cat ")
+	looks := strings.HasPrefix(command, "ls ") || strings.HasPrefix(command, "cat ") || strings.HasPrefix(command, "sidestep runs ")
 	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
 		out, err := r.shell(command).CombinedOutput()
 		if err == nil && hasLines(string(out), shown) && !refusal.Match(out) {

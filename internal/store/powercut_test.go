@@ -23,6 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/powercut"
 )
 
 // A process of its own runs a store under load, and strace records its writes and syncs:
@@ -94,9 +95,7 @@ type powerCut struct {
 
 func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCut) {
 	root, trace := filepath.Join(t.TempDir(), "disk"), filepath.Join(t.TempDir(), "trace")
-	// A slow disk leaves more unsynced at any moment.
-	load := exec.CommandContext(t.Context(), "strace", "-f", "--seccomp-bpf", "-qq", "-xx", "-s", "8388608", "-o", trace, "-e", "signal=none",
-		"-e", "trace="+tracedCalls, "-e", "inject=fsync,fdatasync:delay_enter=3000", os.Args[0])
+	load := exec.CommandContext(t.Context(), "strace", append(powercut.Flags(trace), os.Args[0])...)
 	load.Env = append(os.Environ(), loadVariable+"="+root, membersVariable+"="+strings.Join(addressesOf(t, members), " "))
 	var said strings.Builder
 	load.Stderr = &said
@@ -104,15 +103,15 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 		t.Fatalf("the load: %v\n%s", err, said.String())
 	}
 
-	var disk *recordedDisk
+	var disk *powercut.Disk
 	moments, confirmed, syncsBefore := chance.Perm(loadRecords - loneRecords)[:n], 0, 0
 	for i, lone := range chance.Perm(loneRecords)[:(n+3)/4] {
 		moments[4*i] = loadRecords - 1 - lone
 	}
 	now, done := powerCut{owed: map[int]bool{}}, map[int]bool{}
 	cut := func(allNames bool) {
-		cuts = append(cuts, powerCut{t.TempDir(), disk.line, maps.Clone(now.owed), now.note})
-		if err := disk.cut(cuts[len(cuts)-1].dir, chance, allNames); err != nil {
+		cuts = append(cuts, powerCut{t.TempDir(), disk.Line, maps.Clone(now.owed), now.note})
+		if err := disk.Cut(cuts[len(cuts)-1].dir, chance, allNames); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -124,11 +123,11 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 			cut(true)
 		}
 	}
-	disk = newRecordedDisk(root, func(line string) {
+	disk = powercut.NewDisk(root, func(line string) {
 		what, arg, _ := strings.Cut(line, " ")
 		switch id := number(arg); what {
 		case "begin":
-			syncsBefore = disk.blockSyncs
+			syncsBefore = disk.BlockSyncs
 		case "note":
 			now.note = id
 		case "done":
@@ -149,7 +148,7 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 		}
 		confirmed++
 	}, afterRemoval)
-	err := disk.replay(trace)
+	err := disk.Replay(trace)
 	for waiting > 0 {
 		afterRemoval()
 	}
@@ -157,8 +156,8 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 		t.Fatalf("%d of %d cuts: %v", len(cuts), n, err)
 	}
 	// Each record is stored twice and removed twice. A starved machine may share nothing but the removals.
-	syncs := float64(disk.blockSyncs-syncsBefore) / loadRecords
-	t.Logf("%.2f syncs of blocks for each record, %d notes, %d blocks compacted", syncs, now.note, disk.replaced)
+	syncs := float64(disk.BlockSyncs-syncsBefore) / loadRecords
+	t.Logf("%.2f syncs of blocks for each record, %d notes, %d blocks compacted", syncs, now.note, disk.Replaced)
 	if members < 3 && syncs > 2.5 {
 		t.Errorf("%.2f syncs for each record: they are not shared", syncs)
 	}
@@ -386,4 +385,12 @@ func (s *loadedStore) readNote(ctx context.Context) (version int, err error) {
 		return err
 	})
 	return version, err
+}
+
+// number reads a number that the load has written.
+func number(text string) (n int) {
+	if _, err := fmt.Sscan(text, &n); err != nil {
+		panic(err)
+	}
+	return n
 }

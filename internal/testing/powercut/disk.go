@@ -1,4 +1,5 @@
-package store
+// Package powercut makes the files that a loss of power would leave of a process, from a record of its system calls.
+package powercut
 
 import (
 	"bufio"
@@ -14,23 +15,32 @@ import (
 )
 
 // tracedCalls are the system calls by which a Go program changes files.
-const tracedCalls = "openat,close,write,pwrite64,ftruncate,fsync,fdatasync,mkdirat,unlinkat,renameat,renameat2"
+const tracedCalls = "openat,close,write,pwrite64,ftruncate,fsync,fdatasync,mkdirat,linkat,unlinkat,renameat,renameat2"
 
-// recordedDisk follows the output of strace, and knows at each line which bytes below root were synced. As on ext4
+// Flags have strace write the record to a file. They also slow down syncs, which leaves more unsynced at any moment.
+func Flags(trace string) []string {
+	return []string{
+		"-f", "--seccomp-bpf", "-qq", "-xx", "-s", "8388608", "-o", trace, "-e", "signal=none",
+		"-e", "trace=" + tracedCalls, "-e", "inject=fsync,fdatasync:delay_enter=3000",
+	}
+}
+
+// Disk follows the output of strace, and knows at each line which bytes below root were synced. As on ext4
 // and XFS, a sync also saves all names that were made, changed and removed before it.
-type recordedDisk struct {
+type Disk struct {
 	root         string
 	names, saved map[string]*recordedFile // a folder is nil
 	savedAt      int                      // the line at which saved was current
 	open         map[string]*descriptor
 	unfinished   map[string]call // by thread
-	line         int
+	// Line is the number of the line that is being read.
+	Line int
 	// printed is called with each line that the program prints, before the program goes on.
 	printed func(line string)
 	// removed is called when a file of messages has been removed or replaced.
 	removed func()
-	// blockSyncs counts the syncs of files of messages, but for the notes'. replaced counts compactions.
-	blockSyncs, replaced int
+	// BlockSyncs counts the syncs of files of messages, but for the notes'. Replaced counts compactions.
+	BlockSyncs, Replaced int
 }
 
 type recordedFile struct {
@@ -60,22 +70,23 @@ type call struct {
 	names   map[string]*recordedFile
 }
 
-func newRecordedDisk(root string, printed func(string), removed func()) *recordedDisk {
-	return &recordedDisk{
+// NewDisk returns a Disk on which root does not exist yet.
+func NewDisk(root string, printed func(string), removed func()) *Disk {
+	return &Disk{
 		root: root, printed: printed, removed: removed,
 		names: map[string]*recordedFile{}, open: map[string]*descriptor{}, unfinished: map[string]call{},
 	}
 }
 
-// replay reads a file that "strace -f -xx" has written.
-func (d *recordedDisk) replay(trace string) error {
+// Replay reads a file that "strace -f -xx" has written.
+func (d *Disk) Replay(trace string) error {
 	f, err := os.Open(trace)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	lines := bufio.NewScanner(f)
-	for lines.Buffer(nil, 64<<20); lines.Scan(); d.line++ {
+	for lines.Buffer(nil, 64<<20); lines.Scan(); d.Line++ {
 		thread, text, _ := strings.Cut(lines.Text(), " ")
 		text = strings.TrimSpace(text)
 		c, resumed := d.unfinished[thread], strings.HasPrefix(text, "<...")
@@ -91,8 +102,8 @@ func (d *recordedDisk) replay(trace string) error {
 	return lines.Err()
 }
 
-func (d *recordedDisk) begin(name string, args []string) call {
-	c := call{name: name, args: args, line: d.line}
+func (d *Disk) begin(name string, args []string) call {
+	c := call{name: name, args: args, line: d.Line}
 	switch fd := d.open[args[0]]; {
 	case name == "close":
 		delete(d.open, args[0])
@@ -106,7 +117,7 @@ func (d *recordedDisk) begin(name string, args []string) call {
 	return c
 }
 
-func (d *recordedDisk) finish(c call, result string) {
+func (d *Disk) finish(c call, result string) {
 	fd := d.open[c.args[0]]
 	switch c.name {
 	case "openat":
@@ -114,6 +125,10 @@ func (d *recordedDisk) finish(c call, result string) {
 	case "mkdirat":
 		if path := d.path(c.args); path != "" {
 			d.names[path] = nil
+		}
+	case "linkat":
+		if path := d.path(c.args[2:]); path != "" {
+			d.names[path] = d.names[d.path(c.args)]
 		}
 	case "unlinkat":
 		if delete(d.names, d.path(c.args)); strings.HasSuffix(d.path(c.args), ".blk") {
@@ -141,12 +156,12 @@ func (d *recordedDisk) finish(c call, result string) {
 			d.saved, d.savedAt = c.names, c.line
 		}
 		if strings.HasSuffix(fd.path, ".blk") && !strings.Contains(fd.path, "/OBJ_") {
-			d.blockSyncs++
+			d.BlockSyncs++
 		}
 	}
 }
 
-func (d *recordedDisk) opened(path, flags, result string) {
+func (d *Disk) opened(path, flags, result string) {
 	if path == "" {
 		return
 	}
@@ -170,9 +185,9 @@ func (fd *descriptor) add(c change) {
 	}
 }
 
-func (d *recordedDisk) rename(from, to string) {
+func (d *Disk) rename(from, to string) {
 	if strings.HasSuffix(to, ".blk") {
-		d.replaced++
+		d.Replaced++
 		defer d.removed()
 	}
 	for path, file := range maps.Clone(d.names) {
@@ -184,7 +199,7 @@ func (d *recordedDisk) rename(from, to string) {
 }
 
 // path returns the path that a folder's descriptor and a name stand for, or "" if it is not below root.
-func (d *recordedDisk) path(args []string) string {
+func (d *Disk) path(args []string) string {
 	path := string(unquote(args[1]))
 	if folder := d.open[args[0]]; folder != nil {
 		path = filepath.Join(folder.path, path)
@@ -195,10 +210,10 @@ func (d *recordedDisk) path(args []string) string {
 	return filepath.Clean(path)
 }
 
-// cut writes the files to a folder as a loss of power would leave them now. All that was synced survives. Of the
+// Cut writes the files to a folder as a loss of power would leave them now. All that was synced survives. Of the
 // rest, nothing does, or by chance any beginning of each file's changes: the system writes them when it likes.
 // With allNames, the changes of names all survive.
-func (d *recordedDisk) cut(to string, chance *rand.Rand, allNames bool) error {
+func (d *Disk) Cut(to string, chance *rand.Rand, allNames bool) error {
 	names, lucky := d.saved, chance.IntN(2) == 0
 	if allNames {
 		names = d.names

@@ -63,7 +63,7 @@ func (l *letters) command(a *app, c *cobra.Command, do func(ctx context.Context,
 // narrow reports whether something is chosen, rather than all.
 func (l *letters) narrow() bool {
 	c := l.Choice
-	c.Namespace, c.All, c.NewestDefinition, c.Limit = "", false, false, 0
+	c.Namespace, c.All, c.NewestDefinition, c.Renames, c.Limit = "", false, false, "", 0
 	return c != adminapi.Choice{}
 }
 
@@ -263,12 +263,21 @@ func (a *app) redriveCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if l.Renames != "" {
+			if !l.NewestDefinition {
+				return usagef("--task names a task of the newest definition: add --newest")
+			}
+			if err := a.tellMigrated(ctx, f); err != nil {
+				return err
+			}
+		}
 		return a.work(ctx, f, l.Choice, "sent again", func(d Dispatcher, c adminapi.Choice, tell func(adminapi.Progress)) (adminapi.Progress, error) {
 			return d.Redrive(ctx, c, perSecond, tell)
 		})
 	})
 	c.Flags().BoolVar(&l.All, "all", false, "all dead letters")
 	c.Flags().BoolVar(&l.NewestDefinition, "newest", false, "runs of workflows go on by the newest definition, at the task of the same name")
+	renamesFlag(c, &l.Renames)
 	c.Flags().StringVar(&rate, "rate", rate, "how many a second at most, or unlimited")
 	return c
 }

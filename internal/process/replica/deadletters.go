@@ -28,6 +28,8 @@ func letterChoice(c *adminapi.Choice) channel.LetterChoice {
 		}
 		return c.Has(flow, log, subscription)
 	}}
+	out.Renames, _ = c.Renames.Parse() // the route has checked them
+
 	if c.Flow != "" { // the caller has been admitted to one namespace only
 		out.Inner = func(log string) bool { return c.Namespace == "" || strings.HasPrefix(log, c.Namespace+"/") }
 	}

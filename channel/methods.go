@@ -244,6 +244,9 @@ func (d *Dispatcher) Stalled() error { return d.workflows.Stalled() }
 // RunsHeldUp returns how many runs of workflows wait for their turn to compute, and how many for their share of the budget.
 func (d *Dispatcher) RunsHeldUp() (forTurn, forMemory int) { return d.workflows.RunsHeldUp() }
 
+// CallLogCounts returns how often a run has gone on from its call log, and how often one has worked without the call log that it wants.
+func (d *Dispatcher) CallLogCounts() (recovered, unlogged uint64) { return d.workflows.CallLogCounts() }
+
 // RollBack empties the side logs as to says. It returns how many events waited there, and how many
 // dead letters were written. Dispatchers that run subscriptions meanwhile have to be told: see
 // SetBesideOlderRelease. After an error it may be called again, and goes on from there.

@@ -242,3 +242,65 @@ func TestWithDurabilityStartACrashRepeatsFinishedCalls(t *testing.T) {
 		}
 	})
 }
+
+// refusingCallLogs is a broker whose quota of logs is used up.
+type refusingCallLogs struct {
+	*membackend.Backend
+	relents atomic.Bool
+}
+
+func (b *refusingCallLogs) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
+	if strings.HasSuffix(l.Name, backend.CallLog) && !b.relents.Load() {
+		return "", backend.ErrFull
+	}
+	return b.Backend.EnsureLog(ctx, l)
+}
+
+func TestRunsGoOnWithoutACallLogOnlyWhileTheBackendRefusesIt(t *testing.T) {
+	bubble(t, "a quota", func(t *testing.T) {
+		b := new(refusingCallLogs)
+		w := newPayloadWorld(t, func(c *channel.Config) { b.Backend, c.Backend = c.Backend.(*membackend.Backend), b })
+		defer w.stop()
+		w.step("http://a", accept)
+		w.apply(workflowChannel(t, "ns", "c", callsA, "a"))
+		for runs := 1; runs <= 2; runs++ {
+			w.publish("c", inputOf(fmt.Sprint(runs), "{}"))
+			w.sleep(10 * time.Second)
+			if _, unlogged := w.d.CallLogCounts(); unlogged != 1 || len(w.called("http://a")) != runs {
+				t.Errorf("after %d runs there are %d calls, and %d without a call log", runs, len(w.called("http://a")), unlogged)
+			}
+			b.relents.Store(true)
+		}
+	})
+}
+
+func TestALoopWritesItsItemsABoundedNumberOfTimes(t *testing.T) {
+	written := func(items int) (bytes int64) {
+		bubble(t, fmt.Sprint(items), func(t *testing.T) {
+			b := new(weighingBackend)
+			w := newWorld(t, func(c *channel.Config) { b.Backend, c.Backend = c.Backend.(*membackend.Backend), b })
+			defer w.stop()
+			w.step("http://a", after(100*time.Millisecond, accept))
+			w.apply(workflowChannel(t, "ns", "c", `l: {metadata: {sidestep.dev/repeatable: "false"}, for: {in: .}, do: [`+callsA+"]}", "a"))
+			w.publish("c", inputOf("1", "["+strings.Repeat(`"`+strings.Repeat("x", 60)+`",`, items-1)+"0]"))
+			if time.Sleep(10 * time.Minute); len(w.called("http://a")) != items {
+				t.Errorf("%d calls were made", len(w.called("http://a")))
+			}
+			bytes = b.bytes.Load()
+		})
+		return bytes
+	}
+	if few, many := written(300), written(3000); many > 15*few {
+		t.Errorf("300 items write %d bytes, and ten times as many %d", few, many)
+	}
+}
+
+type weighingBackend struct {
+	*membackend.Backend
+	bytes atomic.Int64
+}
+
+func (b *weighingBackend) Publish(ctx context.Context, log string, r *backend.Record) error {
+	b.bytes.Add(int64(r.Size()))
+	return b.Backend.Publish(ctx, log, r)
+}

@@ -22,6 +22,13 @@ import (
 type callLogs struct {
 	opened time.Time
 	all    sync.Map // *callLog by sidelog.Group
+
+	recovered, unlogged atomic.Uint64
+}
+
+// CallLogCounts returns how often a run has gone on from its call log, and how often one has worked without the call log that it wants.
+func (room *Room) CallLogCounts() (recovered, unlogged uint64) {
+	return room.callLogs.recovered.Load(), room.callLogs.unlogged.Load()
 }
 
 type callLog struct {

@@ -93,6 +93,7 @@ func (w *stint) openChain() {
 // withoutLog has the run go on as with flow.DurableStart.
 func (w *stint) withoutLog(why error) {
 	w.log = nil
+	w.room.callLogs.unlogged.Add(1)
 	w.run.Record(false)
 	w.run.SetBookmark("")
 	if w.room.MayWarn(w.step.UID + backend.CallLog) {

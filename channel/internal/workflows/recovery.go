@@ -54,6 +54,7 @@ func (w *stint) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
+	w.room.callLogs.recovered.Add(1)
 	w.tasks, w.unsaved = r.Step.Tasks, true
 	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
 		r.Resume()

@@ -31,6 +31,14 @@ func Gauges(reg prometheus.Registerer, d *channel.Dispatcher, b *budget.Budget) 
 		_, n := d.RunsHeldUp()
 		return float64(n)
 	})
+	counter(reg, "sidestep_runs_recovered_total", "Times that a run of a workflow has gone on from the stored results of its calls.", func() uint64 {
+		n, _ := d.CallLogCounts()
+		return n
+	})
+	counter(reg, "sidestep_runs_without_call_log_total", "Times that a run has worked although the backend refuses to store its results.", func() uint64 {
+		_, n := d.CallLogCounts()
+		return n
+	})
 	gauge("sidestep_budget_used_bytes", "Bytes of events in memory that are charged to the budget.",
 		func() float64 { return float64(b.Used()) })
 	gauge("sidestep_budget_bytes", "The byte budget.",

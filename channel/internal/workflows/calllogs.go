@@ -33,6 +33,7 @@ func (room *Room) CallLogCounts() (recovered, unlogged uint64) {
 
 type callLog struct {
 	*calllog.Log
+	stints     atomic.Int64           // that have begun in this process
 	definition atomic.Pointer[digest] // the last that a run has begun with
 	// refusedSince is nil unless the backend refuses to make the side log.
 	refusedSince atomic.Pointer[time.Time]

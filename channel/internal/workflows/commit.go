@@ -1,6 +1,7 @@
 package workflows
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
@@ -36,6 +37,7 @@ type logged struct {
 type loggedTask struct {
 	bytes      int       // in the call log since the run was stored
 	recovering bool      // the run has been at work before
+	firstStint int64     // callLog.stints when the task began
 	losses     int       // how often a rival has taken the run from this task
 	twinsUntil time.Time // a second copy of the run may wake until then
 }
@@ -77,6 +79,7 @@ func (w *stint) openChain() {
 		w.withoutLog(errors.ErrUnsupported)
 		return
 	}
+	w.memory.firstStint = cmp.Or(w.memory.firstStint, w.log.stints.Add(1))
 	in, e := w.Input(), w.At().Event
 	record := in.Name()
 	this := w.stintOf(e, record)
@@ -200,8 +203,10 @@ func later(a, b time.Time) time.Time {
 }
 
 const (
-	// longestStint is how many times checkpointAfter a large run works by one table, however little it writes.
-	longestStint = 60
+	// staleFor is how many times checkpointAfter a large run may work by a table that is no longer the current one.
+	staleFor = 30
+	// mostPassing is how many stints may pass it meanwhile: on Kafka a record that stays unsettled holds up later ones in the end.
+	mostPassing = 2000
 	// mostLogged is how many bytes a run may add to the call log before it is stored, however quickly.
 	mostLogged = 16 << 20
 )
@@ -213,5 +218,6 @@ func (w *stint) checkpointIsDue(times int64) bool {
 	if worked < time.Duration(times)*after {
 		return w.memory.bytes > mostLogged
 	}
-	return w.log == nil || worked >= longestStint*after || w.run.Size() <= max(w.memory.bytes, largeRun)
+	return w.log == nil || w.run.Size() <= max(w.memory.bytes, largeRun) ||
+		worked >= staleFor*after && w.View() != w.room.Tables.Current() || w.log.stints.Load()-w.memory.firstStint > mostPassing
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,5 +21,13 @@ func TestAReleaseNeedsTheDatabaseOfVulnerabilities(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(log.String(), "NOT checked") {
 			t.Errorf("%q: got %v, want %q and a warning; the log:\n%s", flags, err, want, log.String())
 		}
+	}
+}
+
+func TestAnEmptyDatabaseOfVulnerabilitiesChecksNothing(t *testing.T) {
+	t.Setenv("GOVULNDB", "file://"+t.TempDir())
+	said, err := exec.CommandContext(t.Context(), "../check-vulnerabilities").CombinedOutput()
+	if err == nil || !strings.Contains(string(said), "NOT checked") {
+		t.Errorf("got %v, want a failure; it said:\n%s", err, said)
 	}
 }

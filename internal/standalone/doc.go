@@ -45,6 +45,7 @@
 //   - Processes with a common key derive the same UIDs, and know nothing else of each other. Each removes what
 //     its own files have lost, behind a fence, and makes again what they still name (repair.go). Only one may run
 //     during a move between backends.
+//   - Each edit is read at once, and only the newest is applied. Flows remember the versions between (unapplied.go).
 //   - An empty file changes nothing, because the shell empties it first in "kustomize build > flow.yaml". Paths are
 //     followed anew after each change: a mounted ConfigMap is a link to a link.
 //   - A start with another spec.ordering goes on with the old one, since a process that does not start delivers

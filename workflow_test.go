@@ -13,7 +13,7 @@ import (
 
 func TestRunTakesAWorkflowFile(t *testing.T) {
 	t.Parallel()
-	c := config(t, "document: {dsl: 1.0.3, namespace: shop, name: twice, version: 1.0.0}\ndo: [twice: {set: '{n: (.n * 2)}'}]\n")
+	c := config(t, twice)
 	addresses, ended := make(chan sidestep.Address, 16), make(chan error, 1)
 	c.Ready = func(a sidestep.Address) { addresses <- a }
 	ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)

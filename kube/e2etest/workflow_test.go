@@ -1,14 +1,17 @@
 package e2etest
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
@@ -34,7 +37,10 @@ func (s *scene) status(apiVersion, kind, name string, path ...string) string {
 
 // The move is to Kafka if KAFKA_BROKER has a host:port that the cluster reaches, and else to NATS.
 func TestOrdersEndAsTheReferenceThroughKillsAnEditAndAMove(t *testing.T) {
-	const orders = 10_000
+	orders, err := strconv.Atoi(envOr("ORDERS", "10000"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	s := newScene(t)
 	backend, settings := "kafka", "brokers: ['"+os.Getenv("KAFKA_BROKER")+"']\n"
 	if os.Getenv("KAFKA_BROKER") == "" {
@@ -75,6 +81,7 @@ metadata:
 	ended(orders / 10)
 	killBoth()
 	ended(orders * 2 / 10)
+	s.kill(s.one("app.kubernetes.io/name=sidestep,app.kubernetes.io/component=history"))
 	s.workflow("order", ordershop.Order(shop, 2))
 	ended(orders * 3 / 10)
 	s.configure(map[string]any{"backend": backend, backend: settings})
@@ -90,6 +97,31 @@ metadata:
 	if ended(orders); len(report.Wrong) > 0 {
 		t.Errorf("%d orders have ended otherwise than the reference, such as %s", len(report.Wrong), report.Wrong[0])
 	}
+	s.operator().findsEachEndedOnce("order", orders)
 	s.edit(map[string]any{"backend": "embedded"}) // before its NATS server goes
 	on("embedded")
+}
+
+// findsEachEndedOnce waits until history has so many runs of a flow, each with its own id and its end.
+func (o *operator) findsEachEndedOnce(flow string, want int) {
+	o.t.Helper()
+	await.Within(o.t, 2*time.Minute, "the history of "+flow, func() error {
+		out, err := o.types(fmt.Sprintf("runs %s --status all -o json --limit %d", flow, history.MaxLimit))
+		if err != nil {
+			return err
+		}
+		ids, statuses := make(map[string]bool), make(map[history.Status]int)
+		for line := range strings.Lines(out) {
+			var run history.Summary
+			if err := json.Unmarshal([]byte(line), &run); err != nil {
+				return err
+			}
+			ids[run.ID] = true
+			statuses[run.Status]++
+		}
+		if len(ids) != want || strings.Count(out, "\n") != want || statuses[history.Unfinished] > 0 {
+			return fmt.Errorf("%d ids, and runs %v; want %d that have ended", len(ids), statuses, want)
+		}
+		return nil
+	})
 }

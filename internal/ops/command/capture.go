@@ -103,6 +103,7 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}
 	if letter == nil && way == nil {
+		seen.Reach = new(adminapi.Reach) // history may have it as a run of another kind of flow, so nothing is said of that
 		return a.unknown(ctx, f, id, &seen)
 	}
 	c := capture.Of(letter, way)

@@ -317,7 +317,7 @@ func (a *app) explain(err error) string {
 	var dial *net.OpError
 	if errors.As(err, &dial) && dial.Op == "dial" && a.fleet != nil && a.fleet.Close == nil {
 		return fmt.Sprintf("no dispatcher answers at %s (%v).\n"+
-			"Start one:              dispatcher standalone -f FILE\n"+
+			"Start one:              sidestep standalone -f FILE\n"+
 			"or say where it is:     %s --address HOST:PORT ...\n"+
 			"or ask a cluster's:     %s -n NAMESPACE ...", a.address, dial.Err, a.name(), a.name())
 	}

@@ -159,7 +159,7 @@ func TestRunsAreCaptured(t *testing.T) {
 
 	run("order", "large", `{"items": ["large"]}`, "completed")
 	run("private", "private", `{}`, "completed")
-	for id, want := range map[string]string{"large": "history has cut", "private": "{history: {data: true}}"} {
+	for id, want := range map[string]string{"large": "history has cut", "private": "{history: {data: true}}", "unknown": "never accepted"} {
 		if said := d.sidestep("capture", id, "-o", "-"); !strings.Contains(said, want) {
 			t.Errorf("%s: got %.300s, want %s", id, said, want)
 		}

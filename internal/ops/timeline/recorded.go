@@ -103,10 +103,8 @@ func (t *telling) step(s *history.Step) {
 	case history.Cancel:
 		return // the end of the stint says it
 	case history.DeadLetter:
-		if t.sink = ""; s.Target == "" || IsKept(s.Target) {
-			return
-		}
-		t.sink, h.Leg, h.Task, h.Attempt, h.Status = s.Target, adminapi.ToDeadLetter, "", s.Attempt, statusOf(s)
+		t.sink = s.Target
+		return
 	case history.Reply:
 		h.Leg, h.Task, h.Attempt, h.Status = adminapi.ToReply, "", s.Attempt, statusOf(s)
 	case history.Dropped:

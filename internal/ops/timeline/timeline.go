@@ -65,6 +65,9 @@ func (d *Drawer) Draw(j *Journey) string {
 		r := d.rowOf(&j.Hops[i], j.Hops[i+1:])
 		r.at = j.Hops[i].Start.Sub(begin)
 		d.row(&b, t.Total, r)
+		if h := &j.Hops[i]; j.Recorded && h.Status == 0 && h.Failed() && !h.Abandoned && (i == 0 || j.Hops[i-1].Why != h.Why) {
+			fmt.Fprintf(&b, "  %*s    %s\n", d.layout().clock, "", d.Dim(terminal.Text(h.Why))) // no status says it
+		}
 	}
 	d.outcome(&b, &t, j.Recorded)
 	return b.String()
@@ -105,7 +108,7 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	case h.Travel != adminapi.ShortCircuited:
 		r.paint = d.Blue
 	}
-	if h.Leg == adminapi.ToStep && h.Status == http.StatusAccepted {
+	if h.Leg == adminapi.ToStep && h.Status == http.StatusAccepted && h.Travel != "" {
 		if r.remark = "no reply"; h.Late {
 			r.remark = "answers later"
 		}

@@ -33,24 +33,37 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	for _, r := range runs {
 		told = append(told, r.event())
 	}
-	// An outer run ends after its inner ones, and so comes first.
-	never := time.Unix(1<<40, 0)
-	slices.SortStableFunc(told, func(a, b adminapi.Event) int { return cmp.Or(b.Run.Ended, never).Compare(cmp.Or(a.Run.Ended, never)) })
+	// The latest post comes first, and the flows that it has entered follow in their order.
+	posted := make(map[string]time.Time)
+	for _, r := range runs { // which are the latest first
+		posted[r.Run.Entry()] = r.Run.Started
+	}
+	slices.SortStableFunc(told, func(a, b adminapi.Event) int {
+		return cmp.Or(posted[b.Run.Entry()].Compare(posted[a.Run.Entry()]), a.Run.Started.Compare(b.Run.Started))
+	})
 	seen.Events = append(told, seen.Events...)
 }
 
 // joined is a run in history, with what else is known of it.
 type joined struct {
 	adminapi.Event
-	calls  map[int64]int // the index of each call's hop, by its start in microseconds
+	calls  map[callKey]int // the index of each call's hop
 	places []adminapi.Now
 }
 
+// callKey finds a call in history and among recent calls. Those of several branches may begin in one microsecond.
+type callKey struct {
+	start  int64
+	status int
+}
+
+func keyOf(h *adminapi.Hop) callKey { return callKey{h.Start.UnixMicro(), h.Status} }
+
 func join(r *adminapi.RecordedRun) *joined {
-	j := &joined{Event: OfRecorded(r), calls: make(map[int64]int)}
+	j := &joined{Event: OfRecorded(r), calls: make(map[callKey]int)}
 	for i := range j.Hops {
 		if h := &j.Hops[i]; h.IsCall() {
-			j.calls[h.Start.UnixMicro()] = i
+			j.calls[keyOf(h)] = i
 		}
 	}
 	return j
@@ -73,7 +86,7 @@ func (r *joined) owns(n *adminapi.Now) bool {
 
 // hasCall reports whether history has the call of a hop.
 func (r *joined) hasCall(h *adminapi.Hop) bool {
-	_, has := r.calls[h.Start.UnixMicro()]
+	_, has := r.calls[keyOf(h)]
 	return has && h.Namespace == r.Run.Namespace
 }
 
@@ -147,12 +160,14 @@ func (r *joined) take(h *adminapi.Hop) {
 	r.Hops[0].Trace = cmp.Or(r.Hops[0].Trace, h.Trace)
 	switch {
 	case r.hasCall(h):
-		own := &r.Hops[r.calls[h.Start.UnixMicro()]]
+		own := &r.Hops[r.calls[keyOf(h)]]
 		own.Answer, own.Why = cmp.Or(own.Answer, h.Answer), cmp.Or(h.Why, own.Why)
 		own.Slow, own.Pod = h.Slow, h.Pod
 	case r.isOver():
 	case h.UnderWay:
-		r.UnderWay = append(r.UnderWay, *h)
+		if h.Start.After(r.Run.Updated) || r.Run.Status == history.Unfinished { // else it has ended since
+			r.UnderWay = append(r.UnderWay, *h)
+		}
 	case h.Leg == adminapi.ToStep && h.End().After(r.Run.Updated):
 		r.Hops = append(r.Hops, *h)
 	}

@@ -24,15 +24,27 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 		if err := adminapi.MayForget(c.ID, out.Runs); err != nil {
 			return out, err
 		}
+		c.Namespace, c.Source, c.ID = out.Runs[0].Namespace, out.Runs[0].Source, out.Runs[0].ID // which may have been a $workflow.id
+		if err := awaited(ctx, s, c.OfID()); err != nil {
+			return out, err
+		}
 		for i := range out.Runs {
 			if err := a.erase(ctx, s, out.Runs[i].Key, &out); err != nil && !errors.Is(err, history.ErrNotFound) {
 				return out, &adminapi.Error{Status: http.StatusServiceUnavailable, Text: fmt.Sprintf("not all was erased, so ask again: %v", err)}
 			}
 		}
-		c.Namespace, c.Source = out.Runs[0].Namespace, out.Runs[0].Source
 		out.Remains = append(slices.Compact(out.Remains), a.remains(ctx, c, len(out.Runs))...)
 		return out, a.Forgotten(ctx, c)
 	})
+}
+
+// awaited refuses an id that is unfinished in any flow: an outer run may still need the answer of an inner one.
+func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
+	open, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{Statuses: []history.Status{history.Unfinished}}))
+	if len(open) == 0 {
+		return err
+	}
+	return adminapi.MayForget(c.ID, open)
 }
 
 // erase takes the answer first: once the run is gone, nothing says where that is.

@@ -67,20 +67,13 @@ const current = () => pages[/** @type {keyof typeof pages} */ (here().page)] ?? 
  * The list that a page belongs to.
  * @param {string} page
  */
-const listOf = page => (page !== "event" ? page : here().query.has("run") ? "runs" : "events")
+const listOf = page => (page !== "event" ? page : here().query.has("run") || now.seen.events?.[0]?.run ? "runs" : "events")
 
 function arrive() {
-  const { page, query } = here()
+  const { query } = here()
   const at = current()
   document.title = `${at.title} · Sidestep`
-  finder.placeholder = at.find
-  finder.setAttribute("aria-label", at.find)
   if (document.activeElement !== finder) finder.value = query.get("find") ?? ""
-  for (const link of document.querySelectorAll("nav a")) {
-    const own = link.getAttribute("href") === `#${listOf(page)}`
-    if (own) link.setAttribute("aria-current", "page")
-    else link.removeAttribute("aria-current")
-  }
   now.known = false
   now.scrolled = false
   draw()
@@ -249,7 +242,20 @@ const kept = () => now.steps.reduce((sum, s) => sum + s.deadLetters, 0)
 
 // ---- what is seen
 
+function drawNavigation() {
+  const { page } = here()
+  const at = listOf(page) === "runs" ? pages.runs : current()
+  finder.placeholder = at.find
+  finder.setAttribute("aria-label", at.find)
+  for (const link of document.querySelectorAll("nav a")) {
+    const own = link.getAttribute("href") === `#${listOf(page)}`
+    if (own) link.setAttribute("aria-current", "page")
+    else link.removeAttribute("aria-current")
+  }
+}
+
 function draw() {
+  drawNavigation()
   const at = current()
   const dead = kept()
   const badge = byId("dead-count")
@@ -342,7 +348,8 @@ function drawEvents() {
   show(view,
     events.filters(query, now.flows),
     found.length > 0 && events.list(found, now.steps),
-    !found.length && h("p", { class: "empty" }, narrow || before ? "No such event is remembered." : "No event came yet. This page shows them as they do."),
+    !found.length && h("p", { class: "empty" }, narrow || before ? "No such event is remembered." : "No event came yet. This page shows them as they do.",
+      now.steps.some(s => s.history) && [" Earlier ones are under ", h("a", { href: `#runs?${new URLSearchParams({ find: query.get("find") ?? "" })}` }, "Runs"), "."]),
     !found.length && !narrow && !before && now.flows.length > 0 && h("section", { class: "flow" }, h("h2", null, `A first event, for ${lastName(now.flows[0].name)}`), postTo(now.flows[0], now.session.place)),
     h("p", { class: "pages" },
       before && h("a", { href: withQuery({ before: "" }) }, "Newest"),

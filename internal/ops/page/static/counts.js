@@ -2,7 +2,7 @@
 
 import { withQuery } from "./address.js"
 import { h } from "./dom.js"
-import { clock, exact, short } from "./words.js"
+import { brief, clock, short } from "./words.js"
 
 const statuses = ["completed", "faulted", "dead", "cancelled", "unfinished"]
 
@@ -53,7 +53,7 @@ export function chart(counts, { from, to, every }, chosen, gaps) {
   /** @param {number} i */
   const minute = i => clock(start(i)).replace(/:00$/, "")
   return h("figure", { class: "chart" },
-    h("figcaption", null, `Started in each ${exact(every)}: ${most ? `${short(most)} at most` : "none"}`),
+    h("figcaption", null, `Runs that started in each ${every === 60e3 ? "minute" : brief(every)}: ${most ? `up to ${short(most)}` : "none"}`),
     h("ol", null, bars.map((bar, i) => {
       const parts = statuses.filter(status => total(bar, status))
       const gap = gaps.some(g => Date.parse(g.from) < from + (i + 1) * every && Date.parse(g.until) >= from + i * every)

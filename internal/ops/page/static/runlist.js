@@ -80,7 +80,7 @@ async function recount(choice, from, to) {
   own.again = Infinity
   try {
     const [counts, versions] = await Promise.all([
-      from < to ? get("history/counts", { ...choice, since: iso(from), every: `${periods.every / 1000}s` }) : [],
+      from < to ? get("history/counts", { ...choice, since: iso(Math.max(span()[0], periods.from)), every: `${periods.every / 1000}s` }) : [],
       get("history/counts", { ...choice, status: "unfinished", by: "version" }),
     ])
     Object.assign(own, { counts, versions, periods, problem: "" })
@@ -119,7 +119,9 @@ function merged(recorded, steps) {
     run, places: found.stored.filter(place => place.entry === run.run.split(".")[0] && flowOf(place) === `${run.namespace}/${run.flow}`),
   }))
   const [from, to] = span()
-  const kept = new Set(steps.filter(s => s.history).map(s => s.flow || s.channel))
+  // Unless this is all of history, the runs of a flow that has some may be on another page.
+  const whole = recorded.length < pageSize && !["status", "after", "period", "since", "until"].some(asked)
+  const kept = new Set(steps.filter(s => s.history && !whole).map(s => s.flow || s.channel))
   const others = ["label", "slower-than", "definition"].some(asked) ? [] : rowsOf(found.stored.filter(place =>
     !kept.has(flowOf(place)) && Date.parse(place.since) >= from && Date.parse(place.since) < to && !rows.some(row => row.places.includes(place))))
   const listed = asked("after") ? [] : others.filter(({ run }) => !asked("status") || asked("status").split(",").includes(run.status))
@@ -153,7 +155,7 @@ export function draw(flows, steps) {
       h("p", { class: "pages" },
         asked("after") && h("a", { href: withQuery({ after: "" }) }, "First page"),
         next && h("a", { href: withQuery({ after: next }) }, "Next page"),
-        recorded && stored.length === pageSize && h("a", { href: withQuery({ reason: "any", after: "" }) }, "All that wait, step by step")),
+        recorded && stored.length > 0 && h("a", { href: withQuery({ reason: "any", after: "" }) }, "All that wait, step by step")),
       extent(reach),
     ],
   }
@@ -208,5 +210,5 @@ function line({ run, places, unrecorded }) {
       Boolean(run.retries) && h("span", null, count(run.retries ?? 0, "retry", "retries")),
       waits.map(place => h("span", null, place.tasks ? "" : `at ${place.step}, `, `waits for ${waitsFor(place)}`, place.until && `, until ${clock(place.until)}`)),
       status !== "cancelled" && (status === "unfinished" || waits.length > 0) && cancelButton({ id, source, entry: run.run.split(".")[0] })),
-    h("span", { class: "took" }, run.ended ? brief(Date.parse(run.ended) - Date.parse(run.started)) : `${age(since(run.started))} …`))
+    h("span", { class: "took" }, run.ended ? brief(Date.parse(run.ended) - Date.parse(run.started)).replace(/\.0(?=.ms)/, "") : `${age(since(run.started))} …`))
 }

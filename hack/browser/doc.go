@@ -5,7 +5,7 @@
 //	  ^
 //	  '-- Chromium (found on PATH) <-- its DevTools protocol -- pictures, tests
 //
-//	go run . [-o FOLDER]
+//	go run . [-o FOLDER] [-history 20m]
 //
 // It is a module of its own, as nothing else needs to drive a browser.
 package main

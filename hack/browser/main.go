@@ -16,10 +16,11 @@ import (
 
 func main() {
 	folder := flag.String("o", "../../docs", "`FOLDER` for the pictures")
+	history := flag.Duration("history", 0, "take the pictures of history instead, after runs for this `TIME`")
 	flag.Parse()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), *history+5*time.Minute)
 	defer cancel()
-	if err := takePictures(ctx, *folder); err != nil {
+	if err := takePictures(ctx, *folder, *history); err != nil {
 		fmt.Fprintln(os.Stderr, "browser:", err)
 		os.Exit(1)
 	}
@@ -39,7 +40,13 @@ var pictures = []picture{
 	{"page-dark.png", "#event?id=order-40&source=/till/4", ".timeline", 1180, 680, "dark"},
 }
 
-func takePictures(ctx context.Context, to string) (err error) {
+// historyPictures have a stage of their own.
+var historyPictures = []picture{
+	{"page-run.png", "#event?id=order-1234&task=pay/charge", ".attempts", 1180, 890, "light"},
+	{"page-runs.png", "#runs", ".chart", 1180, 780, "light"},
+}
+
+func takePictures(ctx context.Context, to string, history time.Duration) (err error) {
 	path := findChromium()
 	if path == "" {
 		return errors.New("there is no Chromium on PATH")
@@ -52,6 +59,9 @@ func takePictures(ctx context.Context, to string) (err error) {
 	dispatcher, err := build(ctx, folder, "dispatcher")
 	if err != nil {
 		return err
+	}
+	if history > 0 {
+		return pictureHistory(ctx, path, dispatcher, folder, to, history)
 	}
 	sidecar, err := build(ctx, folder, "sidecar")
 	if err != nil {
@@ -76,7 +86,27 @@ func takePictures(ctx context.Context, to string) (err error) {
 		return err
 	case <-time.After(70 * time.Second): // of which the page shows a minute
 	}
-	tab, stop := browse(ctx, path, filepath.Join(folder, "browser"))
+	return s.takeAll(ctx, path, pictures, to)
+}
+
+func pictureHistory(ctx context.Context, chromium, dispatcher, folder, to string, length time.Duration) (err error) {
+	s, err := open(ctx, dispatcher, folder, checkoutWorkflow, "--show-payloads")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.close()) }()
+	for n, began := 0, time.Now(); time.Since(began) < length; n++ {
+		if err := s.checkOutSome(ctx, n); err != nil {
+			return err
+		}
+		busy := 1 + 0.5*math.Sin(time.Since(began).Minutes()/2)
+		time.Sleep(time.Duration(float64(time.Second) / busy))
+	}
+	return s.takeAll(ctx, chromium, historyPictures, to)
+}
+
+func (s *stage) takeAll(ctx context.Context, chromium string, pictures []picture, to string) error {
+	tab, stop := browse(ctx, chromium, filepath.Join(s.folder, "browser"))
 	defer stop()
 	for _, p := range pictures {
 		if err := p.take(tab, s.page, filepath.Join(to, p.name)); err != nil {

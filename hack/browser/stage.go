@@ -180,6 +180,10 @@ func (s *stage) step(w http.ResponseWriter, r *http.Request) {
 		return // the dispatcher has given up
 	}
 	time.Sleep(map[string]time.Duration{"check": 2, "price": 6, "ship": 4, "label": 9, "crop": 3, "read": 8, "index": 2}[name] * time.Millisecond)
+	if name == "bank" {
+		s.bank(w, r, string(data))
+		return
+	}
 	for name == "ship" && s.hangs.Load() && r.Context().Err() == nil {
 		time.Sleep(10 * time.Millisecond)
 	}

@@ -76,9 +76,6 @@ func TestAWorkflowIsDrawnWithItsRuns(t *testing.T) {
 	order("refused", `{"total": 200}`, "wait=60", http.StatusBadGateway)
 	order("urgent", `{"total": 0, "urgent": true}`, "wait=60", http.StatusBadGateway)
 
-	open := func(address string) chromedp.Action {
-		return chromedp.Evaluate(fmt.Sprintf("location.hash = %q", address), nil)
-	}
 	readable := func(name string) {
 		t.Helper()
 		for _, look := range []struct {
@@ -110,18 +107,18 @@ func TestAWorkflowIsDrawnWithItsRuns(t *testing.T) {
 	do(t, tab, click(taskBox("approval/expire")), says("#title", "2 unfinished runs"), says(".runs li", "its time at tasks approval/remind/patience, approval/expire"),
 		click(".runs a"), says(".fate", "waiting"), has(".has-runs", "approval/remind/patience approval/expire"), line(2, 3, true), line(3, 4, false))
 
-	do(t, tab, open("#event?id=small"), says(".fate", "done"), has(".has-runs", ""), says(taskBox("price/quote"), "3 times"), says(taskBox("track"), "twice"),
+	do(t, tab, goTo("#event?id=small"), says(".fate", "done"), has(".has-runs", ""), says(taskBox("price/quote"), "3 times"), says(taskBox("track"), "twice"),
 		has(`.lit[data-task$="notify"]`, "deliver/prepare/notify"), has(`:not(.lit)[data-task^="price"]`, "price/discount"),
 		line(2, 4, true), line(2, 3, false), line(2, 6, false), line(9, 7, true), line(12, 13, true))
 
-	do(t, tab, open("#event?id=refused"), has(".level2", "deliver/catch/refuse"), says(taskBox("deliver/catch/refuse")+" q", "Not delivered"), line(6, 7, false))
+	do(t, tab, goTo("#event?id=refused"), has(".level2", "deliver/catch/refuse"), says(taskBox("deliver/catch/refuse")+" q", "Not delivered"), line(6, 7, false))
 
-	do(t, tab, open("#event?id=urgent"), says(".fates", "at task "+dead+" of order"), has(".level2", dead), has(".level1", "deliver/prepare/parcel/ship"),
+	do(t, tab, goTo("#event?id=urgent"), says(".fates", "at task "+dead+" of order"), has(".level2", dead), has(".level1", "deliver/prepare/parcel/ship"),
 		says(taskBox(dead)+" q", "Answered 422: no such street: <b>Elm</b>"), line(2, 6, true), line(2, 4, false),
 		until(`!document.querySelector('[data-line="0 1 deliver/prepare/invoice"]').matches(".direct")`)) // its fork has failed
 	readable("dead")
 
 	order("again", `{"total": 0}`, "wait=60", http.StatusBadGateway) // rates are those of the last minute
-	do(t, tab, open("#flows"), says(taskBox("check"), "/min"), says(taskBox("deliver/prepare/parcel/ship"), "failed"),
+	do(t, tab, goTo("#flows"), says(taskBox("check"), "/min"), says(taskBox("deliver/prepare/parcel/ship"), "failed"),
 		click(`[data-do="tasks"]`), has("", ""))
 }

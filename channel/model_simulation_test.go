@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,7 +27,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	runhistory "github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
+	"github.com/sidestep-dev/sidestep/internal/testing/historytest"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -39,7 +42,7 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 		n = 30
 	}
 	simulate(t, n, func(t *testing.T, seed uint64) {
-		h := flowmodel.New(flowmodel.Options{Seed: seed, Server: "http://steps", Tick: 200 * time.Millisecond, Patience: time.Hour, Simulated: true})
+		h := flowmodel.New(flowmodel.Options{Seed: seed, Server: "http://steps", Tick: 200 * time.Millisecond, Patience: time.Hour, Simulated: true, Recorded: seed%3 > 0})
 		s := newModelSystem(t, h, 1+int(seed%2))
 		s.storesTables = seed%4 < 2
 		defer s.stop()
@@ -53,6 +56,7 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 type modelSystem struct {
 	t              *testing.T
 	history        *flowmodel.History
+	runs           runhistory.Store // nil unless the flows have history
 	stores         map[string]*membackend.Store
 	admin          *swapbackend.Backend
 	memoryPayloads *memoryPayloads
@@ -102,6 +106,9 @@ func newModelSystem(t *testing.T, history *flowmodel.History, processes int) *mo
 		t: t, history: history, read: make([]int, processes), memoryPayloads: newMemoryPayloads(t), processes: make([]*modelProcess, processes), served: new(channel.Table), home: "a",
 		stores: map[string]*membackend.Store{"a": membackend.NewStore(membackend.Options{}), "b": membackend.NewStore(membackend.Options{})},
 		paused: make(map[string]int), places: make(map[string]swapbackend.Place), gone: make(map[string]bool),
+	}
+	if history.Recorded {
+		s.runs = historytest.New(t)
 	}
 	s.admin, _ = s.connect(func(faultbackend.Call) (none faultbackend.Fault) { return none })
 	for i := range s.processes {
@@ -165,7 +172,11 @@ func (s *modelSystem) start(i int) {
 	memory := budget.New(64 << 20)
 	p.Dispatcher, err = channel.New(channel.Config{
 		Backend: p.backend, Sender: modelSender{s.history, p.life}, Claims: claims, Budget: memory, Key: make([]byte, 32),
-		Observer: modelObserver{s, i},
+		Observer: modelObserver{s, i}, RunHistory: func(string) (runhistory.Store, error) {
+			died := new(atomic.Bool)
+			died.Store(p.life.Err() != nil)
+			return cutOffStore{s.runs, died}, nil
+		},
 	})
 	s.must(err)
 	p.ingress = &ingress.Handler{Dispatcher: p.Dispatcher, Budget: memory, MaxEventBytes: 1 << 20, Payloads: claims}
@@ -406,6 +417,16 @@ func (s *modelSystem) Runs() (all []flowmodel.Stay) {
 		all = append(all, stay)
 	}
 	return all
+}
+
+func (s *modelSystem) Recorded(id string) []runhistory.Run {
+	runs := recordedRuns(s.t, s.runs, id)
+	for _, r := range runs {
+		for _, e := range r.Entries {
+			s.tell("recorded at %s: %s in %s %s, branch %q: %d steps, %s", e.Ended.Format("04:05.00"), id, r.Flow, r.Run, e.Branch, len(e.Steps), e.Status)
+		}
+	}
+	return runs
 }
 
 // modelSender calls the model's steps without a network.

@@ -41,7 +41,7 @@ func (room *Room) change(s *flow.Step, e *event.Event, happen func(*Page)) (page
 // Cancelled notes that an operator has cancelled the run of an event at s, which may stay in its log for days.
 func (room *Room) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
 	pages := room.change(s, e, func(p *Page) {
-		p.Add("", history.Step{Kind: history.Cancel, Task: s.StepName(), At: time.Now()})
+		p.Add("", history.Step{Kind: history.Cancel, At: time.Now()})
 		p.stand(history.Cancelled, seqCancelled)
 	})
 	for _, p := range pages {

@@ -55,6 +55,8 @@ type Options struct {
 	Tick, Patience time.Duration
 	// Simulated: time is, so that waits may run out.
 	Simulated bool
+	// Recorded: the flows have history, and the System is a Recorder.
+	Recorded bool
 }
 
 // History is random flows, orders and disturbances.
@@ -110,7 +112,7 @@ func (h *History) fault(format string, args ...any) {
 
 // Run plays the history on a System, and returns how that differs from the model.
 func (h *History) Run(s System) error {
-	h.system = s
+	h.system, h.tree.recorded = s, h.Recorded
 	s.Apply(h.tree.yaml(h.Server))
 	orders := h.drawOrders()
 	for _, o := range orders {
@@ -136,7 +138,11 @@ func (h *History) Run(s System) error {
 		h.Sleep(h.longestPause())
 		settled = h.settle()
 	}
-	if err := errors.Join(settled, h.compare(orders)); err != nil {
+	err := errors.Join(settled, h.compare(orders))
+	if err == nil && h.Recorded {
+		err = h.judgeRecords(orders)
+	}
+	if err != nil {
 		return fmt.Errorf("history %d:\n%w\n%s", h.Seed, err, h.tree.yaml(h.Server))
 	}
 	return nil

@@ -38,6 +38,7 @@ type tree struct {
 	sequences   []*node
 	extras      map[string]*extra
 	deduplicate bool
+	recorded    bool
 }
 
 func newTree(r *rand.Rand, prefix string) *tree {
@@ -170,6 +171,9 @@ func (w *writer) object(n *node) {
 	if w.tree.deduplicate { // also for inner flows, where it must not hold
 		channel += ", deduplicate: 24h"
 	}
+	if w.tree.recorded {
+		channel += ", history: {data: true}"
+	}
 	spec := fmt.Sprintf("channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {%s}}, %s: [%s]",
 		channel, list, strings.Join(parts, ", "))
 	if n.reply {
@@ -182,6 +186,9 @@ func (w *writer) broker(n *node) {
 	annotations := "sidestep.dev/short-circuit: " + n.shortCircuit
 	if w.tree.deduplicate {
 		annotations += ", sidestep.dev/deduplicate: 24h"
+	}
+	if w.tree.recorded {
+		annotations += ", sidestep.dev/history: '{data: true}'"
 	}
 	w.document("eventing.knative.dev/v1", "Broker", n.namespace, n.name, annotations, patient)
 	trigger := func(name, annotations, filter, to string) {

@@ -1,0 +1,90 @@
+package flowmodel
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// Recorder is a System that keeps the history of runs, as Options.Recorded asks.
+type Recorder interface {
+	// Recorded returns the runs with a sender's id, of all flows.
+	Recorded(id string) []history.Run
+}
+
+// judgeRecords returns how the recorded runs differ from the interpreter's, once their entries have had time to arrive.
+func (h *History) judgeRecords(orders []*order) (err error) {
+	byID := make(map[string][]*order)
+	for _, o := range orders {
+		byID[o.id] = append(byID[o.id], o)
+	}
+	for end := time.Now().Add(h.Patience / 4); ; h.Sleep(h.longestPause()) {
+		err = nil
+		stays := h.system.Runs()
+		for id, same := range byID {
+			left := slices.DeleteFunc(slices.Clone(stays), func(s Stay) bool { return s.ID != id })
+			err = errors.Join(err, h.judgeRuns(same, h.system.(Recorder).Recorded(id), left))
+		}
+		if err == nil || time.Now().After(end) {
+			return err
+		}
+	}
+}
+
+// judgeRuns judges the runs of the orders that share an id. left is what the System still stores of them.
+func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) error {
+	var faults []error
+	fault := func(format string, args ...any) {
+		faults = append(faults, fmt.Errorf("the history of %s %s", orders[0].id, fmt.Sprintf(format, args...)))
+	}
+	want, outputs, posts, cancelled, letters := make(map[effect]int), []string{}, 0, false, false
+	for _, o := range orders {
+		m := meaning{history: h, order: o.name, effects: want}
+		outputs = append(outputs, m.run(h.tree.root, o.name).data)
+		posts, cancelled, letters = posts+o.posts, cancelled || o.cancelled, letters || m.letters
+	}
+	if h.tree.deduplicate {
+		posts = 1
+	}
+	roots, called := 0, make(map[string]bool)
+	for _, r := range runs {
+		switch {
+		case r.Status == history.Completed, r.Status == history.Cancelled && cancelled, r.Status == history.Dead && letters:
+		case r.Status == history.Unfinished && slices.ContainsFunc(left, func(s Stay) bool { return s.ForParts }):
+		case r.Status == history.Dead && cancelled && len(left) > 0:
+		default:
+			fault("has a run of %s that is %s: %+v", r.Flow, r.Status, r.Progress)
+		}
+		isRoot := r.Flow == h.tree.root.name
+		if isRoot {
+			roots++
+		}
+		for _, e := range r.Entries {
+			for _, s := range e.Steps {
+				if s.Kind == history.Call || s.Kind == history.Reply {
+					called[path.Base(s.Target)] = true
+				}
+			}
+			if out := e.Output; isRoot && e.Branch == "" && out != nil && !out.Cut && !slices.Contains(outputs, textOf(out.Body)) {
+				fault("has the output %.200q, want one of %q", textOf(out.Body), outputs)
+			}
+		}
+	}
+	if roots < len(orders) || roots > posts && !letters { // parts that come after their join are a dead run of their own
+		fault("has %d runs, want %d to %d", roots, len(orders), posts)
+	}
+	if !cancelled && slices.ContainsFunc(left, func(s Stay) bool { return s.DeadLetter }) &&
+		!slices.ContainsFunc(runs, func(r history.Run) bool { return r.Status == history.Dead }) {
+		fault("has no dead run, but there are %v", left)
+	}
+	for e := range want {
+		if !called[e.step] && !cancelled {
+			fault("has no call of %s", e.step)
+		}
+	}
+	return errors.Join(faults...)
+}

@@ -187,7 +187,7 @@ func TestHistoryTellsTheWayOfAWorkflow(t *testing.T) {
 	historyTest(t, "off", orderWorkflow("sidestep.dev/channel: {history: {keep: 0s}}", "a: "+callOf("ok")), func(w *historyWorld) {
 		w.order("1")
 		time.Sleep(time.Minute)
-		if sides, _ := w.backend.SideLogs(w.t.Context()); len(sides)+len(recordedRuns(w.t, w.db, "")) > 0 {
+		if sides, _ := w.backend.(backend.SideKeeper).SideLogs(w.t.Context()); len(sides)+len(recordedRuns(w.t, w.db, "")) > 0 {
 			w.t.Errorf("something is recorded; the side logs are %v", sides)
 		}
 	})
@@ -246,6 +246,15 @@ func TestHistoryFollowsWhatOperatorsDo(t *testing.T) {
 		if first, later := w.wantStory(time.Second, want), w.wantStory(time.Hour, want); !later.Ended.Equal(first.Ended) {
 			w.t.Errorf("the end has moved from %v to %v", first.Ended, later.Ended)
 		}
+	})
+	historyTest(t, "the flow is removed", orderWorkflow("", "s: {wait: P1D}"), func(w *historyWorld) {
+		w.order("1")
+		time.Sleep(time.Second)
+		_, err := w.d.Apply(&channel.Table{Held: w.channels})
+		w.check(err)
+		w.wantStory(time.Minute, "wait s time, unfinished")
+		w.apply()
+		w.wantStory(time.Minute, "wait s time, dropped, faulted 0 at ")
 	})
 	historyTest(t, "a long first call", orderWorkflow("sidestep.dev/labels: {customer: '${ .customer }'}", "a: "+callOf("ok")), func(w *historyWorld) {
 		w.step("http://ok", after(time.Minute, accept))
@@ -374,6 +383,8 @@ func TestLifecycleEventsReachTheirSink(t *testing.T) {
 	historyTest(t, "a workflow that hears of itself", circle, func(w *historyWorld) {
 		w.order("1")
 		time.Sleep(time.Minute)
-		w.wantCalls("http://ok", 3)
+		if n := len(w.called("http://ok")); n != 3 {
+			w.t.Errorf("got %d runs, want the order's, and one for each of its two events", n)
+		}
 	})
 }

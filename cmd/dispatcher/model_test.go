@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
@@ -49,7 +50,7 @@ func playHistories(t *testing.T, broker outside, first, n uint64) {
 	for i := range n {
 		var h *flowmodel.History
 		steps := startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(w, r) }))
-		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: modelPatience})
+		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: modelPatience, Recorded: true})
 		all.Go(func() {
 			s := &modelInstallation{modelProcesses: shared, number: i, namespaces: h.Namespaces()}
 			defer s.declare() // -run may leave the history out
@@ -197,5 +198,16 @@ func (s *modelInstallation) Runs() (all []flowmodel.Stay) {
 			ForParts: r.Reason == adminapi.ForParts, AtTrigger: r.Reason == adminapi.ForParts && strings.HasSuffix(r.Subscription, "-all"),
 		})
 	}
+	return all
+}
+
+func (s *modelInstallation) Recorded(id string) (all []history.Run) {
+	s.insist("the history of "+id, func() error {
+		found, err := s.api.Recorded(s.t.Context(), adminapi.Choice{ID: id}, false)
+		for _, r := range found.Runs {
+			all = append(all, r.Run)
+		}
+		return err
+	})
 	return all
 }

@@ -8,12 +8,12 @@
 //	notes.go      follows a task from leg to leg, and decides how its runs stand at its end
 //	page.go       one stint of one run; data.go: its data and errors
 //	arrivals.go   runs that are accepted, and have no stint yet
-//	operators.go  runs that are cancelled, redriven, dropped or have expired
+//	operators.go  runs that are cancelled, redriven, dropped or have expired; removed.go: those of a flow that is gone
 //	outbox.go     a side log that the room fills and empties, and its limit
 //	backlog.go    entries on their way into that log; codec.go: their stored form; feed.go: their way out of it
 //	lifecycle.go  lifecycle events
 //
-// docs/design/history.md has the decisions.
+// docs/design/recording.md has the decisions.
 //
 // # Goroutines
 //

@@ -61,12 +61,12 @@ func nameOf(s *flow.Step) flowName {
 // Follow finds the recorded flows of a new table.
 func (room *Room) Follow(v *flow.View) {
 	steps := map[flowName][]*flow.Step{}
-	for s := range v.Steps() {
+	for s := range stepsOf(v) {
 		if s.Workflow != nil || s.Channel.History.Keep > 0 {
 			steps[nameOf(s)] = nil
 		}
 	}
-	for s := range v.Steps() {
+	for s := range stepsOf(v) {
 		if others, wanted := steps[nameOf(s)]; wanted {
 			steps[nameOf(s)] = append(others, s)
 		}
@@ -80,7 +80,7 @@ func (room *Room) Follow(v *flow.View) {
 			room.tend()
 		}
 	}
-	room.flows.Store(&byStep)
+	room.removed.note(*room.flows.Swap(&byStep), steps)
 }
 
 func newFlow(steps []*flow.Step) *recordedFlow {
@@ -100,7 +100,7 @@ func newFlow(steps []*flow.Step) *recordedFlow {
 	}
 	names := []string{}
 	for _, s := range steps {
-		if !s.Removed() && !s.Channel.Closed && !s.Channel.Broker && !s.Part.Filter {
+		if rank(s) < leaving && !s.Channel.Broker && !s.Part.Filter {
 			names = append(names, s.StepName())
 		}
 	}
@@ -109,11 +109,14 @@ func newFlow(steps []*flow.Step) *recordedFlow {
 	return f
 }
 
+// leaving is the last rank.
+const leaving = 2
+
 // rank sorts the steps by which events enter a flow first, and those that are about to go last.
 func rank(s *flow.Step) int {
 	switch {
-	case s.Channel.Closed || s.Removed():
-		return 2
+	case s.Channel.Closed || s.Removed() || s.Identity() == "": // a held step has none
+		return leaving
 	case !isEntrance(s) && !s.Channel.Broker:
 		return 1
 	}

@@ -22,6 +22,7 @@ type Room struct {
 
 	flows    atomic.Pointer[map[string]*recordedFlow] // by the UIDs of their steps
 	arrivals arrivals
+	removed  removedFlows
 	gaps     gaps
 	feeding  chan struct{} // a place for each batch that is being written to a Store
 
@@ -49,6 +50,7 @@ func New(parts *engine.Parts, e Engine, source history.Source) *Room {
 	room := &Room{Parts: parts, engine: e, source: source, outboxes: map[string]*outbox{}, feeding: make(chan struct{}, feedsAtOnce)}
 	room.life, room.end = context.WithCancel(context.Background())
 	room.flows.Store(new(map[string]*recordedFlow))
+	room.removed.since = map[*recordedFlow]time.Time{}
 	room.entries.limit.Store(MaxBacklog)
 	room.events.limit.Store(MaxBacklog)
 	return room
@@ -93,6 +95,7 @@ func (room *Room) tend() {
 			for sleep.For(ctx, measureEvery) {
 				room.writeGaps(ctx)
 				room.measure(ctx)
+				room.dropRemoved(ctx)
 			}
 		})
 	})

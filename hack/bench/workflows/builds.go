@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
@@ -24,6 +26,26 @@ func compareBuilds(ctx context.Context, o options, others []*contender) (string,
 		text += fmt.Sprintf("| %s | × %s |\n", other.name, stats.Summarize(ratios[1:]).Format(3))
 	}
 	return text, nil
+}
+
+// compareHistory is compareBuilds for two processes of one build, of which only the first keeps history.
+func compareHistory(ctx context.Context, o options, dir, step string) (string, error) {
+	var all []*contender
+	for _, keep := range []string{"168h", "0s"} {
+		text := strings.NewReplacer(
+			"version: 1.0.0", "version: 1.0.0, metadata: {sidestep.dev/channel: {history: {keep: "+keep+"}}}",
+			"spec: {", "spec: {channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {history: {keep: "+keep+"}}}, ",
+		).Replace(flows(step, false))
+		d, err := startDispatcher(ctx, o.dispatcher, filepath.Join(dir, "keep-"+keep), text)
+		if err != nil {
+			return "", err
+		}
+		defer d.Stop()
+		all = append(all, &contender{name: "workflow, keep: " + keep, url: d.base + "five", on: d},
+			&contender{name: "Sequence, keep: " + keep, url: d.base + "five-kn-sequence-0", on: d, event: true})
+	}
+	all[2].beside, all[3].beside = all[0], all[1]
+	return compareBuilds(ctx, o, all[2:])
 }
 
 // timeShare gives two builds the same number of runs at the same time, and divides the processor time of the first by that of the

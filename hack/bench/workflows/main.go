@@ -5,7 +5,8 @@
 // The contenders take turns in each round, and every answer is checked. Another engine takes part with -peer NAME=URL, or
 // -syncing-peer: the URL gets the JSON {"n": 0, "pad": "..."}, and answers with it after five calls of the step, which -step gives a
 // known address. With -sleepers the program also reports the memory that so many sleeping runs take. With -against it compares
-// other builds of the dispatcher with this one, by the processor time of a run, and measures nothing else.
+// other builds of the dispatcher with this one, by the processor time of a run, and measures nothing else. With -history it
+// compares flows with history and without in that way.
 package main
 
 import (
@@ -45,6 +46,7 @@ type options struct {
 	step, dispatcher, write string
 	peers                   map[bool][]*contender // by whether they sync each write
 	against                 []string              // other builds
+	history                 bool
 }
 
 func parse(args []string, stderr io.Writer) (o options, err error) {
@@ -56,6 +58,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	f.StringVar(&o.step, "step", "127.0.0.1:0", "`ADDRESS` of the step")
 	f.StringVar(&o.dispatcher, "dispatcher", "", "the `PROGRAM` to measure; default: build it")
 	f.StringVar(&o.write, "write", "", "also write the table to this Markdown `FILE`, between its markers")
+	f.BoolVar(&o.history, "history", false, "compare flows with history and without")
 	f.Func("against", "another build of the dispatcher, as a `PROGRAM`; may be repeated", func(program string) error {
 		o.against = append(o.against, program)
 		return nil
@@ -76,8 +79,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	if err = f.Parse(args); err == nil && (f.NArg() > 0 || o.rounds < 1) {
 		err = errors.New("there is at least 1 round, and there are no arguments")
 	}
-	if err == nil && len(o.against) > 0 && o.write != "" {
-		err = errors.New("-write is not for the table of -against")
+	if err == nil && (len(o.against) > 0 || o.history) && o.write != "" {
+		err = errors.New("-write is not for the table of -against or -history")
 	}
 	return o, err
 }
@@ -172,6 +175,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 
 // compare gives all contenders their turns, and returns the tables.
 func compare(ctx context.Context, o options, dir, step string, stderr io.Writer) (string, error) {
+	if o.history {
+		return compareHistory(ctx, o, dir, step)
+	}
 	var all, builds []*contender
 	for _, syncs := range []bool{false, true} {
 		d, err := startDispatcher(ctx, o.dispatcher, filepath.Join(dir, fmt.Sprint("syncs-", syncs)), flows(step, syncs))

@@ -41,6 +41,9 @@ func Statuses() []Status { return []Status{Completed, Faulted, Unfinished, Dead,
 // MaxLabels is how many labels a run may have.
 const MaxLabels = 8
 
+// OtherBranches is the Branch of an entry that speaks for all branches of its run that have not ended.
+const OtherBranches = "*"
+
 // MaxData is the size in bytes at which the Body of Data is cut.
 const MaxData = 16 << 10
 

@@ -131,6 +131,12 @@ func (p *Progress) outcome() (status Status, failure *Error, ended time.Time) {
 	var last int64
 	for _, name := range slices.Sorted(maps.Keys(p.Branches)) {
 		b := p.Branches[name]
+		if name == OtherBranches && len(p.Branches) > 1 {
+			continue
+		}
+		if others, said := p.Branches[OtherBranches]; said && b.Status == Unfinished {
+			b = others
+		}
 		if last = max(last, b.At); weight(b.Status) > weight(status) {
 			status, failure = b.Status, b.Error
 		}

@@ -1,0 +1,102 @@
+package recording
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// The events of a removed flow are deleted with its logs, and no task sees them go. So once a flow has left the table, also as
+// a held one, the runs that history still has as unfinished are dropped. Should one go on after all, its end counts.
+
+// goneAfter is longer than a table lacks a flow whose events move to a channel that holds them.
+const goneAfter = 20 * time.Second
+
+// removedFlows has the flows that are no longer recorded, and since when.
+type removedFlows struct {
+	mu    sync.Mutex
+	since map[*recordedFlow]time.Time
+}
+
+// stepsOf yields the steps of a table, and those that are held.
+func stepsOf(v *flow.View) iter.Seq[*flow.Step] {
+	return func(yield func(*flow.Step) bool) {
+		for s := range v.Steps() {
+			if !yield(s) {
+				return
+			}
+		}
+		for _, c := range v.Table().Held {
+			for _, sub := range c.Subscriptions {
+				if !yield(&flow.Step{Subscription: sub, Channel: c}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (r *removedFlows) note(former map[string]*recordedFlow, now map[flowName][]*flow.Step) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, f := range former {
+		if now[f.flowName] == nil && f.keep > 0 {
+			r.since[f] = time.Now()
+		}
+	}
+}
+
+func (room *Room) dropRemoved(ctx context.Context) {
+	room.removed.mu.Lock()
+	all := maps.Clone(room.removed.since)
+	room.removed.mu.Unlock()
+	for f, since := range all {
+		if time.Since(since) < goneAfter {
+			continue
+		}
+		there, mayBeHeld := !room.keeps(f), false
+		for s := range stepsOf(room.Tables.Current()) {
+			there = there || nameOf(s) == f.flowName
+			// On a cluster only a workflow keeps its name while it is held.
+			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
+		}
+		if there || !mayBeHeld && room.dropUnfinished(ctx, f, since) == nil {
+			room.removed.mu.Lock()
+			delete(room.removed.since, f)
+			room.removed.mu.Unlock()
+		}
+	}
+}
+
+func (room *Room) dropUnfinished(ctx context.Context, f *recordedFlow, at time.Time) error {
+	store, err := room.store(f.namespace)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTime) // the next time goes on with the rest
+	defer cancel()
+	q := history.Query{Namespaces: []string{f.namespace}, Flow: f.name, Statuses: []history.Status{history.Unfinished}, Until: at}
+	for {
+		runs, err := store.List(ctx, q)
+		if err != nil || len(runs) == 0 {
+			return err
+		}
+		var batch history.Batch
+		for _, r := range runs {
+			if q.After = r.Cursor; r.Kind == f.kind {
+				batch.Entries = append(batch.Entries, history.Entry{
+					Key: r.Key, Stint: "removed", Branch: history.OtherBranches, Keep: f.keep, Began: at, Ended: at, Steps: []history.Step{{Kind: history.Dropped, At: at}},
+					Status: history.Faulted, Seq: seqDropped, Error: &history.Error{Type: "dropped", Title: "dropped after its flow was removed"},
+				})
+			}
+		}
+		if err := store.Write(ctx, &batch); err != nil {
+			return err
+		}
+	}
+}

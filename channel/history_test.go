@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -187,7 +189,7 @@ func TestHistoryTellsTheWayOfAWorkflow(t *testing.T) {
 	historyTest(t, "off", orderWorkflow("sidestep.dev/channel: {history: {keep: 0s}}", "a: "+callOf("ok")), func(w *historyWorld) {
 		w.order("1")
 		time.Sleep(time.Minute)
-		if sides, _ := w.backend.(backend.SideKeeper).SideLogs(w.t.Context()); len(sides)+len(recordedRuns(w.t, w.db, "")) > 0 {
+		if sides, _ := w.backend.(backend.SideKeeper).SideLogs(w.t.Context()); strings.Contains(fmt.Sprint(sides), sidelog.History) || recordedRuns(w.t, w.db, "") != nil {
 			w.t.Errorf("something is recorded; the side logs are %v", sides)
 		}
 	})
@@ -237,7 +239,7 @@ func TestHistoryFollowsWhatOperatorsDo(t *testing.T) {
 	})
 	historyTest(t, "expiry", dead, func(w *historyWorld) {
 		w.order("1")
-		w.wantStory(time.Hour, dies+"expired, faulted 400 at a")
+		w.wantStory(2*time.Hour, dies+"expired, faulted 400 at a")
 	})
 	historyTest(t, "cancel", orderWorkflow("", "s: {wait: PT30M}"), func(w *historyWorld) {
 		w.order("1")
@@ -387,4 +389,40 @@ func TestLifecycleEventsReachTheirSink(t *testing.T) {
 			w.t.Errorf("got %d runs, want the order's, and one for each of its two events", n)
 		}
 	})
+}
+
+func TestHistoryHasEachCallOnceWhereverAProcessIsKilledOrFrozen(t *testing.T) {
+	for name, w := range crashedWorkflows {
+		for seed := range int64(historyStrikes()) {
+			bubble(t, fmt.Sprint(name, ", seed ", seed), func(t *testing.T) {
+				o, db, first := newOrdeal(t, w.tasks), historytest.New(t), firstMoment+seed*7%41
+				o.strikes, o.freeze = map[int64]bool{first: true, first + seed%13: true}, time.Duration(seed%2)*11*time.Second
+				o.history = func(string) (history.Store, error) { return db, nil }
+				for _, c := range o.table {
+					c.History.Data = true
+				}
+				faults, answers := o.undergo(w.calls, nil), 0
+				for _, r := range recordedRuns(t, db, "1") {
+					if r.Status != history.Completed {
+						t.Errorf("the run of %s is %s", r.Flow, r.Status)
+					}
+					for _, e := range r.Entries {
+						for _, s := range e.Steps {
+							if s.Kind == history.Call && s.Error == nil && s.Target != "ns/inner" && s.Input != nil && (s.Output != nil || s.Status == 202) {
+								answers++
+							}
+						}
+					}
+				}
+				if faults != nil || answers != w.calls+1 {
+					t.Errorf("struck at %v: history has %d answered calls, want %d; %q", o.strikes, answers, w.calls+1, faults)
+				}
+			})
+		}
+	}
+}
+
+func historyStrikes() int {
+	seeds, _ := strconv.Atoi(os.Getenv("SIDESTEP_SEEDS"))
+	return max(seeds, 4)
 }

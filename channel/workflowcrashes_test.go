@@ -18,6 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
 )
 
 // asks returns a task that tells a target all that the run knows, and the time. The run then knows the answer, too.
@@ -45,8 +46,9 @@ var asksLate = asks("late", "metadata: {sidestep.dev/answers-within: 1h}")
 // ordeal is one run whose processes are killed or frozen just before or after some of their writes.
 type ordeal struct {
 	*payloadWorld
-	t     *testing.T
-	table []*channel.Channel
+	t       *testing.T
+	table   []*channel.Channel
+	history history.Source // may be nil
 	// strikes are the numbers of these moments. The next process starts after outage, and a frozen one wakes after freeze.
 	strikes        map[int64]bool
 	outage, freeze time.Duration
@@ -137,6 +139,7 @@ func (o *ordeal) startProcess() *victim {
 	o.backend = v.Backend
 	o.start(func(c *channel.Config) {
 		c.Backend, c.Sender, c.Claims, c.Logger = v, v, o.claims, slog.New(slog.DiscardHandler)
+		c.RunHistory = o.history
 	})
 	v.d = o.d
 	check(v.d.Tune(channel.Tuning{Threshold: 64 << 10}))

@@ -163,6 +163,13 @@ func (j *Journal) Add(ctx context.Context, p *Part, r *backend.Record) (*Claim, 
 	return nil, j.store(ctx, r)
 }
 
+// Knows reports whether a part waits already, or has gone on lately.
+func (j *Journal) Knows(p *Part) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.x.hasEnded(p.Key, p.ID) || j.x.find(p.Key, p.ID) != 0
+}
+
 // store appends the record of a part.
 func (j *Journal) store(ctx context.Context, r *backend.Record) error {
 	if err := j.append(ctx, r); err != nil {

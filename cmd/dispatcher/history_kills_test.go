@@ -73,3 +73,23 @@ func TestThroughKillsEveryAcceptedRunIsInHistoryOnceWithItsEnd(t *testing.T) {
 		return wrong == ""
 	})
 }
+
+// recordedData waits for the end of a run, and returns all that history has of it as plain text.
+func (i *installation) recordedData(t *testing.T, id string) (text string) {
+	var found adminapi.Recorded
+	await.For(t, "the history of "+id, func() bool {
+		found, _ = (&adminapi.Client{URL: "http://" + i.admin}).Recorded(t.Context(), adminapi.Choice{ID: id}, true)
+		return len(found.Runs) > 0 && found.Runs[0].Status != history.Unfinished
+	})
+	for _, e := range found.Runs[0].Entries {
+		for _, s := range append(e.Steps, history.Step{Error: e.Error, Input: e.Input, Output: e.Output}) {
+			text += fmt.Sprint(s.Target, s.Error)
+			for _, d := range []*history.Data{s.Input, s.Output} {
+				if d != nil {
+					text += fmt.Sprint(d.Attributes, string(d.Body))
+				}
+			}
+		}
+	}
+	return text
+}

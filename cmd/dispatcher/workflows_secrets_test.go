@@ -116,7 +116,7 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 	}
 	var yaml string
 	for _, c := range cases {
-		yaml += workflowYAML(c.name, c.metadata, "use: {secrets: [myShop, idp, hook, foreign]}\ndo: ["+c.tasks+"]")
+		yaml += workflowYAML(c.name, "sidestep.dev/channel: {history: {data: true}}, "+c.metadata, "use: {secrets: [myShop, idp, hook, foreign]}\ndo: ["+c.tasks+"]")
 	}
 	grantSecret(t, folder, "default/myshop", map[string]string{"token": secret + "a", "key": secret + "b"})
 	grantSecret(t, folder, "default/hook", map[string]string{"url": s.url() + "hooks/" + secret + "b"})
@@ -124,7 +124,7 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 	grantSecret(t, folder, "default/idp", map[string]string{
 		"authority": idp.url(), "client.id": "shop", "client.secret": secret + "c", "client.authentication": "client_secret_basic",
 	})
-	i.args = []string{"--secrets", folder, "--log-level", "debug"}
+	i.args = []string{"--secrets", folder, "--log-level", "debug", "--show-payloads"}
 	i.configure(t, yaml)
 	i.start(t)
 	for _, c := range cases {
@@ -155,6 +155,9 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 	for _, path := range []string{adminapi.EventsPath, adminapi.ObjectsPath, adminapi.FlowsPath, "/metrics"} {
 		_, text := ask(http.MethodGet, "http://"+i.admin+path, nil)
 		told += text
+	}
+	for _, c := range cases {
+		told += i.recordedData(t, c.name)
 	}
 	i.terminate(t)
 	if told += i.stderr.tail(math.MaxInt); strings.Contains(told, secret[:4]) {

@@ -72,8 +72,18 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 		}
 		d.Attributes[name] = value
 	}
-	p.dataBytes += size + len(d.Body)
 	return d
+}
+
+// sizeOf returns the bytes of data, which may be nil.
+func sizeOf(d *history.Data) (size int) {
+	if d == nil {
+		return 0
+	}
+	for name, value := range d.Attributes {
+		size += len(name) + len(value)
+	}
+	return size + len(d.Body)
 }
 
 // isPrivate reports whether an attribute is a signed link, with which anybody could answer a step or read a payload.

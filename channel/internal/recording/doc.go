@@ -6,7 +6,7 @@
 //	room.go       what the room needs, and its background work
 //	flows.go      which flows are recorded, and how their runs and branches are named
 //	notes.go      follows a task from leg to leg, and decides how its runs stand at its end
-//	page.go       one stint of one run; data.go: its data and errors
+//	page.go       one stint of one run; data.go: its data and errors; replay.go: a workflow's stint after a crash
 //	arrivals.go   runs that are accepted, and have no stint yet
 //	operators.go  runs that are cancelled, redriven, dropped or have expired; removed.go: those of a flow that is gone
 //	outbox.go     a side log that the room fills and empties, and its limit

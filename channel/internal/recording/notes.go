@@ -68,7 +68,7 @@ func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
 	}
 	p.task, n.pages = &n.task, append(n.pages, p)
 	in, at := n.task.Input(), n.task.At()
-	if in.Lease != nil && n.step == nil || at.Leg != flow.ToStep || !at.Tried.None() || e.Type == flow.StoredRunType {
+	if at.Detour != nil || in.Lease != nil && n.step == nil || at.Leg != flow.ToStep || !at.Tried.None() || e.Type == flow.StoredRunType {
 		return p
 	}
 	if n.step == nil && !in.SideLog {
@@ -143,17 +143,17 @@ func (n *notes) Decided(s *flow.Step, o engine.Outcome) {
 
 func (n *notes) End(ending flow.Ending) flow.Ending {
 	switch ending {
-	case flow.Repeated, flow.Poisoned:
-		return ending
+	case flow.Repeated, flow.Poisoned: // another copy tells of the run at which the task stands
+		n.pages = slices.DeleteFunc(n.pages, func(p *Page) bool { return p == n.page })
 	case flow.GivenBack:
 		n.giveBack()
 		return ending
 	default:
+		n.conclude(ending)
 	}
-	n.conclude(ending)
 	for _, p := range n.pages {
 		// A long wait passes through several side logs, and each would add an empty entry.
-		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || !n.task.Input().SideLog {
+		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || p.part == 0 && !n.task.Input().SideLog {
 			p.close()
 		}
 	}
@@ -223,6 +223,8 @@ func (n *notes) goOn(p *Page, ending flow.Ending, at *engine.LegState) {
 		switch answer, until := handedIn.Awaits(); {
 		case answer:
 			p.Wait(s.StepName(), history.ForAnswer, until)
+		case p.entry.Status == history.Completed: // see Joined
+			return
 		case s.Channel.Trigger != nil:
 			p.Wait(s.StepName(), history.ForParts, until)
 		default: // the joined event has the Parallel's output

@@ -55,6 +55,11 @@ type Page struct {
 	answer   *event.Event // the latest
 	raisedAt string
 
+	// stint, unless "", takes the place of identity, and part counts its entries: see replay.go.
+	stint string
+	part  int
+	taped []byte
+
 	stored []<-chan struct{} // each is closed when something of the page is safe, or lost
 	told   chan struct{}     // the last of them that is a lifecycle event
 }
@@ -91,7 +96,7 @@ func (p *Page) Start(e *event.Event, input []byte) {
 	if p.enter(e); p.entry.Input != nil {
 		p.entry.Input = p.Data(e.DataContentType, input, p.entry.Input.Attributes)
 	}
-	if p.flow.hasSink {
+	if p.flow.hasSink && p.told == nil {
 		p.tellStarted()
 	}
 }
@@ -116,14 +121,14 @@ func (p *Page) Label(name, value string) {
 }
 
 // Began notes that a task of a workflow begins. The rounds of a loop without calls are only counted.
-func (p *Page) Began(task string) {
+func (p *Page) Began(task string, at time.Time) {
 	for i := len(p.entry.Steps) - 1; i >= 0 && p.entry.Steps[i].Kind == history.Task; i-- {
 		if step := &p.entry.Steps[i]; step.Task == task {
 			step.Times = max(step.Times, 1) + 1
 			return
 		}
 	}
-	p.Add("", history.Step{Kind: history.Task, Task: task, At: time.Now()})
+	p.Add("", history.Step{Kind: history.Task, Task: task, At: at})
 }
 
 // Wait notes that the run begins to wait.
@@ -148,16 +153,25 @@ func (p *Page) Add(key string, step history.Step) {
 		return
 	}
 	if (len(p.entry.Steps) >= mostSteps || p.dataBytes >= mostDataBytes) && !p.task.Input().Ahead {
-		p.entry.Status = ""
-		p.write()
-		e := &p.entry
-		e.Began, e.Ended, e.Steps, e.Input, e.Labels, p.dataBytes = e.Ended, time.Time{}, e.Steps[:0], nil, nil, 0
+		p.turn()
 	}
 	if p.entry.Steps == nil {
 		p.entry.Steps = make([]history.Step, 0, 6)
 	}
 	p.identify(key, string(step.Kind), step.Task, strconv.Itoa(step.Attempt))
-	p.entry.Steps = append(p.entry.Steps, step)
+	if len(p.entry.Steps) == 0 && p.entry.Began.Sub(step.At) > time.Millisecond { // it is told again
+		p.entry.Began = step.At
+	}
+	p.entry.Steps, p.dataBytes = append(p.entry.Steps, step), p.dataBytes+sizeOf(step.Input)+sizeOf(step.Output)
+}
+
+// turn writes the steps so far as an entry of their own.
+func (p *Page) turn() {
+	e := &p.entry
+	e.Status = ""
+	p.write()
+	e.Began, e.Ended, e.Steps, e.Input, e.Labels, p.dataBytes = e.Ended, time.Time{}, e.Steps[:0], nil, nil, 0
+	p.part++
 }
 
 // identify adds texts to the page's identity, by FNV-1a.
@@ -213,6 +227,9 @@ func (p *Page) close() {
 
 func (p *Page) write() {
 	e := &p.entry
+	if p.stint != "" {
+		p.identity = uint64(p.part)
+	}
 	p.identify(e.Branch, string(e.Status))
 	p.identify(p.origin()...)
 	e.Stint, e.Ended, e.Error = strconv.FormatUint(p.identity, 36), cmp.Or(e.Ended, time.Now()), p.shown(e.Error)
@@ -229,6 +246,8 @@ func (p *Page) origin() []string {
 	switch {
 	case p.task == nil:
 		return nil
+	case p.stint != "":
+		return []string{p.stint}
 	case p.task.Input().Lease != nil: // after a crash another record, or none, may end the same wait
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}

@@ -74,7 +74,7 @@ func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error)
 	places = append(places, later...)
 	for i := range places {
 		if r := &places[i]; room.Record != nil && !slices.ContainsFunc(places[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
-			err = errors.Join(err, room.Record(ctx, r.Step, r.Event))
+			err = errors.Join(err, room.Record(ctx, r.Step, r.context.On(r.Event)))
 		}
 	}
 	if err = errors.Join(err, room.endWaits(ctx, waitsOf(places)), room.tellCancelled(ctx, places)); err != nil {

@@ -22,7 +22,7 @@
 //	events.go      a Broker's events for the runs that listen; overdue.go: for those that are dead letters
 //	inboxindex.go  the first answer of a link, while no leader says so
 //	edits.go       parts that an edit moves; unjoined.go: those of a removed join; dropnotice.go: those of a dropped flow
-//	cancelled.go   parts of cancelled runs
+//	cancelled.go   parts of cancelled runs; copies.go: of an event that was posted twice
 //	status.go      waits as operators see and end them
 //
 // # Goroutines

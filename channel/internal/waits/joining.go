@@ -275,6 +275,7 @@ func (t visit) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		return nil, err
 	}
 	if j := room.terms.led(host.UID); j != nil && t.mayAdd(host, p) {
+		t.endCopies(j, host, p)
 		c, err := j.Add(t.Context(), &p.Part, &rec)
 		if c != nil && t.lease() != nil { // its lease has ended with a former term
 			j.Release(c)

@@ -48,6 +48,7 @@ const (
 	noteLeft              // the stint has ended with the stored run
 	noteParked            // the same, and the run has gone to its mailbox
 	noteMoved             // a tapedMove
+	noteStep              // of the run's page
 )
 
 // endedAttribute is on a stored run whose stint has ended the run. If that event comes again, as a dead letter that is redriven,

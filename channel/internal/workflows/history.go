@@ -35,8 +35,28 @@ func (w *stint) recordOpening(e *event.Event, data []byte) {
 
 func (w *stint) taskBegins(task string) {
 	if w.Passes(task); w.page != nil {
-		w.page.Began(task)
+		w.page.Began(task, w.now())
 	}
+}
+
+// now returns the time of a step that the run takes. In a replay that is long past.
+func (w *stint) now() time.Time {
+	if w.memory.recovering {
+		return w.run.Now()
+	}
+	return time.Now()
+}
+
+// tapeStep puts the page's last step on the run's tape. A replay finds tasks and mail by itself.
+func (w *stint) tapeStep() {
+	if step := w.page.Tape(); step != nil {
+		w.run.Note(noteStep, step)
+	}
+}
+
+// flushPage is called before the run is stored. After false the task has to end as GivenBack.
+func (w *stint) flushPage() bool {
+	return w.page == nil || !w.page.MustFlush() || w.AwaitRecord() && w.page.Flush(w.Context()) == nil
 }
 
 // recordCall notes an attempt that has ended. Its request has no credentials yet, and its answer is masked already.
@@ -59,13 +79,21 @@ func (w *stint) recordCall(c *call, h *flow.Hop, took time.Duration) {
 			sent := cmp.Or(c.outcome.Request, e.Request)
 			step.Input = p.Data(sent.Header["content-type"], sent.Body, nil)
 		}
-		answer := c.outcome.Data
-		if c.link.Text != "" {
-			answer = c.link.Mask(answer)
+		if o := &c.outcome; c.link.Text != "" {
+			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
+		} else if res.Err != nil || c.abandoned { // the tape has the other answers in any case
+			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}
-		step.Output = p.Data(c.outcome.ContentType, answer, c.outcome.Attributes)
 	}
 	p.Add(e.Key, step)
+	w.tapeStep()
+	w.recordAnswer(&c.outcome)
+}
+
+func (w *stint) recordAnswer(o *workflow.Outcome) {
+	if w.page != nil {
+		w.page.Gave(w.page.Data(o.ContentType, o.Data, o.Attributes))
+	}
 }
 
 // recordEmit notes an event that is stored, or never will be.
@@ -78,10 +106,11 @@ func (w *stint) recordEmit(effect *workflow.Effect, e *event.Event, err error) {
 		step.Status = http.StatusAccepted
 	}
 	w.page.Add(effect.Key, step)
+	w.tapeStep()
 }
 
 func (w *stint) recordMail(task string, l *workflow.Mail) {
-	step := history.Step{Kind: history.Answer, Task: task, At: time.Now(), Output: w.page.Data(l.ContentType, l.Data, l.Attributes)}
+	step := history.Step{Kind: history.Answer, Task: task, At: w.now(), Output: w.page.Data(l.ContentType, l.Data, l.Attributes)}
 	switch {
 	case l.Event != "":
 		step.Kind = history.Heard
@@ -96,7 +125,7 @@ func (w *stint) recordMail(task string, l *workflow.Mail) {
 // recordStep notes where the run stands after it has advanced. It waits if it has nothing to call.
 func (w *stint) recordStep(step *workflow.Step) {
 	switch {
-	case w.page == nil, step.Output != nil, len(step.Effects) > 0:
+	case w.page == nil, w.waitsTold, step.Output != nil, len(step.Effects) > 0:
 	case step.Fault != nil:
 		w.page.Raised(engine.FirstTask(step.Tasks))
 	default:
@@ -108,6 +137,7 @@ func (w *stint) recordStep(step *workflow.Step) {
 				}
 			}
 			w.page.Wait(task, what, until)
+			w.tapeStep()
 		}
 	}
 }

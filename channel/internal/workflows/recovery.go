@@ -143,12 +143,17 @@ func (r *replay) noted(kind byte, text []byte) {
 		r.links, r.succeeded = r.links.With(key), true
 	case noteMoved:
 		r.failure = cmp.Or(r.failure, r.moveAgain(text))
+	case noteStep:
+		if r.page != nil {
+			r.page.Retell(text)
+		}
 	case noteLeft, noteParked:
-		r.left = kind
+		r.left, r.waitsTold = kind, true
 	}
 }
 
 func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
+	r.recordAnswer(&o)
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 

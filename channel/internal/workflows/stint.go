@@ -57,11 +57,12 @@ type stint struct {
 	visit
 	computer
 	logged
-	memory *runMemory
-	step   *flow.Step
-	run    *workflow.Run
-	tasks  []string        // at which the run stands
-	page   *recording.Page // nil unless the run is recorded
+	memory    *runMemory
+	step      *flow.Step
+	run       *workflow.Run
+	tasks     []string        // at which the run stands
+	page      *recording.Page // nil unless the run is recorded
+	waitsTold bool            // by a replay
 
 	definition string // for a run that begins
 
@@ -125,6 +126,9 @@ func (w *stint) work() (o engine.Outcome) {
 	if o.Verdict == engine.Cancelled {
 		links.In(room.Claims).Close(t.Context(), s, w.links, links.LinkCancelled)
 	}
+	if o.Place.Event != nil && o.Verdict != engine.Failed && !w.flushPage() {
+		return engine.EndAs(flow.GivenBack)
+	}
 	w.markWhenSafe(&o)
 	o.Unrepeatable = w.ranOnce || w.unsaved // so that a stop stores the run, even during a short wait in memory
 	return o
@@ -153,7 +157,9 @@ func (w *stint) open() engine.Outcome {
 		w.memory.recovering = true
 	}
 	reserved.release()
-	w.openChain()
+	if w.openChain(); w.page != nil {
+		w.page.Open(w.run.Bookmark())
+	}
 	if w.run.Began = w.taskBegins; w.At().Event.Type == flow.StoredRunType {
 		w.links = links.OfRun(w.At().Event)
 		w.restoreAttempts()

@@ -67,6 +67,9 @@ func (r *Run) Note(kind byte, text []byte) {
 	}
 }
 
+// Now returns the time that the run's tasks see. In a replay it is the tape's.
+func (r *Run) Now() time.Time { return r.now }
+
 // Bookmark returns what SetBookmark was given before the run was saved; "" if a release without tapes has saved it.
 func (r *Run) Bookmark() string { return r.state.Bookmark }
 

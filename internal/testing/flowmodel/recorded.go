@@ -3,7 +3,6 @@ package flowmodel
 import (
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"time"
 
@@ -50,7 +49,7 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 	if h.tree.deduplicate {
 		posts = 1
 	}
-	roots, called := 0, make(map[string]bool)
+	roots, calls, inputs, hasAllInputs := 0, 0, make(map[string]bool), true
 	for _, r := range runs {
 		switch {
 		case r.Status == history.Completed, r.Status == history.Cancelled && cancelled, r.Status == history.Dead && letters:
@@ -66,7 +65,12 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 		for _, e := range r.Entries {
 			for _, s := range e.Steps {
 				if s.Kind == history.Call || s.Kind == history.Reply {
-					called[path.Base(s.Target)] = true
+					calls++
+				}
+				if s.Input != nil && !s.Input.Cut {
+					inputs[textOf(s.Input.Body)] = true
+				} else if s.Kind == history.Call {
+					hasAllInputs = false
 				}
 			}
 			if out := e.Output; isRoot && e.Branch == "" && out != nil && !out.Cut && !slices.Contains(outputs, textOf(out.Body)) {
@@ -82,9 +86,12 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 		fault("has no dead run, but there are %v", left)
 	}
 	for e := range want {
-		if !called[e.step] && !cancelled {
-			fault("has no call of %s", e.step)
+		if n := h.tree.nodes[e.step]; n != nil && n.kind == step && hasAllInputs && !inputs[e.data] && !cancelled {
+			fault("has no call with the input of %v", e)
 		}
+	}
+	if calls < len(want) && !cancelled {
+		fault("has %d calls, want %d or more", calls, len(want))
 	}
 	return errors.Join(faults...)
 }

@@ -1,0 +1,55 @@
+package recording
+
+import (
+	"context"
+
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// After a crash a workflow's stint is replayed from its call log, perhaps by the task of another record. Its steps are on the run's
+// tape, and its entries are named after the stint, so history has each call once, with the time at which it was made.
+
+// Open begins a stint that has a name in the call log, or begins it again. With "" the run has no such log.
+func (p *Page) Open(stint string) {
+	if p.stint, p.part = stint, 0; stint != "" {
+		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0
+	}
+}
+
+// MustFlush reports whether the stint has to be safe before its run is stored: once a later stint has ended, nobody replays it.
+func (p *Page) MustFlush() bool { return p.stint != "" }
+
+// Flush returns when the steps so far are safe.
+func (p *Page) Flush(ctx context.Context) error {
+	if len(p.entry.Steps) > 0 {
+		p.turn()
+	}
+	return p.await(ctx)
+}
+
+// Tape returns the last step as Retell takes it, or nil. It is valid until the next call.
+func (p *Page) Tape() []byte {
+	if p.stint == "" || len(p.entry.Steps) == 0 {
+		return nil
+	}
+	c := coder{data: p.taped[:0]}
+	c.step(&p.entry.Steps[len(p.entry.Steps)-1])
+	p.taped = c.data
+	return p.taped
+}
+
+// Retell adds a step of a former process.
+func (p *Page) Retell(taped []byte) {
+	var step history.Step
+	c := coder{text: string(taped), reading: true}
+	if c.step(&step); !c.damaged {
+		p.Add("", step)
+	}
+}
+
+// Gave adds its answer to the call that is the last step, unless that has one.
+func (p *Page) Gave(answer *history.Data) {
+	if n := len(p.entry.Steps); n > 0 && p.entry.Steps[n-1].Kind == history.Call && p.entry.Steps[n-1].Output == nil {
+		p.entry.Steps[n-1].Output, p.dataBytes = answer, p.dataBytes+sizeOf(answer)
+	}
+}

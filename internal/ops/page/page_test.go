@@ -171,3 +171,14 @@ func TestLinksCanBeOpenedOnThisMachine(t *testing.T) {
 		}
 	}
 }
+
+func TestTheDataInHistoryCountsAsPayloads(t *testing.T) {
+	for _, path := range []string{"/api/v1/history/run", "/api/v1/history/why"} {
+		for allowed, want := range map[bool]int{false: http.StatusForbidden, true: http.StatusNotFound} {
+			w := ask(New("", allowed).Wrap(http.NotFoundHandler()), "GET", here, path+"?id=1&data=true", "Sec-Fetch-Mode", "cors")
+			if w.Code != want {
+				t.Errorf("%s, allowed: %t, is answered %d", path, allowed, w.Code)
+			}
+		}
+	}
+}

@@ -197,7 +197,11 @@ async function loadEvent() {
   const choice = { id: query.get("id") ?? "", source: query.get("source") ?? "" }
   now.session = await about()
   const data = now.session.payloads
-  const [seen, kept] = await Promise.all([get("history/why", { ...choice, run: query.get("run") ?? "", data }), get("dead-letters", { ...choice, data }), loadSteps()])
+  const [seen, kept] = await Promise.all([
+    get("history/why", { ...choice, run: query.get("run") ?? "", data }),
+    get("dead-letters", { ...choice, data }).catch(() => []), // history answers also while the backend is away
+    loadSteps(),
+  ])
   /** @type {Seen} */
   const found = seen[0] ?? nothing
   if (query.has("run") && found.events?.some(way => way.run)) { // not the others with its id
@@ -362,7 +366,7 @@ function drawEvent() {
   const found = now.seen.events ?? []
   const id = here().query.get("id") ?? ""
   if (!now.known) return head(id, "Asking the dispatcher ...")
-  head(id, found.length > 1 ? `It went ${found.length} ways: it was sent to several flows, or again.` : found[0]?.run ? `A run of ${found[0].run.flow} in ${found[0].run.namespace}.` : "The way of one event.")
+  head(id, found.length > 1 ? `It went ${found.length} ways: it has entered several flows, or was sent again.` : found[0]?.run ? `A run of ${found[0].run.flow} in ${found[0].run.namespace}.` : "The way of one event.")
   const stored = now.seen.stored ?? []
   const open = [...stored, ...found.flatMap(way => way.now ?? [])].some(one => one.state === "waiting" || one.state === "under way")
   const width = view.clientWidth - 38

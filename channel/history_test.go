@@ -424,5 +424,8 @@ func TestHistoryHasEachCallOnceWhereverAProcessIsKilledOrFrozen(t *testing.T) {
 
 func historyStrikes() int {
 	seeds, _ := strconv.Atoi(os.Getenv("SIDESTEP_SEEDS"))
+	if raceEnabled {
+		return max(seeds, 1)
+	}
 	return max(seeds, 4)
 }

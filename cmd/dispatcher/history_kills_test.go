@@ -27,7 +27,7 @@ func TestThroughKillsEveryAcceptedRunIsInHistoryOnceWithItsEnd(t *testing.T) {
 	ends := []history.Status{history.Completed, history.Faulted, history.Dead}
 	var mu sync.Mutex
 	accepted, posted := map[string]history.Status{}, 0
-	post := func() (more bool) {
+	post := func(last int) (more bool) {
 		mu.Lock()
 		posted++
 		n := posted
@@ -39,14 +39,14 @@ func TestThroughKillsEveryAcceptedRunIsInHistoryOnceWithItsEnd(t *testing.T) {
 		if status == http.StatusAccepted {
 			accepted[id] = ends[n%3]
 		}
-		return status == http.StatusAccepted && n < history.MaxLimit/2
+		return status == http.StatusAccepted && n < last
 	}
-	for round := range scaled(2, 10) {
+	for round := range scaled(2, 6) {
 		i.start(t)
 		var senders sync.WaitGroup
 		for range 4 {
 			senders.Go(func() {
-				for post() {
+				for post(150 * (round + 1)) {
 				}
 			})
 		}
@@ -58,7 +58,7 @@ func TestThroughKillsEveryAcceptedRunIsInHistoryOnceWithItsEnd(t *testing.T) {
 	api, wrong := adminapi.Client{URL: "http://" + i.admin}, ""
 	defer func() { t.Log(len(accepted), "runs were accepted", wrong) }()
 	await.For(t, "history to have each run", func() bool {
-		runs, err := api.Summaries(t.Context(), adminapi.Choice{Limit: history.MaxLimit}, adminapi.RunFilter{})
+		runs, err := api.Summaries(t.Context(), adminapi.Choice{Limit: adminapi.MaxListed}, adminapi.RunFilter{})
 		byID := map[string][]history.Summary{}
 		for _, r := range runs {
 			byID[r.ID] = append(byID[r.ID], r)

@@ -207,6 +207,14 @@ func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes
 	return err
 }
 
+// Inflate does to a response what a Call does to one that it has read.
+func (r *Response) Inflate(status, maxAnswer int) error {
+	x := callExchange{Call: &Call{MaxAnswer: maxAnswer}, Response: *r, status: status}
+	err := x.inflate()
+	*r = x.Response
+	return err
+}
+
 // inflate leaves a body as it is if that only claims to be gzip, as after a proxy that has inflated it, or is a range of such data.
 func (x *callExchange) inflate() (err error) {
 	r := &x.Response

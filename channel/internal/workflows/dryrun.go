@@ -197,15 +197,18 @@ func (s *dryServer) Call(_ context.Context, c *egress.Call, timeout time.Duratio
 
 func (s *dryServer) exchange(r *workflow.Request, timeout time.Duration) (*egress.Response, egress.Result) {
 	o, takes := s.run.Serve(r)
-	if o.TimedOut || takes >= timeout {
+	response := &egress.Response{Header: o.Header, Body: o.Data}
+	switch {
+	case o.TimedOut || takes >= timeout:
 		o.Err, takes = fmt.Errorf("no answer within %v: %w", timeout, os.ErrDeadlineExceeded), timeout
-	} else if len(o.Data) > workflow.MaxData {
+	case len(o.Data) > workflow.MaxData:
 		o.Err = egress.ErrAnswerTooLarge
+	case o.Err == nil:
+		o.Err = response.Inflate(o.Status, workflow.MaxData)
 	}
 	if s.took += takes; o.Err != nil {
 		return nil, egress.Result{Err: o.Err}
 	}
-	response := &egress.Response{Header: o.Header, Body: o.Data}
 	return response, response.Result(o.Status, s.run.stint.room.now)
 }
 

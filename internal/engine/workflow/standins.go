@@ -45,3 +45,8 @@ func StandIns(text string) (env map[string]string, secrets map[string]map[string
 	}
 	return env, secrets
 }
+
+// SeesBytes reports whether a Program.Text has a call that gives the bytes or the content type of its answer.
+func SeesBytes(text string) bool {
+	return strings.Contains(text, `"output":"raw"`) || strings.Contains(text, `"output":"response"`)
+}

@@ -51,6 +51,8 @@ type RecordedRun struct {
 	// Env and Secrets come with its data, for a test: the run's $env, and made-up values for the keys that it reads of secrets.
 	Env     map[string]string            `json:"env,omitempty"`
 	Secrets map[string]map[string]string `json:"secrets,omitempty"`
+	// SeesBytes: it may matter to the workflow how the JSON of an answer is written.
+	SeesBytes bool `json:"seesBytes,omitempty"`
 }
 
 // Forgotten says what was erased.

@@ -262,7 +262,7 @@ func (b *caseBuilder) later(c *recordedCall) *testfile.Later {
 	return l
 }
 
-// addBody writes JSON as data, unless a catch would see its text.
+// addBody writes JSON as data, unless a catch or the task would see its text.
 func (b *caseBuilder) addBody(a *testfile.Answer, c *recordedCall) {
 	for name, value := range attributesOf(c.Output) {
 		a.Headers["ce-"+name] = value
@@ -273,7 +273,7 @@ func (b *caseBuilder) addBody(a *testfile.Answer, c *recordedCall) {
 	}
 	body, contentType := c.Output.Body, c.Output.ContentType
 	switch {
-	case c.Status < http.StatusMultipleChoices && data[0] != '"':
+	case c.Status < http.StatusMultipleChoices && data[0] != '"' && !b.run.SeesBytes:
 		a.Body = data
 		return
 	case strings.ToValidUTF8(string(body), "") == string(body):

@@ -138,6 +138,7 @@ func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 	}
 	if data && out.HasData && run.Kind == timeline.WorkflowKind {
 		out.Env, out.Secrets = workflow.StandIns(run.Definitions[run.Definition])
+		out.SeesBytes = workflow.SeesBytes(run.Definitions[run.Definition])
 	}
 	return out
 }

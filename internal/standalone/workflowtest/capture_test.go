@@ -105,6 +105,9 @@ do:
   - tax: {set: '.total += $env.VAT'}
 ---
 {document: {dsl: 1.0.3, namespace: t, name: private, version: 1.0.0}, do: [a: {set: .}]}
+---
+document: {dsl: 1.0.3, namespace: t, name: raw, version: 1.0.0, metadata: {sidestep.dev/env: {SHOP: null}, sidestep.dev/channel: {history: {data: true}}}}
+do: [a: {call: http, with: {method: get, endpoint: '${ $env.SHOP }', output: raw}}]
 `
 
 func TestRunsAreCaptured(t *testing.T) {
@@ -114,6 +117,9 @@ func TestRunsAreCaptured(t *testing.T) {
 		item := string(must(io.ReadAll(r.Body)))
 		w.Header().Set("Content-Type", "application/json")
 		switch _, again := seen.LoadOrStore(item, true); {
+		case item == "":
+			fmt.Fprint(w, `{"b": 1, "a": 2}`)
+			return
 		case item == `"large"`:
 			item = `"` + strings.Repeat("x", 1<<20) + `"`
 		case item == `"broken"` && !again:
@@ -132,7 +138,7 @@ func TestRunsAreCaptured(t *testing.T) {
 	deployed, file := t.TempDir(), filepath.Join(dir, "order.yaml")
 	save(t, deployed, "order.yaml", capturedFlows)
 	save(t, dir, "order.yaml", capturedFlows)
-	d := startDispatcher(t, standalone.Config{Paths: []string{deployed}, Secrets: secrets, Env: map[string]string{"SHOP": shop.URL, "VAT": "19"}}, 2)
+	d := startDispatcher(t, standalone.Config{Paths: []string{deployed}, Secrets: secrets, Env: map[string]string{"SHOP": shop.URL, "VAT": "19"}}, 3)
 	run := func(flow, id, input, status string) {
 		t.Helper()
 		post(t.Context(), d.urls[flow], []byte(input), "Idempotency-Key", id)
@@ -143,6 +149,8 @@ func TestRunsAreCaptured(t *testing.T) {
 	if text := d.capture("good", file, dir); strings.Contains(text, "hush") || !strings.Contains(text, "total: 119") {
 		t.Error(text)
 	}
+	run("raw", "raw", `{}`, "completed")
+	d.capture("raw", file, dir)
 	run("order", "redriven", `{"items": ["broken", "b", "c"]}`, "dead")
 	d.sidestep("dead", "redrive", "order")
 	d.awaitStatus("order", "redriven", "completed")

@@ -207,7 +207,7 @@ func response(a testfile.Answer) workflow.Outcome {
 	case a.NoAnswer == testfile.Refused:
 		o.Err = egress.ErrDial
 	case a.NoAnswer == testfile.Closed:
-		o.Err = egress.ErrHungUp
+		o.Err = fmt.Errorf("%w: %w", egress.ErrHungUp, io.EOF)
 	case a.Later != nil:
 		o.Status = http.StatusAccepted
 	case a.Base64 != nil:

@@ -13,6 +13,11 @@ cases:
       calls: {plain: {request: {method: get, url: 'http://staging.example:81/x?a=1', path: /x, query: {a: 1}}}}
   - {name: a text, input: plain, calls: {plain: {body: hello}}, expect: {output: hello}}
   - {name: bytes, input: plain, calls: {plain: {base64: /w==}}, expect: {output: /w==}}
+  - name: gzip
+    input: plain
+    calls: {plain: {headers: {Content-Type: application/json, Content-Encoding: gzip}, base64: H4sIAAAAAAACA4s2jAUAuDIvTAMAAAA=}}
+    expect: {output: [1]}
+  - {name: a closed connection, input: plain, calls: {plain: {noAnswer: closed}}, expect: {error: {detail: 'connection closed before an answer: EOF'}}}
   - {name: broken JSON, input: plain, calls: {plain: {headers: {Content-Type: application/json}, body: '{'}}, expect: {error: {type: validation}}}
   - {name: no connection, input: plain, calls: {plain: {noAnswer: refused}}, expect: {error: {status: 503}, calls: {plain: {times: 3}}, took: 600ms}}
   - {name: a 500 is final, input: plain, calls: {plain: [{status: 500, body: oops}]}, expect: {error: {status: 500, detail: oops, task: plain}}}

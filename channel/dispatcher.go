@@ -7,6 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/recording"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
@@ -48,6 +49,8 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	d.recording = recording.New(&core.Parts, core, c.RunHistory)
 	d.runs.Record = d.recording.Cancelled
 	d.workflows = workflows.New(&core.Parts, core, d.runs, c.Secrets)
+	d.waits.Limits = limits.New(&core.Tables, core.Window, workflows.DeclaredLimits)
+	d.workflows.Limits = workflows.Limits{Room: d.waits.Limits, Leads: d.waits.Leads}
 	core.Start(rooms(d))
 	d.runs.Start()
 	core.Loop("call logs", d.workflows.TrimCallLogs)
@@ -69,6 +72,7 @@ func (d *Dispatcher) rooms() engine.Rooms {
 		Cancellations:  d.runs,
 		Recorder:       d.recording,
 		OfferLink:      func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.waits.OfferLink(t, s) },
+		Admit:          func(t engine.Task, s *flow.Step) (engine.Ticket, engine.Outcome) { return d.waits.Admit(t, s) },
 		ReadInbox:      func(inbox engine.Inbox) { d.waits.Lead(inbox) },
 		WakeCaller:     func(t engine.Task, owed *callers.Owed) error { return d.waits.WakeCaller(t, owed) },
 		WithNewest:     d.workflows.WithNewest,
@@ -90,5 +94,6 @@ func (d *Dispatcher) checkWaits(t engine.Task, s *flow.Step) engine.Outcome {
 func (d *Dispatcher) Close(ctx context.Context) error {
 	defer d.workflows.Stop()
 	defer d.recording.Stop()
+	defer d.waits.Limits.Stop()
 	return d.engine.Close(ctx)
 }

@@ -5,6 +5,7 @@
 //	internal/recording  history's entries, and lifecycle events
 //	internal/runs       finding and cancelling runs
 //	internal/waits      joins, late answers and mailboxes: one way to wait for something from outside
+//	internal/limits     limits by key: whose call is next
 //	internal/links      the URLs for late answers, and the notes that say how each stands
 //	internal/rollback   the way back to a release without side logs
 //	internal/engine     fetch, call, retry, order, store, settle
@@ -57,6 +58,7 @@
 //   - part: an event that a join waits for. claim: the signed name of a payload; a reference is its URL.
 //   - mail: the answers and events that wait for a workflow's run in its mailbox. A letter is always a dead letter.
 //   - mark: the record in a join's journal which says that parts have gone on. lease: the right to end a wait.
+//   - line: the calls that wait for one key of a limit. A limit's ticket is the right to make one of them.
 //   - bid: how a record asks for a name that only one may have.
 //   - late: an answer that comes after the step's 202; the link is the URL that takes it.
 //   - calls: a step calls its URL, or a nested flow. A caller is a sender that waits for the flow's answer.

@@ -120,6 +120,7 @@ const (
 	ForResume         = runs.ForResume
 	ForAnswer         = runs.ForAnswer
 	ForParts          = runs.ForParts
+	ForLimit          = runs.ForLimit
 	ForFlow           = runs.ForFlow
 	AsDeadLetter      = runs.AsDeadLetter
 )

@@ -38,6 +38,7 @@ var crashedWorkflows = map[string]struct {
 	"sleeps":       {"a: " + asks("quick") + ", n: {wait: PT0.1S}, b: " + asks("quick") + ", s: {wait: PT2M}, c: " + asks("quick"), 3},
 	"retries":      {"a: " + asks("quick") + ", b: " + asks("flaky"), 2},
 	"late answers": {"f: {fork: {branches: [a: {do: [a: " + asksLate + ", b: " + asks("slow") + "]}, b: " + asksLate + "]}}, c: " + asksLate, 4},
+	"a limit":      {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2]'}, do: [a: " + asks("quick", "metadata: {sidestep.dev/limit: {name: a, max-in-flight: 1}}") + "]}", 2},
 	"inner":        {"a: " + asks("inner"), 2},
 }
 

@@ -1,14 +1,15 @@
 package sequence
 
 import (
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/base/rate"
 )
 
 // MaxPlaces is the most that ParsePlaces takes: no server is sent more events at a time.
-const MaxPlaces = 1024
+const MaxPlaces = rate.MaxInFlight
 
 // ParsePlaces reads how many events the steps of a Service take at a time.
 func ParsePlaces(s string) (int, error) {
@@ -19,28 +20,9 @@ func ParsePlaces(s string) (int, error) {
 	return n, nil
 }
 
-// Bounds of a rate, in events a second: one a day, and more than a dispatcher sends.
-const (
-	minRate = 1.0 / 86400
-	maxRate = 1e6
-)
-
-var errRate = errors.New(`want how many events a second, such as "50", or "30/m" or "100/h"`)
-
 // ParseRate reads how many events the steps of a Service take in a time, and returns it for a
 // second: "50", "50/s", "30/m" or "100/h".
-func ParseRate(s string) (float64, error) {
-	number, unit, found := strings.Cut(s, "/")
-	seconds := map[string]float64{"s": 1, "m": 60, "h": 3600}[unit]
-	if !found {
-		seconds = 1
-	}
-	n, err := strconv.ParseFloat(number, 64)
-	if rate := n / seconds; err == nil && seconds > 0 && rate >= minRate && rate <= maxRate {
-		return rate, nil
-	}
-	return 0, fmt.Errorf("%w; got %q", errRate, s)
-}
+func ParseRate(s string) (float64, error) { return rate.Parse(s) }
 
 // ParseShare reads how many of all events are meant, and returns that as a part of 1: "10%", or "100%"
 // for all.

@@ -36,7 +36,7 @@ type Call struct {
 	// Lane names the calls that share places at their server as the attempts at one path do: see lane.go. The URL cannot, as
 	// it may be computed, and so be without number.
 	Lane string
-	// Request has the options Once, Called, Extra and IdempotencyKey. Its other fields are not used.
+	// Request has the options Once, Called, Extra, IdempotencyKey, Ticket and Queue. Its other fields are not used.
 	Request
 	// MaxAnswer bounds the body of the response, in bytes, also once it is inflated. Reserve, unless nil, is asked before a body of more than
 	// 64 KiB is read, with its length or else MaxAnswer. It may wait for memory, which does not count towards the timeout.
@@ -58,7 +58,7 @@ var (
 	ErrAnswerTooLarge = errors.New("the answer is too large")
 )
 
-// PlaceWait is how long a Call waits for a place at its server. Its caller also calls other servers, which a slow one must
+// PlaceWait is how long a Call without a Queue waits for a place at its server. Its caller also calls other servers, which a slow one must
 // not hold up.
 const PlaceWait = time.Second
 
@@ -76,12 +76,15 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		return nil, Result{Err: err}
 	}
 	queue, leave := context.WithTimeoutCause(ctx, PlaceWait, ErrNoPlace)
-	waited, err := e.pool.limiter.acquire(queue, e.lane, false)
+	if call.Queue != nil {
+		queue = call.Queue
+	}
+	l, waited, err := e.acquire(queue, &call.Request, 0)
 	if leave(); err != nil {
 		return nil, Result{Err: err, Busy: true, Waited: waited}
 	}
 	began, o := time.Now(), unclear
-	defer func() { res.Busy, res.Waited = e.pool.limiter.release(e.lane, began, o), waited }() // also after a panic
+	defer func() { res.Busy, res.Waited = e.pool.limiter.release(l, began, o), waited }() // also after a panic
 	if call.Called != nil {
 		call.Called.Store(began.UnixNano())
 	}
@@ -104,7 +107,7 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		res.Body = res.why(timeout)
 	}
 	if res.Status != 0 || ctx.Err() == nil { // else the caller has ended it
-		o = res.outcome()
+		o = call.outcomeOf(&res)
 	}
 	return response, res
 }

@@ -39,6 +39,8 @@ type Request struct {
 	// Queue cancels the wait for a place at the target, but not the attempt that follows. nil: Send's
 	// context cancels both.
 	Queue context.Context
+	// Ticket is nil unless the request has a limit by key.
+	Ticket Ticket
 	// ReplyOwner is the channel, "namespace/name", for whose record the
 	// payload of a reply is stored if it is too large for memory.
 	ReplyOwner string
@@ -234,6 +236,7 @@ type endpoint struct {
 	server     string // host:port to call instead of the URL's, or ""
 	pool       *pool
 	lane       *lane     // of the pool's limiter
+	firstOfKey *lane     // for requests with a Ticket whose key has no other under way: busy keys leave places for it
 	paced      queue     // of the pool's pacer
 	lean       bool      // plain http, without a proxy
 	filter     bool      // see filterError
@@ -329,6 +332,7 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 		}
 		if e.err == nil {
 			e.pool, e.lane = c.poolFor(hostPort(u), t.LimitKey), new(lane)
+			e.firstOfKey = new(lane)
 			if t.Rate > 0 {
 				e.paced = newQueue()
 			}

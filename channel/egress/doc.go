@@ -21,6 +21,7 @@
 //   - Caller.Call, in call.go: any other HTTP request, for workflows, with the same limiter. forbidden.go has the
 //     addresses that it may not reach
 //   - Pacer.Turn, in pacer.go: whether a step with a rate may get one more event now
+//   - Request.Ticket, in ticket.go: the turn of a request with a limit by key
 //   - Retryable and Policy.Pause, in backoff.go: whether another attempt may turn out better, and how
 //     long it has to wait
 //   - DeadLetter, in deadletter.go: the event with the reason why it failed

@@ -165,6 +165,8 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 		if took < 4*g.took {
 			g.lowerFor(l, began, now)
 		}
+	case keyPaused:
+		busy = g.answersOthers(now)
 	case unclear:
 	}
 	g.end(l)
@@ -252,12 +254,13 @@ func (g *limiter) unusedSince(t time.Time) bool {
 type outcome uint8
 
 const (
-	unclear  outcome = iota // nothing: the fault is ours, or has nothing to do with load
-	answered                // the server has answered in time
-	crowded                 // the server says that it is overloaded: 429 or 503
-	refused                 // there was no connection
-	hungUp                  // the connection was closed before an answer; the event may have arrived
-	late                    // no answer in time
+	unclear   outcome = iota // nothing: the fault is ours, or has nothing to do with load
+	answered                 // the server has answered in time
+	crowded                  // the server says that it is overloaded: 429 or 503
+	refused                  // there was no connection
+	hungUp                   // the connection was closed before an answer; the event may have arrived
+	late                     // no answer in time
+	keyPaused                // the server asks for a pause of one key: see Ticket
 )
 
 func (r *Result) outcome() outcome {

@@ -76,9 +76,21 @@ type Target struct {
 	Rate float64 `json:",omitempty"`
 	// LimitKey sets steps of one server apart: only targets with the same host, port and key share the two limits.
 	LimitKey string `json:",omitempty"`
+	// PerKey has limits that hold for each value of an attribute. The Client's caller counts them: see Ticket.
+	PerKey KeyLimit `json:",omitzero"`
 	// IDPerLink: the target acts once for each source and id, as a JobSink does. An event's id therefore gets a
 	// suffix from its link for a late answer, which a redrive after a failed wait changes and a retry does not.
 	IDPerLink bool `json:",omitempty"`
 	// NoKey: the target gets no Idempotency-Key.
 	NoKey bool `json:",omitempty"`
 }
+
+// KeyLimit has Target's MaxInFlight and Rate for each value of the attribute By. Without By there is none.
+type KeyLimit struct {
+	By          string
+	MaxInFlight int     `json:",omitempty"`
+	Rate        float64 `json:",omitempty"`
+}
+
+// Limited reports whether the target has a limit of any kind.
+func (t *Target) Limited() bool { return t.MaxInFlight > 0 || t.Rate > 0 || t.PerKey.By != "" }

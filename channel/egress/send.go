@@ -25,14 +25,14 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if r.Queue != nil {
 		queue = r.Queue
 	}
-	waited, err := g.acquire(queue, e.lane, r.Quiet > 0)
+	l, waited, err := e.acquire(queue, r, r.Target.Rate)
 	if err != nil {
 		res = sendFailed(r.Target, fmt.Errorf("wait for a place: %w", err))
 		res.Waited = waited
 		return res
 	}
 	began, o := time.Now(), unclear
-	defer func() { res.Busy, res.Waited = g.release(e.lane, began, o), waited }() // also after a panic
+	defer func() { res.Busy, res.Waited = g.release(l, began, o), waited }() // also after a panic
 	if r.Called != nil {
 		r.Called.Store(began.UnixNano())
 	}
@@ -42,7 +42,7 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 		res = c.attempt(ctx, e, r, f, clock{began: began, timeout: timeout})
 	}
 	if res.Status != 0 || ctx.Err() == nil { // else the caller has ended it
-		o = res.outcome()
+		o = r.outcomeOf(&res)
 	}
 	if len(res.Body) == 0 {
 		res.Body = res.why(timeout)

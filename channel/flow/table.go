@@ -193,9 +193,9 @@ func (s *Subscription) FullName() string {
 }
 
 // Limited reports whether the step has a limit: so many events at a time, or a second. Events that wait
-// for that are in the step's own log.
+// for that are in the step's own log, or with a limit by key in its journal.
 func (s *Subscription) Limited() bool {
-	return s.Subscriber != nil && (s.Subscriber.MaxInFlight > 0 || s.Subscriber.Rate > 0)
+	return s.Subscriber != nil && s.Subscriber.Limited()
 }
 
 // Apart reports whether a pod must not run the step together with others: it must not run twice, a shadow needs its

@@ -166,7 +166,7 @@ func (x *index) insertNew(p *Part, size uint32, now time.Time) handle {
 	if due.Before(now) {
 		due = now.Add(min(grace, p.Deadline.Sub(p.Since)))
 	}
-	h := x.add(node{id: p.ID, key: p.Key, size: size, due: x.tickAfter(due)})
+	h := x.add(node{id: p.ID, key: p.Key, size: size, due: x.tickAfter(due), limited: p.IsLimited()})
 	x.link(h)
 	x.share.count(x.used, len(x.order))
 	return h
@@ -259,9 +259,9 @@ func (x *index) isDue(now time.Time) bool {
 	return x.dues.Len() > 0 && x.dues.due(0) < x.tickAfter(now)
 }
 
-// endByHand makes a key due at once. It reports false if the key does not wait.
+// endByHand makes a key due at once. It reports false if the key does not wait, or only for the limit of a step.
 func (x *index) endByHand(k Key, r Reason) bool {
-	if !x.waits(k) {
+	if !x.waits(k) || x.find(k, limitedID) != 0 {
 		return false
 	}
 	first := x.at(x.first(k))

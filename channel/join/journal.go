@@ -40,6 +40,8 @@ type Config struct {
 	Budget func() int64
 	// Memo may be nil: then a new leader recognises only the parts whose marks are in the journal.
 	Memo Memo
+	// Found, unless nil, is called with each new part that another process has appended since Open.
+	Found func(*Part)
 }
 
 // Journal is the side log of a join, with an index of the parts that wait. Its methods may be called from any
@@ -112,8 +114,16 @@ func (j *Journal) CatchUp(ctx context.Context) (err error) {
 	after, unread := j.read, j.unread
 	j.mu.Unlock()
 	for d, failed := range records.All(ctx, j.Backend, j.Log, after) {
-		if err = failed; err != nil || !j.see(d) {
+		if err = failed; err != nil {
 			break
+		}
+		isNew, ok := j.see(d)
+		if !ok {
+			break
+		}
+		if isNew && j.Found != nil && !j.opened.IsZero() {
+			p, _ := PartOf(&d.Record)
+			j.Found(&p)
 		}
 	}
 	j.mu.Lock()
@@ -128,17 +138,17 @@ func (j *Journal) CatchUp(ctx context.Context) (err error) {
 	return err
 }
 
-func (j *Journal) see(d *backend.Delivery) bool {
+func (j *Journal) see(d *backend.Delivery) (newPart, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.moved = j.moved || j.read.Incarnation != "" && d.Incarnation != j.read.Incarnation; j.moved {
-		return false
+		return false, false
 	}
 	j.read = d.Position()
 	parts := j.x.used
 	j.x.see(d, time.Now())
 	j.dirty = j.dirty || j.x.used <= parts
-	return true
+	return j.x.used > parts, true
 }
 
 // Behind reports whether there is a reason to call CatchUp: this process has appended records, or a wait is to end

@@ -12,12 +12,13 @@ type handle int32
 type node struct {
 	id ID
 	// place is 1 more than the offset of the part's newest record; 0: no record has been seen yet.
-	place uint64
-	key   Key
-	size  uint32 // of its record
-	next  handle
-	due   tick  // of the first node: the earliest of the key, or 0 for at once
-	at    int32 // of the first node: its index in the heap, or leased
+	place   uint64
+	key     Key
+	size    uint32 // of its record
+	next    handle
+	due     tick  // of the first node: the earliest of the key, or 0 for at once
+	at      int32 // of the first node: its index in the heap, or leased
+	limited bool  // see Part.IsLimited
 }
 
 const (
@@ -33,6 +34,7 @@ type nodes struct {
 	used   int
 	// inFirstSlot counts the used nodes of slot 0.
 	inFirstSlot int
+	limited     int // used nodes that wait for a limit
 
 	// table has the first nodes, each at the hash of its key or in the next free slot behind that.
 	table []handle
@@ -53,7 +55,9 @@ func (s *nodes) add(n node) handle {
 			s.chunks = append(s.chunks, new([chunkNodes]node))
 		}
 	}
-	*s.at(h) = n
+	if *s.at(h) = n; n.limited {
+		s.limited++
+	}
 	if s.used++; n.id.Slot() == 0 {
 		s.inFirstSlot++
 	}
@@ -62,6 +66,9 @@ func (s *nodes) add(n node) handle {
 
 // remove frees a node that is in no list. With the last one the memory of a peak goes back.
 func (s *nodes) remove(h handle) {
+	if s.at(h).limited {
+		s.limited--
+	}
 	if s.at(h).next, s.free = s.free, h; s.at(h).id.Slot() == 0 {
 		s.inFirstSlot--
 	}
@@ -118,7 +125,8 @@ func (s *nodes) removeKey(k Key) {
 // dues is a heap of the keys that are not leased, the earliest first.
 type dues struct {
 	*nodes
-	heap []handle
+	heap        []handle
+	limitedKeys int
 }
 
 func (d *dues) Len() int           { return len(d.heap) }
@@ -133,12 +141,17 @@ func (d *dues) Swap(i, j int) {
 func (d *dues) Push(v any) {
 	h, _ := v.(handle)
 	d.at(h).at = int32(len(d.heap))
-	d.heap = append(d.heap, h)
+	if d.heap = append(d.heap, h); d.at(h).limited {
+		d.limitedKeys++
+	}
 }
 
 func (d *dues) Pop() any {
 	last := len(d.heap) - 1
-	d.at(d.heap[last]).at = leased
+	n := d.at(d.heap[last])
+	if n.at = leased; n.limited {
+		d.limitedKeys--
+	}
 	if d.heap = d.heap[:last]; last == 0 && cap(d.heap) > chunkNodes {
 		d.heap = nil
 	}

@@ -119,6 +119,8 @@ type Part struct {
 	// the mailbox that an AnswerPart is for.
 	Role Role
 	Keys Keys
+	// Lines say for which limits the part waits: see WaitIn.
+	Lines string
 }
 
 // Header returns the header that makes the record of an event this part.
@@ -155,6 +157,7 @@ func PartOf(r *backend.Record) (p Part, ok bool) {
 			return p, false
 		}
 		p.Role, p.Keys, p.Since = Role(f[10]), Keys(f[11]), p.Since.Add(time.Duration(nanoseconds))
+		p.Lines = linesOf(r)
 	}
 	p.Key, ok = ParseKey(f[1])
 	return p, ok && badID == nil && badSince == nil && badDeadline == nil && p.ID.valid()

@@ -22,6 +22,7 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 		"retry":   ", metadata: {sidestep.dev/retry: {retry: 1}}}",
 		"env":     ", metadata: {sidestep.dev/env: {A: b}}}",
 		"webhook": ", metadata: {sidestep.dev/webhook: {scheme: github, secret: s}}}",
+		"limit":   "}\nuse: {functions: {f: {call: http, with: {method: get, endpoint: 'http://a'}, metadata: {sidestep.dev/limit: {name: a}}}}}",
 		"after":   "}\nschedule: {after: PT1M}",
 	} {
 		var answer atomic.Value

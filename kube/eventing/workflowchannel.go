@@ -1,6 +1,7 @@
 package eventing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,7 +140,7 @@ func (l *lookup) target(ctx context.Context, d *sequence.Destination) duckv1.Add
 	o.APIVersion, o.Kind = d.Ref.APIVersion, d.Ref.Kind
 	err := l.Direct.Get(ctx, refOf(destinationOf(d), l.Namespace).key, o)
 	if err == nil {
-		err = watch.CheckTarget(o.Annotations)
+		err = cmp.Or(watch.CheckTarget(o.Annotations), watch.CheckTargetKind(d.Ref.Kind, o.Annotations))
 	}
 	if err != nil {
 		l.problems = append(l.problems, l.file.ProblemAt(d, err))

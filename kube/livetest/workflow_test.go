@@ -191,16 +191,16 @@ func TestAWorkflowRunsItsLastValidDefinition(t *testing.T) {
 		t.Errorf("its channel has %+v and the delivery %+v", spec, d)
 	}
 
-	limited := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "limited", Annotations: map[string]string{"sidestep.dev/rate": "1/s"}}}
-	limited.Spec.Ports = []corev1.ServicePort{{Port: 80}}
-	if err := w.client.Create(t.Context(), limited); err != nil {
+	late := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "late", Annotations: map[string]string{"sidestep.dev/answers-within": "1h"}}}
+	late.Spec.Ports = []corev1.ServicePort{{Port: 80}}
+	if err := w.client.Create(t.Context(), late); err != nil {
 		t.Fatal(err)
 	}
 	edited, generation := fmt.Sprintf(calls, 2), w.get("order").Generation
 	for text, want := range map[string]string{
-		definition(settings, edited+"\n- b: {wait: PT1S, then: c}"):                                            `spec.definition:6: do[2].b.then: there is no task "c"`,
-		definition(settings+", sidestep.dev/broker: news", edited):                                             `spec.definition:2: document.metadata.sidestep.dev/broker: Broker`,
-		definition("sidestep.dev/targets: {t: {ref: {apiVersion: v1, kind: Service, name: limited}}}", edited): "targets.t: has a limit",
+		definition(settings, edited+"\n- b: {wait: PT1S, then: c}"):                                         `spec.definition:6: do[2].b.then: there is no task "c"`,
+		definition(settings+", sidestep.dev/broker: news", edited):                                          `spec.definition:2: document.metadata.sidestep.dev/broker: Broker`,
+		definition("sidestep.dev/targets: {t: {ref: {apiVersion: v1, kind: Service, name: late}}}", edited): "targets.t: has a shadow, late answers",
 	} {
 		w.workflow("order", text)
 		is := w.workflowSays("order", want)

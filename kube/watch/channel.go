@@ -91,7 +91,7 @@ func Known(c *v1alpha1.SidestepChannel) bool { return c.Status.Backend != "" && 
 func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map[string]dispatcherstatus.Entry, []Problem) {
 	b := builder{
 		Options: o, byHost: make(map[string]*v1alpha1.SidestepChannel), byKey: make(map[string]*v1alpha1.SidestepChannel),
-		byUID: make(map[types.UID]*v1alpha1.SidestepChannel, len(channels)), branches: branchesOf(channels),
+		byUID: make(map[types.UID]*v1alpha1.SidestepChannel, len(channels)), branches: branchesOf(channels), limitedBy: make(map[string]string),
 	}
 	for _, c := range channels {
 		if Known(c) {
@@ -117,6 +117,7 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map
 			held[c] = out
 		}
 	}
+	b.assignLimits(t)
 	b.replaceDeleted(held)
 	return t, status, b.problems
 }
@@ -127,9 +128,10 @@ type builder struct {
 	byHost map[string]*v1alpha1.SidestepChannel
 	byKey  map[string]*v1alpha1.SidestepChannel
 	// byUID has the channel that delivers to a subscription, by the subscription's UID.
-	byUID    map[types.UID]*v1alpha1.SidestepChannel
-	branches map[string][]int // see branchesOf
-	problems []Problem
+	byUID     map[types.UID]*v1alpha1.SidestepChannel
+	branches  map[string][]int // see branchesOf
+	problems  []Problem
+	limitedBy map[string]string // tables.Step.LimitedBy, by the UID of a subscription
 }
 
 // index adds c to the maps. A dispatcher refuses a whole table in which two channels have the same host
@@ -337,6 +339,9 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 		} else if in.Step, err = b.services.stepOf(c.Namespace, object); err != nil {
 			b.warn(c, s, fmt.Errorf("%s %s: %w", object.Ref.Kind, object.Ref.Name, err))
 		}
+		if in.Step.LimitedBy != "" {
+			b.limitedBy[in.UID] = in.Step.LimitedBy
+		}
 		in.Step.BehindProxy = b.BehindProxy != nil && b.BehindProxy(address)
 	}
 	if c.Spec.Trigger != nil {
@@ -378,7 +383,7 @@ func (o *Options) stepAt(address string) (s tables.Step) {
 	}
 	if o.Limits != nil {
 		l := o.Limits(address)
-		s.MaxInFlight, s.Rate, s.Elsewhere = l.MaxInFlight, l.Rate, l.Elsewhere
+		s.MaxInFlight, s.Rate, s.Elsewhere, s.LimitedBy = l.MaxInFlight, l.Rate, l.Elsewhere, ""
 	}
 	return s
 }

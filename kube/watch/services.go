@@ -159,7 +159,10 @@ func (all *services) step(namespace, name string, a service) tables.Step {
 	if a.Shadow != "" && !strings.Contains(a.Shadow, "://") {
 		a.Shadow = all.host(namespace, a.Shadow)
 	}
-	return tables.Step{Annotations: a, Elsewhere: a.Limited() && all.leads != nil && !all.leads(Key(namespace, name))}
+	if !a.Limited() {
+		return tables.Step{Annotations: a}
+	}
+	return tables.Step{Annotations: a, LimitedBy: Key(namespace, name), Elsewhere: all.leads != nil && !all.leads(Key(namespace, name))}
 }
 
 // at describes the steps of the Service at an address.

@@ -58,6 +58,13 @@ func (t *task) callURL(s *flow.Step) Outcome {
 		return waitFor(action{turnAt: s.Subscriber})
 	}
 	t.turn = false
+	if s.Subscriber.PerKey.By != "" {
+		var o Outcome
+		if t.sender.ticket, o = t.r.eng.rooms.Admit(Task{t}, s); o.Verdict != Undecided {
+			return o
+		}
+		defer t.sender.endTicket()
+	}
 	if s.Can(flow.RunInPod) && t.sender.relay.early == nil {
 		if res := t.runInPod(s); res.Outcome != NotRun {
 			return t.backFromPod(s, &res)
@@ -216,6 +223,14 @@ type sender struct {
 
 	replies budget.Replies
 	relay   relay
+	ticket  Ticket // of the attempt at hand; nil for nearly all
+}
+
+func (snd *sender) endTicket() {
+	if snd.ticket != nil {
+		snd.ticket.End()
+		snd.ticket = nil
+	}
 }
 
 // send makes one attempt over the wire. A failure that says nothing about the target is not counted. link may be nil.
@@ -236,6 +251,9 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	snd.hops.begins(h, timeout, 0)
 	defer snd.hops.ends()
 	res, referred := snd.attempt(s, leg, target, h.Event, link)
+	if snd.ticket != nil {
+		snd.ticket.Answered(&res, &s.Policy)
+	}
 	if res.Reply == nil || res.Err != nil {
 		snd.relay.abort(&snd.out.stored)
 	}
@@ -252,7 +270,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		o = EndAs(delivered[leg])
 	case snd.r.work.Err() != nil:
 		o = EndAs(flow.GivenBack)
-	case res.Again, errors.Is(res.Err, errPaused):
+	case res.Again, errors.Is(res.Err, errPaused), snd.ticket != nil && egress.FoundNoPlace(&res):
 	case storeDown(res):
 		eng.SayStoreAway(s.UID, "to read or store their data", res.Err)
 		o.Verdict = StoreAway
@@ -297,7 +315,7 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	req.IdempotencyKey = idempotencyKey(s, snd.at.Steps, leg, target, e)
 	req.Once = s.Unrepeatable && leg != flow.ToDeadLetter
 	if leg == flow.ToStep {
-		req.ReplyMemory = replyMemory(s, &snd.replies)
+		req.ReplyMemory, req.Ticket = replyMemory(s, &snd.replies), snd.ticket
 		if s.UID == snd.r.uid {
 			req.Queue = snd.r.queue
 		}

@@ -82,8 +82,12 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a room wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour is where the task begins. If it is a Lease, Record is in no log, and only gives names to the records that the task stores.
+	// Detour is where the task begins; nil: at its step. If it is a Lease, Record is in no log, and only gives names to the records that the task stores.
 	Detour Detour
+	// Settle, unless nil, takes the place of the Ack of a Record that the room has read from elsewhere. It is repeated until it succeeds.
+	Settle func(context.Context) error
+	// Ticket is nil unless the task is started because a limit allows its call.
+	Ticket Ticket
 	// Admitted is called just before the task begins, and Done at its end. Both may be nil.
 	Admitted, Done func()
 }
@@ -94,6 +98,8 @@ func (in Inbox) Start(job *Job) error {
 	first := input{sub: r.sub, rec: job.Record, job: job, charged: int64(job.Record.Size() + recordOverhead)}
 	if lease, is := job.Detour.(Lease); is {
 		first.sub, first.lease = noRecord{}, lease
+	} else if job.Settle != nil {
+		first.sub = noRecord{}
 	}
 	if err := r.admit(); err != nil {
 		return err

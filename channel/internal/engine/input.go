@@ -116,12 +116,18 @@ type Input struct {
 	Ahead bool
 	// Lease is nil unless the task holds one.
 	Lease Lease
+	// Ticket is that of the task's Job.
+	Ticket Ticket
 }
 
 func (in *input) view() Input {
+	var ticket Ticket
+	if in.job != nil {
+		ticket = in.job.Ticket
+	}
 	return Input{
 		Record: in.rec, Event: in.head, Steps: in.steps, Progress: in.progress, Ahead: in.ahead != nil, Lease: in.lease,
-		Log: in.r.source, UID: in.r.uid, Namespace: in.r.namespace, SideLog: in.r.sideLog, Window: cap(in.r.slots),
+		Log: in.r.source, UID: in.r.uid, Namespace: in.r.namespace, SideLog: in.r.sideLog, Window: cap(in.r.slots), Ticket: ticket,
 	}
 }
 

@@ -190,7 +190,7 @@ func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	if ending != flow.Completed && ending != flow.Replied && ending != flow.Spilled {
 		return
 	}
-	if s == nil || s.Channel.Retain <= 0 || out.r.broker || out.r.inbox || out.in.trigger != "" || out.chain.Replay != "" || len(out.chain.Ran) == 0 {
+	if s == nil || s.Channel.Retain <= 0 || out.r.broker || out.r.inbox && out.in.job.Detour != nil || out.in.trigger != "" || out.chain.Replay != "" || len(out.chain.Ran) == 0 {
 		return
 	}
 	head := out.in.head

@@ -28,6 +28,8 @@ type Rooms struct {
 
 	// OfferLink returns the link for an attempt at a step that may answer late, or nil. The error is the payload store's.
 	OfferLink func(Task, *flow.Step) (StepLink, error)
+	// Admit returns the ticket for an attempt at a step with a limit by key, or else how the event waits.
+	Admit func(Task, *flow.Step) (Ticket, Outcome)
 	// ReadInbox reads the inbox of a subscription, and returns when Inbox.Read has.
 	ReadInbox func(Inbox)
 	// WakeCaller brings the answer of a flow to a caller that is a stored run. It is repeated until it succeeds.
@@ -59,6 +61,14 @@ type Lease interface {
 	Settle(flow.Ending) error
 	// Release gives the lease back, unless it is settled.
 	Release()
+}
+
+// Ticket is the right to make one attempt under a limit by key.
+type Ticket interface {
+	egress.Ticket
+	// Answered ends it with the result of its attempt. End does so without one, and may be called again.
+	Answered(*egress.Result, *egress.Policy)
+	End()
 }
 
 // Link is a URL for a late answer that goes out with one attempt.
@@ -95,6 +105,7 @@ type Waits interface {
 	Failed(ctx context.Context, v *flow.View, s *flow.Step, f Failing, last egress.Result) Failing
 	// Count returns how many runs wait at a subscription, as in Status.
 	Count(uid string) (unanswered, unjoined int64)
+	Limited(uid string) int64
 }
 
 // Failing is an event that becomes a dead letter, with the step's answer if that could not be passed on.
@@ -124,6 +135,9 @@ func (r Rooms) withDefaults() Rooms {
 	r.Recorder = cmp.Or[Recorder](r.Recorder, noRecorder{})
 	if r.OfferLink == nil {
 		r.OfferLink = func(Task, *flow.Step) (StepLink, error) { return nil, nil }
+	}
+	if r.Admit == nil {
+		r.Admit = func(Task, *flow.Step) (Ticket, Outcome) { return nil, Outcome{} }
 	}
 	if r.ReadInbox == nil {
 		r.ReadInbox = func(Inbox) {}
@@ -166,6 +180,8 @@ func (noRoom) Failed(_ context.Context, _ *flow.View, _ *flow.Step, f Failing, _
 }
 
 func (noRoom) Count(string) (_, _ int64) { return 0, 0 }
+
+func (noRoom) Limited(string) int64 { return 0 }
 
 func (noRoom) IsCancelled(*flow.Step, *event.Event) bool { return false }
 

@@ -28,6 +28,8 @@ type Status struct {
 	// Unanswered runs wait for a late answer of the step, and Unjoined ones in its join. They are not in Backlog, and are
 	// 0 unless this process leads the join.
 	Unanswered, Unjoined int64
+	// Limited ones wait for a limit by key, and are counted in the same way.
+	Limited int64
 	// Attempts of this process are under way at the step. They began at Since and later, and no timeout ends them
 	// before Until; zero: there is none.
 	Attempts     int64
@@ -119,6 +121,7 @@ func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.
 		}
 		s.State, _ = eng.State(s.Subscription.UID)
 		s.Unanswered, s.Unjoined = eng.rooms.Waits.Count(s.Subscription.UID)
+		s.Limited = eng.rooms.Waits.Limited(s.Subscription.UID)
 		if s.Unknown = err; err != nil {
 			continue
 		}

@@ -122,6 +122,9 @@ func (t *task) run() {
 	if t.view != nil && t.view.Retains() {
 		t.out.retain(t.view.Step(t.r.uid), t.stepsAtHead, ending)
 	}
+	if job := t.in.job; job != nil && job.Settle != nil {
+		ending = t.insist(ending, func() error { return job.Settle(t.r.work) })
+	}
 	kept := ending
 	if t.in.rec.Redelivered {
 		kept = flow.GivenBack // a former run may have passed its payload on

@@ -96,6 +96,16 @@ func (t Task) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header)
 	return rec, e, err
 }
 
+// WaitingRecord returns the event at hand as a record from which a Job goes on at s, with the attempts so far.
+func (t Task) WaitingRecord(s *flow.Step, headers ...backend.Header) (backend.Record, error) {
+	at := t.At()
+	headers = append(append(headers, repliesLeftHeader(t.t.chain.RepliesLeft)...), sidelog.SinceHeader(sidelog.Since(t.t.in.rec, at.Event)))
+	if !at.Tried.None() {
+		headers = append(headers, t.t.r.eng.Signer.Header(at.Event, s.UID, &flow.Progress{Tried: at.Tried}))
+	}
+	return t.t.out.recordFor(s, at.Event, at.Steps.AppendTo(headers)...)
+}
+
 // StoreReply stores the answer of s to e in a side log, from where another task takes it to the reply of s.
 func (t Task) StoreReply(s *flow.Step, e, answer *event.Event) error {
 	return t.t.out.storeInSideLog(s, sidelog.Retry(0), e, answer, &flow.Progress{Leg: flow.ToReply})

@@ -295,6 +295,7 @@ const (
 	ForResume    Wait = "pause"  // its step is paused
 	ForAnswer    Wait = "answer" // its step has given a link away, or it is a workflow's and waits in its mailbox
 	ForParts     Wait = "join"
+	ForLimit     Wait = "limit"   // a limit by key does not allow its call yet
 	ForFlow      Wait = "removed" // its flow or step is removed: see Table.Held
 	AsDeadLetter Wait = "dead-letter"
 )
@@ -318,6 +319,8 @@ type StoredRun struct {
 	// Key and Subject are the wait's in a join, as in join.Part. Missing are the names of the parts that have not come.
 	Key, Subject string
 	Missing      []string
+	// Limit is the name of the limit that it waits for, or a Service's limit-by, or else its address. LimitKey is its key there.
+	Limit, LimitKey string
 	// Tasks are the paths at which a workflow's run stood when it was stored.
 	Tasks  []string
 	Cursor string

@@ -1,6 +1,7 @@
 package runs
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -30,7 +32,7 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 	if part.Role == join.RunRole {
 		r.links = links.OfRun(e)
 	}
-	if isPart {
+	if isPart && part.Role != join.LimitedRole {
 		steps = flow.Steps(r.context.Late.Steps)
 	}
 	if l.held {
@@ -47,7 +49,7 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 		r.Tasks = flow.TasksOf(e)
 	}
 	switch {
-	case isPart && (part.IsAnswer() || part.Role != "" && part.Role != join.RunRole && part.Role != join.EventRole):
+	case isPart && (part.IsAnswer() || part.Role != "" && part.Role != join.RunRole && part.Role != join.EventRole && !part.IsLimited()):
 		return r, false
 	case l.held && isPart:
 		r.Waits, r.Since, r.Key = ForFlow, part.Since, part.Key.String()
@@ -55,6 +57,12 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 		r.Waits = ForFlow
 	case isPart && part.AwaitsAnswer() && l.answered[part.Key]:
 		r.Waits, r.Since, r.Key = ForResume, part.Since, part.Key.String()
+	case part.IsLimited() && (l.step.Paused || l.step.Full() != nil):
+		r.Waits, r.Since, r.Key = ForResume, part.Since, part.Key.String()
+		r.Limit, r.LimitKey = limitOf(&part)
+	case part.IsLimited():
+		r.Waits, r.Since, r.Key = ForLimit, part.Since, part.Key.String()
+		r.Limit, r.LimitKey = limitOf(&part)
 	case isPart:
 		r.Waits, r.Since, r.Until, r.Key, r.Subject = ForParts, part.Since, part.Deadline, part.Key.String(), part.Subject
 		if part.AwaitsAnswer() {
@@ -76,6 +84,12 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 		room.renameTasks(&r)
 	}
 	return r, true
+}
+
+// limitOf names the first of the lines that a part waits in.
+func limitOf(p *join.Part) (limit, key string) {
+	line := append(limits.Decode(p.Lines), limits.Line{})[0]
+	return cmp.Or(line.Declared, line.By, line.Service, line.Server), line.Key
 }
 
 // readAnswered sets l.answered. Nobody takes the answers out of the inbox of a paused step.
@@ -171,7 +185,7 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 
 // missingNames returns the names of the slots that the key of a part at a host waits for.
 func missingNames(host *flow.Step, p *join.Part, branches flow.Steps, slots []int) (names []string) {
-	if p.AwaitsAnswer() {
+	if p.AwaitsAnswer() || p.IsLimited() {
 		return nil
 	}
 	if p.Role == join.EventRole {

@@ -23,6 +23,7 @@
 //	inboxindex.go  the first answer of a link, while no leader says so
 //	edits.go       parts that an edit moves; unjoined.go: those of a removed join; dropnotice.go: those of a dropped flow
 //	cancelled.go   parts of cancelled runs; copies.go: of an event that was posted twice
+//	limited.go     events that wait for a limit by key; grants.go: how they, and runs, wake in their turn
 //	status.go      waits as operators see and end them
 //
 // # Goroutines

@@ -127,7 +127,7 @@ func (j *term) handInAnew(host *flow.Step, p *join.Piece) error {
 
 // hasFormerKey reports whether a part of a Trigger would get another key now.
 func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bool {
-	if p.IsLate() || p.Key == triggerKey(host.Join.Spec, p.Subject, "") { // which saves decoding nearly all
+	if p.IsLate() || p.IsLimited() || p.Key == triggerKey(host.Join.Spec, p.Subject, "") { // which saves decoding nearly all
 		return false
 	}
 	e := j.room.pieceFor(host, r).Event

@@ -33,6 +33,8 @@ type lease struct {
 	over bool
 	// due: the task was started for the wait, and has no record.
 	due bool
+	// granted: a limit has ended the wait, of which no JoinObserver is told.
+	granted bool
 	// dueSince is when the wait of a workflow's run was over.
 	dueSince time.Time
 	// id is the id of the joined event.
@@ -239,8 +241,9 @@ func (c *lease) Settle(ending flow.Ending) error {
 	if err := backend.IgnoreNotFound(c.term.Finish(c.holder.Context(), c.Claim)); err != nil {
 		return err
 	}
-	c.over = true
-	c.term.tellEnded(c.Reason)
+	if c.over = true; !c.granted {
+		c.term.tellEnded(c.Reason)
+	}
 	c.holder.releasePayloads(ending)
 	return nil
 }

@@ -284,6 +284,7 @@ func (t visit) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if c != nil {
 			return &lease{Claim: c, term: j, holder: t, last: p}, nil
 		}
+		j.lineUp(&p.Part, false)
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
 			j.misplaced.Store(true) // it was made from an older table
 		}
@@ -309,7 +310,7 @@ func (t visit) mayAdd(host *flow.Step, p *pendingPart) bool {
 
 // partRecord returns the record of a part for a side log of host. Afterwards the part's event has the record's payload.
 func (t visit) partRecord(host *flow.Step, p *pendingPart) (rec backend.Record, err error) {
-	rec, p.event, err = t.RecordFor(host, p.event, p.branches.AppendTo([]backend.Header{p.Header()})...)
+	rec, p.event, err = t.RecordFor(host, p.event, p.branches.AppendTo(p.Headers())...)
 	rec.Key = ""
 	return rec, err
 }

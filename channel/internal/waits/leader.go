@@ -3,6 +3,7 @@ package waits
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/claimcheck"
@@ -53,6 +55,7 @@ type term struct {
 	firstAnswers sync.Map // see queueAnswer
 	unsorted     sync.Map // see awaitEarlierMail
 	deadRuns     deadRuns
+	grants       grants
 	misplaced    atomic.Bool // a part has come that followEdits has to move
 }
 
@@ -137,6 +140,7 @@ func (j *term) lead(ctx context.Context) error {
 		j.Journal, err = join.Open(ctx, join.Config{
 			Backend: j.room.Backend, Log: backend.SideLog(j.log, j.uid, sidelog.JoinJournal), Append: j.append, Renew: j.renew,
 			Room: &j.room.terms.room, Namespace: namespace, Budget: j.room.Budget.Total, Memo: j.memo(namespace),
+			Found: func(p *join.Part) { j.lineUp(p, true) },
 		})
 	}
 	if errors.Is(err, engine.ErrNotOurs) || errors.Is(err, join.ErrMoved) {
@@ -146,11 +150,15 @@ func (j *term) lead(ctx context.Context) error {
 		return err
 	}
 	defer j.Close()
+	defer j.closeLines()
+	if err := j.openLines(ctx); err != nil {
+		return err
+	}
 	j.reached.Store(&inboxPosition{begun: time.Now()})
 	var end context.CancelCauseFunc
 	j.ctx, end = context.WithCancelCause(ctx)
 	j.room.terms.open.Store(j.uid, j)
-	j.inbox.Serve(j.ctx, end, func() error { return j.receive(first) }, j.watch, j.trim, j.followEdits, j.endCancelledWaits, j.endUnjoined, j.resign)
+	j.inbox.Serve(j.ctx, end, func() error { return j.receive(first) }, j.watch, j.trim, j.followEdits, j.endCancelledWaits, j.endUnjoined, j.wakeGranted, j.resign)
 	return context.Cause(j.ctx)
 }
 
@@ -194,7 +202,9 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		j.queueAnswer(rec)
 		j.reached.Store(&inboxPosition{stored: stored})
 		job := &engine.Job{Record: rec, Detour: inboxRecord(j.uid)}
-		if host, _ := j.host(); host != nil && host.Workflow != nil {
+		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
+			job.Detour = nil // it may not have to wait
+		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
 			// It counts as unsorted only once it has a task: else the tasks that fill the window would wait for it.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
@@ -218,6 +228,7 @@ func (j *term) watch() error {
 		case <-j.ctx.Done():
 			return engine.ErrNotOurs
 		}
+		j.followLimit()
 		now := time.Now()
 		if now.After(nextLook) {
 			nextLook = now.Add(looks.Next())
@@ -250,14 +261,24 @@ func (j *term) endDue(by time.Time) error {
 		if c == nil {
 			return nil
 		}
-		// A wait has no record of its own. This one stands in, for the names that records made from it get.
-		stand := &event.Event{SpecVersion: "1.0", ID: c.Key.String(), Source: j.inbox.Name(), Type: join.Type}
-		rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.room.Nonces.Next()), Stored: by}
-		if err := j.inbox.Start(&engine.Job{Record: rec, Detour: &lease{Claim: c, term: j, due: true}}); err != nil {
+		var err error
+		if id, is := c.LimitedEvent(); is {
+			err = j.startLimited(c, grant{Ref: limits.Ref{Key: c.Key, ID: id}})
+		} else {
+			err = j.inbox.Start(j.jobFor(&lease{Claim: c, term: j, due: true}, by))
+		}
+		if err != nil {
 			return err // the lease ends with the term
 		}
 	}
 	return nil
+}
+
+// jobFor returns the task that ends a wait. A wait has no record of its own. One stands in, for the names that records made from it get.
+func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
+	stand := &event.Event{SpecVersion: "1.0", ID: l.Key.String(), Source: j.inbox.Name(), Type: join.Type}
+	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.room.Nonces.Next()), Stored: due}
+	return &engine.Job{Record: rec, Detour: l}
 }
 
 // trim settles the journal's records until the term is over.
@@ -305,11 +326,17 @@ func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, e
 	if err != nil {
 		return &again, nil // it has no payload
 	}
-	renewed, err := j.room.Codec.Encode(ctx, s.Channel, piece.Event, flow.Steps(piece.Branches).AppendTo([]backend.Header{piece.Header()})...)
+	renewed, err := j.room.Codec.Encode(ctx, s.Channel, piece.Event, flow.Steps(piece.Branches).AppendTo(piece.Headers())...)
 	if errors.Is(err, event.ErrPayloadGone) {
 		return &again, nil // the joined event says so
 	}
-	renewed.Key = ""
+	if renewed.Key = ""; piece.Role == join.LimitedRole { // it keeps its attempts
+		for _, h := range r.Header {
+			if !slices.ContainsFunc(renewed.Header, func(has backend.Header) bool { return has.Name == h.Name }) {
+				renewed.Header = append(renewed.Header, h)
+			}
+		}
+	}
 	return &renewed, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
@@ -17,6 +18,7 @@ type Room struct {
 	*engine.Parts
 	Engine Engine
 	Runs   Runs
+	Limits *limits.Room
 
 	terms   terms
 	inboxes inboxIndexes

@@ -42,7 +42,7 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 	switch {
 	case former != nil:
 		if !errors.Is(former.CatchUp(ctx), join.ErrMoved) {
-			s.Keys, s.Next = former.Waiting()
+			s.Keys, s.Next = former.joining()
 			return
 		}
 	case !s.unread: // after a move this process leads again within moments
@@ -65,7 +65,21 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 		return
 	}
 	s.Leads, s.Unknown = true, false
-	s.Keys, s.Next = s.term.Waiting()
+	s.Keys, s.Next = s.term.joining()
+}
+
+// joining is Waiting without the keys that wait for a limit.
+func (j *term) joining() (keys int, next time.Time) {
+	keys, next = j.Waiting()
+	if limited, _ := j.Limited(); keys > limited {
+		return keys - limited, next
+	}
+	return 0, time.Time{}
+}
+
+func isLimited(r *backend.Record) bool {
+	p, _ := join.PartOf(r)
+	return p.IsLimited()
 }
 
 // StepOf returns the step whose late answer w waits for. After an edit of the flow that need not be the Host. It is nil
@@ -97,7 +111,7 @@ func (room *Room) Joins(want func(*flow.Channel, *flow.Subscription) bool) (all 
 		}
 		one := JoinStatus{Host: s, room: room, term: room.terms.led(s.UID)}
 		if one.Leads = one.term != nil; one.Leads {
-			one.Keys, one.Next = one.term.Waiting()
+			one.Keys, one.Next = one.term.joining()
 		}
 		one.unread = !used && !s.StoppedHere()
 		one.Unknown = !one.Leads && (used || s.StoppedHere() || unlisted)
@@ -134,7 +148,7 @@ func (c *WaitChoice) each(ctx context.Context, host *flow.Step, j *term, show fu
 		return nil
 	}
 	err := j.Each(ctx, func(p *join.Part, r *backend.Record) bool {
-		if c.OlderThan > 0 && time.Since(p.Since) < c.OlderThan {
+		if p.IsLimited() || c.OlderThan > 0 && time.Since(p.Since) < c.OlderThan {
 			return false
 		}
 		if c.ID == "" || p.Subject == join.Short(c.ID) {
@@ -156,7 +170,7 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 	}
 	failed := c.each(ctx, s.Host, s.term, func(k join.Key) bool {
 		var recs []*backend.Record
-		if recs, err = s.term.PartHeaders(ctx, k); len(recs) > 0 {
+		if recs, err = s.term.PartHeaders(ctx, k); len(recs) > 0 && !isLimited(recs[0]) {
 			all = append(all, s.room.assemble(s.Host, recs))
 		}
 		return err == nil && (c.Limit == 0 || len(all) < c.Limit)
@@ -206,9 +220,10 @@ func (room *Room) Count(uid string) (unanswered, unjoined int64) {
 		return 0, 0
 	}
 	if s.Workflow != nil {
-		return int64(j.Runs()), 0
+		_, limited := j.Limited()
+		return int64(max(0, j.Runs()-limited)), 0
 	}
-	keys, _ := j.Waiting()
+	keys, _ := j.joining()
 	if s.Join != nil && s.Join.Host == s {
 		return 0, int64(keys)
 	}

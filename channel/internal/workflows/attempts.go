@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
@@ -84,9 +85,6 @@ func (w *stint) mayTryAgain(c *call) bool {
 	return false
 }
 
-// retryAfterMost is the longest pause that a server may ask of a workflow that states none.
-const retryAfterMost = time.Hour
-
 // policy returns the workflow's delivery, with the fields that the call's Retries have.
 func (c *call) policy() egress.Policy {
 	p, own := c.step.Policy, cmp.Or(c.effect.Retries, new(workflow.Retries))
@@ -105,7 +103,7 @@ func (c *call) policy() egress.Policy {
 	if own.BackoffMax != nil {
 		p.MaxDelay = *own.BackoffMax
 	}
-	p.RetryAfterMax = cmp.Or(own.RetryAfterMax, p.RetryAfterMax, new(retryAfterMost))
+	p.RetryAfterMax = cmp.Or(own.RetryAfterMax, p.RetryAfterMax, new(limits.RetryAfterMost))
 	return p
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -38,6 +39,10 @@ type call struct {
 	noted            bool      // there may be a note under linkKey
 	promise          *promise
 	putOffSince      time.Time // zero for the first attempt
+
+	// These are for a call with a limit: see limits.go.
+	ticket   *limits.Ticket
+	fetching context.Context
 
 	attempt   engine.Attempt
 	queued    *egress.QueueTime // nil unless its task has a timeout
@@ -69,7 +74,7 @@ func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome
 		case w.run.IsStopped(e):
 			c.queued = new(egress.QueueTime)
 			wake = sidelog.Older(wake, w.run.StartClock(e, time.Now(), c.queued.Take))
-		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero(): // as most calls: there is nothing else to wait for
+		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero() && len(w.limited.lines) == 0: // as most calls: there is nothing else to wait for
 			defer c.attempt.End(nil) // after a panic
 			c.make(w.Context())
 			w.settle(c)
@@ -85,6 +90,7 @@ func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome
 	case c := <-w.results:
 		w.settle(c)
 	case <-woken:
+	case <-w.limited.holder.Granted():
 	}
 	return engine.Outcome{}
 }
@@ -151,6 +157,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 	}
 	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()
 	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
+	w.giveTicket(c)
 	return c, nil
 }
 
@@ -224,6 +231,7 @@ func (w *stint) emit(effect *workflow.Effect) {
 
 // make makes the attempt, and sets result and outcome.
 func (c *call) make(ctx context.Context) {
+	defer c.endTicket()
 	if c.effect.AnswersWithin > 0 && c.flow() == "" {
 		c.makeWithLink(ctx)
 	} else {
@@ -241,7 +249,9 @@ func (c *call) dispatch(ctx context.Context) {
 	case e.Request != nil:
 		c.callHTTP(ctx, e.Request, c.key)
 	case c.flow() != "":
-		c.callFlow(ctx, c.flow())
+		if c.awaitTurn(ctx) {
+			c.callFlow(ctx, c.flow())
+		}
 	default:
 		c.callStep(ctx, c.step.Workflow.Targets[e.Target].Target)
 	}
@@ -261,11 +271,10 @@ func (c *call) refuse(why error) {
 
 func (c *call) callStep(ctx context.Context, target egress.Target) {
 	c.event.Continue(c.attempt.Hop().Event)
-	queue, leave := context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)
-	defer leave()
 	req := egress.Request{
-		Target: &target, Event: c.event, IdempotencyKey: c.key, PreferReply: true, Once: c.effect.Once, ReplyOwner: c.step.Channel.LogName(), Queue: queue,
+		Target: &target, Event: c.event, IdempotencyKey: c.key, PreferReply: true, Once: c.effect.Once, ReplyOwner: c.step.Channel.LogName(),
 	}
+	defer c.queueFor(ctx, &req)()
 	if c.effect.Guarded {
 		req.MaxRefusal = workflow.MaxRefusal
 	}

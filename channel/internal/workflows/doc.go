@@ -5,6 +5,7 @@
 //	calls.go     its effects; http.go for plain HTTP, logins.go for secrets and tokens
 //	commit.go    its results are stored before it acts on them, in calllogs.go; recovery.go: how it goes on after a crash
 //	attempts.go  which calls are made again, and when
+//	limits.go    calls that wait for a limit
 //	answers.go   calls whose answers come late
 //	waits.go     how a run goes to its mailbox, and wakes; events.go: which events are for it
 //	turns.go     its computing; memory.go: its memory; deaths.go: a run that ends the process

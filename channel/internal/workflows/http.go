@@ -97,6 +97,9 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	}
 	options.Method, options.URL, options.Header, options.Body = r.Method, r.URL, r.Header, r.Body
 	options.Extra = append(options.Extra, traceFields(c.attempt.Hop().Event.Transport)...)
+	if c.ticket != nil && options.IdempotencyKey != "" { // tokens and documents do not count
+		defer c.queueFor(ctx, &options.Request)()
+	}
 	response, res := caller.Call(ctx, options, c.room.Timeout(c.step))
 	if errors.Is(res.Err, egress.ErrForbidden) {
 		res.Err = workflow.ConfigurationError("workflows may not call %s: %v", r.URL.Host, res.Err)

@@ -25,6 +25,8 @@ import (
 // Room runs the workflows of one process.
 type Room struct {
 	*engine.Parts
+	// Limits is set before the first run.
+	Limits  Limits
 	engine  Engine
 	runs    Runs
 	secrets Secrets

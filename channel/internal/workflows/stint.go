@@ -80,7 +80,8 @@ type stint struct {
 	lastTask    string
 	lastAttempt int
 
-	links join.Keys // of the late answers that the run may still get
+	limited limitedCalls
+	links   join.Keys // of the late answers that the run may still get
 
 	unsaved   bool // a crash would repeat effects
 	succeeded bool // some effect has
@@ -119,6 +120,7 @@ func (w *stint) work() (o engine.Outcome) {
 	w.computer = *memory.forRun
 	defer func() { memory.keep(o.Answer, o.Place.Event) }()
 	defer w.endCalls()
+	defer w.lineUp(nil, false)
 	o = w.open()
 	for o.Verdict == engine.Undecided {
 		o = w.turn()
@@ -300,7 +302,7 @@ func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) 
 		}
 	}
 	maps.DeleteFunc(w.unstored, func(e *workflow.Effect, _ engine.Outcome) bool { return !slices.Contains(wanted, e) })
-	w.notDue = w.notDue[:0]
+	w.notDue, w.limited.lines = w.notDue[:0], nil
 	for _, e := range wanted {
 		_, refused := w.unstored[e]
 		switch due := w.run.Attempts(e).Due; {
@@ -308,11 +310,12 @@ func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) 
 		case !due.IsZero() && time.Now().Before(due):
 			w.notDue = append(w.notDue, e)
 		default:
-			if w.run.StopClock(e); len(w.calls)+len(ready) < workflow.MaxCalls {
+			if w.run.StopClock(e); len(w.calls)+len(ready) < workflow.MaxCalls && w.admit(e) {
 				ready = append(ready, e)
 			}
 		}
 	}
+	w.lineUp(wanted, len(w.calls)+len(ready) > 0)
 	return ready
 }
 
@@ -320,7 +323,7 @@ func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) 
 func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	sleeps := len(step.Effects) == 0
 	switch {
-	case len(step.Waits) > 0:
+	case len(step.Waits) > 0, len(ready) == 0 && len(w.limited.lines) > 0:
 		return w.waitInMailbox(step, ready)
 	case len(ready) == 0 && !sleeps && !w.stopping():
 		return w.tryLater(step)

@@ -31,7 +31,7 @@ import (
 
 func (w *stint) mailbox() join.Key { return join.KeyOf(flow.RunOf(w.At().Event).Entry, w.key("")) }
 
-// waitInMailbox is interruption for a run that has Waits.
+// waitInMailbox is interruption for a run that has Waits, or whose calls wait for a limit.
 func (w *stint) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	if len(ready) > 0 {
 		if !w.mustStore(ready) {
@@ -68,6 +68,10 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	}
 	e := o.Place.Event
 	part := join.RunPart(w.mailbox(), strconv.Itoa(waits.WakesOf(e)), e.ID, listens, time.Now(), until)
+	if len(w.limited.lines) > 0 {
+		part.WaitIn(w.room.Limits.Encode(w.limited.lines...))
+		w.recordLimit(step)
+	}
 	part.Reason = strconv.Itoa(w.Chain().RepliesLeft)
 	o.Retry, o.Detour = nil, waits.ToMailbox(w.step, part, e, w.ranOnce)
 	return o

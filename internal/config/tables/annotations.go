@@ -3,6 +3,7 @@ package tables
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
@@ -17,6 +18,8 @@ type Annotations struct {
 	NoKey       bool
 	MaxInFlight int
 	Rate        float64
+	// LimitBy is the attribute for each of whose values MaxInFlight and Rate hold; "": they hold for all events together.
+	LimitBy string
 	// ReadEarly is "true", "false", or "" to let BehindProxy decide. BehindProxy is no annotation: the caller sets it
 	// for a Knative Service or a mesh.
 	ReadEarly   string
@@ -33,13 +36,13 @@ type Annotations struct {
 	ShadowShare float64
 }
 
-// Limited reports whether the step takes only so many events at a time, or a second.
-func (a *Annotations) Limited() bool { return a.MaxInFlight > 0 || a.Rate > 0 }
+// Limited reports whether the step takes only so many events at a time or a second, or in turns by key.
+func (a *Annotations) Limited() bool { return a.MaxInFlight > 0 || a.Rate > 0 || a.LimitBy != "" }
 
 // CheckTarget returns an error if the step cannot be the target of a workflow.
 func (a *Annotations) CheckTarget() error {
-	if a.Limited() || a.Shadow != "" || a.AnswersWithin > 0 || a.Unrepeatable || a.Reference {
-		return errors.New(`has a limit, a shadow, late answers, data by reference or repeatable: "false", which only a step of a flow can have; ` +
+	if a.Shadow != "" || a.AnswersWithin > 0 || a.Unrepeatable || a.Reference {
+		return errors.New(`has a shadow, late answers, data by reference or repeatable: "false", which only a step of a flow can have; ` +
 			"make it the step of a Sequence, and name that here")
 	}
 	return nil
@@ -47,7 +50,11 @@ func (a *Annotations) CheckTarget() error {
 
 // Apply sets the fields of a target that come from annotations.
 func (a *Annotations) Apply(t *egress.Target) {
-	a.limit(t)
+	if a.LimitBy == "" {
+		a.limit(t)
+	} else {
+		t.PerKey, t.LimitKey = egress.KeyLimit{By: a.LimitBy, MaxInFlight: a.MaxInFlight, Rate: a.Rate}, a.LimitKey
+	}
 	t.Reference, t.IDPerLink, t.NoKey = a.Reference, a.IDPerLink, a.NoKey
 	switch {
 	case a.ReadEarly == "false":
@@ -76,6 +83,7 @@ func (a *Annotations) Fields() map[string]Annotation {
 		"sidestep.dev/payload":         field(&a.Reference, Choice("reference", "value"), "value"),
 		"sidestep.dev/max-in-flight":   field(&a.MaxInFlight, sequence.ParsePlaces, "1"),
 		"sidestep.dev/rate":            field(&a.Rate, sequence.ParseRate, "1/s"),
+		"sidestep.dev/limit-by":        field(&a.LimitBy, attributeName, "specversion"), // one key for all
 		"sidestep.dev/read-early":      field(&a.ReadEarly, trueOrFalse, "false"),
 		"sidestep.dev/repeatable":      field(&a.Unrepeatable, Choice("false", "true"), "false"),
 		"sidestep.dev/idempotency-key": field(&a.NoKey, Choice("false", "true"), "true"),
@@ -90,6 +98,13 @@ func field[T any](to *T, parse func(string) (T, error), careful string) Annotati
 		*to, err = parse(text)
 		return err
 	}}
+}
+
+func attributeName(text string) (string, error) {
+	if text == "" || text == "data" || len(text) > 63 || strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789") != "" {
+		return "", fmt.Errorf("want the name of an attribute in lower case and without ce-, such as subject or customer, got %.80q", text)
+	}
+	return text, nil
 }
 
 func trueOrFalse(text string) (string, error) {

@@ -84,6 +84,8 @@ type Step struct {
 	// Name and Elsewhere become Step and Elsewhere of the channel.Subscription.
 	Name      string
 	Elsewhere bool
+	// LimitedBy is the object, "namespace/name", whose limits the step has on a cluster; "": it has none.
+	LimitedBy string
 	// ShadowURL is where Annotations.Shadow leads, "" for nowhere. OfShadow are the annotations there.
 	ShadowURL string
 	OfShadow  Annotations

@@ -118,6 +118,7 @@ const (
 	ForAnswer = "answer" // a late answer, or that of another flow
 	ForEvent  = "event"
 	ForParts  = "parts" // of a join
+	ForLimit  = "limit" // a limit by key
 )
 
 // Step is one thing that happened in a stint.

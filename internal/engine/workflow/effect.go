@@ -25,6 +25,9 @@ type Effect struct {
 	OnceWins bool
 	// AnswersWithin is how long the answer may take if the call promises one: see Run.Promise. 0: it is given no link.
 	AnswersWithin time.Duration
+	// Limit is nil unless the task has one. LimitKey is the call's key there.
+	Limit    *Limit
+	LimitKey string
 
 	// Request is an HTTP request. With an Operation it fetches the OpenAPI document that says how to call that.
 	Request   *Request
@@ -88,6 +91,10 @@ func (b effectBody) resume(at *activation) (*value, error) {
 	case f.Promise != nil:
 		return at.awaitAnswer(b.task)
 	case f.Arguments == nil:
+		var err error
+		if f.LimitKey, err = at.limitKey(); err != nil {
+			return nil, err
+		}
 		arguments, err := b.task.arguments(at)
 		if err != nil {
 			return nil, err
@@ -100,6 +107,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 	if f.effect == nil {
 		e := &Effect{
 			Key: at.scope.key, Task: at.scope.task, Once: at.scope.once, Retries: at.scope.retries, OnceWins: at.scope.onceWins,
+			Limit: at.task.limit, LimitKey: f.LimitKey,
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}
 		// A call that answers late may have days, and must not lose to a rival for a moment's outage.

@@ -69,6 +69,8 @@ type frame struct {
 	// Unsure: an attempt under the call's key may still be at work. Conflict is when the server has first said so.
 	Unsure   bool   `json:"unsure,omitempty"`
 	Conflict moment `json:"conflict,omitempty"`
+	// LimitKey is evaluated with the Arguments.
+	LimitKey string `json:"limitKey,omitempty"`
 	// Attempts is nil until one has failed.
 	Attempts *Attempts `json:"attempts,omitempty"`
 	// Left, unless 0, is the milliseconds of a call's timeout that stands still, in place of Deadline: see calltime.go.

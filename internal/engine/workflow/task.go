@@ -24,6 +24,7 @@ type task struct {
 	unrepeatable          bool
 	answersWithin         time.Duration
 	retries               *Retries
+	limit                 *Limit
 	body                  body
 }
 
@@ -193,8 +194,10 @@ func (c *compiler) metadata(t *task, n node) {
 			t.retries = c.retries(entry)
 		case key == parallelKey && !n.get("for").given:
 			entry.problem("is only for a for task")
-		case key == answersKey && !slices.Contains([]any{"http", "openapi", "event"}, any(n.get("call").text())):
+		case (key == answersKey || key == LimitKey) && !slices.Contains([]any{"http", "openapi", "event"}, any(n.get("call").text())):
 			entry.problem("is only for call: http, openapi and event")
+		case key == LimitKey:
+			t.limit = c.limit(entry)
 		case key == answersKey:
 			text, _ := scalarText(entry.data)
 			var err error
@@ -202,7 +205,7 @@ func (c *compiler) metadata(t *task, n node) {
 				entry.problem("want a time from 1s to 366d, such as 2h or 3d")
 			}
 		case key != parallelKey && strings.HasPrefix(key, ownPrefix):
-			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey}))
+			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey, LimitKey}))
 		}
 	}
 }

@@ -42,6 +42,9 @@ type Run struct {
 	Join    string   `json:"join,omitempty"`
 	Wait    string   `json:"wait,omitempty"`
 	Missing []string `json:"missing,omitempty"`
+	// Limit is the name of the limit that it waits for, or a Service's limit-by, or else its address. Key is its key there.
+	Limit string `json:"limit,omitempty"`
+	Key   string `json:"key,omitempty"`
 	// Event is the event that is stored; nil for a cancelled run.
 	Event *StoredEvent `json:"event,omitempty"`
 	// Cursor is the position in the list: Choice.After lists the runs behind it.
@@ -72,13 +75,14 @@ const (
 	ForResume    = "pause"
 	ForAnswer    = "answer"
 	ForParts     = "join"
+	ForLimit     = "limit"
 	ForFlow      = "removed" // its flow or step is removed, and its events are held
 	AsDeadLetter = "dead-letter"
 )
 
 // RunReasons returns the values of Run.Reason. Cancelled runs are listed only by that reason, or by their id.
 func RunReasons() []string {
-	return []string{ForTurn, ForStep, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, ForFlow, AsDeadLetter, Cancelled}
+	return []string{ForTurn, ForStep, ForLimit, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, ForFlow, AsDeadLetter, Cancelled}
 }
 
 // WithAttempts moves the runs whose calls are under way to the steps that have them. Their records stay where their
@@ -97,6 +101,9 @@ func WithAttempts(runs []Run, attempts []Attempt) {
 		r := &runs[i]
 		if a := byRecord[[2]string{r.Entry, r.Subscription}]; a != nil && r.Reason != AsDeadLetter && r.Reason != Cancelled {
 			r.Channel, r.Subscription, r.Step, r.Reason, r.Since, r.Until = a.Channel, a.Subscription, a.Step, ForStep, a.Since, a.Until
+			if r.Limit != "" {
+				r.Limit, r.Key, r.Because = "", "", ""
+			}
 			r.Tasks = slices.Sorted(slices.Values(tasks[[2]string{a.Entry, a.StoredFor}]))
 		}
 	}

@@ -62,6 +62,8 @@ type Step struct {
 	// Lag. Only the process that leads the join tells of them.
 	Unanswered int64 `json:"unanswered,omitempty"`
 	Unjoined   int64 `json:"unjoined,omitempty"`
+	// Limited runs wait for a limit by key, and are counted in the same way.
+	Limited int64 `json:"limited,omitempty"`
 	// UnansweredFormer: the step gives no late answers, and has the Unanswered waits from before an edit.
 	UnansweredFormer bool `json:"unansweredFormer,omitempty"`
 	// InFlight are in the hands of the process that was asked.
@@ -107,6 +109,8 @@ type Limit struct {
 	// InFlight is how many at a time, and Rate how many a second; 0: any number.
 	InFlight int     `json:"inFlight,omitempty"`
 	Rate     float64 `json:"rate,omitempty"`
+	// By is the attribute for each of whose values they hold.
+	By string `json:"by,omitempty"`
 }
 
 // DeadLetter is a kept dead letter as the engine lists it, with words for people and, on request, its event.

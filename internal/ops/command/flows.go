@@ -222,6 +222,9 @@ func remarks(step *flowStep) (all []string) {
 	} else if step.Unanswered > 0 {
 		all = append(all, plural(step.Unanswered, "run waits", "runs wait")+" for a late answer")
 	}
+	if step.Limited > 0 {
+		all = append(all, plural(step.Limited, "run waits", "runs wait")+" for a limit")
+	}
 	if step.Unjoined > 0 {
 		all = append(all, plural(step.Unjoined, "run waits", "runs wait")+" in the join")
 	}
@@ -245,6 +248,9 @@ func limits(l *adminapi.Limit) string {
 	}
 	if l.Rate > 0 {
 		all = append(all, rateInWords(l.Rate))
+	}
+	if l.By != "" {
+		return cmp.Or(strings.Join(all, " and "), "a fair share") + " for each " + l.By
 	}
 	return strings.Join(all, " and ")
 }

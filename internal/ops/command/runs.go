@@ -132,7 +132,7 @@ func waitsFor(r *adminapi.Run) string {
 		adminapi.ForTurn: "its turn", adminapi.ForStep: "the call to end", adminapi.ForRetry: "its next attempt", adminapi.ForDelay: "its time",
 		adminapi.ForResume: "the step to resume", adminapi.ForAnswer: "a late answer", adminapi.AsDeadLetter: "a redrive",
 		adminapi.ForParts: cmp.Or(strings.Join(r.Missing, ", "), "its join"), adminapi.Cancelled: "nothing: cancelled",
-		adminapi.ForFlow: "its removed flow to return",
+		adminapi.ForFlow: "its removed flow to return", adminapi.ForLimit: "a limit",
 	}[r.Reason], r.Reason)
 	if r.LeavesStepOut() {
 		text = "its time to go on without the step"

@@ -26,6 +26,8 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		n.State, n.Text, n.Until = adminapi.AtStep, "at "+step+" since "+terminal.Age(now.Sub(r.Since)), r.Until
 	case adminapi.ForRetry:
 		n.Text, n.Next = "for its next attempt at "+step, r.Until
+	case adminapi.ForLimit:
+		n.Text = "for a limit at " + step
 	case adminapi.ForDelay:
 		n.Because = cmp.Or(n.Because, sleepsIn(r.Tasks))
 		if n.Next = r.Until; r.Until != nil {
@@ -72,7 +74,7 @@ const clocksDiffer = time.Second
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	untold := make([]bool, len(seen.Events)) // no hop says that its flow was removed, or that an inner flow still has it
+	untold := make([]bool, len(seen.Events)) // no hop says that its flow was removed, that it waits for a limit, or that an inner flow still has it
 	someCancelled := false
 	for i := range runs {
 		n := OfRun(&runs[i], now)
@@ -81,7 +83,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 			owned[at], untold[at] = append(owned[at], n), true
 		} else if at := ownerOf(seen.Events, &n); at >= 0 {
 			owned[at] = append(owned[at], n)
-			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow
+			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow || runs[i].Reason == adminapi.ForLimit
 		} else {
 			seen.Stored = append(seen.Stored, n)
 		}

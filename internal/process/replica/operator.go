@@ -140,12 +140,16 @@ func stepOf(s *channel.Status) adminapi.Step {
 		step.CallsFlow = cmp.Or(flow, sub.Calls)
 	}
 	step.Unanswered, step.Unjoined, step.Workflow = s.Unanswered, s.Unjoined, sub.Workflow != nil
+	step.Limited = s.Limited
 	step.UnansweredFormer = s.Unanswered > 0 && sub.AnswersWithin == 0 && sub.Workflow == nil
 	if s.Channel.Trigger != nil {
 		step.Filter = s.Channel.Trigger.Filter.String()
 	}
 	if sub.Subscriber != nil {
 		step.Destination = sub.Subscriber.Display()
+		if l := sub.Subscriber.PerKey; l.By != "" {
+			step.Limit = &adminapi.Limit{InFlight: l.MaxInFlight, Rate: l.Rate, By: l.By}
+		}
 		if l := (adminapi.Limit{InFlight: sub.Subscriber.MaxInFlight, Rate: sub.Subscriber.Rate}); l != (adminapi.Limit{}) {
 			step.Limit = &l
 		}

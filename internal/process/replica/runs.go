@@ -103,7 +103,12 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 	if r.StoreNeed != "" {
 		out.Because = "events there have had to wait for the payload store, " + r.StoreNeed
 	}
-	if r.Waits == channel.ForResume && r.Key != "" {
+	if r.Waits == channel.ForLimit {
+		if out.Limit, out.Key, out.Because = r.Limit, r.LimitKey, r.Limit; r.LimitKey != "" {
+			out.Because = fmt.Sprintf("%s %q", r.Limit, r.LimitKey)
+		}
+	}
+	if r.Waits == channel.ForResume && r.Key != "" && r.Limit == "" {
 		out.Because = "its link was answered"
 	}
 	if r.Waits == channel.ForParts {

@@ -83,7 +83,7 @@ func (s *History) lags(known []channel.Status, now time.Time) {
 		if step := steps[key]; step != nil && step.UID != st.Subscription.UID {
 			continue // it drains, and its step has another number
 		}
-		waiting := st.Unsettled.Records + st.Unanswered + st.Unjoined
+		waiting := st.Unsettled.Records + st.Unanswered + st.Unjoined + st.Limited
 		m, ok := s.meters.all.Load(key)
 		if !ok {
 			if waiting == 0 {

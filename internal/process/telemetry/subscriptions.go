@@ -136,6 +136,9 @@ func (s *SubscriptionMetrics) Collect(ch chan<- prometheus.Metric) {
 		if st.Unanswered > 0 || st.Subscription.AnswersWithin > 0 {
 			tellWaiting("answer", st.Unanswered)
 		}
+		if st.Limited > 0 {
+			tellWaiting("limit", st.Limited)
+		}
 		if st.Unjoined > 0 {
 			tellWaiting("join", st.Unjoined)
 		}

@@ -53,7 +53,7 @@ func floorRule(floor int) rule {
 
 // rooms are the engine and the packages around it, from the lowest up.
 var rooms = []string{
-	"channel/internal/engine", "channel/internal/rollback", "channel/internal/links", "channel/internal/waits",
+	"channel/internal/engine", "channel/internal/rollback", "channel/internal/links", "channel/internal/limits", "channel/internal/waits",
 	"channel/internal/runs", "channel/internal/recording", "channel/internal/workflows",
 }
 
@@ -203,7 +203,7 @@ var rules = []rule{
 		instead: "read files, and decode YAML, in sequence/manifest",
 		of:      []string{"sequence"}, only: []string{
 			"cmp", "crypto/md5", "encoding/hex", "errors", "fmt", "iter", "maps", "math", "math/big",
-			"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "internal/base/duration",
+			"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "internal/base/duration", "internal/base/rate",
 		},
 	},
 	{
@@ -226,7 +226,7 @@ var rules = []rule{
 	{
 		name:    "what a dispatcher offers to who runs it can be asked for by a small program",
 		instead: "keep internal/ops/adminapi to types that need nothing: internal/process/replica does what they ask for",
-		of:      []string{"internal/ops/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/duration", "internal/base/reason", "internal/engine/history", "sequence"},
+		of:      []string{"internal/ops/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/duration", "internal/base/rate", "internal/base/reason", "internal/engine/history", "sequence"},
 	},
 	{
 		name:    "the commands that ask a dispatcher do not know the engine",

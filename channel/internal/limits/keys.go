@@ -1,0 +1,219 @@
+package limits
+
+import (
+	"container/heap"
+	"slices"
+	"time"
+)
+
+const (
+	// ahead is how long before its turn a call may get its ticket, and mostUnsent how many calls of a key may have one by then.
+	ahead      = 100 * time.Millisecond
+	mostUnsent = 16
+	// margin stretches the time between calls. They take unequal times to arrive, and a server refuses the one too many in its second.
+	margin = 1.04
+	// catchUp is how late a call may be without delaying the next. It must be less than the margin of a second.
+	catchUp = 15 * time.Millisecond
+
+	// maxKeys of a limit are counted apart. Further keys share overflowKeys lines, which is stricter than they need.
+	maxKeys      = 1 << 20
+	overflowKeys = 1 << 12
+)
+
+// limit has the keys of which something has to be remembered: a call, a ticket, a pause, or a turn that is yet to come.
+type limit struct {
+	room         *Room
+	name         Name
+	rule, former Rule // see Line.Rule
+
+	keys    map[uint64]*key
+	agenda  agenda
+	turns   uint64 // numbers the entries of the agenda
+	tickets int
+	timer   *time.Timer
+}
+
+type key struct {
+	hash            uint64
+	waiters         []waiter
+	sent, paused    moment // when its last call was sent, and until when it is paused; 0: never
+	tickets, unsent int32
+	// gate is held by the one call that waits for its exact turn, or for a place at the server. So keys take turns there, too.
+	gate chan struct{}
+
+	due  moment
+	turn uint64
+	at   int // in the agenda, or -1
+}
+
+type waiter struct {
+	owner Owner
+	ref   Ref
+}
+
+func (w waiter) isGone() bool { return !w.owner.Waits(w.ref) }
+
+// push adds a waiter. Those that are gone are dropped whenever the line has to grow, which keeps the average cost constant.
+func (k *key) push(w waiter) {
+	if len(k.waiters) == cap(k.waiters) {
+		k.waiters = slices.DeleteFunc(k.waiters, waiter.isGone)
+		k.waiters = slices.Grow(k.waiters, len(k.waiters)/4)
+	}
+	k.waiters = append(k.waiters, w)
+}
+
+func (k *key) pop() (w waiter) {
+	w, k.waiters[0] = k.waiters[0], waiter{}
+	k.waiters = k.waiters[1:]
+	return w
+}
+
+func (l *limit) currentRule() Rule {
+	if rule, has := l.room.rules[l.name]; has {
+		return rule
+	}
+	return l.former
+}
+
+func (l *limit) key(hash uint64) *key {
+	if l.keys[hash] == nil && len(l.keys) >= maxKeys {
+		hash %= overflowKeys
+	}
+	if l.keys[hash] == nil {
+		l.keys[hash] = &key{hash: hash, at: -1}
+	}
+	return l.keys[hash]
+}
+
+// interval returns the time between two calls of a key.
+func (l *limit) interval() time.Duration {
+	if l.rule.Rate <= 0 {
+		return 0
+	}
+	return time.Duration(margin * float64(time.Second) / l.rule.Rate)
+}
+
+// next returns when the next call of a key may be sent.
+func (l *limit) next(k *key) moment {
+	if k.sent == 0 {
+		return k.paused
+	}
+	return max(k.sent+l.interval(), k.paused)
+}
+
+// free returns how many more tickets all keys may have. A call with a ticket holds a place in a window.
+func (l *limit) free() int { return max(l.room.window, 2*l.rule.MaxInFlight) - l.tickets }
+
+// opens returns when a key may have one more ticket. It is not open if one of its calls has to be sent or answered first. A key may
+// have as many tickets as it leaves free, so there are some for a new key however slow the calls of the others are.
+func (l *limit) opens(k *key) (at moment, open bool) {
+	booked, tickets := time.Duration(k.unsent)*l.interval(), int(k.tickets)
+	full := l.rule.MaxInFlight > 0 && tickets >= l.rule.MaxInFlight || tickets > 0 && tickets >= l.free()
+	return l.next(k) + booked - ahead, !full && booked <= ahead && k.unsent < mostUnsent
+}
+
+func (l *limit) issue(k *key) *Ticket {
+	if k.gate == nil {
+		k.gate = make(chan struct{}, 1)
+	}
+	l.tickets++
+	k.tickets++
+	k.unsent++
+	return &Ticket{limit: l, key: k, gate: k.gate}
+}
+
+// changed is called after each change of a key.
+func (l *limit) changed(k *key) {
+	l.schedule(k)
+	l.serve()
+}
+
+// schedule puts a key on the agenda for when it is to be served or forgotten.
+func (l *limit) schedule(k *key) {
+	now := l.room.now()
+	at, listed := l.opens(k)
+	if k.tickets == 0 {
+		k.gate = nil
+	}
+	if len(k.waiters) == 0 {
+		k.waiters, at, listed = nil, l.next(k), k.tickets == 0
+		if listed && at <= now {
+			delete(l.keys, k.hash)
+			listed = false
+		}
+	}
+	if k.at >= 0 {
+		if listed && max(at, now) == max(k.due, now) {
+			return // it keeps its place
+		}
+		heap.Remove(&l.agenda, k.at)
+	}
+	if listed {
+		l.turns++
+		k.due, k.turn = max(at, now), l.turns
+		heap.Push(&l.agenda, k)
+	}
+}
+
+// serve gives a ticket to each key that is due, in turn, and sets the timer for the next.
+func (l *limit) serve() {
+	for len(l.agenda) > 0 && l.free() > 0 {
+		k := l.agenda[0]
+		if wait := k.due - l.room.now(); wait > 0 {
+			l.serveAfter(wait)
+			return
+		}
+		heap.Pop(&l.agenda)
+		for _, open := l.opens(k); open && len(k.waiters) > 0; {
+			if w := k.pop(); !w.isGone() {
+				w.owner.Grant(w.ref, l.issue(k))
+				break
+			}
+		}
+		l.schedule(k)
+	}
+	if l.timer != nil {
+		l.timer.Stop()
+	}
+	if len(l.keys) == 0 && l.room.limits[l.name] == l {
+		delete(l.room.limits, l.name)
+	}
+}
+
+func (l *limit) serveAfter(wait time.Duration) {
+	if l.timer != nil {
+		l.timer.Reset(wait)
+		return
+	}
+	l.timer = time.AfterFunc(wait, func() {
+		l.room.mu.Lock()
+		defer l.room.mu.Unlock()
+		l.serve()
+	})
+}
+
+// agenda is a heap of keys. The first has been due for the longest time.
+type agenda []*key
+
+func (a agenda) Len() int { return len(a) }
+
+func (a agenda) Less(i, j int) bool {
+	return a[i].due < a[j].due || a[i].due == a[j].due && a[i].turn < a[j].turn
+}
+
+func (a agenda) Swap(i, j int) {
+	a[i], a[j] = a[j], a[i]
+	a[i].at, a[j].at = i, j
+}
+
+func (a *agenda) Push(x any) {
+	k := x.(*key)
+	k.at, *a = len(*a), append(*a, k)
+}
+
+func (a *agenda) Pop() any {
+	last := len(*a) - 1
+	(*a)[last].at = -1
+	*a = slices.Delete(*a, last, last+1)
+	return nil
+}

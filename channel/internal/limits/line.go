@@ -1,0 +1,100 @@
+package limits
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/base/rate"
+)
+
+// Rule is what a limit allows each key. 0 is any number.
+type Rule struct {
+	Rate        float64 `json:"rate,omitempty"`
+	MaxInFlight int     `json:"maxInFlight,omitempty"`
+}
+
+// and returns the rule that keeps to both.
+func (r Rule) and(other Rule) Rule {
+	return Rule{stricter(r.Rate, other.Rate), stricter(r.MaxInFlight, other.MaxInFlight)}
+}
+
+func stricter[N int | float64](a, b N) N {
+	if a == 0 || b == 0 {
+		return a + b
+	}
+	return min(a, b)
+}
+
+// Name tells a limit from all others. It has the first two fields, or the others.
+type Name struct {
+	Namespace string `json:"namespace,omitempty"`
+	Declared  string `json:"name,omitempty"` // by tasks
+
+	Server  string `json:"server,omitempty"`
+	Service string `json:"service,omitempty"` // see egress.Target.LimitKey
+	By      string `json:"by,omitempty"`
+}
+
+// Line is one key of a limit. Its JSON is a stored format.
+type Line struct {
+	Name
+	Key string `json:"key,omitempty"`
+	// Rule counts if the table no longer has the limit, as for a run of a former definition.
+	Rule
+	// Paused is until when the key was paused as the call was stored.
+	Paused time.Time `json:"paused,omitzero"`
+}
+
+// OfTarget returns the limit of a Service. The Name is zero if it has none, or t is nil.
+func OfTarget(t *egress.Target) (Name, Rule) {
+	if t == nil || !t.Limited() {
+		return Name{}, Rule{}
+	}
+	name := Name{Service: t.LimitKey, By: t.PerKey.By}
+	if u, err := url.Parse(t.URL); err == nil {
+		name.Server = strings.TrimSuffix(strings.TrimSuffix(u.Host, ":80"), ":443")
+	}
+	return name, Rule{t.Rate, t.MaxInFlight}.and(Rule{t.PerKey.Rate, t.PerKey.MaxInFlight})
+}
+
+// LineAt returns the line of an event at a Service with a limit.
+func LineAt(t *egress.Target, e *event.Event) Line {
+	name, _ := OfTarget(t)
+	key := e.Get(name.By)
+	switch name.By {
+	case "id":
+		key = e.ID
+	case "source":
+		key = e.Source
+	case "type":
+		key = e.Type
+	case "datacontenttype":
+		key = e.DataContentType
+	}
+	return Line{Name: name, Key: rate.Key(key)}
+}
+
+// Encode returns lines as the text of a header, with their pauses.
+func (room *Room) Encode(lines ...Line) string {
+	stored := make([]Line, len(lines))
+	for i, l := range lines {
+		l.Paused = room.PausedUntil(l)
+		stored[i] = l
+	}
+	text, _ := json.Marshal(stored) // it has no value that fails
+	return base64.RawURLEncoding.EncodeToString(text)
+}
+
+// Decode undoes Encode. A damaged text has no lines.
+func Decode(header string) (lines []Line) {
+	text, err := base64.RawURLEncoding.DecodeString(header)
+	if err != nil || json.Unmarshal(text, &lines) != nil {
+		return nil
+	}
+	return lines
+}

@@ -1,0 +1,210 @@
+package waits
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// The leader puts the parts that wait for a limit into their lines, and starts a task for each that is granted a ticket. A part that wakes
+// without one asks again, so waking too early does no harm.
+const (
+	// wakesAtOnce is how many records are read from the journal at a time.
+	wakesAtOnce = 8
+	// doubtFor is for how long a new leader reckons that the former one has made the same calls.
+	doubtFor = 10 * time.Second
+)
+
+// grants are the parts that are to wake, in order. It implements limits.Owner.
+type grants struct {
+	journal *join.Journal
+	more    chan struct{}
+
+	mu    sync.Mutex
+	queue []grant
+
+	// lining is held for reading while a part joins its lines, and guards the next two fields.
+	lining sync.RWMutex
+	limit  limits.Name // of the host, if that calls a URL
+	closed bool
+	used   atomic.Bool // some part has joined a line
+}
+
+type grant struct {
+	limits.Ref
+	ticket *limits.Ticket // may be nil
+}
+
+func (g *grants) Waits(r limits.Ref) bool { return g.journal.Has(r.Key, r.ID) }
+
+func (g *grants) Grant(r limits.Ref, t *limits.Ticket) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.queue = append(g.queue, grant{r, t})
+	select {
+	case g.more <- struct{}{}:
+	default:
+	}
+}
+
+func (g *grants) takeAll() (all []grant) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	all, g.queue = g.queue, nil
+	return all
+}
+
+// lineUp has a part of the journal wait in its lines, if it waits for a limit. inherited: another leader has stored it.
+func (j *term) lineUp(p *join.Part, inherited bool) {
+	if !p.IsLimited() {
+		return
+	}
+	j.grants.lining.RLock()
+	defer j.grants.lining.RUnlock()
+	host, err := j.host()
+	if err != nil || j.grants.closed {
+		return
+	}
+	j.grants.used.Store(true)
+	ref, lines := limits.Ref{Key: p.Key, ID: p.ID}, limits.Decode(p.Lines)
+	// After an edit the event may be for another step, which it has to reach while its host drains.
+	if len(lines) == 0 || p.Role == join.LimitedRole && (lines[0].Name != j.grants.limit || inherited && host.Removed()) {
+		j.grants.Grant(ref, nil)
+		return
+	}
+	for _, line := range lines {
+		j.room.Limits.Queue(line, &j.grants, ref, inherited)
+	}
+}
+
+// openLines lines up the parts of a journal that was just opened.
+func (j *term) openLines(ctx context.Context) error {
+	j.grants.journal, j.grants.more, j.grants.limit = j.Journal, make(chan struct{}, 1), j.limitOfHost()
+	if _, parts := j.Limited(); parts == 0 {
+		return nil
+	}
+	return j.Each(ctx, func(p *join.Part, _ *backend.Record) bool {
+		j.lineUp(p, true)
+		return false
+	}, nil)
+}
+
+func (j *term) limitOfHost() (name limits.Name) {
+	if host, err := j.host(); err == nil {
+		name, _ = limits.OfTarget(host.Subscriber)
+	}
+	return name
+}
+
+// followLimit wakes all events if their step has another limit now, or none.
+func (j *term) followLimit() {
+	j.room.Limits.Follow()
+	if now := j.limitOfHost(); now != j.grants.limit {
+		j.grants.lining.Lock()
+		defer j.grants.lining.Unlock()
+		j.grants.limit = now
+		for _, ref := range j.room.Limits.Withdraw(&j.grants) {
+			j.grants.Grant(ref, nil)
+		}
+	}
+}
+
+// closeLines leaves the lines to the other steps that share them. It may be called again.
+func (j *term) closeLines() {
+	j.grants.lining.Lock()
+	defer j.grants.lining.Unlock()
+	if j.grants.closed = true; j.grants.used.Swap(false) {
+		j.room.Limits.Withdraw(&j.grants)
+	}
+	for _, g := range j.grants.takeAll() {
+		g.ticket.End()
+	}
+}
+
+// wakeGranted starts tasks until the term is over.
+func (j *term) wakeGranted() error {
+	defer j.closeLines()
+	waking, ctx := errgroup.WithContext(j.ctx)
+	waking.SetLimit(wakesAtOnce)
+	for ctx.Err() == nil {
+		select {
+		case <-j.grants.more:
+		case <-ctx.Done():
+		}
+		for _, g := range j.grants.takeAll() {
+			waking.Go(func() (err error) {
+				defer panics.AsError(&err)
+				return j.wake(g)
+			})
+		}
+	}
+	return cmp.Or(waking.Wait(), engine.ErrNotOurs)
+}
+
+func (j *term) wake(g grant) error {
+	if !j.holds() {
+		g.ticket.End()
+		return engine.ErrNotOurs
+	}
+	switch c, later := j.Wake(g.Key, g.ID); {
+	case c != nil:
+		return j.startLimited(c, g)
+	case later: // the task that has parked the run is about to end
+		sleep.For(j.ctx, 2*time.Millisecond)
+		j.grants.Grant(g.Ref, g.ticket)
+	default:
+		g.ticket.End()
+	}
+	return nil
+}
+
+// startLimited starts the task of a part that has left its line. An error ends the term.
+func (j *term) startLimited(c *join.Claim, g grant) (err error) {
+	done := func() {
+		g.ticket.End()
+		j.Release(c)
+		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // if it has not gone on, as it is in no line
+	}
+	var job *engine.Job
+	if _, isEvent := c.LimitedEvent(); !isEvent {
+		job = j.jobFor(&lease{Claim: c, term: j, due: true, granted: true}, time.Now())
+	} else if job, err = j.jobForEvent(c); err != nil {
+		sleep.For(j.ctx, joinTick) // with its ticket, or the whole line would be tried while the backend is away
+		done()
+		return nil
+	}
+	if job.Done = done; g.ticket != nil {
+		job.Ticket = g.ticket
+	}
+	if err = j.inbox.Start(job); err != nil {
+		done()
+	}
+	return err
+}
+
+// jobForEvent returns a task that takes the record of a part like that of any side log. The mark settles it.
+func (j *term) jobForEvent(c *join.Claim) (*engine.Job, error) {
+	r, err := j.ReadPart(j.ctx, c, 0)
+	if err != nil {
+		return nil, err
+	}
+	p, _ := join.PartOf(r)
+	return &engine.Job{
+		Record: &backend.Delivery{
+			Record: *r, Incarnation: backend.Incarnation(c.Key.String()), Stored: p.Since,
+			Redelivered: p.Since.Before(j.Opened().Truncate(time.Millisecond)) && time.Since(j.Opened()) < doubtFor,
+		},
+		Settle: func(ctx context.Context) error { return backend.IgnoreNotFound(j.Finish(ctx, c)) },
+	}, nil
+}

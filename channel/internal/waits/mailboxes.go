@@ -58,7 +58,7 @@ func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 func ReturnMail(l engine.Lease, s *flow.Step) error {
 	for c, is := l.(*lease); is && len(c.mail) > 0; c.mail = c.mail[1:] {
 		p := &pendingPart{Part: c.mail[0].Part, event: c.mail[0].Event, stored: true}
-		if p.Role == join.RunRole {
+		if p.Role == join.RunRole || p.Outcome == join.Missing {
 			continue
 		}
 		p.ID = join.MovedID(1, 2, &p.Part) // the mark of the lease ends the former ID

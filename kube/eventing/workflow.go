@@ -93,13 +93,14 @@ func (w *workflow) reconcile(ctx context.Context) error {
 		manage.MarkFalse(v1alpha1.ConditionChannelReady, "AwaitsUpgrade", "%v%s", err, goesOn)
 		return err
 	}
+	awaited := w.setDurability(ctx, c, want)
 	ready, err := w.apply(ctx, want, broker, &c)
 	if err != nil {
 		manage.MarkFalse(v1alpha1.ConditionChannelReady, reasonOf(err), "%v", err)
 		return err
 	}
 	follow(manage, v1alpha1.ConditionChannelReady, ready)
-	return missing
+	return errors.Join(missing, awaited)
 }
 
 var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, schedule.after, sidestep.dev/env, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")

@@ -39,7 +39,6 @@ func (w *workflow) resolve(ctx context.Context) (*v1alpha1.SidestepChannel, *bro
 	w.track(ctx)
 	l, file := &lookup{workflow: w}, w.file
 	of := &v1alpha1.WorkflowOfChannel{Definition: file.Definition, Hosts: file.Hosts, Listens: listensOf(file.Listens), Subscriber: w.subscriber()}
-	of.Durability = file.Channel.Durability
 	broker := l.broker(ctx)
 	if broker != nil {
 		of.Broker = broker.channel

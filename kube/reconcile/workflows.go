@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
 var errOlderRelease = errors.New("a workflow waits for the upgrade to end")
@@ -39,7 +40,7 @@ func (r *Dispatchers) Upgraded(ctx context.Context) error {
 			return fmt.Errorf("dispatcher %s does not answer", a.replica)
 		}
 		if !a.answer.Webhooks {
-			return fmt.Errorf("dispatcher %s is of an older release", a.replica)
+			return fmt.Errorf("dispatcher %s %w", a.replica, dispatcherstatus.ErrOlder)
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@ func decodeChannel(c *v1alpha1.SidestepChannel) *sequence.Channel {
 	}
 	s.Deduplicate, _ = sequence.ParseDeduplicate(c.Spec.Deduplicate) // 0 if there is none
 	if w := c.Spec.Workflow; w != nil {
-		s.Durability = w.Durability
+		s.Durability = cmp.Or(w.Durability, sequence.DurableStart)
 	}
 	if h := c.Spec.History; h != nil {
 		s.History = sequence.History{Keep: cmp.Or(keepFor(h.Keep), flow.DefaultHistory), Data: h.Data != nil && *h.Data, Labels: strings.Join(h.Labels, ",")}

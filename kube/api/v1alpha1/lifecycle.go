@@ -54,6 +54,9 @@ const (
 	// ConditionRunsOnce is False, on a channel with deduplicate or a schedule and on its Broker or workflow, while the payload
 	// store cannot decide which dispatcher begins a run. It is not part of Ready.
 	ConditionRunsOnce apis.ConditionType = "RunsOnce"
+	// ConditionCallsDurable is False on a workflow that runs with "durability: start" only because a dispatcher may be of an
+	// older release. It is not part of Ready.
+	ConditionCallsDurable apis.ConditionType = "CallsDurable"
 	// ConditionWithinQuota is False while the channel's namespace has used up a quota, and
 	// the channel so takes no new events, or no large ones. It is not part of Ready.
 	ConditionWithinQuota apis.ConditionType = "WithinQuota"

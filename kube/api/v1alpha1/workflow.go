@@ -67,7 +67,7 @@ type WorkflowOfChannel struct {
 	// Targets are the steps and flows that tasks name.
 	// +optional
 	Targets map[string]duckv1.Addressable `json:"targets,omitempty"`
-	// Durability is "start", or "calls", which "" means too.
+	// Durability is "calls" or "start". It is "" while an older dispatcher may run, which counts as "start".
 	// +optional
 	Durability string `json:"durability,omitempty"`
 	// BackoffMax belongs to the Subscriber's delivery.

@@ -182,7 +182,7 @@ bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and
 bench-workflows: ## compare a workflow with the same calls as a Sequence, and let a million runs sleep (about 8 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./workflows -rounds $(ROUNDS) -sleepers 1000000 -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
 
-bench-history: ## time the queries of history among RUNS=10000000 runs, on DB=SQLite or PostgreSQL (about 10 minutes, and 12 GiB in TMPDIR)
+bench-history: ## time the queries of history among RUNS=10000000 runs, on DB=SQLite or PostgreSQL (about 5 minutes, and 7 GiB in TMPDIR)
 	SIDESTEP_RUNS=$(or $(RUNS),10000000) $(GO) test -vet=off -timeout 0 -run '^$$' -bench 'AmongMany/$(or $(DB),SQLite)' -benchtime 1x ./internal/process/historydb/
 
 bench: ## the microbenchmarks, with allocations

@@ -5,6 +5,7 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,14 +15,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"
 )
 
-const week = 7 * 24 * time.Hour
+// Ten million runs are about a week of such blocks.
+const (
+	blockRuns = 100_000
+	blockTime = 100 * time.Minute
+)
 
-// oneOfMany returns the i-th of so many runs of a week. One flow has most of them, one in a hundred has failed, and a
+// oneOfMany returns the i-th run. One flow has most of them, one in a hundred has failed, and a
 // few of the oldest are all that there is of their flow, status and label.
-func oneOfMany(i, runs int) history.Entry {
+func oneOfMany(i int) history.Entry {
 	e := order(i)
-	e.Began = noon.Add(week / time.Duration(runs) * time.Duration(i))
-	e.Accepted, e.Ended, e.Keep = e.Began, e.Began.Add(time.Duration(i%200)*time.Millisecond), week
+	e.Began = noon.Add(blockTime / blockRuns * time.Duration(i))
+	e.Accepted, e.Ended, e.Keep = e.Began, e.Began.Add(time.Duration(i%200)*time.Millisecond), defaultKeep
 	e.Labels["customer"], e.WorkflowID = strconv.Itoa(i/20), uuid.NewSHA1(uuid.Nil, []byte(e.ID)).String()
 	switch {
 	case i < 10:
@@ -45,6 +50,24 @@ func (f fixture) fill(runs int, entry func(int) history.Entry) {
 	}
 }
 
+// copyFirstBlock is several times cheaper than fill. The copies have their own ids, times and customers, and empty stints.
+func (f fixture) copyFirstBlock(block int) {
+	r := strings.NewReplacer("{n}", strconv.Itoa(block*blockRuns), "{t}", fmt.Sprint(int64(block)*blockTime.Microseconds()),
+		"{own}", fmt.Sprintf("'copy%04d-' ||", block), "{first}", fmt.Sprint("n <= ", blockRuns),
+		"{status}", "replace(status, 'cancelled', 'completed')", "{flow}", "replace(flow, 'rare', 'other')")
+	f.must(f.db.writer.script(f.Context(), r.Replace(`BEGIN;
+		INSERT INTO sidestep_runs SELECT n + {n}, namespace, {flow}, {own} run, {own} id, {own} workflow_id, source, type, kind, definition, version,
+			{status}, started + {t}, took % 1000000, updated + {t}, calls, retries, error, labels, progress, stints, bytes, keep, expires + {t}
+			FROM sidestep_runs WHERE {first};
+		INSERT INTO sidestep_stints SELECT n + {n}, stint, 0, 0, '{}' FROM sidestep_stints WHERE {first};
+		INSERT INTO sidestep_labels SELECT 'customer', CASE WHEN flow LIKE 'flow-%' THEN 'large' ELSE {own} (n / 20) END, started + {t}, n + {n}
+			FROM sidestep_runs WHERE {first};
+		INSERT INTO sidestep_counts SELECT started + {t}, namespace, {flow}, definition, version, {status}, runs
+			FROM sidestep_counts WHERE started < `+fmt.Sprint(noon.Add(blockTime).UnixMicro())+`;
+		UPDATE sidestep_schema SET last_run = (SELECT max(n) FROM sidestep_runs);
+		COMMIT`)))
+}
+
 func onBoth(b *testing.B, measure func(*testing.B, fixture)) {
 	b.Run("SQLite", func(b *testing.B) { measure(b, onSQLite(b)) })
 	b.Run("PostgreSQL", func(b *testing.B) { measure(b, onPostgres(b, postgrestest.New(b))) })
@@ -55,7 +78,7 @@ func BenchmarkWrite(b *testing.B) {
 	onBoth(b, func(b *testing.B, f fixture) {
 		b.ResetTimer()
 		f.fill(b.N, func(i int) history.Entry {
-			e := oneOfMany(i, 1e9)
+			e := oneOfMany(i)
 			e.ID = uuid.NewString()
 			e.Steps = append(e.Steps, e.Steps[0], e.Steps[0], e.Steps[0], e.Steps[0])
 			return e
@@ -67,16 +90,17 @@ func BenchmarkWrite(b *testing.B) {
 // BenchmarkAmongMany is "make bench-history".
 func BenchmarkAmongMany(b *testing.B) {
 	runs, _ := strconv.Atoi(os.Getenv("SIDESTEP_RUNS"))
-	if runs < 100_000 {
-		b.Skip("needs SIDESTEP_RUNS=100000, or more")
+	if runs < 2*blockRuns || runs%blockRuns != 0 {
+		b.Skip("needs SIDESTEP_RUNS=200000, or a higher multiple of 100000")
 	}
 	onBoth(b, func(b *testing.B, f fixture) {
-		f.fill(runs, func(i int) history.Entry {
-			if i%(runs/5) == runs/5-1 {
-				fmt.Printf("%d runs, %d MiB, %s\n", i+1, f.extent(history.Query{}).Bytes>>20, peakMemory())
-			}
-			return oneOfMany(i, runs)
-		})
+		f.fill(blockRuns, oneOfMany)
+		fmt.Println("after the first block:", peakMemory())
+		for block := 1; block < runs/blockRuns-1; block++ {
+			f.copyFirstBlock(block)
+		}
+		f.fill(blockRuns, func(i int) history.Entry { return oneOfMany(runs - blockRuns + i) })
+		fmt.Println("after the last:", peakMemory(), "with", f.extent(history.Query{}).Bytes>>20, "MiB stored")
 		f.must(f.db.Close())
 		f = f.another()
 		f.db.SetMaxBytes(1 << 40)
@@ -92,7 +116,7 @@ func BenchmarkAmongMany(b *testing.B) {
 		}
 		large, cancelled := map[string]string{"customer": "large"}, []history.Status{history.Cancelled}
 		list("id", 1, history.Query{ID: "25", Namespaces: []string{"shop"}, Flow: "order"})
-		list("workflow id", 1, history.Query{ID: oneOfMany(runs/3, runs).WorkflowID})
+		list("workflow id", 1, history.Query{ID: oneOfMany(runs - 1).WorkflowID})
 		measure("run", 1, func(f fixture) int { return f.run(order(25).Key).Calls })
 		list("all", 100, history.Query{})
 		list("busy flow", 100, history.Query{Flow: "order"})
@@ -108,7 +132,7 @@ func BenchmarkAmongMany(b *testing.B) {
 		list("common label and rare status", 0, history.Query{Labels: large, Statuses: cancelled})
 		list("few are slow", 10, history.Query{SlowerThan: time.Minute})
 		measure("count", runs, func(f fixture) int { return int(f.total(history.Query{})) })
-		measure("count a common label", runs/10-1, func(f fixture) int { return int(f.total(history.Query{Labels: large})) })
+		measure("count a common label", runs/10-runs/blockRuns+1, func(f fixture) int { return int(f.total(history.Query{Labels: large})) })
 		measure("sweep and extent", 0, func(f fixture) int { f.sweepAfter(0); return len(f.extent(history.Query{}).Gaps) })
 		fmt.Println(peakMemory())
 	})

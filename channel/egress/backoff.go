@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -82,6 +83,12 @@ func retryAfter(status int, value string, now time.Time) time.Duration {
 	}
 	if seconds, ok := digits(value); ok {
 		return seconds
+	}
+	if whole, fraction, is := strings.Cut(value, "."); is && strings.Trim(fraction, "0123456789") == "" { // some APIs send this
+		if seconds, ok := digits(whole); ok {
+			rest, _ := time.ParseDuration("0." + fraction + "s")
+			return seconds + rest
+		}
 	}
 	if at, err := http.ParseTime(value); err == nil {
 		return max(0, at.Sub(now))

@@ -104,6 +104,8 @@ func TestRetryAfterIsReadWhateverTheCaseOfItsName(t *testing.T) {
 		{"503 X\r\nRetry-After: " + time.Now().Add(-time.Hour).UTC().Format(http.TimeFormat), 0, 0},
 		{"503 X\r\nRetry-After: soon", 0, 0},
 		{"503 X\r\nRetry-After: -1", 0, 0},
+		{"429 X\r\nRetry-After: 2.5", 2500 * time.Millisecond, 2500 * time.Millisecond},
+		{"429 X\r\nRetry-After: -2.5", 0, 0},
 		{"503 X", 0, 0},
 		{"500 X\r\nRetry-After: 7", 0, 0},
 	}

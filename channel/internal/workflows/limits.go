@@ -116,6 +116,7 @@ func (w *stint) lineUp(wanted []*workflow.Effect, busy bool) {
 func (w *stint) recordLimit(step workflow.Step) {
 	if i := slices.IndexFunc(step.Effects, func(e *workflow.Effect) bool { return w.limited.calls[e] != nil }); i >= 0 && w.page != nil {
 		w.page.Wait(step.Effects[i].Task, history.ForLimit, time.Time{})
+		w.tapeStep()
 	}
 }
 

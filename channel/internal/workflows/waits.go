@@ -43,6 +43,9 @@ func (w *stint) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engi
 	if len(w.unstored) > 0 {
 		until = sidelog.Older(until, time.Now().Add(engine.ShortWait))
 	}
+	if len(w.limited.lines) > 0 {
+		w.recordLimit(step)
+	}
 	return w.park(step, until)
 }
 
@@ -70,7 +73,6 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	part := join.RunPart(w.mailbox(), strconv.Itoa(waits.WakesOf(e)), e.ID, listens, time.Now(), until)
 	if len(w.limited.lines) > 0 {
 		part.WaitIn(w.room.Limits.Encode(w.limited.lines...))
-		w.recordLimit(step)
 	}
 	part.Reason = strconv.Itoa(w.Chain().RepliesLeft)
 	o.Retry, o.Detour = nil, waits.ToMailbox(w.step, part, e, w.ranOnce)

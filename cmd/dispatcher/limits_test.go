@@ -90,7 +90,7 @@ func startLimitTrial(t *testing.T, kind, backend string) *limitTrial {
 		files = `{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: embed}, spec: {steps: [ref: {apiVersion: v1, kind: Service, name: api}]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: api, annotations: {
-  sidestep.dev/address: '` + server.Listener.Addr().String() + `', sidestep.dev/limit-by: customer, sidestep.dev/rate: 20/s}}}
+  sidestep.dev/address: '` + server.URL + `', sidestep.dev/limit-by: customer, sidestep.dev/rate: 20/s}}}
 `
 	}
 	files += configYAML(backend + "  claim-check: 'store: file://" + t.TempDir() + "'\n")

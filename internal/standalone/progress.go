@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"sync/atomic"
 	"time"
 )
@@ -43,6 +44,9 @@ func (p *progress) say(format string, v ...any) {
 		p.logger.Info("still starting", "progress", text)
 	}
 }
+
+// end silences the log: later edits make logs too, but are no start.
+func (p *progress) end() { p.next.Store(math.MaxInt64) }
 
 // reading is told how much of the log was read.
 func (p *progress) reading(read, of int64) {

@@ -94,6 +94,9 @@ func TestProgressIsLoggedNowAndThen(t *testing.T) {
 	p.next.Store(0)
 	p.ensuring(3, 5)
 	p.ensuring(4, 5)
+	p.next.Store(0)
+	p.end()
+	p.ensuring(6, 7)
 	if got := logs.String(); got != "INFO still starting progress=3 of 5 channels have their logs" {
 		t.Errorf("it logs %q", got)
 	}

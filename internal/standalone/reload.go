@@ -33,8 +33,11 @@ type passingError struct{ error }
 
 func (e passingError) Unwrap() error { return e.error }
 
+// mostUnparsed limits the snapshots of the files that wait in memory.
+const mostUnparsed = 8
+
 // readEdits reads the files after each edit, from now until undo. It waits neither for the start nor for an edit that is
-// being applied: both can take long enough for several more edits, and events need each version to find their steps.
+// being parsed or applied: each can take long enough for several more edits, and events need each version to find their steps.
 func (p *process) readEdits(ctx context.Context, undo *closers) {
 	if p.files == nil {
 		return
@@ -42,27 +45,54 @@ func (p *process) readEdits(ctx context.Context, undo *closers) {
 	if len(p.state.Table.Channels) > 0 {
 		p.noteVersions(p.set)
 	}
+	p.unparsed = make(chan *manifest.Snapshot, mostUnparsed)
 	p.edited, p.invalid = make(chan *manifest.Set, 1), make(chan error, 1)
 	var reading sync.WaitGroup
 	ctx, stop := context.WithCancel(ctx)
 	undo.add(func() error { stop(); reading.Wait(); return nil })
-	reading.Go(func() {
-		panics.Restart(ctx, p.Logger, "reading edits", func(ctx context.Context) { p.files.run(ctx, p.Logger, p.readEdit) })
+	reading.Go(func() { panics.Restart(ctx, p.Logger, "watching files", p.takeSnapshots) })
+	reading.Go(func() { panics.Restart(ctx, p.Logger, "parsing edits", p.parseSnapshots) })
+}
+
+func (p *process) snapshot() *manifest.Snapshot { return manifest.Loader{Env: p.Env}.Snapshot(p.Paths) }
+
+func (p *process) takeSnapshots(ctx context.Context) {
+	p.files.run(ctx, p.Logger, func() {
+		select {
+		case p.unparsed <- p.snapshot():
+		case <-ctx.Done():
+		}
 	})
 }
 
-func (p *process) readEdit() {
-	set, err := p.load()
-	if err == nil && len(set.NeverMatch) > 0 {
-		err = set.NeverMatch
+func (p *process) parseSnapshots(ctx context.Context) {
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case files := <-p.unparsed:
+			if err := p.parseEdit(files); err != nil {
+				sendNewest(p.invalid, err)
+			}
+		}
 	}
+}
+
+// parseEdit hands the files to follow if they are valid.
+func (p *process) parseEdit(files *manifest.Snapshot) error {
+	if err := emptied(p.filled, files); err != nil {
+		return err
+	}
+	set, err := files.Parse()
 	if err != nil {
-		sendNewest(p.invalid, err)
-		return
+		return err
 	}
-	p.filled = withContent(set.Files)
+	if p.notice(set); len(set.NeverMatch) > 0 {
+		return set.NeverMatch
+	}
+	p.filled = withContent(files)
 	p.noteVersions(set)
 	sendNewest(p.edited, set)
+	return nil
 }
 
 // sendNewest replaces what waits in c, which has room for one value and no other sender.

@@ -52,15 +52,16 @@ type process struct {
 	reloads    *prometheus.CounterVec
 	addresses  []manifest.Address // of the last set
 	printed    []manifest.Address
-	filled     []string                          // files with content, as they were read last
+	filled     map[string]bool                   // files with content, as they were read last
 	noticed    map[string]bool                   // the notices about the files that were logged
 	names      atomic.Pointer[map[string]string] // of steps, by their addresses
 	page       *page.Page
 	files      *watcher // nil: see unseen
 	unseen     error    // why edits to the files are not seen
 
-	edited  chan *manifest.Set // the newest valid files that follow has yet to take
-	invalid chan error         // likewise, why files were not valid
+	unparsed chan *manifest.Snapshot
+	edited   chan *manifest.Set // the newest valid files that follow has yet to take
+	invalid  chan error         // likewise, why files were not valid
 }
 
 // Run serves until ctx ends, and then stops in order. Problems with the files
@@ -93,6 +94,7 @@ func Run(ctx context.Context, c Config) (err error) {
 		return nil
 	}
 	p.set = &manifest.Set{Config: p.set.Config} // the rest is in the table
+	p.progress.end()
 	started()
 	return p.replica.Serve(ctx, p.life())
 }
@@ -105,7 +107,8 @@ func (p *process) read() (err error) {
 	}
 	// Before they are read: no edit falls in between.
 	p.files, p.unseen = openWatcher(p.Paths)
-	if p.set, err = (manifest.Loader{Env: p.Env}).Load(p.Paths); err != nil {
+	files := p.snapshot()
+	if p.set, err = files.Parse(); err != nil {
 		return err
 	}
 	if err := p.set.CheckEnv("--env", p.Env); err != nil { // not for an edit, which may remove the last workflow with a name
@@ -115,7 +118,7 @@ func (p *process) read() (err error) {
 	for _, n := range p.set.NeverMatch { // earlier releases ran such files without a word
 		p.Logger.Warn(n.Error() + "; an edit of the files is applied once this is right")
 	}
-	p.filled = withContent(p.set.Files)
+	p.filled = withContent(files)
 	return nil
 }
 

@@ -1,14 +1,18 @@
 package standalone
 
 import (
+	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // Compared at once, [a b c] and [a x y c] leave it open which step b is. The version between them tells.
@@ -52,6 +56,34 @@ func TestEditsThatAreAppliedTogetherStillTellWhichStepIsWhich(t *testing.T) {
 				t.Errorf("%s is left, although all edits are applied", unappliedFile)
 			}
 		})
+	}
+}
+
+func TestFilesAreReadWhileAnEarlierEditIsNotParsedYet(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.write("a.yaml", channelYAML)
+	p := &process{Config: Config{Paths: []string{s.dir}, Logger: slog.New(new(logbook))}, unparsed: make(chan *manifest.Snapshot, mostUnparsed)}
+	if err := errors.Join(p.read(), p.unseen); err != nil {
+		t.Fatal(err)
+	}
+	var watching sync.WaitGroup
+	t.Cleanup(func() { watching.Wait(); p.files.close() })
+	watching.Go(func() { p.takeSnapshots(t.Context()) })
+	urls := []string{"http://first/", "http://second/"}
+	for i, url := range urls {
+		s.write("a.yaml", sequenceYAML("seq", "Never", url))
+		await.For(t, "the edit to be read", func() bool { return len(p.unparsed) > i })
+	}
+	for _, url := range urls {
+		set, err := (<-p.unparsed).Parse()
+		if err != nil {
+			t.Fatal(err)
+		}
+		table, _, err := set.Table(manifest.TableOptions{BaseURL: "http://here", UID: uidKey})
+		if err != nil || table.Channels[0].Subscriptions[0].Subscriber.URL != url {
+			t.Errorf("the version with %s was not read: %v", url, err)
+		}
 	}
 }
 

@@ -158,7 +158,10 @@ func (l *loading) unreadable(path string, err error) {
 	l.add(&Problem{File: path, Message: "cannot be read: " + why, cause: err})
 }
 
-func (l *loading) readFile(file string) {
+func (l *loading) readFile(file string) { l.fetch(file, l.read) }
+
+// fetch passes the content of a file to take, unless it has done so before.
+func (l *loading) fetch(file string, take func(name string, data []byte)) {
 	abs, err := filepath.Abs(file)
 	if err != nil {
 		abs = file
@@ -173,7 +176,7 @@ func (l *loading) readFile(file string) {
 			l.unreadable("<stdin>", err)
 			return
 		}
-		l.read("<stdin>", data)
+		take("<stdin>", data)
 		return
 	}
 	f, err := os.Open(file)
@@ -187,7 +190,7 @@ func (l *loading) readFile(file string) {
 		l.unreadable(file, err)
 		return
 	}
-	l.read(file, data)
+	take(file, data)
 }
 
 // read takes in the documents of a file.

@@ -21,19 +21,7 @@ type Loader struct {
 }
 
 // Load is the function Load, with the options.
-func (o Loader) Load(paths []string) (*Set, error) {
-	l := newLoading()
-	l.env, l.set.captured = o.Env, o.Partial
-	for _, path := range paths {
-		for _, file := range l.list(path) {
-			l.readFile(file)
-		}
-	}
-	if o.Partial {
-		l.assumeBrokers()
-	}
-	return l.finish()
-}
+func (o Loader) Load(paths []string) (*Set, error) { return o.Snapshot(paths).Parse() }
 
 func (l *loading) assumeBrokers() {
 	for _, w := range l.set.workflows {

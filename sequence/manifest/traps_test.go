@@ -69,7 +69,7 @@ func TestAnnotationsWithoutEffectAreNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	traps := set.Traps()
-	wants := []string{"on a Sequence: a flow's settings go into channelTemplate.spec", "on a Broker: it takes deduplicate and short-circuit", "on a Trigger: it takes join-by"}
+	wants := []string{"on a Sequence: a flow's settings go into channelTemplate.spec", "on a Broker: it takes deduplicate, history and short-circuit", "on a Trigger: it takes join-by"}
 	if len(traps) != len(wants) {
 		t.Fatalf("got %v", traps)
 	}

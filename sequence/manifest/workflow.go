@@ -105,8 +105,8 @@ func (d *document) decodeWorkflow(root value) {
 	for _, comparison := range p.ErrorComparisons {
 		d.pass(d.placeIn(root, comparison), "%s", workflow.OtherErrorDomain)
 	}
-	for _, catch := range p.CatchTraps {
-		d.pass(d.placeIn(root, catch), "%s", catch.Name)
+	for _, trap := range slices.Concat(p.CatchTraps, p.EnvTraps) {
+		d.pass(d.placeIn(root, trap), "%s", trap.Name)
 	}
 	if on := p.Schedule.On; on != nil {
 		d.triggerOf(w, d.placeIn(root, *on))

@@ -82,6 +82,42 @@ func (c *compiler) withEnvSpeltOut(text string) string {
 	}), "")
 }
 
+// leadingEnv matches an expression whose result begins with $env.NAME.
+var leadingEnv = regexp.MustCompile(`^\$env\.(\w+)\s*(?:$|\+)|^"\\\(\s*\$env\.(\w+)\s*\)`)
+
+// envAtStart returns the expression at n, and the declared name of $env that its result begins with, or "".
+func (c *compiler) envAtStart(n node) (text, name string) {
+	text, wrapped := unwrap(textOf(n.data))
+	found := leadingEnv.FindStringSubmatch(text)
+	if !wrapped || found == nil || slices.Contains(c.variables, envVariable) || c.program.Env[found[1]+found[2]] == nil {
+		return "", ""
+	}
+	return text, found[1] + found[2]
+}
+
+func (c *compiler) checkEnvAsDuration(n node) {
+	if text, name := c.envAtStart(n); text == envVariable+"."+name {
+		if _, err := signedDuration(c.program.Env[name]); err != nil {
+			c.envTrap(n, name, err.Error())
+		}
+	}
+}
+
+func (c *compiler) checkEnvAsURL(n node) {
+	if text, name := c.envAtStart(n); name != "" {
+		if start := strings.ToLower(c.withEnvSpeltOut(text)); !strings.HasPrefix(start, `"http://`) && !strings.HasPrefix(start, `"https://`) {
+			c.envTrap(n, name, "want a URL that begins with http:// or https://, got "+string(encode(c.program.Env[name])))
+		}
+	}
+}
+
+// envTrap is no problem, as the task may be skipped for such a value.
+func (c *compiler) envTrap(n node, name, why string) {
+	if trap := n.place(shorten("will fail with this value of $env." + name + ": " + why)); !slices.Contains(c.program.EnvTraps, trap) {
+		c.program.EnvTraps = append(c.program.EnvTraps, trap)
+	}
+}
+
 // checkEnv reports the names that an expression reads of $env, and that the document lacks.
 func (c *compiler) checkEnv(n node, e *expression) {
 	if !slices.Contains(e.variables, envVariable) || slices.Contains(c.variables, envVariable) || slices.Contains(c.variables, anyVariable) {

@@ -124,6 +124,7 @@ func (c *compiler) allowHostsIn(text string) {
 func (c *compiler) checkURI(uri node) {
 	text := as[string](uri, "a URL")
 	c.allowHostsIn(c.withEnvSpeltOut(text))
+	c.checkEnvAsURL(uri)
 	if uri.isString() && !isExpression(text) {
 		if strings.Contains(text, "${") {
 			uri.problem(`an expression must be the whole value: write {name} for a field of the input, or ${ "http://host/\(.name)" }`)

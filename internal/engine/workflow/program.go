@@ -37,6 +37,8 @@ type Program struct {
 	ErrorComparisons []Place
 	// CatchTraps are the catches that seldom do what is meant. Their Names say why, and what to write. Compile leaves them out.
 	CatchTraps []Place
+	// EnvTraps are the durations and URLs that a value of $env spoils. Their Names say how.
+	EnvTraps []Place
 
 	root       *task
 	tasks      []*task // all, as they are written

@@ -34,6 +34,7 @@ func (c *compiler) span(n node) *span {
 		n.only(slices.Sorted(maps.Keys(units))...)
 	}
 	t := c.template(n)
+	c.checkEnvAsDuration(n)
 	if _, fixed := t.(literal); !fixed || len(c.problems) > known {
 		return &span{computed: t}
 	}

@@ -20,19 +20,17 @@ func runCheck(_ context.Context, p Program, args []string) error {
 	var paths []string
 	flags := flag.NewFlagSet("check", flag.ContinueOnError)
 	flags.Usage = func() {
-		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" check -f PATH [-f PATH ...]\n\n"+
+		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" check [-f] PATH ... [FLAGS]\n\n"+
 			"Reads files as standalone does. The exit status is 2 if they cannot be used; warnings do not change it.\n\nFlags:\n")
 		flags.PrintDefaults()
 	}
 	pathFlag(flags, &paths)
 	env := envFlag(flags)
-	if err := p.parseFlags(flags, args); err != nil {
+	more, err := p.parseArguments(flags, args)
+	if err != nil {
 		return err
 	}
-	if err := onlyFlags(flags); err != nil {
-		return err
-	}
-	if len(paths) == 0 {
+	if paths = append(paths, more...); len(paths) == 0 {
 		return usageError{errNoFile}
 	}
 	set, err := manifest.Loader{Env: env}.Load(paths)

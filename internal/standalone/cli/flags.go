@@ -67,7 +67,7 @@ func nearFlag(f *flag.FlagSet, err error) string {
 	var flags []string
 	f.VisitAll(func(known *flag.Flag) { flags = append(flags, known.Name) })
 	near := spelling.Nearest(name, slices.Values(flags))
-	if near == "" {
+	if len(near) < 2 { // any short word is near a single letter
 		return ""
 	}
 	return "; did you mean --" + near + "?"

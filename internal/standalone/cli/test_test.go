@@ -26,7 +26,7 @@ func TestFromInitToAFailingTest(t *testing.T) {
 	expect(ExitUsage, "has no file *.test.yaml", Test, filepath.Dir(dir))
 	expect(ExitOK, "shop.py", Init, dir)
 	expect(ExitUsage, "order.yaml exists", Init, dir)
-	expect(ExitOK, "can be used: 1 workflow", Check, "-f", dir, "--env", "SHOP=http://shop.example")
+	expect(ExitOK, "can be used: 1 workflow", Check, dir, "--env", "SHOP=http://shop.example")
 	expect(ExitUsage, "did you mean SHOP?", Check, "-f", dir, "--env", "SHOPS=http://shop.example")
 	expect(ExitOK, `"Sidestep test"`, Schema, "test")
 	expect(ExitOK, "2 passed, 0 failed", Test, dir, filepath.Join(dir, "order.yaml"))

@@ -147,14 +147,6 @@ func (d *DryRun) Event(effect *workflow.Effect) (workflow.Message, *workflow.Req
 	return m, r, err
 }
 
-func parseEvent(effect *workflow.Effect) (*event.Event, error) {
-	e, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, effect.Event)
-	if err != nil {
-		return nil, workflow.ConfigurationError("%v", err)
-	}
-	return e, nil
-}
-
 // ErrorOfFlow returns the error of a task whose flow has ended with a fault.
 func (*DryRun) ErrorOfFlow(fault *workflow.Error) *workflow.Error {
 	return errorOfFlow(&callers.Failure{Error: callers.JSON(fault.JSON())})

@@ -66,3 +66,12 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 }
 
 func (visit) EarlyEvent() time.Duration { return workflow.EarlyEvent }
+
+// parseEvent returns the event of an effect as the workflow has written it.
+func parseEvent(effect *workflow.Effect) (*event.Event, error) {
+	e, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, effect.Event)
+	if err != nil {
+		return nil, workflow.ConfigurationError("%v", err)
+	}
+	return e, nil
+}

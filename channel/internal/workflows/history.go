@@ -25,7 +25,7 @@ func (w *stint) recordOpening(e *event.Event, data []byte) {
 	}
 	p := w.run.Program()
 	w.page.Follows(p.Digest, p.Version(), p.Text)
-	if w.run.Took = w.recordMail; e.Type == flow.StoredRunType {
+	if w.run.Took, w.run.Lost = w.recordMail, w.recordLoss; e.Type == flow.StoredRunType {
 		return
 	}
 	if w.page.Start(e, data); p.HasLabels() {
@@ -120,6 +120,13 @@ func (w *stint) recordMail(task string, l *workflow.Mail) {
 		step.Output = w.page.Data("text/plain", []byte(*l.Choice), map[string]string{"type": links.ChoiceType})
 	}
 	w.page.Add(l.For+l.Event, step)
+}
+
+// recordLoss notes a mistake that only makes a branch lose. A failed call has a step of its own.
+func (w *stint) recordLoss(task string, fault *workflow.Error) {
+	if fault.OfExpression() {
+		w.page.Add("", history.Step{Kind: history.Failed, Task: task, At: w.now(), Error: w.page.ErrorOf(&egress.Result{Err: fault})})
+	}
 }
 
 // recordStep notes where the run stands after it has advanced. It waits if it has nothing to call.

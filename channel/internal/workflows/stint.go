@@ -437,9 +437,9 @@ func messageOf(e *event.Event, data []byte) workflow.Message {
 
 // eventOf returns the event of an effect. It belongs to the run, with keys of its own, and has no caller.
 func (w *stint) eventOf(effect *workflow.Effect) (*event.Event, error) {
-	e, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, effect.Event)
+	e, err := parseEvent(effect)
 	if err != nil {
-		return nil, workflow.ConfigurationError("%v", err)
+		return nil, err
 	}
 	if w.Chain().RepliesLeft <= 1 {
 		return nil, workflow.LimitError("events have started each other %d times: is there a circle?", engine.MaxReplies)

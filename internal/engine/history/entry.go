@@ -104,6 +104,7 @@ const (
 	Wait       StepKind = "wait"        // the run has begun to wait
 	Answer     StepKind = "answer"      // a late answer has come
 	Heard      StepKind = "heard"       // an event has come that the run listened for
+	Failed     StepKind = "failed"      // an expression has failed in a competing branch, and the other branches go on
 	Redriven   StepKind = "redriven"    // the dead run was taken up again
 	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply
 	DeadLetter StepKind = "dead-letter" // the run has become a dead letter: in the store, or at the sink in Target

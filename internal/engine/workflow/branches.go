@@ -185,7 +185,10 @@ func (t forkTask) firstSuccess(at *activation) (*value, error) {
 		}
 		output, err := at.runList(t.branches[i], branch, competing)
 		hasRival := slices.ContainsFunc(branches, func(other *frame) bool { return other != branch && !other.Lost })
-		if catchable(err) != nil && hasRival {
+		if fault := catchable(err); fault != nil && hasRival {
+			if at.Lost != nil {
+				at.Lost(fault.task, fault)
+			}
 			*branch = frame{Round: i, Raw: at.frame.Input, Lost: true}
 		} else if !errors.Is(err, errWaiting) {
 			return output, err

@@ -42,6 +42,9 @@ func (e *Error) Error() string {
 // Raised reports whether a raise task has made the error, which is then an end that the author intended.
 func (e *Error) Raised() bool { return e.raised }
 
+// OfExpression reports whether jq has failed, which is mostly a mistake in the file.
+func (e *Error) OfExpression() bool { return e.Type == standardTypes+"expression" }
+
 // JSON returns the error as a JSON object, as senders may see it.
 func (e *Error) JSON() []byte {
 	shown := *e

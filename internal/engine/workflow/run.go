@@ -17,6 +17,8 @@ type Run struct {
 	Began func(task string)
 	// Took, unless nil, is called when a task takes mail.
 	Took func(task string, l *Mail)
+	// Lost, unless nil, is called with the error by which a competing branch loses. Nobody else hears of it.
+	Lost func(task string, fault *Error)
 	// Gate is passed when Advance or Save turns out to need much memory.
 	Gate Gate
 	// GiveWay, unless nil, is called every 50 ms of an Advance, and to wait for the Gate.

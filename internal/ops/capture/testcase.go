@@ -52,7 +52,7 @@ func CaseOf(run *adminapi.RecordedRun) (_ *testfile.Case, doubts []string, _ err
 	b := &caseBuilder{run: run, calls: map[string][]*recordedCall{}, begun: map[string]int{}}
 	b.Name, b.Env, b.Secrets = run.ID, run.Env, run.Secrets
 	b.readEntries()
-	b.Calls = map[string]testfile.Answers{}
+	b.Calls, b.Expect.Calls = map[string]testfile.Answers{}, map[string]testfile.Calls{}
 	for _, task := range slices.Sorted(maps.Keys(b.calls)) {
 		b.addAnswers(task)
 	}
@@ -146,6 +146,11 @@ func (b *caseBuilder) readStep(step *history.Step) bool {
 		if len(open) > 0 {
 			open[len(open)-1].late = step
 		}
+	case history.Failed:
+		b.doubt("an expression of %s has failed, and the run went on without that branch: %s", step.Task, cmp.Or(step.Error, new(history.Error)).Detail)
+		if !slices.Contains(b.Expect.MayLose, step.Task) {
+			b.Expect.MayLose = append(b.Expect.MayLose, step.Task)
+		}
 	case history.Heard:
 		e := testfile.Event{After: b.since(step.At), Attributes: attributesOf(step.Output), Data: b.content(step.Output, "the event for "+step.Task)}
 		e.Type = e.Attributes["type"]
@@ -175,6 +180,7 @@ func (b *caseBuilder) addAnswers(task string) {
 	calls := b.calls[task]
 	slices.SortStableFunc(calls, func(x, y *recordedCall) int { return x.At.Compare(y.At) })
 	var answers []testfile.Answer
+	var expected testfile.Calls
 	for _, c := range calls {
 		var a testfile.Answer
 		switch {
@@ -186,31 +192,53 @@ func (b *caseBuilder) addAnswers(task string) {
 		default:
 			a = b.answerOfServer(c)
 		}
-		if b.inParallelLoop(task) {
-			a.To = b.requestOf(c)
+		if request := b.requestOf(c); b.inParallelLoop(task) {
+			a.To, expected.Times = &request, new(len(answers)+1)
+		} else {
+			expected.Requests = append(expected.Requests, request)
 		}
 		answers = append(answers, a)
 	}
 	if n := len(calls); n > 0 && calls[n-1].Pause > 0 { // pauses are shorter in a test, so it may get to the next attempt
 		answers = append(answers, testfile.Answer{NoAnswer: testfile.Timeout})
+	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // a race decides whether those begin
+		b.Expect.Calls[task] = expected
 	}
 	if answers != nil {
 		b.Calls[task] = testfile.Answers{List: answers}
 	}
 }
 
-// requestOf returns what tells a call from those of other rounds.
-func (b *caseBuilder) requestOf(c *recordedCall) *testfile.Request {
-	r := new(testfile.Request)
-	if u, err := url.Parse(c.Target); err == nil && c.Method != "" && !strings.Contains(u.Path, "***") &&
-		slices.ContainsFunc(b.calls[c.Task], func(other *recordedCall) bool { return other.Target != c.Target }) {
+// requestOf returns what history has of a request, as far as a test would send the same.
+func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
+	isPlain := slices.ContainsFunc(b.run.Tasks, func(t adminapi.Task) bool { return t.Path == c.Task && t.Calls == "http" })
+	if u, err := url.Parse(c.Target); err == nil && isPlain && !strings.Contains(u.Path, "***") {
 		r.Path = u.EscapedPath()
-	} else if c.Input != nil && !c.Input.Cut {
-		r.Body = b.content(c.Input, "")
-	} else if len(b.calls[c.Task]) > 1 {
-		b.doubt("history does not say which round of %s got which answer", c.Task)
+	}
+	if d := c.Input; d != nil && !d.Cut && len(d.Body) > 0 && !strings.HasPrefix(d.ContentType, "multipart/") {
+		if data, err := (&workflow.Message{ContentType: d.ContentType, Data: d.Body}).Content(); err == nil && !b.dropTimes(data) {
+			r.Body = testfile.JSON(data)
+		}
 	}
 	return r
+}
+
+// dropTimes deletes the fields that have a time within the run, as "now" gives it. It reports whether such a time is left in data.
+func (b *caseBuilder) dropTimes(data any) (left bool) {
+	within := func(t time.Time) bool {
+		return t.After(b.Start.Add(-time.Second)) && t.Before(b.run.Updated.Add(time.Second))
+	}
+	switch data := data.(type) {
+	case map[string]any:
+		maps.DeleteFunc(data, func(_ string, field any) bool { return b.dropTimes(field) })
+		return false
+	case []any:
+		return slices.ContainsFunc(data, b.dropTimes)
+	}
+	text := fmt.Sprint(data)
+	written, _ := time.Parse(time.RFC3339, text)
+	number, _ := strconv.ParseFloat(text, 64)
+	return within(written) || within(time.Unix(int64(number), 0)) || within(time.UnixMilli(int64(number)))
 }
 
 func (b *caseBuilder) answerOfFlow(c *recordedCall) testfile.Answer {

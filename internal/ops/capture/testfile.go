@@ -52,7 +52,7 @@ func (w *testWriter) node(field string, depth int) *yaml.Node {
 		w.texts = append(w.texts, n)
 		likely := len(token) >= shortestSecret || token != "" && strings.Contains(strings.ToLower(field), "passw")
 		if isSecret(field) && likely && w.secrets[token] == "" && !strings.Contains(token, "://") && !strings.Contains(token, "***") {
-			w.secrets[token] = fmt.Sprint(hidden, len(w.secrets)+1)
+			w.secrets[token] = fmt.Sprint(hidden, strings.Repeat("x", max(0, len(token)-len(hidden)-1)), len(w.secrets)+1) // a schema may want its length
 		}
 		return n
 	case json.Delim:

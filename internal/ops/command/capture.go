@@ -39,7 +39,7 @@ func (a *app) captureCommand() *cobra.Command {
 			"The workflow needs history: {data: true}.\n\n" +
 			"For other flows it writes the event with its data, the attempts, and the\n" +
 			"YAML of the flow. What looks like a password or a token is left out, but not in\n" +
-			"the event's data. \"dispatcher standalone --replay FILE\" runs the event again.",
+			"the event's data. \"sidestep standalone --replay FILE\" runs the event again.",
 		Args: func(c *cobra.Command, args []string) error {
 			switch {
 			case len(args) != 1:
@@ -98,7 +98,7 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 			return usagef("--step, --data and --no-data are not for the run of a workflow, which becomes a test with its own data")
 		}
 	} else if run, err := a.workflowRun(ctx, f, choice, o.flow); err == nil && (onlyAsTest || isOfRun(run, letter, way)) {
-		return a.captureRun(run, o)
+		return a.captureRun(ctx, run, o)
 	} else if onlyAsTest {
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}

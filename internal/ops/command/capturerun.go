@@ -47,13 +47,17 @@ func isOfRun(run *adminapi.RecordedRun, letter *adminapi.DeadLetter, way *admina
 }
 
 // captureRun writes the run of a workflow as a test.
-func (a *app) captureRun(run *adminapi.RecordedRun, o *capturing) error {
+func (a *app) captureRun(ctx context.Context, run *adminapi.RecordedRun, o *capturing) error {
 	c, doubts, err := capture.CaseOf(run)
 	if err != nil {
 		return fmt.Errorf("%s cannot be captured: %w", run.ID, err)
 	}
 	name, workflow := cmp.Or(o.file, strings.TrimSuffix(fileName(run.ID), ".yaml")+".test.yaml"), cmp.Or(o.workflow, fileName(run.Flow))
-	if _, err := os.Stat(workflow); err != nil {
+	source, missing := os.Stat(workflow)
+	if target, err := os.Stat(name); err == nil && missing == nil && os.SameFile(source, target) {
+		return usagef("-o %s would overwrite the workflow: -o names the test, and --workflow the workflow's file", name)
+	}
+	if missing != nil {
 		doubts = append(doubts, "there is no "+workflow+" here: name the workflow's file with --workflow, or in the test's field workflow")
 	}
 	const holds = "It has the run's data, with xxxxx for what looks like a secret: read it before you commit it."
@@ -70,7 +74,11 @@ func (a *app) captureRun(run *adminapi.RecordedRun, o *capturing) error {
 	}
 	s := a.screen
 	s.Printf("%s has a case for this %s run of %s.\n", s.Bold(terminal.Text(name)), terminal.Text(string(run.Status)), terminal.Text(run.Flow))
-	s.Printf("%s\n\n%s\n", fit(strings.Join(comments, "\n"), s.Width), s.Dim("Run it: "+a.name()+" test -v "+terminal.Text(words(name))))
+	s.Printf("%s\n\n", fit(strings.Join(comments, "\n"), s.Width))
+	test := slices.IndexFunc(a.Local, func(l Local) bool { return l.Name == "test" })
+	if test >= 0 && missing == nil && a.Local[test].Run(ctx, a.name(), []string{name}) != exitOK {
+		s.Printf("\n%s\n", fit("The case does not pass: the file differs from the one that ran, or the run depended on headers, exact times or an outage.", s.Width))
+	}
 	return nil
 }
 

@@ -114,7 +114,9 @@ func (r *reader) fill(at string, data any, into reflect.Value) (want string) {
 		into.Set(reflect.MakeMap(into.Type()))
 		for _, key := range slices.Sorted(maps.Keys(members)) {
 			member := reflect.New(into.Type().Elem()).Elem()
-			r.read(at+"."+key, members[key], member)
+			if members[key] != nil || member.Kind() != reflect.Pointer {
+				r.read(at+"."+key, members[key], member)
+			}
 			into.SetMapIndex(reflect.ValueOf(key), member)
 		}
 	default:

@@ -109,6 +109,7 @@ type Expect struct {
 	OutputHas json.RawMessage   `json:"outputHas,omitzero"`
 	Error     *Error            `json:"error,omitzero"`
 	Waiting   []string          `json:"waiting,omitzero"`
+	MayLose   []string          `json:"mayLose,omitzero"`
 	Calls     map[string]Calls  `json:"calls,omitempty"`
 	Events    []json.RawMessage `json:"events,omitzero"`
 	Took      *Span             `json:"took,omitzero"`
@@ -123,13 +124,13 @@ type Calls struct {
 
 // Request is one that was made, or those parts of it that are expected.
 type Request struct {
-	After   *Duration         `json:"after,omitzero"`
-	Method  string            `json:"method,omitzero"`
-	URL     string            `json:"url,omitzero"`
-	Path    string            `json:"path,omitzero"`
-	Query   map[string]string `json:"query,omitzero"`
-	Headers map[string]string `json:"headers,omitzero"`
-	Body    json.RawMessage   `json:"body,omitzero"`
+	After   *Duration          `json:"after,omitzero"`
+	Method  string             `json:"method,omitzero"`
+	URL     string             `json:"url,omitzero"`
+	Path    string             `json:"path,omitzero"`
+	Query   map[string]*string `json:"query,omitzero"`
+	Headers map[string]*string `json:"headers,omitzero"`
+	Body    json.RawMessage    `json:"body,omitzero"`
 }
 
 // Span is a range of durations. A file may give one duration for both ends.

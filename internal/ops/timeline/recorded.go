@@ -129,6 +129,9 @@ func (t *telling) step(s *history.Step) {
 		h.Error, h.Answer = cmp.Or(s.Error.Title, s.Error.Type, "failed"), s.Error.Detail
 	}
 	h.Why = adminapi.Why(h.Status, h.Error, "")
+	if s.Kind == history.Failed {
+		h.Status, h.Why = 0, Failure(s.Error)
+	}
 	t.add(h)
 }
 

@@ -107,7 +107,10 @@ do:
 {document: {dsl: 1.0.3, namespace: t, name: private, version: 1.0.0}, do: [a: {set: .}]}
 ---
 document: {dsl: 1.0.3, namespace: t, name: raw, version: 1.0.0, metadata: {sidestep.dev/env: {SHOP: null}, sidestep.dev/channel: {history: {data: true}}}}
-do: [a: {call: http, with: {method: get, endpoint: '${ $env.SHOP }', output: raw}}]
+do:
+  - race: {fork: {compete: true, branches: [a: {set: '{} + 1'}, b: {wait: PT0.01S}]}}
+  - charge: {call: http, with: {method: post, endpoint: '${ $env.SHOP }', body: {amount: 30, at: '${ now }'}}}
+  - a: {call: http, with: {method: get, endpoint: '${ $env.SHOP }', output: raw}}
 `
 
 func TestRunsAreCaptured(t *testing.T) {
@@ -151,6 +154,12 @@ func TestRunsAreCaptured(t *testing.T) {
 	}
 	run("raw", "raw", `{}`, "completed")
 	d.capture("raw", file, dir)
+	if said := d.sidestep("why", "raw"); !strings.Contains(said, "Expression failed") {
+		t.Errorf("why hides the mistake in a competing branch: %s", said)
+	}
+	if said := d.sidestep("capture", "raw", "--workflow", file, "-o", file); !strings.Contains(said, "would overwrite") {
+		t.Fatal(said)
+	}
 	run("order", "redriven", `{"items": ["broken", "b", "c"]}`, "dead")
 	d.sidestep("dead", "redrive", "order")
 	d.awaitStatus("order", "redriven", "completed")
@@ -164,6 +173,11 @@ func TestRunsAreCaptured(t *testing.T) {
 	save(t, dir, "order.yaml", strings.Replace(capturedFlows, ".total +=", ".total |= (. // 0 | tonumber) +", 1))
 	save(t, dir, "dead.test.yaml", dead[:strings.Index(dead, "expect:")]+"expect: {outputHas: {total: 119}}")
 	mustPass(t, dir)
+
+	save(t, dir, "order.yaml", strings.Replace(capturedFlows, "amount: 30", "amount: 3000", 1))
+	if _, out := runAll(t, filepath.Join(dir, "raw.test.yaml")); !strings.Contains(out, "body.amount: got 3000, want 30") {
+		t.Errorf("another request goes unnoticed: %s", out)
+	}
 
 	run("order", "large", `{"items": ["large"]}`, "completed")
 	run("private", "private", `{}`, "completed")

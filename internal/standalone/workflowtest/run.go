@@ -48,6 +48,12 @@ func (w *world) start(d *definition, prefix, id string, input workflow.Message, 
 		d.tasks.reached[task] = true
 		w.note(prefix+task, "")
 	}
+	r.Lost = func(task string, fault *workflow.Error) {
+		w.note(prefix+task, "loses with %s", describe(fault))
+		if fault.OfExpression() && !slices.Contains(w.Expect.MayLose, prefix+task) {
+			w.fail("an expression of %s has failed, and a real run would go on with the other branches: mend it, or expect mayLose: [%[1]s]", prefix+task)
+		}
+	}
 	w.runs = append(w.runs, r)
 	return r
 }

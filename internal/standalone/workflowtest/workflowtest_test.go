@@ -1,6 +1,7 @@
 package workflowtest
 
 import (
+	"cmp"
 	"encoding/xml"
 	"flag"
 	"os"
@@ -86,12 +87,12 @@ func TestFilesAreReadAsPeopleSaveThem(t *testing.T) {
 // testdata/manual/PAGE.test.yaml is about the files that docs/PAGE.md shows. The tutorial shows its own tests.
 func TestTheExamplesOfTheManual(t *testing.T) {
 	t.Parallel()
-	shown := regexp.MustCompile("(?ms)^```yaml\n# (\\S+\\.yaml)\n(.*?)^```$")
+	shown := regexp.MustCompile("(?ms)^```yaml\n((?:# (\\S+\\.yaml)\n|document:).*?)^```$")
 	for _, test := range append(must(Find("testdata/manual")), "tutorial-order") {
 		dir := t.TempDir()
 		page, isFile := strings.CutSuffix(filepath.Base(test), ".test.yaml")
 		for _, file := range shown.FindAllStringSubmatch(string(must(os.ReadFile("../../../docs/"+page+".md"))), -1) {
-			save(t, dir, file[1], file[2])
+			save(t, dir, cmp.Or(file[2], "unnamed.yaml"), file[1])
 		}
 		if isFile {
 			save(t, dir, filepath.Base(test), string(must(os.ReadFile(test))))

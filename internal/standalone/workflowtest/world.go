@@ -159,14 +159,17 @@ func (w *world) publish(task, broker string, m workflow.Message) {
 
 // record notes the request of a task.
 func (w *world) record(task string, r *workflow.Request) {
-	query := map[string]string{}
+	query, header := map[string]*string{}, map[string]*string{}
+	for name, value := range r.Header {
+		header[name] = &value
+	}
 	for name, values := range r.URL.Query() {
-		query[name] = strings.Join(values, ",")
+		query[name] = new(strings.Join(values, ","))
 	}
 	body := contentOf(workflow.Message{ContentType: r.Header["content-type"], Data: r.Body})
 	w.sent += len(body) + len(r.URL.RawQuery)
 	w.requests[task] = append(w.requests[task], testfile.Request{
-		After: new(w.elapsed()), Method: r.Method, URL: r.URL.String(), Path: r.URL.EscapedPath(), Query: query, Headers: r.Header, Body: body,
+		After: new(w.elapsed()), Method: r.Method, URL: r.URL.String(), Path: r.URL.EscapedPath(), Query: query, Headers: header, Body: body,
 	})
 }
 

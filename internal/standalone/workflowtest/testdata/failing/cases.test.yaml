@@ -21,4 +21,5 @@ cases:
   - {name: no inner workflow, input: inner}
   - {name: no link, input: plain, calls: {plain: {later: {choice: a}}}}
   - {name: no such choice, input: step, calls: {step: {headers: {Sidestep-Answer-Choices: 'a, b'}, later: {choice: c}}}}
+  - {name: a mistake in a competing branch, input: race}
   - {name: a misspelt value, env: {SHOPS: x}}

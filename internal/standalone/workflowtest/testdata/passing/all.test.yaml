@@ -10,7 +10,7 @@ cases:
     calls: {plain: {body: {n: 1.0, big: 12345678901234567890}}}
     expect:
       output: {n: 1, big: 12345678901234567890}
-      calls: {plain: {request: {method: get, url: 'http://staging.example:81/x?a=1', path: /x, query: {a: 1}}}}
+      calls: {plain: {request: {method: get, url: 'http://staging.example:81/x?a=1', path: /x, query: {a: 1}, headers: {Authorization: null}}}}
   - {name: a text, input: plain, calls: {plain: {body: hello}}, expect: {output: hello}}
   - {name: bytes, input: plain, calls: {plain: {base64: /w==}}, expect: {output: /w==}}
   - name: gzip
@@ -68,4 +68,5 @@ cases:
     input: wide
     calls: {wide/one: [{to: {query: {n: 3}}, body: 3}, {}, {}, {}, {}]}
     expect: {output: [null, null, null, 3, null]}
+  - {name: a branch may lose by its expression, input: race, expect: {mayLose: [race/a], took: 1d}}
   - {name: the clock is set, input: time, start: 2031-05-01T12:00:00+02:00, expect: {output: 2031-05-01T10:00:00Z}}

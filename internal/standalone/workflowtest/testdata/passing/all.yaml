@@ -36,4 +36,5 @@ do:
       metadata: {sidestep.dev/parallel: 2}
       for: {in: '[range(5)]'}
       do: [one: {call: http, with: {method: get, endpoint: '${ $env.SHOP }', query: {n: '${ $item }'}}}]
+  - race: {if: . == "race", fork: {compete: true, branches: [a: {set: .field}, b: {wait: P1D}]}}
   - time: {if: . == "time", set: 'now | todate'}

@@ -1,0 +1,179 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// witness is the server of all calls, and their judge. It answers each call with a new number, and each body cites the numbers that
+// have led to it. So it knows which results a run has acted on.
+type witness struct {
+	ctx context.Context
+	// answerLate posts an answer to a link.
+	answerLate func(link string, answer []byte)
+
+	mu       sync.Mutex
+	answered []*witnessedTask // by the number
+	runs     map[string]*witnessedRun
+	bodies   map[string][]byte // by key
+	open     map[string]bool   // accepted runs without an outcome
+	ended    int               // runs with one
+	faults   []string
+	// repeats counts the calls that were answered and made again, and stale those of them that a woken process has made.
+	repeats, stale int
+}
+
+type witnessedRun struct {
+	tasks   map[string]*witnessedTask
+	outcome []byte
+	// woken is not nil once a process has woken that may have held the run. It has the calls that were repeated too late since.
+	woken map[*witnessedTask]bool
+}
+
+type witnessedTask struct {
+	name    string
+	answers int
+	cited   int // the answer that has led to something; 0: none yet
+}
+
+// testimony is the body of a call, an event or an output.
+type testimony struct {
+	Run, Task string
+	After     []int
+}
+
+func newWitness(ctx context.Context) *witness {
+	return &witness{ctx: ctx, answered: []*witnessedTask{nil}, runs: map[string]*witnessedRun{}, bodies: map[string][]byte{}, open: map[string]bool{}}
+}
+
+func (w *witness) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return // the dispatcher was killed
+	}
+	if r.URL.Path == "/event" {
+		w.event(r.Header.Get("Ce-Id"), body)
+		return
+	}
+	fails := r.URL.Path == "/flaky" && rand.IntN(3) == 0
+	answer := fmt.Append(nil, w.call(r.Header.Get("Idempotency-Key"), body, fails))
+	sleep.For(w.ctx, rand.N(20*time.Millisecond))
+	switch link := r.Header.Get("Sidestep-Answer-Link"); {
+	case fails:
+		out.WriteHeader(http.StatusServiceUnavailable)
+	case link != "":
+		go w.answerLate(link, answer)
+		out.WriteHeader(http.StatusAccepted)
+	default:
+		out.Header().Set("Content-Type", "application/json")
+		_, _ = out.Write(answer)
+	}
+}
+
+func (w *witness) faultf(format string, v ...any) {
+	w.faults = append(w.faults, time.Now().Format("15:04:05.000 ")+fmt.Sprintf(format, v...))
+}
+
+func (w *witness) run(name string) *witnessedRun {
+	if w.runs[name] == nil {
+		w.runs[name] = &witnessedRun{tasks: map[string]*witnessedTask{}}
+	}
+	return w.runs[name]
+}
+
+// hear judges what holds for all bodies: a key has one, and a run acts on one answer for each task.
+func (w *witness) hear(key string, body []byte) (said testimony) {
+	if json.Unmarshal(body, &said) != nil || key == "" || said.Run == "" ||
+		slices.ContainsFunc(said.After, func(n int) bool { return n < 1 || n >= len(w.answered) }) {
+		w.faultf("no run should send this, with the key %q: %.300s", key, body)
+		return testimony{}
+	}
+	if first := w.bodies[key]; first != nil && !bytes.Equal(first, body) {
+		w.faultf("two bodies for one key: %s and %s", first, body)
+	}
+	w.bodies[key] = body
+	for _, n := range said.After {
+		task := w.answered[n]
+		if task.cited != 0 && task.cited != n {
+			w.faultf("two ways: %s has acted on the answers %d and %d of %s", said.Run, task.cited, n, task.name)
+		}
+		task.cited = n
+	}
+	return said
+}
+
+// call returns the answer to a call.
+func (w *witness) call(key string, body []byte, fails bool) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	isRepeat := w.bodies[key] != nil
+	said := w.hear(key, body)
+	run := w.run(said.Run)
+	if run.tasks[said.Task] == nil {
+		run.tasks[said.Task] = &witnessedTask{name: said.Task}
+	} else if !isRepeat && said.Task != "try" { // whose retries have keys of their own
+		w.faultf("two keys for one call: %s", body)
+	}
+	task := run.tasks[said.Task]
+	switch {
+	case task.cited == 0:
+	case run.woken == nil || !isRepeat:
+		w.faultf("a finished call is made again: %s", body)
+	case run.woken[task] || slices.ContainsFunc(said.After, func(n int) bool { return run.woken[w.answered[n]] }):
+		w.faultf("a woken process goes on after its one call: %s", body)
+	default:
+		run.woken[task] = true
+		w.stale++
+	}
+	if fails {
+		return 0
+	}
+	if task.answers++; task.answers > 1 {
+		w.repeats++
+	}
+	w.answered = append(w.answered, task)
+	return len(w.answered) - 1
+}
+
+// event judges an emitted event or an output. Like any event these may be delivered twice.
+func (w *witness) event(id string, body []byte) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if said := w.hear("event "+id, body); said.Task == "output" {
+		run := w.run(said.Run)
+		if run.outcome == nil {
+			w.ended++
+		} else if !bytes.Equal(run.outcome, body) {
+			w.faultf("two outcomes: %s and %s", run.outcome, body)
+		}
+		run.outcome = body
+		delete(w.open, said.Run)
+	}
+}
+
+func (w *witness) accepted(name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.run(name).outcome == nil {
+		w.open[name] = true
+	}
+}
+
+// look returns what f reads of the witness.
+func look[T any](w *witness, f func() T) T {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return f()
+}

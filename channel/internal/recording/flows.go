@@ -178,7 +178,7 @@ func (f *recordedFlow) branchOf(s *flow.Step, e *event.Event) string {
 		return s.Name + " " + short(flow.ContextIn(e).Run.Scope)
 	case f.kind == kindChannel:
 		return s.Name
-	case f.kind == kindParallel && !(s.IsBranch() && s.IsJoined(e)):
+	case f.kind == kindParallel && (s.Part.Filter || !s.IsJoined(e)):
 		return strconv.Itoa(s.Part.Number)
 	}
 	return ""

@@ -23,13 +23,18 @@ func (w *stint) recordOpening(e *event.Event, data []byte) {
 	if w.page == nil || w.run == nil {
 		return
 	}
-	p := w.run.Program()
-	w.page.Follows(p.Digest, p.Version(), p.Text)
+	w.recordDefinition()
 	if w.run.Took, w.run.Lost = w.recordMail, w.recordLoss; e.Type == flow.StoredRunType {
 		return
 	}
-	if w.page.Start(e, data); p.HasLabels() {
+	if w.page.Start(e, data); w.run.Program().HasLabels() {
 		w.withRun(func() { w.run.Labels(time.Now, w.page.Label) })
+	}
+}
+
+func (w *stint) recordDefinition() {
+	if p := w.run.Program(); w.page != nil {
+		w.page.Follows(p.Digest, p.Version(), p.Text)
 	}
 }
 

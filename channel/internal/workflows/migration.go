@@ -38,9 +38,7 @@ func (w *stint) migrate() engine.Outcome {
 		if err == nil {
 			w.compute(func() { err = w.move(definition, moveOf(m)) })
 		}
-		if p := w.run.Program(); err == nil && w.page != nil {
-			w.page.Follows(p.Digest, p.Version(), p.Text)
-		}
+		w.recordDefinition()
 		if err != nil && w.room.MayWarn(w.step.UID+" migration") {
 			w.room.Logger.Warn("a run cannot be migrated now, and keeps its definition until it can",
 				"workflow", w.step.FullName(), "id", flow.RunOf(w.At().Event).ID, "error", err)

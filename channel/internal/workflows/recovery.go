@@ -143,6 +143,7 @@ func (r *replay) noted(kind byte, text []byte) {
 		r.links, r.succeeded = r.links.With(key), true
 	case noteMoved:
 		r.failure = cmp.Or(r.failure, r.moveAgain(text))
+		r.recordDefinition()
 	case noteStep:
 		if r.page != nil {
 			r.page.Retell(text)

@@ -39,6 +39,8 @@ type Config struct {
 	Secrets Secrets
 	// RunHistory gives the database in which runs are remembered; nil: none are.
 	RunHistory history.Source
+	// OwnerOf is sequence.OwnerOf, by which history knows the names of flows; nil: they have those of their first channels.
+	OwnerOf func(channel string) (name, kind string)
 	// Tuning has the settings that Dispatcher.Tune can change later.
 	Tuning Tuning
 	// Window is the most records of one subscription in flight. 0: 256.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
@@ -47,7 +48,7 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	d.runs = runs.New(&core.Parts, core, d.waits)
 	d.waits.Runs = d.runs
 	d.recording = recording.New(&core.Parts, core, c.RunHistory)
-	d.runs.Record = d.recording.Cancelled
+	d.recording.OwnerOf, d.runs.Record = c.OwnerOf, d.recording.Cancelled
 	d.workflows = workflows.New(&core.Parts, core, d.runs, c.Secrets)
 	d.waits.Limits = limits.New(&core.Tables, core.Window, workflows.DeclaredLimits)
 	d.workflows.Limits = workflows.Limits{Room: d.waits.Limits, Leads: d.waits.Leads}
@@ -71,6 +72,7 @@ func (d *Dispatcher) rooms() engine.Rooms {
 		Waits:          d.waits,
 		Cancellations:  d.runs,
 		Recorder:       d.recording,
+		Notes:          func(t engine.Task, s *flow.Step, e *event.Event) engine.Notes { return d.recording.Notes(t, s, e) },
 		OfferLink:      func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.waits.OfferLink(t, s) },
 		Admit:          func(t engine.Task, s *flow.Step) (engine.Ticket, engine.Outcome) { return d.waits.Admit(t, s) },
 		ReadInbox:      func(inbox engine.Inbox) { d.waits.Lead(inbox) },

@@ -21,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/historytest"
+	flownames "github.com/sidestep-dev/sidestep/sequence"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -56,7 +57,7 @@ func historyTest(t *testing.T, name, yaml string, test func(*historyWorld)) {
 	bubble(t, name, func(t *testing.T) {
 		w, payloads := &historyWorld{db: historytest.New(t)}, newMemoryPayloads(t)
 		w.configure = func(c *channel.Config) {
-			c.Claims = payloads.claims
+			c.Claims, c.OwnerOf = payloads.claims, flownames.OwnerOf
 			c.RunHistory = func(string) (history.Store, error) { return cutOffStore{w.db, &w.away}, nil }
 			c.Backend = smallBackend{faultbackend.New(c.Backend, func(call faultbackend.Call) (f faultbackend.Fault) {
 				if err := w.backlogFails.Load(); err != nil && call.Op == faultbackend.Publish && strings.HasSuffix(call.Log, sidelog.History) {

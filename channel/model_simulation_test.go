@@ -30,6 +30,7 @@ import (
 	runhistory "github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
 	"github.com/sidestep-dev/sidestep/internal/testing/historytest"
+	flownames "github.com/sidestep-dev/sidestep/sequence"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -172,7 +173,7 @@ func (s *modelSystem) start(i int) {
 	memory := budget.New(64 << 20)
 	p.Dispatcher, err = channel.New(channel.Config{
 		Backend: p.backend, Sender: modelSender{s.history, p.life}, Claims: claims, Budget: memory, Key: make([]byte, 32),
-		Observer: modelObserver{s, i}, RunHistory: func(string) (runhistory.Store, error) {
+		Observer: modelObserver{s, i}, OwnerOf: flownames.OwnerOf, RunHistory: func(string) (runhistory.Store, error) {
 			died := new(atomic.Bool)
 			died.Store(p.life.Err() != nil)
 			return cutOffStore{s.runs, died}, nil

@@ -14,8 +14,6 @@ type Recorder interface {
 	Found(sideLogs []string)
 	// Entered is told of an event that was stored in c, or for its Triggers. from is nil for an event from outside.
 	Entered(from *flow.Step, c *flow.Channel, e *event.Event)
-	// Notes returns nil if there is nothing to record of a task whose event is at s. It is asked again at the next step.
-	Notes(t Task, s *flow.Step, e *event.Event) Notes
 	// LetterLeft is told when a dead letter, which was kept at some time, is taken out of the store.
 	LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time)
 }
@@ -45,8 +43,8 @@ func (t Task) Joined(s *flow.Step, part *event.Event) {
 }
 
 func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
-	if t.hops.notes == nil {
-		t.hops.notes = t.r.eng.rooms.Recorder.Notes(Task{t}, s, e)
+	if t.hops.notes == nil && t.r.eng.rooms.Notes != nil {
+		t.hops.notes = t.r.eng.rooms.Notes(Task{t}, s, e)
 	}
 	return t.hops.notes
 }
@@ -92,7 +90,5 @@ func (noRecorder) Follow(*flow.View) {}
 func (noRecorder) Found([]string) {}
 
 func (noRecorder) Entered(*flow.Step, *flow.Channel, *event.Event) {}
-
-func (noRecorder) Notes(Task, *flow.Step, *event.Event) Notes { return nil }
 
 func (noRecorder) LetterLeft(*flow.Step, *event.Event, time.Time, flow.Ending, time.Time) {}

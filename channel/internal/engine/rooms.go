@@ -26,6 +26,8 @@ type Rooms struct {
 	Cancellations Cancellations
 	Recorder      Recorder
 
+	// Notes returns nil if there is nothing to record of a task whose event is at s. It is asked again at the next step.
+	Notes func(t Task, s *flow.Step, e *event.Event) Notes
 	// OfferLink returns the link for an attempt at a step that may answer late, or nil. The error is the payload store's.
 	OfferLink func(Task, *flow.Step) (StepLink, error)
 	// Admit returns the ticket for an attempt at a step with a limit by key, or else how the event waits.

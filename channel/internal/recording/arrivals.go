@@ -70,7 +70,7 @@ func (room *Room) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
 	if !room.keeps(f) || c.LogName() != f.first.Channel.LogName() {
 		return
 	}
-	p, inside := room.newPage(f, f.first, e), from != nil && nameOf(from) == f.flowName
+	p, inside := room.newPage(f, f.first, e), from != nil && room.flowOf(from.Subscription) == f
 	if p == nil {
 		return
 	}

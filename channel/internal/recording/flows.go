@@ -40,22 +40,30 @@ type recordedFlow struct {
 	digest, definition string
 }
 
-// nameOf returns the flow that a step belongs to. The suffixes are those that Knative gives to the names of channels.
-func nameOf(s *flow.Step) flowName {
+// nameOf returns the flow that a step belongs to.
+func (room *Room) nameOf(s *flow.Step) flowName {
 	switch c := s.Channel; {
 	case s.Workflow != nil:
 		return flowName{c.Namespace, cmp.Or(s.Name, c.Name), kindWorkflow}
 	case c.Trigger != nil:
 		namespace, name, _ := strings.Cut(c.Trigger.Broker, "/")
-		return flowName{namespace, strings.TrimSuffix(name, "-kn-broker"), kindBroker}
+		return flowName{namespace, room.owner(name), kindBroker}
 	case c.Broker:
-		return flowName{c.Namespace, strings.TrimSuffix(c.Name, "-kn-broker"), kindBroker}
+		return flowName{c.Namespace, room.owner(c.Name), kindBroker}
 	case s.Part.Parallel:
-		return flowName{c.Namespace, strings.TrimSuffix(s.Part.Flow, "-kn-parallel"), kindParallel}
+		return flowName{c.Namespace, room.owner(s.Part.Flow), kindParallel}
 	case s.Part.Flow != "":
-		return flowName{c.Namespace, strings.TrimSuffix(s.Part.Flow, "-kn-sequence"), kindSequence}
+		return flowName{c.Namespace, room.owner(s.Part.Flow + "-0"), kindSequence}
 	}
 	return flowName{s.Channel.Namespace, s.Channel.Name, kindChannel}
+}
+
+// owner returns the name of the flow that events enter by a channel.
+func (room *Room) owner(channel string) (name string) {
+	if room.OwnerOf != nil {
+		name, _ = room.OwnerOf(channel)
+	}
+	return cmp.Or(name, channel)
 }
 
 // Follow finds the recorded flows of a new table.
@@ -63,17 +71,17 @@ func (room *Room) Follow(v *flow.View) {
 	steps := map[flowName][]*flow.Step{}
 	for s := range stepsOf(v) {
 		if s.Workflow != nil || s.Channel.History.Keep > 0 {
-			steps[nameOf(s)] = nil
+			steps[room.nameOf(s)] = nil
 		}
 	}
 	for s := range stepsOf(v) {
-		if others, wanted := steps[nameOf(s)]; wanted {
-			steps[nameOf(s)] = append(others, s)
+		if others, wanted := steps[room.nameOf(s)]; wanted {
+			steps[room.nameOf(s)] = append(others, s)
 		}
 	}
 	byStep := map[string]*recordedFlow{}
-	for _, all := range steps {
-		if f := newFlow(all); f.hasSink || f.keep > 0 && room.source != nil {
+	for name, all := range steps {
+		if f := newFlow(name, all); f.hasSink || f.keep > 0 && room.source != nil {
 			for _, s := range all {
 				byStep[s.UID] = f
 			}
@@ -83,13 +91,13 @@ func (room *Room) Follow(v *flow.View) {
 	room.removed.note(*room.flows.Swap(&byStep), steps)
 }
 
-func newFlow(steps []*flow.Step) *recordedFlow {
+func newFlow(name flowName, steps []*flow.Step) *recordedFlow {
 	slices.SortFunc(steps, func(a, b *flow.Step) int {
 		return cmp.Or(rank(a)-rank(b), a.Part.Number-b.Part.Number, cmp.Compare(a.Name, b.Name), cmp.Compare(a.UID, b.UID))
 	})
 	first := steps[0]
 	wants := first.Channel.History
-	f := &recordedFlow{flowName: nameOf(first), first: first, backlog: sidelog.Name(first, sidelog.History), keep: wants.Keep, data: wants.Data}
+	f := &recordedFlow{flowName: name, first: first, backlog: sidelog.Name(first, sidelog.History), keep: wants.Keep, data: wants.Data}
 	if first.Workflow != nil {
 		f.keep = cmp.Or(f.keep, flow.DefaultHistory)
 		_, f.hasSink = first.Workflow.Targets[flow.LifecycleTarget]

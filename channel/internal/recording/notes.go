@@ -16,7 +16,7 @@ import (
 // without being stored. They implement engine.Notes.
 type notes struct {
 	room  *Room
-	task  engine.Task
+	task  Task
 	pages []*Page
 	// step and event are where the task stands. page is nil if that flow is not recorded.
 	step  *flow.Step
@@ -30,7 +30,7 @@ type notes struct {
 }
 
 // Notes returns nil unless something is recorded of an event at s. An outer flow may be, whatever the inner one asks for.
-func (room *Room) Notes(t engine.Task, s *flow.Step, e *event.Event) engine.Notes {
+func (room *Room) Notes(t Task, s *flow.Step, e *event.Event) engine.Notes {
 	if len(*room.flows.Load()) == 0 || room.flowOf(s.Subscription) == nil && !engine.IsNested(e) {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
 	if p == nil {
 		return nil
 	}
-	p.task, n.pages = &n.task, append(n.pages, p)
+	p.task, n.pages = n.task, append(n.pages, p)
 	in, at := n.task.Input(), n.task.At()
 	if at.Detour != nil || in.Lease != nil && n.step == nil || at.Leg != flow.ToStep || !at.Tried.None() || e.Type == flow.StoredRunType {
 		return p

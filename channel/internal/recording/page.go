@@ -42,7 +42,7 @@ const (
 type Page struct {
 	room *Room
 	flow *recordedFlow
-	task *engine.Task // nil if an operator has caused it
+	task Task // nil if an operator has caused it
 	run  runName
 	of   flow.Run
 	kept bool // false: it is only there for lifecycle events

@@ -61,7 +61,7 @@ func (room *Room) dropRemoved(ctx context.Context) {
 		}
 		there, mayBeHeld := !room.keeps(f), false
 		for s := range stepsOf(room.Tables.Current()) {
-			there = there || nameOf(s) == f.flowName
+			there = there || room.nameOf(s) == f.flowName
 			// On a cluster only a workflow keeps its name while it is held.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}

@@ -17,6 +17,9 @@ import (
 // Room records the runs of one process. It implements engine.Recorder.
 type Room struct {
 	*engine.Parts
+	// OwnerOf is as in channel.Config, and may be nil.
+	OwnerOf func(channel string) (name, kind string)
+
 	engine Engine
 	source history.Source // may be nil
 
@@ -43,6 +46,14 @@ type Room struct {
 type Engine interface {
 	Room(*flow.Channel) error
 	Publish(context.Context, *flow.Channel, *event.Event) error
+}
+
+// Task is what the room needs of a task of the engine, which describes the methods.
+type Task interface {
+	Context() context.Context
+	View() *flow.View
+	Input() engine.Input
+	At() engine.LegState
 }
 
 // New returns a Room. Without a source it only sends lifecycle events.

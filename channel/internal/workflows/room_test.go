@@ -37,6 +37,8 @@ func (t *fakeTask) Workspace() *engine.Workspace { return &t.workspace }
 
 func (t *fakeTask) Passes(string) {}
 
+func (t *fakeTask) Notes() engine.Notes { return nil }
+
 func (t *fakeTask) Holder(s *flow.Step) *growth.Holder {
 	return &growth.Holder{Shares: t.shares, Step: s.UID, Beside: new(atomic.Int64)}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // Replica is a dispatcher with its servers.
@@ -125,6 +126,7 @@ func (r *Replica) Open(e Engine) (err error) {
 
 		ShadowSender: r.toShadows,
 		RunHistory:   e.RunHistory,
+		OwnerOf:      sequence.OwnerOf,
 	})
 	if err != nil {
 		return err

@@ -201,7 +201,7 @@ func TestHistoryHasDataOnlyIfAsked(t *testing.T) {
 	for _, data := range []bool{false, true} {
 		metadata := fmt.Sprintf("%s, sidestep.dev/channel: {history: {data: %v}}", labels, data)
 		historyTest(t, fmt.Sprint(data), orderWorkflow(metadata, "a: "+callOf("ok")+", b: "+callOf("no")), func(w *historyWorld) {
-			w.publish("order", inputOf("1", `{"customer":7,"note":"`+strings.Repeat("x", history.MaxData)+`"}`))
+			w.publish("order", inputOf("1", `{"customer":7.0,"note":"`+strings.Repeat("x", history.MaxData)+`"}`))
 			r := w.wantStory(time.Second, "a#1=200, b#1=400, dead-letter b, dead 400 at b")
 			text, _ := json.Marshal(r.Entries)
 			if fmt.Sprint(r.Labels) != "map[customer:7]" || strings.Contains(string(text), "4711") != data || strings.Contains(string(text), `"body"`) != data {

@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"regexp"
+	"strings"
 	"time"
 )
 
@@ -46,6 +47,9 @@ func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 	for _, l := range r.program.labels {
 		data, err := root.fill(l.value, r.state.Root.Raw)
 		if text, isScalar := scalarText(data); err == nil && isScalar {
+			if _, isText := data.(string); !isText && strings.Contains(text, ".") && !strings.ContainsAny(text, "eE") {
+				text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // 1042.0 is found as 1042
+			}
 			set(l.name, text)
 		}
 		r.meter.made = 0 // nothing of it stays in the run

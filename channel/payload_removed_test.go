@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
@@ -26,5 +27,35 @@ func TestAPayloadIsDeletedAlthoughItsRemovedChannelHasGoneMeanwhile(t *testing.T
 			t.Fatal(err)
 		}
 		w.wantNoneLeft()
+	})
+}
+
+func TestADeadLetterKeepsItsLargeAnswerWhenItsPositionIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, data := newPayloadWorld(t), randomBytes(1, 1<<20)
+		defer w.stop()
+		echo := func(r *egress.Request) egress.Result { return egress.Result{Status: 200, Reply: r.Event} }
+		w.step("http://a", echo)
+		w.step("http://b", echo)
+		w.step("http://reply", status(400, "no"))
+		withReply := func(letters string) []*channel.Channel {
+			table := steps(letters, egress.Policy{})
+			table[len(table)-1].Subscriptions[0].Reply = toURL("reply")
+			return table
+		}
+		w.apply(withReply("ab")...)
+		w.publish("c0", w.large("1", data))
+		w.sleep(time.Minute)
+		lost := withReply("ab")[1]
+		lost.Draining = true
+		w.apply(append(withReply("b"), lost)...)
+		w.sleep(time.Minute)
+		w.apply(withReply("b")...)
+		var got [][]byte
+		w.step("http://reply", keeping(&got))
+		w.redrive(channel.LetterChoice{}, 0)
+		w.sleep(time.Minute)
+		wantData(t, got, data)
+		w.wantCalls("http://b", 1)
 	})
 }

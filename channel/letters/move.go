@@ -45,6 +45,12 @@ func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step, 
 		return err
 	}
 	if answered {
+		// The claim to a large answer is valid in one channel only. An answer that cannot be read moves as it is.
+		if reply, err := st.Codec.Decode(&answer, l.channel); err == nil && payload.Lost(reply.Payload) == nil {
+			if answer, err = st.Codec.Encode(st.Working, to.Channel, reply); err != nil {
+				return err
+			}
+		}
 		flow.Enclose(&r, &answer)
 	}
 	r.Dedup = records.Again(rec).Dedup

@@ -41,6 +41,8 @@ func (a *app) migrateCommand() *cobra.Command {
 			m, err := a.migrate(c.Context(), f, choice, dryRun)
 			switch {
 			case err != nil:
+			case choice.ID != "" && m.Moved+m.Stay+m.Current == 0:
+				return fmt.Errorf("no waiting run has the id %q; a dead letter is moved by \"%s\"", choice.ID, a.next("dead redrive --newest --id "+words(choice.ID)))
 			case a.asJSON():
 				err = printJSON(a, m)
 			default:

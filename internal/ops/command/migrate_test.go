@@ -27,3 +27,15 @@ func TestNoRunIsMovedWhileAnOlderDispatcherRuns(t *testing.T) {
 		}
 	}
 }
+
+func TestMigratingARunThatDoesNotWaitFails(t *testing.T) {
+	t.Parallel()
+	f := &Fleet{Namespace: "shop", Dispatchers: []Dispatcher{served(t, "", map[string][]any{
+		adminapi.FlowsPath:    {adminapi.Step{Flow: "shop/order", Channel: "shop/order"}},
+		adminapi.MigratePath:  {adminapi.Migration{}},
+		adminapi.MigratedPath: nil,
+	})}}
+	if out, notes, status := run(t, "kubectl-sidestep", f, "migrate", "order", "--id", "x"); status != 1 || !strings.Contains(notes, "--newest") {
+		t.Errorf("%d: %s%s", status, out, notes)
+	}
+}

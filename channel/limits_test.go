@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // limitWorld has the real Sender, and a server that notes the calls of each subject at the host a.
@@ -379,6 +380,67 @@ func TestLimitByKeyWithinARun(t *testing.T) {
 			w.want("k", tt.calls, tt.calls, time.Second)
 			w.want("caught", tt.caught, tt.caught, 0)
 			w.wantDrained(c)
+		})
+	}
+}
+
+func TestLimitByKeyLetsEventsFollowTheirStepThroughEdits(t *testing.T) {
+	limited := func(table []*channel.Channel) []*channel.Channel {
+		for _, c := range table {
+			for _, s := range c.Subscriptions {
+				if s.Subscriber != nil && s.Subscriber.URL == "http://a" {
+					s.Subscriber.PerKey = egress.KeyLimit{By: "subject", Rate: 0.01}
+				}
+			}
+		}
+		return table
+	}
+	for to, calls := range map[string]int{"xbca": 5, "bac": 5, "ba": 5, "bc": 1} {
+		bubble(t, to, func(t *testing.T) {
+			w := newLimitWorld(t)
+			defer w.close()
+			w.apply(limited(lettered("bca"))...)
+			w.post("c2", "k", 5)
+			if w.sleep(time.Second); len(to) < 3 {
+				w.apply(limited(shortened("bca", to))...)
+				w.sleep(10 * time.Second)
+			}
+			w.apply(limited(lettered(to))...)
+			w.sleep(10 * time.Minute)
+			w.want("k", calls, calls, 100*time.Second)
+			w.want("c", 0, 0, 0)
+			w.wantLetters()
+		})
+	}
+}
+
+func TestLimitByKeyKeepsItsLinesThroughAMove(t *testing.T) {
+	t.Parallel()
+	const events = 10
+	m, hold := newMovingDispatchers(t, 1), make(chan struct{})
+	var done sync.Map
+	for _, w := range m.worlds {
+		w.step("http://s0", func(q *egress.Request) egress.Result {
+			select {
+			case <-hold:
+				done.Store(q.Event.ID, true)
+				return accept(q)
+			default:
+				return egress.Result{Status: http.StatusTooManyRequests, Err: egress.ErrStatus, Busy: true, RetryAfter: 2 * time.Second}
+			}
+		})
+		w.apply(sequence(1, channel.Never, func(_ int, s *channel.Subscription) { s.Reply, s.Subscriber.PerKey.By = nil, "subject" })...)
+	}
+	for i := range events {
+		m.worlds[0].publish("c0", ev(fmt.Sprint(i)))
+	}
+	await.For(t, "events in the journal", func() bool { return m.worlds[0].backlog("c0", "u0").Journaled >= events/2 })
+	m.move("b")
+	close(hold)
+	for i := range events {
+		await.For(t, fmt.Sprint("event ", i), func() bool {
+			_, has := done.Load(fmt.Sprint(i))
+			return has
 		})
 	}
 }

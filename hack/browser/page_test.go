@@ -360,7 +360,8 @@ func TestThePageIsAccessible(t *testing.T) {
 		{"#flows?step=shop/orders-kn-sequence-1", "#view:has(.task) .details"},
 		{"#events", ".event"},
 		{"#event?id=order-1", ".timeline"},
-		{"#event?id=run-1", ".task"},
+		{"#event?id=run-1", ".recorded .task"},
+		{"#runs", ".chart"},
 		{"#dead", ".letters"},
 	} {
 		for _, scheme := range []string{"light", "dark"} {

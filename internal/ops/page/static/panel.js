@@ -16,8 +16,8 @@ const most = 20
 export function panel(way, task, payloads) {
   const { run } = way
   const hint = !run?.hasData ? "No data is kept: the flow asks for that with history: {data: true}." : !payloads && "Its data is not shown: --show-payloads allows it."
-  return h("aside", { class: `panel${task ? " chosen" : ""}`, "aria-label": task || "The run" },
-    h("header", null, h("h3", null, task || "The run"), task && h("button", { type: "button", class: "plain", "data-do": "task", "data-task": task }, "Close")),
+  return h("div", { role: "group", tabindex: 0, class: `panel${task ? " chosen" : ""}`, "aria-label": task || "The run" },
+    h("header", null, h("h2", null, task || "The run"), task && h("button", { type: "button", class: "plain", "data-do": "task", "data-task": task }, "Close")),
     task ? attempts(way, task) : [
       h("p", { class: "about" }, `Choose a ${run?.kind === "Workflow" ? "task" : "step"} to see its attempts.`), datum("Input", run?.input), datum("Output", run?.output),
     ],

@@ -96,7 +96,11 @@ func lacks(r *adminapi.Reach, f *adminapi.RunFilter) (all []string) {
 		return g.Until.Before(f.Since) || !f.Until.IsZero() && g.From.After(f.Until)
 	})
 	for _, g := range gaps[:min(len(gaps), mostGaps)] {
-		text := fmt.Sprintf("the history of %s has a gap from %s to %s: %s", cmp.Or(g.Flow, "all flows"), clock(g.From), clock(g.Until), g.Reason)
+		from := "before"
+		if g.From.Unix() > 0 {
+			from = "from " + clock(g.From) + " to"
+		}
+		text := fmt.Sprintf("the history of %s has a gap %s %s: %s", cmp.Or(g.Flow, "all flows"), from, clock(g.Until), g.Reason)
 		all = append(all, strings.TrimSuffix(text, ": "))
 	}
 	if more := len(gaps) - mostGaps; more > 0 {
@@ -185,7 +189,7 @@ func (a *app) printSummaries(all []history.Summary, heading bool) {
 				paint = s.Green
 			}
 		}
-		about := labelsOf(r)
+		about := s.Cut(terminal.Text(labelsOf(r)), 80)
 		if r.Error != nil {
 			about += "  " + strings.TrimPrefix(r.Error.Task+": "+timeline.Failure(r.Error), ": ")
 		}

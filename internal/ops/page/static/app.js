@@ -128,7 +128,7 @@ let census = { at: -Infinity, took: 0 } // when steps were asked for, and how lo
 async function loadSteps() {
   const began = performance.now()
   // The dispatcher asks its broker for each step: with thousands of them that has to be seldom.
-  const due = began - census.at > Math.min(40 * census.took, 60e3)
+  const due = now.steps.length < 100 || began - census.at > Math.min(40 * census.took, 60e3)
   if (!now.counted && !now.steps.length) { // to count what waits takes a while where there are thousands
     now.steps = await get("flows", { "names-only": true }).catch(() => []) // older dispatchers cannot
     learn(now.steps)

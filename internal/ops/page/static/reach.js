@@ -17,7 +17,7 @@ export function warnings(reach, from = -Infinity, to = Infinity) {
   if (reach?.away) return [warning(`${reach.away}. Flows go on; finished runs are not shown until it is back`)]
   const gaps = (reach?.gaps ?? []).filter(g => Date.parse(g.until) >= from && Date.parse(g.from) <= to)
   return [
-    ...gaps.slice(0, 3).map(g => `the history of ${g.flow ?? "all flows"} has a gap from ${clock(g.from)} to ${clock(g.until)}${g.reason ? `: ${g.reason}` : ""}`),
+    ...gaps.slice(0, 3).map(g => `the history of ${g.flow ?? "all flows"} has a gap ${Date.parse(g.from) > 0 ? `from ${clock(g.from)} to` : "before"} ${clock(g.until)}${g.reason ? `: ${g.reason}` : ""}`),
     ...(gaps.length > 3 ? [`history has ${count(gaps.length - 3, "earlier gap")}`] : []),
   ].map(warning)
 }

@@ -164,6 +164,7 @@ export function draw(flows, steps) {
 /** @param {Flow[]} flows */
 function filters(flows) {
   const own = asked("flow") || asked("channel")
+  const removed = (found.recorded ?? []).map(run => `${run.namespace}/${run.flow}`) // history outlasts its flow
   const between = asked("period") === "between" || Boolean(asked("since") || asked("until"))
   const labels = here().query.getAll("label")
   /** @type {(look: string, label: string, chosen: string, options: string[][]) => HTMLElement} */
@@ -174,7 +175,7 @@ function filters(flows) {
   /** @type {(text: string, without: Record<string, string | string[]>) => HTMLElement} */
   const chip = (text, without) => h("a", { href: withQuery({ ...without, after: "" }), "aria-label": `Not only ${text}` }, `${text} ×`)
   return h("div", { class: "acts filters", role: "group", "aria-label": "Which runs", "data-key": "filters" },
-    select("flow", "Flow", own, [["", "All flows"], ...[...new Set([own, ...flows.map(flow => flow.name)])].filter(Boolean).sort().map(name => [name, name])]),
+    select("flow", "Flow", own, [["", "All flows"], ...[...new Set([own, ...removed, ...flows.map(flow => flow.name)])].filter(Boolean).sort().map(name => [name, name])]),
     select("reason", "What it waits for", asked("reason"), [
       ["", found.reach?.oldest ? "Waiting or not" : "All unfinished"], ["any", "Waiting for anything"], ...Object.entries(reasons)]),
     found.recorded && [

@@ -85,12 +85,19 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	return o, err
 }
 
-// flows returns the workflow, the Sequence, and a workflow that sleeps.
-func flows(step string, syncs bool) string {
+// settings are those of the variants of the workflow, by their names.
+var settings = map[string]string{"unrecorded": "{history: {keep: 0s}}", "quick": "{durability: start, history: {keep: 0s}}"}
+
+// flows returns the workflow and some variants, the Sequence, and a workflow that sleeps.
+func flows(step string, syncs bool, variants ...string) string {
 	const header = "---\ndocument: {dsl: 1.0.3, namespace: default, name: %s, version: 1.0.0}\ndo:\n"
-	text := fmt.Sprintf(header, "five")
+	var tasks string
 	for i := range calls {
-		text += fmt.Sprintf("- s%d: {call: http, with: {method: post, endpoint: '%s', body: {n: '${ .n }', pad: '${ .pad }'}}}\n", i, step)
+		tasks += fmt.Sprintf("- s%d: {call: http, with: {method: post, endpoint: '%s', body: {n: '${ .n }', pad: '${ .pad }'}}}\n", i, step)
+	}
+	text := fmt.Sprintf(header, "five") + tasks
+	for _, name := range variants {
+		text += fmt.Sprintf(header, name+", metadata: {sidestep.dev/channel: "+settings[name]+"}") + tasks
 	}
 	text += fmt.Sprintf(header, "sleeps") + "- rest: {wait: P1D}\n"
 	text += "---\n{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: five}, spec: {steps: [" + strings.Repeat("uri: '"+step+"', ", calls) + "]}}\n"
@@ -180,7 +187,7 @@ func compare(ctx context.Context, o options, dir, step string, stderr io.Writer)
 	}
 	var all, builds []*contender
 	for _, syncs := range []bool{false, true} {
-		d, err := startDispatcher(ctx, o.dispatcher, filepath.Join(dir, fmt.Sprint("syncs-", syncs)), flows(step, syncs))
+		d, err := startDispatcher(ctx, o.dispatcher, filepath.Join(dir, fmt.Sprint("syncs-", syncs)), flows(step, syncs, "unrecorded", "quick"))
 		if err != nil {
 			return "", err
 		}
@@ -188,8 +195,10 @@ func compare(ctx context.Context, o options, dir, step string, stderr io.Writer)
 		setting := map[bool]string{true: ", `sync: always`"}[syncs]
 		workflow := &contender{name: "workflow" + setting, url: d.base + "five", on: d}
 		sequence := &contender{name: "Sequence" + setting, url: d.base + "five-kn-sequence-0", on: d, event: true}
+		unrecorded := &contender{name: "workflow without history" + setting, url: d.base + "unrecorded", on: d}
+		quick := &contender{name: "workflow without history, `durability: start`" + setting, url: d.base + "quick", on: d}
 		all = append(all, workflow)
-		for _, other := range append([]*contender{sequence}, o.peers[syncs]...) {
+		for _, other := range append([]*contender{unrecorded, quick, sequence}, o.peers[syncs]...) {
 			other.beside, all = workflow, append(all, other)
 		}
 		for i, program := range o.against {
@@ -220,7 +229,7 @@ func compare(ctx context.Context, o options, dir, step string, stderr io.Writer)
 }
 
 func report(all []*contender) string {
-	text := fmt.Sprintf("| five calls with 1 KiB | one run, ms | runs a second, %d at once | writes a run |\n|---|--:|--:|--:|\n", atOnce)
+	text := fmt.Sprintf("| five calls with 1 KiB | one run, ms | runs a second, %d at once | events stored a run |\n|---|--:|--:|--:|\n", atOnce)
 	ratios := "| the workflow beside | time of one run | runs a second |\n|---|--:|--:|\n"
 	for _, c := range all {
 		var writes string

@@ -172,6 +172,25 @@ func TestHistoryTellsTheWayOfAWorkflow(t *testing.T) {
 			}
 		})
 	}
+	historyTest(t, "a busy server", orderWorkflow("", "a: "+callOf("down")), func(w *historyWorld) {
+		w.step("http://down", func(q *egress.Request) egress.Result {
+			if len(w.called("http://down")) < 3 {
+				return egress.Result{Status: 503, Err: egress.ErrStatus, Busy: true}
+			}
+			return accept(q)
+		})
+		w.order("1")
+		w.wantStory(time.Hour, "a#1=503, a#2=503, a#3=202, completed")
+	})
+	historyTest(t, "a crash", orderWorkflow("", "a: "+callOf("ok")+", b: "+callOf("down")), func(w *historyWorld) {
+		w.step("http://down", after(time.Minute, accept))
+		w.order("1")
+		time.Sleep(time.Second)
+		(&payloadWorld{world: w.world}).crash()
+		w.start(w.configure)
+		w.apply(w.channels...)
+		w.wantStory(time.Hour, "a#1=200, recovered b, b#1=202, completed")
+	})
 	historyTest(t, "1,100 calls", orderWorkflow("", "l: {for: {in: '[range(1100)]'}, do: [a: "+callOf("ok")+"]}"), func(w *historyWorld) {
 		w.order("1")
 		if r := w.run(time.Second); r.Status != history.Completed || r.Calls != 1100 || r.Retries != 0 {

@@ -308,3 +308,46 @@ func (b *weighingBackend) Publish(ctx context.Context, log string, r *backend.Re
 	b.bytes.Add(int64(r.Size()))
 	return b.Backend.Publish(ctx, log, r)
 }
+
+func TestARunThatIsMigratedDuringACallGoesOnByTheNewDefinition(t *testing.T) {
+	bubble(t, "with a crash afterwards", func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer func() { w.stop() }()
+		w.step("http://a", after(time.Minute, accept))
+		w.step("http://new", after(time.Minute, accept))
+		endingWith := func(last string) *channel.Channel {
+			return workflowChannel(t, "ns", "c", "s: {wait: PT4S}, "+callsA+", "+last+": "+callOf(last), "a", "old", "new")
+		}
+		w.apply(endingWith("old"))
+		w.publish("c", inputOf("1", "{}"))
+		w.sleep(10 * time.Second)
+		w.apply(endingWith("new"))
+		view := w.d.Hold()
+		check(w.d.Migrate(t.Context(), view.Step("ns-c"), channel.MigrateOptions{}, func(channel.MigratedRun) {}))
+		view.Release()
+		w.sleep(time.Minute)
+		w.crashAndStart(endingWith("old"))
+		w.sleep(5 * time.Minute)
+		if a, old, next := len(w.called("http://a")), len(w.called("http://old")), len(w.called("http://new")); a != 1 || old != 0 || next != 2 {
+			t.Errorf("a has %d calls, old %d and new %d", a, old, next)
+		}
+	})
+}
+
+func TestNoCatchTakesACallThatACrashHasCutOffAndAnEditForbids(t *testing.T) {
+	bubble(t, "a removed target", func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer func() { w.stop() }()
+		w.step("http://a", after(time.Minute, accept))
+		w.step("http://b", accept)
+		w.apply(workflowChannel(t, "ns", "c", "t: {try: ["+callsA+"], catch: {do: ["+callsB+"]}}", "a", "b"))
+		w.publish("c", inputOf("1", "{}"))
+		w.sleep(time.Second)
+		w.crashAndStart(workflowChannel(t, "ns", "c", callsB, "b"))
+		w.sleep(time.Minute)
+		left, err := channel.BacklogOf(t.Context(), w.backend, channel.Group{Log: "ns/c", UID: "ns-c"})
+		if caught := len(w.called("http://b")); err != nil || caught > 0 || left.Kept.Records != 1 {
+			t.Errorf("the catch has made %d calls, and %+v is left (%v)", caught, left, err)
+		}
+	})
+}

@@ -124,9 +124,12 @@ func (w *stint) isStillAtWork(c *call) (since time.Time, is bool) {
 
 // tryAgain notes in the run that a call has failed, and when it is due.
 func (w *stint) tryAgain(c *call, r *engine.Retry) {
-	w.run.SetAttempts(c.effect, workflow.Attempts{
-		Counted: r.Tried.Attempts, UncountedSince: r.Tried.UncountedSince.UTC(), Due: r.Tried.NotBefore.UTC().Truncate(time.Millisecond), // as in a record
-	})
+	a := w.run.Attempts(c.effect)
+	if r.Tried.Attempts == a.Counted && !egress.FoundNoPlace(&c.result) {
+		a.Uncounted++
+	}
+	a.Counted, a.UncountedSince, a.Due = r.Tried.Attempts, r.Tried.UncountedSince.UTC(), r.Tried.NotBefore.UTC().Truncate(time.Millisecond) // as in a record
+	w.run.SetAttempts(c.effect, a)
 	w.lastFailure = c.result
 }
 

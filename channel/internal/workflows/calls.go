@@ -69,6 +69,9 @@ func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome
 		c, err := w.newCall(e)
 		switch {
 		case err != nil:
+			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition { // a catch would undo a call that may have succeeded
+				err = workflow.LimitError("a call whose outcome is unknown cannot be repeated after an edit: %v", err)
+			}
 			w.deliver(e, workflow.Outcome{Err: err})
 			return engine.Outcome{}
 		case w.run.IsStopped(e):
@@ -155,7 +158,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 		c.putOffSince = w.tried(e).UncountedSince
 		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.room.Claims != nil
 	}
-	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()
+	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()+w.run.Attempts(e).Uncounted
 	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
 	w.giveTicket(c)
 	return c, nil
@@ -165,6 +168,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 func (w *stint) settle(c *call) {
 	e, h, res := c.effect, c.attempt.Hop(), &c.result
 	delete(w.calls, e)
+	w.hasCalled = true
 	w.ranOnce = w.ranOnce || e.Once && !engine.NotSent(*res)
 	if c.noted {
 		w.links = w.links.With(c.linkKey)

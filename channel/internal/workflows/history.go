@@ -127,6 +127,16 @@ func (w *stint) recordMail(task string, l *workflow.Mail) {
 	w.page.Add(l.For+l.Event, step)
 }
 
+// recordRecovery notes the tasks whose calls may have been under way in a crash.
+func (w *stint) recordRecovery(step workflow.Step) {
+	for i, e := range step.Effects {
+		if w.page != nil && (i == 0 || step.Effects[i-1].Task != e.Task) {
+			w.page.Add("", history.Step{Kind: history.Recovered, Task: e.Task, At: time.Now()})
+			w.tapeStep()
+		}
+	}
+}
+
 // recordLoss notes a mistake that only makes a branch lose. A failed call has a step of its own.
 func (w *stint) recordLoss(task string, fault *workflow.Error) {
 	if fault.OfExpression() {

@@ -58,6 +58,7 @@ func (w *stint) recover() engine.Outcome {
 	w.tasks, w.unsaved = r.Step.Tasks, true
 	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
 		r.Resume()
+		w.recordRecovery(r.Step)
 		return engine.Outcome{}
 	}
 	return r.endAgain()

@@ -85,6 +85,7 @@ type stint struct {
 
 	unsaved   bool // a crash would repeat effects
 	succeeded bool // some effect has
+	hasCalled bool // in this stint, and not only in its replay
 	ranOnce   bool // an effect that must not be repeated
 }
 
@@ -235,6 +236,9 @@ func (w *stint) turn() engine.Outcome {
 	}
 	if w.room.runs.IsCancelled(w.step, w.At().Event) {
 		return engine.Outcome{Verdict: engine.Cancelled}
+	}
+	if w.hasCalled && len(w.calls) == 0 { // a migration may have come meanwhile; if the payload store is away, it waits for a later turn
+		_ = w.migrate()
 	}
 	step, advanced := w.advance()
 	if !advanced {

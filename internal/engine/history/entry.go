@@ -105,6 +105,7 @@ const (
 	Answer     StepKind = "answer"      // a late answer has come
 	Heard      StepKind = "heard"       // an event has come that the run listened for
 	Failed     StepKind = "failed"      // an expression has failed in a competing branch, and the other branches go on
+	Recovered  StepKind = "recovered"   // the run has gone on after a crash, which may have cut off a call of the task
 	Redriven   StepKind = "redriven"    // the dead run was taken up again
 	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply
 	DeadLetter StepKind = "dead-letter" // the run has become a dead letter: in the store, or at the sink in Target

@@ -5,6 +5,8 @@ import "time"
 // Attempts are the failed attempts at one effect. The run only stores them: whoever performs the effect counts, and sets the pauses.
 type Attempts struct {
 	Counted int `json:"counted,omitempty"`
+	// Uncounted have reached a server that was busy.
+	Uncounted int `json:"uncounted,omitempty"`
 	// UncountedSince is when the first attempt was made that did not count.
 	UncountedSince time.Time `json:"uncountedSince,omitzero"`
 	// Due is when the next may be made.

@@ -102,7 +102,9 @@ func (s *Server) URL(t testing.TB) string {
 	return s.url() + "&search_path=" + schema
 }
 
-func (s *Server) url() string { return "postgres://sidestep@" + s.address + "/postgres?sslmode=disable" }
+func (s *Server) url() string {
+	return "postgres://sidestep@" + s.address + "/postgres?sslmode=disable"
+}
 
 // Open logs in at a Server's URL.
 func Open(url string) *sql.DB {

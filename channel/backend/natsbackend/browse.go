@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -37,6 +38,17 @@ var _ backend.GroupBrowser = (*Backend)(nil)
 
 // Browse implements backend.Browser.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
+	// A call log is read after each write. New records show that it is still there, which saves a request to the catalog.
+	if e, known := b.catalog.lastSeen(log); known && e.Incarnation == after.Incarnation && strings.HasSuffix(log, backend.CallLog) {
+		shown := false
+		err := b.browse(ctx, &e, 1, after, func(d *backend.Delivery) bool {
+			shown = true
+			return show(d)
+		})
+		if shown {
+			return err
+		}
+	}
 	e, err := b.entryOf(ctx, log)
 	if errors.Is(err, backend.ErrLost) { // another process may have made it anew, and a reader needs no groups
 		if now, failed := b.catalog.read(ctx, log); failed != nil || now.State == live {

@@ -67,7 +67,7 @@ func TestPlanKeepsWhatIsNoLongerWantedUntilItHasDrained(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			s := &state{Deadlines: map[string]time.Time{}}
+			s := &state{unapplied: new(unapplied), Deadlines: map[string]time.Time{}}
 			for _, e := range tt.edits {
 				next, err := s.plan(&channel.Table{Channels: e}, time.Now(), time.Minute)
 				if err != nil {
@@ -85,7 +85,7 @@ func TestPlanKeepsWhatIsNoLongerWantedUntilItHasDrained(t *testing.T) {
 // The dispatcher works from tables that were planned before.
 func TestPlanChangesNoTableThatWasApplied(t *testing.T) {
 	t.Parallel()
-	s := &state{Deadlines: map[string]time.Time{}}
+	s := &state{unapplied: new(unapplied), Deadlines: map[string]time.Time{}}
 	first, err := s.plan(&channel.Table{Channels: []*channel.Channel{ch("a", "x", "y"), ch("b", "z")}}, time.Now(), 0)
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +118,7 @@ func TestWhatCannotChangeIsRefusedWithAWayOut(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			s := &state{Deadlines: map[string]time.Time{}, Table: channel.Table{Channels: []*channel.Channel{ch("a", "x")}}}
+			s := &state{unapplied: new(unapplied), Deadlines: map[string]time.Time{}, Table: channel.Table{Channels: []*channel.Channel{ch("a", "x")}}}
 			_, err := s.plan(&channel.Table{Channels: tt.now}, time.Now(), 0)
 			if err == nil {
 				t.Fatal("it was planned")
@@ -136,6 +136,7 @@ func TestRemovalsAreWholeChannelsOrSingleSubscriptions(t *testing.T) {
 	t.Parallel()
 	at := time.Now()
 	s := &state{
+		unapplied: new(unapplied),
 		Deadlines: map[string]time.Time{"ns/a": at, "x": at, "z": at},
 		Table:     channel.Table{Channels: []*channel.Channel{ch("a", "x", "y"), ch("b", "z"), ch("c", "w")}},
 	}

@@ -63,7 +63,7 @@ type state struct {
 	// shared are the keys in the file Config.Key, if there is one, which take the place of Key.
 	shared []signing.Key
 
-	unapplied unapplied
+	unapplied *unapplied
 }
 
 // openState reads the state under dir, or begins a new one.
@@ -74,6 +74,7 @@ func openState(dir string) (*state, error) {
 		Deadlines: map[string]time.Time{},
 		path:      filepath.Join(dir, stateFile),
 	}
+	s.unapplied = new(unapplied)
 	s.unapplied.open(dir)
 	b, err := os.ReadFile(s.path)
 	if errors.Is(err, fs.ErrNotExist) {

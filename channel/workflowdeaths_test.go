@@ -113,6 +113,30 @@ func TestARunThatEndsThreeProcessesBecomesADeadLetterAndIsRedriven(t *testing.T)
 	}
 }
 
+// Each process has more to replay than the last, so the deadly computing has another number each time.
+func TestAnAnswerThatEndsEachProcessCondemnsItsRunHoweverMuchIsReplayed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newMortalWorld(t, workflowChannel(t, "ns", "w", "a: "+callOf("quick")+", b: "+callOf("dies"), "quick", "dies"))
+		defer func() { w.stop() }()
+		first := sync.OnceFunc(w.die)
+		w.step("http://quick", accept)
+		w.step("http://dies", func(r *egress.Request) egress.Result {
+			first()
+			w.diesIn.Store(w.noted.Load() + 2) // the answer is delivered, and then the run advances
+			return accept(r)
+		})
+		w.publish("w", inputOf("a", "{}"))
+		time.Sleep(time.Second)
+		for range deaths.Most + 1 {
+			w.diesIn.Store(0)
+			w.again(time.Minute)
+		}
+		if w.dead.Load() || len(w.letters(channel.DeadLetterQuery{Limit: 10})) != 1 || len(w.called("http://quick")) != 1 {
+			t.Errorf("after %d calls the process is dead: %t", len(w.called("http://dies")), w.dead.Load())
+		}
+	})
+}
+
 func TestNoNumberOfDeathsDuringCallsCondemnsARun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const runs, kills = 20, 10

@@ -47,7 +47,7 @@ func release(t *testing.T, storeReplicas string) (args map[string][]string, stor
 		for _, c := range w.Spec.Template.Spec.Containers {
 			args[c.Name] = c.Args
 		}
-		if w.Kind == "StatefulSet" {
+		if w.Kind == "StatefulSet" && w.Spec.Template.Spec.Containers[0].Name == "store" {
 			stores = w.Spec.Replicas
 		}
 	}

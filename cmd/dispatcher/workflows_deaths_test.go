@@ -41,7 +41,8 @@ func startDeathTrial(t *testing.T, broker outside, dispatchers int) *deathTrial 
 		return false
 	})
 	const computes = "for: {in: '[range(5)]'}, do: [add: {set: 'reduce range(4000) as $i (.; . + 1)'}]"
-	files := workflowYAML("sum", "", "do: [a: {"+s.post("before", ".")+"}, b: {"+computes+"}, c: {"+s.post("after", ".")+"}]") +
+	// After a kill that comes too late the run has to begin anew, for another try.
+	files := workflowYAML("sum", "sidestep.dev/channel: {durability: start}", "do: [a: {"+s.post("before", ".")+"}, b: {"+computes+"}, c: {"+s.post("after", ".")+"}]") +
 		configYAML(broker.config+"  claim-check: 'store: file://"+r.store+"'\n  dispatch: 'checkpointAfter: 1h'\n")
 	key := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte(base64.RawURLEncoding.EncodeToString(bytes.Repeat([]byte("k"), 32))), 0o600); err != nil {

@@ -28,7 +28,7 @@ func TestOperatorsFindAndCancelRunsOfWorkflows(t *testing.T) {
 	cases := []struct{ name, tasks, want string }{
 		{"pure", "a: {set: '1'}", "done: nothing is left to do"},
 		{"caught", "a: {try: [b: {" + s.post("broken", "1") + "}], catch: {}}", "done: nothing is left to do"},
-		{"raises", first + "a: {raise: {error: {type: mine, status: 409, title: Mine}}}", "done: raises has ended with an error; task /do/1/a: Mine"},
+		{"raises", first + "a: {raise: {error: {type: mine, status: 409, title: Mine}}}", "faulted: raises has ended with an error; task /do/1/a: Mine"},
 		{"sleeps", first + "rest ü: {wait: PT1H}", "; it sleeps in its task rest ü"},
 		{"retries", "a: {try: [b: {" + s.post("broken", "1") + "}], catch: {retry: {delay: PT1H}}}", "; it sleeps in its task a"},
 		{"hangs", first + "long: {" + s.post("never", "1") + "}", "at task long of hangs since"},

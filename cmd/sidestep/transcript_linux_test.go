@@ -360,6 +360,9 @@ func TestDocumentedCommandsWork(t *testing.T) {
 		if strings.Contains(line, " -n ") {
 			continue // there is no cluster here
 		}
+		if strings.HasPrefix(line, "forget ") || strings.HasPrefix(line, "migrate ") {
+			continue // greet is no workflow, and has no history: other tests run these
+		}
 		ran++
 		if out, status := onTerminal(t, w.dir, "", w.sidestep, append(strings.Fields(line), "--address", w.admin)...); status != 0 {
 			t.Errorf("sidestep %s ended with %d:\n%s", line, status, out)

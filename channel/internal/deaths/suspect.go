@@ -18,6 +18,7 @@ type Suspect struct {
 
 	busy     chan struct{} // has an element during Compute; guards the fields below
 	computed int           // times, in this process
+	replays  bool          // see Replays
 	deaths   int           // while it was alone
 	diedAt   int           // the furthest computing that has left a note; 0: none has, or it is passed
 }
@@ -27,6 +28,14 @@ func (s *Suspect) Deaths() int {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	return s.deaths
+}
+
+// Replays says whether the next computings only bring the work back to where it was. They get it past nothing: after each death there
+// are more of them.
+func (s *Suspect) Replays(is bool) {
+	s.busy <- struct{}{}
+	defer func() { <-s.busy }()
+	s.replays = is
 }
 
 // Compute runs f in a turn, with a note that only a death leaves behind.
@@ -42,18 +51,21 @@ func (s *Suspect) Long(f func(turns.Leave)) {
 			left = s.takeBack() != nil
 		}
 	}()
-	tried, written := false, false
+	tried, written, number := false, false, s.computed+1
+	if !s.replays {
+		s.computed = number
+	}
 	note := func(deaths int) {
 		if w.isAway() {
 			return
 		}
-		err := w.write(s.name, fmt.Appendf(nil, noteFormat, deaths, max(s.diedAt, s.computed)))
+		err := w.write(s.name, fmt.Appendf(nil, noteFormat, deaths, max(s.diedAt, number)))
 		if tried, written = true, written || err == nil; err != nil {
 			w.failed(err)
 		}
 	}
 	end := func() { left = tried && s.takeBack() != nil && written } // also after an error, as the note may be there
-	if s.computed++; w.isAway() || s.diedAt == 0 && !w.mayBeAlone() {
+	if w.isAway() || s.diedAt == 0 && !w.mayBeAlone() {
 		defer end()
 		note(s.deaths)
 		w.turns.Long(s.owner, f)

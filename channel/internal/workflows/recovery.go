@@ -32,6 +32,11 @@ func (w *stint) recover() engine.Outcome {
 	if w.log == nil {
 		return engine.Outcome{}
 	}
+	if w.suspect != nil {
+		w.memory.recovering = true // so that it computes as often after each death
+		w.suspect.Replays(true)
+		defer w.suspect.Replays(false)
+	}
 	if !w.memory.recovering {
 		w.run.Record(true)
 		return engine.Outcome{}

@@ -174,7 +174,7 @@ func TestHistoryTellsTheWayOfAWorkflow(t *testing.T) {
 	}
 	historyTest(t, "a busy server", orderWorkflow("", "a: "+callOf("down")), func(w *historyWorld) {
 		w.step("http://down", func(q *egress.Request) egress.Result {
-			if len(w.called("http://down")) < 3 {
+			if time.Sleep(time.Millisecond); len(w.called("http://down")) < 3 { // entries are ordered by their times
 				return egress.Result{Status: 503, Err: egress.ErrStatus, Busy: true}
 			}
 			return accept(q)

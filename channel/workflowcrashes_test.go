@@ -210,6 +210,9 @@ func TestARunTakesOneWayWhereverItsProcessesAreKilledOrFrozen(t *testing.T) {
 			}
 		})
 		for seed := range max(int64(seeds), 2*moments) {
+			if seeds == 0 && seed%7 != 0 && (raceEnabled || testing.Short()) {
+				continue
+			}
 			bubble(t, fmt.Sprint(name, ", seed ", seed), func(t *testing.T) {
 				o, random, first := newOrdeal(t, w.tasks), rand.New(rand.NewPCG(uint64(seed), 0)), firstMoment+seed/2%moments
 				pauses := []time.Duration{time.Second, 11 * time.Second, 2 * time.Minute, 5 * time.Minute}

@@ -39,8 +39,8 @@ build: ## build the programs into bin/
 # Our packages, but for those that need a cluster.
 PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
 # Their long tests start our programs, which are built without the race detector: it would watch only the tests.
-# The long tests of the interpreter only compute, in one goroutine.
-PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/engine/workflow
+# The long tests of the interpreter only compute, in one goroutine. That of sidestep test compares with runs that have real timeouts.
+PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/engine/workflow ./internal/standalone/workflowtest
 
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
 TESTFLAGS ?= -short

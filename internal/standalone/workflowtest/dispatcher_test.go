@@ -212,6 +212,9 @@ func (d *drawing) runAt(ctx context.Context, urls map[string]string) error {
 // Each run is also captured from its history, and that case has to pass too.
 // SIDESTEP_SEED is the first seed, and SIDESTEP_SEEDS their number.
 func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
+	if testing.Short() {
+		t.Skip("makes the logs of some dozen workflows")
+	}
 	t.Parallel()
 	first, count := must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEED"), "1"))), must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEEDS"), "20")))
 	mux, flows, objects := http.NewServeMux(), t.TempDir(), 1
@@ -230,7 +233,7 @@ func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
 	}
 	live := startDispatcher(t, standalone.Config{Paths: []string{flows}}, objects)
 	var runs errgroup.Group
-	runs.SetLimit(8)
+	runs.SetLimit(4)
 	for _, d := range all {
 		runs.Go(func() error { return d.runAt(t.Context(), live.urls) })
 	}

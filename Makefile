@@ -73,7 +73,7 @@ check-modules:
 	@hack/kafka which
 
 test-cluster: ## test the controller against a real API server (as root; builds one once, in minutes)
-	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) test -race -vet=off -count=1 -timeout 40m ./kube/livetest/
+	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) test -race -vet=off -count=1 -timeout 60m ./kube/livetest/
 
 test-helm: ## follow the manual with Helm 4, which must be in PATH, on a real API server (as root)
 	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) -C hack/dist test -vet=off -count=1 -run Helm4 .

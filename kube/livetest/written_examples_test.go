@@ -26,6 +26,22 @@ metadata: {name: documented, namespace: default}
 spec: {broker: old, subscriber: {uri: "http://step.default.svc/"}}
 `
 
+// wrappedOrder is a file as the tutorial has "sidestep wrap --env" write it.
+const wrappedOrder = `---
+apiVersion: messaging.sidestep.dev/v1alpha1
+kind: SidestepWorkflow
+metadata:
+  name: "order"
+  namespace: "shop"
+  annotations: {kustomize.toolkit.fluxcd.io/substitute: disabled}
+spec:
+  env:
+    "SHOP": "http://shop.shop.svc.cluster.local"
+  definition: |2
+    document: {dsl: '1.0.3', namespace: shop, name: order, version: '1.0.0', metadata: {sidestep.dev/env: {SHOP: a}}}
+    do: [a: {set: '${ $env.SHOP }'}]
+`
+
 // notInstalled finds the kinds that this API server lacks, and workflow files, which are no objects.
 var notInstalled = regexp.MustCompile(`(?m)LocalPod|Parallel|serving\.knative|^document:`)
 
@@ -42,7 +58,8 @@ func TestTheAPIServerAcceptsTheManualsExamples(t *testing.T) {
 	defer in.kubectl(oldTrigger, "delete", "-f", "-")
 
 	dir := t.TempDir()
-	if err := firstError(os.Mkdir(filepath.Join(dir, "dist"), 0o700),
+	if err := firstError(os.Mkdir(filepath.Join(dir, "dist"), 0o700), os.Mkdir(filepath.Join(dir, "deploy"), 0o700),
+		os.WriteFile(filepath.Join(dir, "deploy", "order.yaml"), []byte(wrappedOrder), 0o600),
 		os.WriteFile(filepath.Join(dir, "dist", "sidestep-v0.1.0.yaml"), []byte(in.file), 0o600),
 		os.WriteFile(filepath.Join(dir, "older.yaml"), []byte(in.file), 0o600)); err != nil {
 		t.Fatal(err)

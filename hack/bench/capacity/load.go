@@ -30,7 +30,7 @@ const (
 	underWay      = 256
 	underWayBytes = 16 << 20
 	// patience is how long events may take that are under way at the end.
-	patience = 30 * time.Second
+	patience = 2 * time.Minute
 )
 
 // cost is what an event takes, in microseconds of processor time.

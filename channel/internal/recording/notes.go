@@ -47,6 +47,9 @@ func PageOf(of engine.Notes) *Page {
 
 func (n *notes) At(s *flow.Step, e *event.Event) {
 	next := n.pageAt(s, e)
+	if next == nil && n.page != nil && s.Part.Flow != "" && s.Part.Flow == n.step.Part.Flow && s.Namespace == n.step.Namespace {
+		next = n.page // the flow has left the table while the task works by a former one
+	}
 	if n.page != nil && n.page != next {
 		n.page.finish() // an event leaves a flow or a branch only when that is through with it
 	}

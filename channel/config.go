@@ -39,7 +39,7 @@ type Config struct {
 	Secrets Secrets
 	// RunHistory gives the database in which runs are remembered; nil: none are.
 	RunHistory history.Source
-	// OwnerOf is sequence.OwnerOf, by which history knows the names of flows; nil: they have those of their first channels.
+	// OwnerOf is sequence.OwnerOf, by which history knows the names of flows; nil: a flow has the name of its first channel.
 	OwnerOf func(channel string) (name, kind string)
 	// Tuning has the settings that Dispatcher.Tune can change later.
 	Tuning Tuning

@@ -58,7 +58,7 @@
 //   - part: an event that a join waits for. claim: the signed name of a payload; a reference is its URL.
 //   - mail: the answers and events that wait for a workflow's run in its mailbox. A letter is always a dead letter.
 //   - mark: the record in a join's journal which says that parts have gone on. lease: the right to end a wait.
-//   - line: the calls that wait for one key of a limit. A limit's ticket is the right to make one of them.
+//   - line: the calls that wait for one key of a limit. A limit's ticket is the right to make such a call.
 //   - bid: how a record asks for a name that only one may have.
 //   - late: an answer that comes after the step's 202; the link is the URL that takes it.
 //   - calls: a step calls its URL, or a nested flow. A caller is a sender that waits for the flow's answer.

@@ -210,7 +210,7 @@ func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes
 	return err
 }
 
-// Inflate does to a response what a Call does to one that it has read.
+// Inflate decompresses a response, as a Call does after reading it.
 func (r *Response) Inflate(status, maxAnswer int) error {
 	x := callExchange{Call: &Call{MaxAnswer: maxAnswer}, Response: *r, status: status}
 	err := x.inflate()

@@ -5,7 +5,7 @@ import "time"
 // DefaultHistory is History.Keep for a workflow that says nothing, and for a history without that field.
 const DefaultHistory = 7 * 24 * time.Hour
 
-// History says what is remembered of a flow's runs. The zero value is the default: see DefaultHistory.
+// History has the settings for recording a flow's runs. The zero value is the default: see DefaultHistory.
 type History struct {
 	// Keep is how long a run is remembered after its end; negative: not at all.
 	Keep time.Duration `json:",omitempty"`

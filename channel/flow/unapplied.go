@@ -34,7 +34,7 @@ func (u Unapplied) Remember(former, next *Table) {
 	}
 }
 
-// Applied forgets the versions up to those of a table, and the flows that it lacks. A deleted flow that is still in the
+// Applied forgets the versions up to a table's versions, and the flows that the table lacks. A deleted flow that is still in the
 // table may come back, and keeps them until then.
 func (u Unapplied) Applied(t *Table) {
 	first, logs := firstChannels(t), make(map[string]bool, len(t.Channels))
@@ -48,7 +48,7 @@ func (u Unapplied) Applied(t *Table) {
 	maps.DeleteFunc(u, func(log string, left []Version) bool { return len(left) == 0 || !logs[log] })
 }
 
-// upTo returns the versions of each flow up to the one that a table has.
+// upTo returns the versions of each flow up to its version in a table.
 func (u Unapplied) upTo(t *Table) map[rowKey][]Version {
 	if len(u) == 0 {
 		return nil

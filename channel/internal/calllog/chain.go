@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	// ErrOvertaken says that the stint has gone on elsewhere. The caller must not act on what it wanted to write.
+	// ErrOvertaken says that the stint has gone on elsewhere. The caller must not act on the data that it tried to append.
 	ErrOvertaken = errors.New("the run has gone on elsewhere")
 	// ErrDone says that the outcome of the stint is stored, so the caller's record is needed no more.
 	ErrDone = errors.New("the run is past this record")
@@ -96,7 +96,7 @@ func (c *Chain) Append(ctx context.Context, data []byte) error {
 	return nil
 }
 
-// unread returns the entries that follow those that the task knows.
+// unread returns the entries after the last entry that the task knows.
 func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	err = c.Log.do(ctx, nil, func(x *index) error {
 		links = x.chain(c.Stint, c.last)
@@ -105,7 +105,7 @@ func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	return links, err
 }
 
-// Latest returns who has written the stint's latest entry, and when. The time is zero if the task knows all entries.
+// Latest returns the holder and the time of the stint's latest entry. The time is zero if the task knows all entries.
 func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err error) {
 	err = c.persist(func() error {
 		links, err := c.unread(ctx)
@@ -153,7 +153,7 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	}
 }
 
-// fetch returns the first of some entries, and those that follow it closely in the log.
+// fetch returns the entry of the first link, and further entries that are near it in the log.
 func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err error) {
 	const mostSkipped = 8 // records
 	skipped, bytes := 0, 0

@@ -1,5 +1,5 @@
 // Package calllog stores what the runs of a workflow learn between two checkpoints, so that a run goes on after a crash from where
-// it was. It is a side log of the workflow, and knows nothing of what it stores.
+// it was. It is a side log of the workflow, and does not interpret the data of its entries.
 //
 // Each stint of a run has a chain of entries, in which each names the one before it. The order of the log decides between two
 // processes that work on one run: of the entries that name the same predecessor, the first counts.
@@ -14,5 +14,5 @@
 //	index.go  which entries count, and where they are
 //	log.go    many runs share one write, and one read
 //	chain.go  what a stint does with the log
-//	trim.go   what is settled, and what is copied forward
+//	trim.go   which records are settled, and which entries are copied forward
 package calllog

@@ -33,7 +33,7 @@ const (
 	isCopy
 	// isShared: the entry belongs to a text that many runs need, and that no mark ends.
 	isShared
-	// A large write is cut into entries. One that a crash has left without its end is skipped.
+	// A large write is cut into entries. A write that a crash has left without its end is skipped.
 	beginsWrite
 	endsWrite
 )
@@ -83,7 +83,7 @@ func (e *entry) appendTo(record []byte) []byte {
 	return append(order.AppendUint32(record, uint32(len(e.data))), e.data...)
 }
 
-// entriesOf yields the entries of a record, as far as it is one of ours. Their data is part of the record.
+// entriesOf yields the entries of a record, up to the first that is malformed. Their data is part of the record.
 func entriesOf(record []byte) iter.Seq[entry] {
 	return func(yield func(entry) bool) {
 		if len(record) == 0 || record[0] != format {

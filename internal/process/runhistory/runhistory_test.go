@@ -41,6 +41,7 @@ func TestWrongSettingsAreRefusedWithoutQuotingAPassword(t *testing.T) {
 	for settings, want := range map[string]string{
 		`maxBytes: 5`:           "at least 1Mi",
 		`postgres: {secret: a}`: "url",
+
 		`postgres: {url: "postgres://u:hush@db/d"}`:                      "must not hold a password",
 		`postgres: {url: "postgres://db/d?password=hush"}`:               "must not hold a password",
 		`postgres: {url: "host=db password=hush"}`:                       "want postgres://",

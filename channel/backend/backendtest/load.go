@@ -47,12 +47,12 @@ func StartLoad(t testing.TB, b backend.Backend, ordered bool) *Load {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), loadPatience)
 	defer cancel()
-	if _, err := b.EnsureLog(ctx, backend.Log{Name: l.Log, Ordered: ordered}); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.EnsureGroup(ctx, l.Log, backend.Group{Name: loadGroup}); err != nil {
-		t.Fatal(err)
-	}
+	await.Through(t, backend.ErrUnavailable, "the log", func() error { // the nodes of a new cluster may still be finding each other
+		if _, err := b.EnsureLog(ctx, backend.Log{Name: l.Log, Ordered: ordered}); err != nil {
+			return err
+		}
+		return b.EnsureGroup(ctx, l.Log, backend.Group{Name: loadGroup})
+	})
 	sub, err := b.Subscribe(ctx, l.Log, loadGroup, backend.Options{Window: 16})
 	if err != nil {
 		t.Fatal(err)

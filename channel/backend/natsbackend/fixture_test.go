@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // patience bounds what must happen.
@@ -60,13 +61,17 @@ func newLogName() string { return "test/" + rand.Text() }
 func makeLog(t testing.TB, b *Backend, ordered bool, groups ...string) string {
 	t.Helper()
 	log := newLogName()
-	if _, err := b.EnsureLog(ctxOf(t), backend.Log{Name: log, Ordered: ordered}); err != nil {
-		t.Fatal(err)
-	}
-	for _, g := range groups {
-		if err := b.EnsureGroup(ctxOf(t), log, backend.Group{Name: g}); err != nil {
-			t.Fatal(err)
+	ensure := func() error {
+		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: log, Ordered: ordered})
+		for i := 0; err == nil && i < len(groups); i++ {
+			err = b.EnsureGroup(ctxOf(t), log, backend.Group{Name: groups[i]})
 		}
+		return err
+	}
+	if b.config.Replicas > 1 { // a new cluster places no stream until its leader has heard from all nodes
+		await.Through(t, backend.ErrUnavailable, "the log", ensure)
+	} else if err := ensure(); err != nil {
+		t.Fatal(err)
 	}
 	return log
 }

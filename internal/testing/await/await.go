@@ -42,6 +42,18 @@ func Within[C Condition](t testing.TB, limit time.Duration, what string, holds C
 	}
 }
 
+// Through repeats try while it fails with the passing error, and ends the test at any other.
+func Through(t testing.TB, passing error, what string, try func() error) {
+	t.Helper()
+	For(t, what, func() error {
+		err := try()
+		if err != nil && !errors.Is(err, passing) {
+			t.Fatalf("%s: %v", what, err)
+		}
+		return err
+	})
+}
+
 func ask(condition any) error {
 	if check, ok := condition.(func() error); ok {
 		return check()

@@ -131,6 +131,9 @@ func (m modelRemoval) from(t *channel.Table) {
 			return false
 		}
 		c.Draining = c.Draining || m.draining
+		if m.held && m.outermost {
+			t.Held = append(t.Held, c)
+		}
 		return m.held
 	})
 }

@@ -82,6 +82,36 @@ func TestABranchThatHandsItsEventOverDoesNotContinueTheOuterFlow(t *testing.T) {
 	})
 }
 
+func TestAHeldParallelHearsOfAFailureInItsInnerFlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		flows := func() (inner, parallel []*channel.Channel) {
+			table, second := outerJoin(w, join.Spec{Within: 24 * time.Hour, Continue: true})
+			second.Subscriber, second.Calls = nil, "ns/c3"
+			w.step("http://s4", status(400, "no"))
+			return table[3:5], table[5:]
+		}
+		w.apply(pausing(slices.Concat(flows()), "u3")...)
+		w.publish("p", ev("1"))
+		w.sleep(time.Minute)
+		inner, held := flows()
+		for _, c := range held {
+			c.Draining = true
+		}
+		if _, err := w.d.Apply(&channel.Table{Channels: inner, Held: held}); err != nil {
+			t.Fatal(err)
+		}
+		w.sleep(time.Minute)
+		w.wantAt("http://s4", "s3[]")
+		w.apply(slices.Concat(flows())...)
+		w.sleep(time.Minute)
+		if got := w.called("http://reply"); len(got) != 1 || !strings.Contains(string(got[0].event.Data), `"failed"`) {
+			t.Errorf("the reply has got %+v, want the joined event with the failure", got)
+		}
+	})
+}
+
 func TestARedrivenStragglerDoesNotContinueTheOuterFlowAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)

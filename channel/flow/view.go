@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"strings"
+	"sync"
 )
 
 // View is a Table as the Dispatcher works from it, indexed, with the chains already found. Every publish
@@ -18,6 +19,8 @@ type View struct {
 	brokers map[*Channel]*Broker
 	rows    rows
 	retains bool // some channel retains delivered events
+
+	heldView func() *View
 
 	holders Holders
 	held    []*Step // the steps that may have holders, once the View was replaced; guarded by Tables.mu
@@ -46,6 +49,7 @@ func newView(epoch uint64, t *Table, full map[string]error, former rows) (*View,
 		steps:   make(map[string]*Step),
 		brokers: make(map[*Channel]*Broker),
 	}
+	v.heldView = sync.OnceValue(func() *View { return viewOfHeld(t) })
 	nameSteps(t)
 	all := newRows(t, former)
 	v.rows = all

@@ -191,7 +191,7 @@ func (room *Room) Failed(ctx context.Context, v *flow.View, s *flow.Step, f engi
 // nested flow; nil if there is none. The part is nil if the join has heard of an earlier failure.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
-	for run := flow.ContextOf(e); ; s, _ = v.StepOf(outer) {
+	for run := flow.ContextOf(e); ; s = outerStep(v, outer) {
 		switch ticket, has := ticketAt(s, e); {
 		case has && ticket.Spent:
 			return s, nil
@@ -211,6 +211,15 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 	}
 }
 
+// outerStep also finds the step of a held flow: its join takes the part from its inbox when the flow delivers again.
+func outerStep(v *flow.View, to flow.Return) *flow.Step {
+	s, _ := v.StepOf(to)
+	if s == nil {
+		s, _ = v.Held().StepOf(to)
+	}
+	return s
+}
+
 // inboxRecord is the detour with which the task of a record in an inbox begins. It is the UID of the host.
 type inboxRecord string
 
@@ -221,6 +230,9 @@ func (r inboxRecord) Host() string { return string(r) }
 func (t visit) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	room := t.room
 	host := t.View().Step(p.host)
+	if host == nil && p.goesOn && p.Outcome == join.Failed {
+		host = t.View().Held().Step(p.host)
+	}
 	switch {
 	case p.inInbox && p.ID.Slots() == 0:
 		room.Logger.Error("record is not a part of a join; dropped", "log", t.Input().Log, "offset", t.Input().Record.Offset)

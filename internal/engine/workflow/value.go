@@ -142,19 +142,6 @@ func decode(text []byte) (data any, err error) {
 	return decodeAll(text)
 }
 
-// decodeAll is decode for a text that is known to be within the limits.
-func decodeAll(text []byte) (data any, err error) {
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	if err := d.Decode(&data); err != nil {
-		return nil, err
-	}
-	if len(bytes.TrimLeft(text[d.InputOffset():], " \t\r\n")) > 0 { // asking the decoder would grow its buffer once more
-		return nil, errors.New("there is more after the first value")
-	}
-	return data, nil
-}
-
 // unread takes any JSON, and keeps nothing.
 type unread struct{}
 

@@ -1,0 +1,90 @@
+package workflow
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"sync"
+
+	"github.com/go-json-experiment/json/jsontext"
+)
+
+// decoder reads JSON in one pass and in place. encoding/json copies a text and reads it twice, which took a tenth of a run's time.
+type decoder struct {
+	text   bytes.Buffer
+	tokens jsontext.Decoder
+}
+
+var decoders = sync.Pool{New: func() any { return new(decoder) }}
+
+// decodeAll is decode for a text that is known to be within the limits.
+func decodeAll(text []byte) (any, error) {
+	d := decoders.Get().(*decoder)
+	defer decoders.Put(d)
+	defer d.reset(nil) // the pool must not keep the text alive
+	d.reset(text)
+	data, err := d.value()
+	if err != nil { // workflows may match the words of encoding/json in an error's detail
+		if worded := json.NewDecoder(bytes.NewReader(text)).Decode(new(unread)); worded != nil {
+			err = worded
+		}
+		return nil, err
+	}
+	if len(bytes.TrimLeft(text[d.tokens.InputOffset():], " \t\r\n")) > 0 {
+		return nil, errors.New("there is more after the first value")
+	}
+	return data, nil
+}
+
+func (d *decoder) reset(text []byte) {
+	d.text = *bytes.NewBuffer(text)
+	d.tokens.Reset(&d.text, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+}
+
+// value reads the next value. jsontext checks the syntax, and limits the depth.
+func (d *decoder) value() (any, error) {
+	token, err := d.tokens.ReadToken()
+	if err != nil {
+		return nil, err
+	}
+	switch token.Kind() {
+	case jsontext.KindBeginObject:
+		return d.object()
+	case jsontext.KindBeginArray:
+		return d.list()
+	case jsontext.KindString:
+		return token.String(), nil
+	case jsontext.KindNumber:
+		return json.Number(token.String()), nil
+	case jsontext.KindTrue, jsontext.KindFalse:
+		return token.Bool(), nil
+	}
+	return nil, nil
+}
+
+func (d *decoder) object() (map[string]any, error) {
+	members := map[string]any{}
+	for {
+		token, err := d.tokens.ReadToken()
+		if err != nil || token.Kind() == jsontext.KindEndObject {
+			return members, err
+		}
+		key := token.String() // the next reading ends the token
+		if members[key], err = d.value(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (d *decoder) list() ([]any, error) {
+	all := []any{}
+	for d.tokens.PeekKind() != jsontext.KindEndArray {
+		item, err := d.value()
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, item)
+	}
+	_, err := d.tokens.ReadToken()
+	return all, err
+}

@@ -304,6 +304,9 @@ func TestNoFinishedCallIsMadeAgainAndNoRunSplits(t *testing.T) {
 				} else {
 					o.freeze(o.processes[n%2], o.random.IntN(2) == 0)
 				}
+				if long() && n%10 == 9 {
+					t.Logf("%d times in %v", n+1, time.Since(began).Round(time.Second))
+				}
 			}
 			t.Logf("%d of %d times", n, c.kills+c.freezes)
 			o.judge()

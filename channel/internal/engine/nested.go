@@ -63,10 +63,13 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 	return Outcome{Verdict: Answered, Answer: answer, Earlier: true}.At(outer, Place{Event: entered, Steps: steps, Travel: t.at.Travel})
 }
 
+// ErrCannotReturn says that an inner flow has ended while its outer step is away.
+var ErrCannotReturn = fmt.Errorf("%w: the one that has called this flow", flow.ErrStepRemoved)
+
 // withoutOuterStep is the failure of a flow that cannot return. The dead letter has the answer of s, or says that there
 // was none, so that a redrive does not call s again.
 func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
-	o := FailedAt(s.Channel.URL, egress.Result{Err: fmt.Errorf("%w: the one that has called this flow", flow.ErrStepRemoved)})
+	o := FailedAt(s.Channel.URL, egress.Result{Err: ErrCannotReturn})
 	if o.Answer = answer; answer == nil {
 		run := flow.ContextOf(t.at.Event)
 		run.Returning = true

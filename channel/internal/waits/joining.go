@@ -191,7 +191,7 @@ func (room *Room) Failed(ctx context.Context, v *flow.View, s *flow.Step, f engi
 // nested flow; nil if there is none. The part is nil if the join has heard of an earlier failure.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
-	for run := flow.ContextOf(e); ; s = outerStep(v, outer) {
+	for run := flow.ContextOf(e); ; s = outerStep(v, outer, res.Err) {
 		switch ticket, has := ticketAt(s, e); {
 		case has && ticket.Spent:
 			return s, nil
@@ -212,9 +212,9 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 }
 
 // outerStep also finds the step of a held flow: its join takes the part from its inbox when the flow delivers again.
-func outerStep(v *flow.View, to flow.Return) *flow.Step {
+func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	if s == nil {
+	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) { // that branch has an answer, which a redrive brings
 		s, _ = v.Held().StepOf(to)
 	}
 	return s

@@ -33,8 +33,8 @@ type Call struct {
 	URL    *url.URL
 	Header map[string]string // names in lower case
 	Body   []byte
-	// Lane names the calls that share places at their server as the attempts at one path do: see lane.go. The URL cannot, as
-	// it may be computed, and so be without number.
+	// Lane names the calls of one origin, such as a task. However many paths they have, they get only a few shares of the places at
+	// their server: see paths.go.
 	Lane string
 	// Request has the options Once, Called, Extra, IdempotencyKey, Ticket and Queue. Its other fields are not used.
 	Request
@@ -79,7 +79,7 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 	if call.Queue != nil {
 		queue = call.Queue
 	}
-	l, waited, err := e.acquire(queue, &call.Request, 0)
+	l, waited, err := e.acquire(queue, &call.Request, call.URL.Path, 0)
 	if leave(); err != nil {
 		return nil, Result{Err: err, Busy: true, Waited: waited}
 	}

@@ -30,6 +30,10 @@ type lane struct {
 	stalled bool          // see stalls.go
 	silent  time.Duration // how long it was seen without an answer
 	busyAt  int           // in limiter.busy
+
+	paths []*lane   // that it lends, the least recently used first: see paths.go
+	path  uint64    // the hash of the path that has borrowed it last
+	lent  time.Time // when that was
 }
 
 const (

@@ -88,6 +88,11 @@ func (g *limiter) limitTo(most int) {
 // free set, only most limits this attempt.
 func (g *limiter) acquire(ctx context.Context, l *lane, free bool) (waited time.Duration, err error) {
 	g.mu.Lock()
+	return g.enter(ctx, l, free)
+}
+
+// enter is acquire with g.mu held, and unlocks it.
+func (g *limiter) enter(ctx context.Context, l *lane, free bool) (waited time.Duration, err error) {
 	if g.last != l {
 		if g.last != nil {
 			g.mixed = time.Now()

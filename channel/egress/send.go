@@ -25,7 +25,7 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if r.Queue != nil {
 		queue = r.Queue
 	}
-	l, waited, err := e.acquire(queue, r, r.Target.Rate)
+	l, waited, err := e.acquire(queue, r, "", r.Target.Rate)
 	if err != nil {
 		res = sendFailed(r.Target, fmt.Errorf("wait for a place: %w", err))
 		res.Waited = waited

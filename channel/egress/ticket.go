@@ -14,23 +14,22 @@ type Ticket interface {
 	Await(ctx context.Context, place func(alone bool) error) error
 }
 
-// acquire waits until r may be sent, and returns the lane in which it has its place. rate is the Target's.
-func (e *endpoint) acquire(ctx context.Context, r *Request, rate float64) (*lane, time.Duration, error) {
+// acquire waits until r may be sent, and returns the lane in which it has its place. path is a Call's, and rate a Target's.
+func (e *endpoint) acquire(ctx context.Context, r *Request, path string, rate float64) (*lane, time.Duration, error) {
 	if r.Ticket != nil {
-		return e.acquireWith(ctx, r.Ticket, rate)
+		return e.acquireWith(ctx, r.Ticket, path, rate)
 	}
-	waited, err := e.pool.limiter.acquire(ctx, e.lane, r.Quiet > 0)
-	return e.lane, waited, err
+	return e.pool.limiter.acquireAt(ctx, e.lane, path, r.Quiet > 0)
 }
 
-func (e *endpoint) acquireWith(ctx context.Context, t Ticket, rate float64) (*lane, time.Duration, error) {
+func (e *endpoint) acquireWith(ctx context.Context, t Ticket, path string, rate float64) (*lane, time.Duration, error) {
 	l, since := e.lane, time.Now()
 	if q, measured := ctx.Value(queueTimeKey{}).(*QueueTime); measured {
 		q.start(since)
 		defer q.stop()
 		ctx = context.WithValue(ctx, queueTimeKey{}, nil) // the limiter must not measure its part again
 	}
-	err := t.Await(ctx, func(alone bool) error {
+	err := t.Await(ctx, func(alone bool) (err error) {
 		for rate > 0 && !e.pool.pacer.turn(ctx, e.paced, rate) { // a workflow shares this rate with steps, which have no tickets
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
@@ -39,7 +38,7 @@ func (e *endpoint) acquireWith(ctx context.Context, t Ticket, rate float64) (*la
 		if alone {
 			l = e.firstOfKey
 		}
-		_, err := e.pool.limiter.acquire(ctx, l, false)
+		l, _, err = e.pool.limiter.acquireAt(ctx, l, path, false)
 		return err
 	})
 	return l, cmp.Or(time.Since(since), 1), err // FoundNoPlace goes by the wait

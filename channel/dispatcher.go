@@ -25,6 +25,7 @@ type Dispatcher struct {
 	runs      *runs.Room
 	workflows *workflows.Room
 	recording *recording.Room
+	applied   chan struct{} // capacity 1: the table has changed
 }
 
 // New makes a Dispatcher with an empty table. Close frees it.
@@ -44,7 +45,7 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	if err != nil {
 		return nil, err
 	}
-	d := &Dispatcher{Config: c, engine: core, waits: &waits.Room{Parts: &core.Parts, Engine: core}}
+	d := &Dispatcher{Config: c, engine: core, waits: &waits.Room{Parts: &core.Parts, Engine: core}, applied: make(chan struct{}, 1)}
 	d.runs = runs.New(&core.Parts, core, d.waits)
 	d.waits.Runs = d.runs
 	d.recording = recording.New(&core.Parts, core, c.RunHistory)
@@ -55,6 +56,7 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	core.Start(rooms(d))
 	d.runs.Start()
 	core.Loop("call logs", d.workflows.TrimCallLogs)
+	core.Loop("limits", func(ctx context.Context) { d.waits.PrepareLimits(ctx, d.applied) })
 	return d, nil
 }
 

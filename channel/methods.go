@@ -23,7 +23,14 @@ func (d *Dispatcher) AnswersLost() uint64 { return d.engine.AnswersLost() }
 
 // Apply makes t the current table and returns its epoch. New subscriptions are started, and removed
 // subscriptions are closed; their records stay in their groups. An error leaves the table as it was.
-func (d *Dispatcher) Apply(t *Table) (uint64, error) { return d.engine.Apply(t) }
+func (d *Dispatcher) Apply(t *Table) (uint64, error) {
+	epoch, err := d.engine.Apply(t)
+	select {
+	case d.applied <- struct{}{}:
+	default:
+	}
+	return epoch, err
+}
 
 // Hold pins the current table until Release.
 func (d *Dispatcher) Hold() *View { return d.engine.Hold() }

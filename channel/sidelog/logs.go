@@ -130,11 +130,18 @@ func (s *Logs) Publish(ctx context.Context, of *flow.Step, purpose string, r *ba
 	if !errors.Is(err, backend.ErrNotFound) {
 		return err
 	}
-	// Many events may need it at the same moment.
-	if _, err, _ := s.making.Do(name, func() (any, error) { return nil, s.make(name) }); err != nil {
+	if err := s.make(s.working, name); err != nil {
 		return err
 	}
 	return s.backend.Publish(ctx, name, r)
+}
+
+// Make makes a side log of a step ahead of its first record.
+func (s *Logs) Make(ctx context.Context, of *flow.Step, purpose string) error {
+	if err := s.Takes(purpose); err != nil {
+		return err
+	}
+	return s.make(ctx, Name(of, purpose))
 }
 
 // Supported tells whether events can wait in side logs: errors.ErrUnsupported if they cannot,
@@ -149,12 +156,16 @@ func (s *Logs) Supported() error {
 	return fmt.Errorf("ask for side logs: %w", backend.ErrUnavailable)
 }
 
-func (s *Logs) make(name string) error {
-	err := backend.EnsureSideLog(s.working, s.backend, name)
-	s.refusals.note(name, err)
-	if err == nil {
-		s.made(name)
-	}
+// make makes a side log once, however many events need it at the same moment.
+func (s *Logs) make(ctx context.Context, name string) error {
+	_, err, _ := s.making.Do(name, func() (any, error) {
+		err := backend.EnsureSideLog(ctx, s.backend, name)
+		s.refusals.note(name, err)
+		if err == nil {
+			s.made(name)
+		}
+		return nil, err
+	})
 	return err
 }
 

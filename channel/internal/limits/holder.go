@@ -3,6 +3,7 @@ package limits
 import (
 	"maps"
 	"slices"
+	"time"
 )
 
 // Holder gets tickets for the calls of one task, and lets them wait in memory. It belongs to one goroutine.
@@ -50,7 +51,7 @@ func (h *Holder) WaitIn(lines ...Line) {
 		t.End()
 	}
 	for ref, line := range added {
-		h.room.Queue(line, h, ref, false)
+		h.room.Queue(line, h, ref, time.Now(), false)
 	}
 }
 

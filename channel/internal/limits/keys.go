@@ -14,6 +14,8 @@ const (
 	margin = 1.04
 	// catchUp is how late a call may be without delaying the next. It must be less than the margin of a second.
 	catchUp = 15 * time.Millisecond
+	// mostPassed is how many younger calls a call may pass as it joins a line. Calls are stored side by side, and so join out of order.
+	mostPassed = 1024
 
 	// maxKeys of a limit are counted apart. Further keys share overflowKeys lines, which is stricter than they need.
 	maxKeys      = 1 << 20
@@ -49,17 +51,23 @@ type key struct {
 type waiter struct {
 	owner Owner
 	ref   Ref
+	since int64 // in Unix nanoseconds
 }
 
 func (w waiter) isGone() bool { return !w.owner.Waits(w.ref) }
 
-// push adds a waiter. Those that are gone are dropped whenever the line has to grow, which keeps the average cost constant.
+// push adds a waiter behind those that have waited longer. Those that are gone are dropped whenever the line has to grow, which keeps
+// the average cost constant.
 func (k *key) push(w waiter) {
 	if len(k.waiters) == cap(k.waiters) {
 		k.waiters = slices.DeleteFunc(k.waiters, waiter.isGone)
 		k.waiters = slices.Grow(k.waiters, len(k.waiters)/4)
 	}
-	k.waiters = append(k.waiters, w)
+	at := len(k.waiters)
+	for first := max(0, at-mostPassed); at > first && k.waiters[at-1].since > w.since; {
+		at--
+	}
+	k.waiters = slices.Insert(k.waiters, at, w)
 }
 
 func (k *key) pop() (w waiter) {

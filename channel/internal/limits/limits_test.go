@@ -44,10 +44,10 @@ func TestKeysTakeTurnsAtACostThatDoesNotGrow(t *testing.T) {
 	const calls = 100_000
 	room, p := newRoom(t, 1), new(parked)
 	for range calls {
-		room.Queue(Line{Key: "large"}, p, Ref{ID: 1}, false)
+		room.Queue(Line{Key: "large"}, p, Ref{ID: 1}, time.Now(), false)
 	}
 	for _, id := range []join.ID{2, 2, 3} {
-		room.Queue(Line{Key: fmt.Sprint(id)}, p, Ref{ID: id}, false)
+		room.Queue(Line{Key: fmt.Sprint(id)}, p, Ref{ID: id}, time.Now(), false)
 	}
 	for i := range calls + 3 {
 		p.tickets[i].End()
@@ -63,7 +63,7 @@ func TestKeysTakeTurnsAtACostThatDoesNotGrow(t *testing.T) {
 func TestCallsThatAreGoneDoNotFillAPausedLine(t *testing.T) {
 	room, p := newRoom(t, 1), &parked{gone: true}
 	for range 1000 {
-		room.Queue(Line{Paused: time.Now().Add(time.Hour)}, p, Ref{}, false)
+		room.Queue(Line{Paused: time.Now().Add(time.Hour)}, p, Ref{}, time.Now(), false)
 	}
 	if left := len(room.Withdraw(p)); left > 10 {
 		t.Errorf("%d are left", left)

@@ -76,7 +76,15 @@ func LineAt(t *egress.Target, e *event.Event) Line {
 	case "datacontenttype":
 		key = e.DataContentType
 	}
+	if whole, fraction, _ := strings.Cut(key, "."); fraction != "" && strings.Trim(fraction, "0") == "" && isInteger(whole) {
+		key = whole // 1042.0 is 1042. An attribute does not say whether it was a number.
+	}
 	return Line{Name: name, Key: rate.Key(key)}
+}
+
+func isInteger(text string) bool {
+	digits := strings.TrimPrefix(text, "-")
+	return digits != "" && strings.Trim(digits, "0123456789") == ""
 }
 
 // Encode returns lines as the text of a header, with their pauses.

@@ -110,6 +110,22 @@ func (room *Room) rulesOf(v *flow.View) map[Name]Rule {
 	return current
 }
 
+// UsedBy reports whether calls of a step may have to wait in lines.
+func (room *Room) UsedBy(s *flow.Step) bool {
+	if s.Workflow == nil {
+		return s.Subscriber != nil && s.Subscriber.PerKey.By != ""
+	}
+	for _, to := range s.Workflow.Targets {
+		if to.Target.Limited() {
+			return true
+		}
+	}
+	for range room.declared(s.Workflow) {
+		return true
+	}
+	return false
+}
+
 // find returns the state of a line, which it makes if there is none. The caller ends with limit.changed.
 func (room *Room) find(line Line) (*limit, *key) {
 	room.follow()
@@ -136,8 +152,8 @@ func (room *Room) Try(line Line) (t *Ticket) {
 // mostCaution bounds the pause of a key whose last call is not known. Else restarts would keep a slow line from moving at all.
 const mostCaution = time.Minute
 
-// Queue puts a call at the end of a line. inherited: another process, or an earlier one, may have just made a call of that key.
-func (room *Room) Queue(line Line, o Owner, r Ref, inherited bool) {
+// Queue puts a call into a line. inherited: another process, or an earlier one, may have just made a call of that key.
+func (room *Room) Queue(line Line, o Owner, r Ref, since time.Time, inherited bool) {
 	room.mu.Lock()
 	defer room.mu.Unlock()
 	l, k := room.find(line)
@@ -147,7 +163,7 @@ func (room *Room) Queue(line Line, o Owner, r Ref, inherited bool) {
 	if !line.Paused.IsZero() {
 		k.paused = max(k.paused, room.now()+time.Until(line.Paused))
 	}
-	k.push(waiter{o, r})
+	k.push(waiter{o, r, since.UnixNano()})
 	l.changed(k)
 }
 

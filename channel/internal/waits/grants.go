@@ -84,7 +84,7 @@ func (j *term) lineUp(p *join.Part, inherited bool) {
 		return
 	}
 	for _, line := range lines {
-		j.room.Limits.Queue(line, &j.grants, ref, inherited)
+		j.room.Limits.Queue(line, &j.grants, ref, p.Since, inherited)
 	}
 }
 

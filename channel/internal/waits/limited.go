@@ -1,6 +1,7 @@
 package waits
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // Only the leader of its journal calls a step with a limit by key, so one process counts, and knows all events that wait:
@@ -31,6 +33,41 @@ const fullPause = time.Minute
 
 // Leads reports whether this process makes the limited calls of a step.
 func (room *Room) Leads(uid string) bool { return room.terms.led(uid) != nil }
+
+// PrepareLimits makes the side logs of steps with limits after each change of the table, until ctx ends. Finding their leader may take
+// seconds, for which the first calls would have to wait.
+func (room *Room) PrepareLimits(ctx context.Context, applied <-chan struct{}) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-applied:
+		}
+		for pauses := (sleep.Backoff{First: time.Millisecond, Max: time.Second}); errors.Is(room.Sides.Supported(), backend.ErrUnavailable); {
+			if !pauses.Wait(ctx) {
+				return
+			}
+		}
+		for s := range room.Tables.Current().Steps() {
+			if ctx.Err() == nil && room.Limits.UsedBy(s) {
+				room.prepareLimit(ctx, s.UID)
+			}
+		}
+	}
+}
+
+// prepareLimit leaves errors to the first call, which tries again.
+func (room *Room) prepareLimit(ctx context.Context, uid string) {
+	view := room.Hold() // so that the step's logs are not deleted meanwhile
+	defer view.Release()
+	s := view.Step(uid)
+	if s == nil || s.StoppedHere() || s.Removed() || s.Channel.Draining || s.Channel.Closed || room.Sides.IsShut() {
+		return
+	}
+	if has, _ := room.Engine.HasInbox(uid); !has && room.Sides.Make(ctx, s, sidelog.JoinInbox) == nil {
+		_ = room.Sides.Make(ctx, s, sidelog.JoinJournal)
+	}
+}
 
 // Admit returns the ticket for an attempt at a step with a limit by key, or else how the event waits.
 func (room *Room) Admit(t LimitedTask, s *flow.Step) (engine.Ticket, engine.Outcome) {
@@ -67,9 +104,12 @@ func (room *Room) Admit(t LimitedTask, s *flow.Step) (engine.Ticket, engine.Outc
 
 // park stores an event that has to wait in a line. j is nil unless this process leads.
 func (room *Room) park(t LimitedTask, s *flow.Step, j *term, line limits.Line) (engine.Outcome, error) {
-	e := t.At().Event
+	e, tried := t.At().Event, t.At().Tried
 	key := join.KeyOf(append(t.Input().Position(), t.Input().UID, e.Source, e.ID)...) // the same if the record comes again
 	p := join.LimitedPart(key, e.ID, time.Now(), room.Limits.Encode(line))
+	if former, _ := join.PartOf(&t.Input().Record.Record); former.Role == join.LimitedRole && t.Input().UID == s.UID && tried.None() {
+		p.Since = former.Since // its wait has begun in the inbox, or in another line
+	}
 	rec, err := t.WaitingRecord(s, p.Headers()...)
 	if rec.Key = ""; err != nil {
 		return engine.Outcome{}, err

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
@@ -21,6 +22,25 @@ func WakeUp(ctx context.Context, sides *sidelog.Logs, s *flow.Step, mailbox join
 	rec := event.ToRecord(e)
 	rec.Header = append(rec.Header, p.Header())
 	return sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
+}
+
+// InterruptedWait returns since when the run of a lease had waited, if nothing but WakeUp has woken it.
+func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
+	c, has := l.(*lease)
+	if !has {
+		return since, false
+	}
+	for i := range c.mail {
+		switch p := &c.mail[i]; {
+		case p.Role == join.RunRole:
+			since = p.Since
+		case IsWakeUp(p):
+			is = true
+		default:
+			return since, false
+		}
+	}
+	return since, is
 }
 
 // IsWakeUp reports whether a piece of mail is from WakeUp.

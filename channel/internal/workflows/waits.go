@@ -62,6 +62,10 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	if listens != "" && w.step.Workflow.Broker == "" {
 		return w.faulted(workflow.ConfigurationError("listen needs a Broker: name one with sidestep.dev/broker in document.metadata"))
 	}
+	since := time.Now() // before the writes, which runs finish in any order
+	if former, is := waits.InterruptedWait(w.Input().Lease); is && !w.unsaved && !w.hasCalled {
+		since = former
+	}
 	if !w.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
 	}
@@ -73,6 +77,9 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	part := join.RunPart(w.mailbox(), strconv.Itoa(waits.WakesOf(e)), e.ID, listens, time.Now(), until)
 	if len(w.limited.lines) > 0 {
 		part.WaitIn(w.room.Limits.Encode(w.limited.lines...))
+	}
+	if part.Deadline.After(part.Since) { // the journal gives an overdue part more time, the longer its wait was
+		part.Since = since
 	}
 	part.Reason = strconv.Itoa(w.Chain().RepliesLeft)
 	o.Retry, o.Detour = nil, waits.ToMailbox(w.step, part, e, w.ranOnce)

@@ -230,6 +230,28 @@ func TestARunTakesOneWayWhereverItsProcessesAreKilledOrFrozen(t *testing.T) {
 	}
 }
 
+// A process that wakes from a freeze repeats the call of an inner flow, and waits for the answer in memory. It will lose its next write.
+func TestAStoredRunGetsTheAnswerThatItsStaleCopyHasTaken(t *testing.T) {
+	bubble(t, "an inner flow", func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		w.step("http://s0", func(q *egress.Request) egress.Result {
+			time.Sleep(time.Minute)
+			time.AfterFunc(time.Second, w.d.Calls().Expect(flow.ContextOf(q.Event).Caller).Close)
+			return accept(q)
+		})
+		w.step("http://b", accept)
+		outer := workflowChannel(t, "ns", "c", callsA+", "+callsB, "b")
+		outer.Subscriptions[0].Workflow.Targets["a"] = flow.Destination{Channel: "ns/c0"}
+		w.apply(append(sequence(1, channel.Always, nil), outer)...)
+		w.publish("c", inputOf("1", "{}"))
+		w.sleep(time.Hour)
+		if inner, next := len(w.called("http://s0")), len(w.called("http://b")); inner != 1 || next != 1 {
+			t.Errorf("the inner flow has made %d calls, and the run %d after it", inner, next)
+		}
+	})
+}
+
 func TestARunKeepsItsDefinitionThroughACrashBeforeItsFirstCheckpoint(t *testing.T) {
 	bubble(t, "an edit", func(t *testing.T) {
 		o := newOrdeal(t, "a: "+asks("quick")+", b: "+asks("quick"))

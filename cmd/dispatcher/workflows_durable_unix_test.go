@@ -175,6 +175,11 @@ func (o *ordeal) await(what string, holds func() bool) {
 	held := false
 	defer func() {
 		if !held {
+			o.endLoad()
+			time.Sleep(20 * time.Second) // so that only the stuck runs are left
+			for _, name := range o.openRuns() {
+				o.t.Logf("%s has called %v", name, look(o.witness, func() []string { return slices.Sorted(maps.Keys(o.run(name).tasks)) }))
+			}
 			runs, err := (&adminapi.Client{URL: "http://" + o.processes[0].admin, HTTP: o.client}).Runs(o.ctx, adminapi.Choice{Limit: 10}, false)
 			o.t.Errorf("open: %.20q\nstored: %+v %v", o.openRuns(), runs, err)
 			o.report()

@@ -87,7 +87,7 @@ func (an *answerer) tellCaller(s *flow.Step, a callers.Answer) {
 		return
 	}
 	handed := waiting.Hand(caller, a)
-	if !handed && caller.Workflow {
+	if caller.Workflow { // even if it was handed: that may have been to a stale copy of the run, while the run waits in its mailbox
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {

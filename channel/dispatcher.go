@@ -72,7 +72,7 @@ func (d *Dispatcher) rooms() engine.Rooms {
 			{Name: "is it a run whose workflow is gone?", Ask: func(t engine.Task, s *flow.Step) engine.Outcome { return d.workflows.Check(t, s) }},
 		},
 		Waits:          d.waits,
-		Cancellations:  d.runs,
+		Cancellations:  d.workflows.Cancellations(d.runs),
 		Recorder:       d.recording,
 		Notes:          func(t engine.Task, s *flow.Step, e *event.Event) engine.Notes { return d.recording.Notes(t, s, e) },
 		OfferLink:      func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.waits.OfferLink(t, s) },

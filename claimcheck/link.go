@@ -37,7 +37,13 @@ func (r *Checkroom) Link(ctx context.Context, c Claim, ttl time.Duration) (strin
 		}
 		r.linked.add(c.Store + " " + name)
 	}
-	return LinkPath + urlText.EncodeToString(r.keys.sign(forLink, appendLink(nil, &c, k, expires))), nil
+	return r.SignLink(c, expires), nil
+}
+
+// SignLink is Link without any I/O, for a caller that keeps the payload by other means. c must be a claim that the Checkroom has made.
+func (r *Checkroom) SignLink(c Claim, expires time.Time) string {
+	k, _ := parsePayload(c.Object)
+	return LinkPath + urlText.EncodeToString(r.keys.sign(forLink, appendLink(nil, &c, k, wholeSeconds(expires))))
 }
 
 // ParseLink reads a path that Link made. ErrSignature and ErrExpired say why

@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
@@ -33,6 +34,8 @@ type Call struct {
 	URL    *url.URL
 	Header map[string]string // names in lower case
 	Body   []byte
+	// Payload, unless nil, is streamed in place of Body.
+	Payload event.Payload
 	// Lane names the calls of one origin, such as a task. However many paths they have, they get only a few shares of the places at
 	// their server: see paths.go.
 	Lane string
@@ -42,6 +45,9 @@ type Call struct {
 	// 64 KiB is read, with its length or else MaxAnswer. It may wait for memory, which does not count towards the timeout.
 	MaxAnswer int
 	Reserve   func(bytes int) error
+	// TakeAnswer, unless nil, may read the body of the response as it comes, whatever its size. The Response then has none. length is
+	// negative if it is not known.
+	TakeAnswer func(status int, header map[string]string, body io.Reader, length int64) (taken bool, _ error)
 }
 
 // Response is the whole answer to a Call. A body in gzip is inflated, and loses the fields that describe its compressed form.
@@ -89,10 +95,11 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		call.Called.Store(began.UnixNano())
 	}
 	x := callExchange{Call: call, Response: Response{Header: map[string]string{}}}
-	if t := (clock{began: began, timeout: timeout}); e.lean && len(call.Body) <= mostLean {
+	if t := (clock{began: began, timeout: timeout}); e.lean && len(call.Body) <= mostLean && call.Payload == nil && call.TakeAnswer == nil {
 		err = c.callLean(ctx, e, &x, t)
 	} else {
 		err = x.callFull(ctx, e, t)
+		err = cmp.Or(x.payload.failure(), err)
 	}
 	if err == nil {
 		err = x.inflate()
@@ -124,6 +131,7 @@ type callExchange struct {
 	Response Response
 	status   int
 	resent   bool
+	payload  *callPayload
 }
 
 func (x *callExchange) result() Result {
@@ -306,6 +314,9 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrTarget, errors.Unwrap(err))
 	}
+	if req, err = x.attachPayload(req); err != nil {
+		return err
+	}
 	x.fields(req.Header.Add)
 	transport := e.standard.kept
 	if x.Once {
@@ -315,7 +326,7 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	switch op := (*net.OpError)(nil); {
 	case errors.As(err, &op) && op.Op == "dial":
 		return fmt.Errorf("%w: %w", ErrDial, err)
-	case op != nil && op.Net != "", errors.Is(err, io.EOF): // Net is empty if TLS has an objection
+	case op != nil && op.Net != "", errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed): // Net is empty if TLS has an objection
 		return unanswered(err)
 	case err != nil:
 		return err
@@ -328,11 +339,20 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	if x.Method == http.MethodHead {
 		return nil
 	}
-	err = x.readBody(resp.Body, resp.ContentLength, func(bytes int) error {
-		timeout.Stop()
-		defer timeout.Reset(time.Until(t.deadline()))
-		return x.Reserve(bytes)
-	})
+	var taken bool
+	if x.TakeAnswer != nil {
+		taken, err = x.TakeAnswer(x.status, x.Response.Header, resp.Body, resp.ContentLength)
+	}
+	if !taken {
+		err = x.readBody(resp.Body, resp.ContentLength, func(bytes int) error {
+			timeout.Stop()
+			defer timeout.Reset(time.Until(t.deadline()))
+			return x.Reserve(bytes)
+		})
+	}
 	// When we hang up, a server may still end its body properly, and that body is not whole.
-	return cmp.Or(err, context.Cause(ctx))
+	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
+		return err
+	}
+	return x.payload.finish(ctx, resp)
 }

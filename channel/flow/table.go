@@ -79,6 +79,8 @@ type Channel struct {
 	Deduplicate time.Duration `json:",omitempty"`
 	// Durability is for the channel of a workflow.
 	Durability Durability `json:",omitempty"`
+	// KeepsInput is set on the channel of a workflow that does not read its input, which may so be any data.
+	KeepsInput bool `json:",omitempty"`
 	// History counts on the channel by which events enter a flow, and then holds for all of that flow.
 	History History `json:",omitzero"`
 	// Webhook is set on the channel of a workflow that takes only signed posts.

@@ -10,9 +10,10 @@ import (
 )
 
 // inflates reports whether the request brings a workflow an input in gzip. Other flows pass data on as it is, and an event of
-// another dispatcher stays as that has signed it.
+// another dispatcher stays as that has signed it. An input of any size is inflated by its run.
 func (x *exchange) inflates() bool {
-	return x.channel.IsWorkflow() && gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == ""
+	return x.channel.IsWorkflow() && gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == "" &&
+		(!x.channel.KeepsInput || x.channel.Webhook != nil)
 }
 
 // inflate makes such a request look as if it had come uncompressed.

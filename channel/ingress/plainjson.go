@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -47,6 +49,9 @@ func (x *exchange) workflowEvent(data []byte) (*event.Event, error) {
 // plainEvent names the run by the sender's Idempotency-Key, or else at random.
 func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	r := x.request
+	if x.channel.KeepsInput {
+		return x.uploadEvent(data)
+	}
 	// Any page can make a browser post other types without asking the server first. Other clients may be as lax as curl -d is.
 	if r.Field("Origin") != "" && !workflow.IsJSON(r.Field("Content-Type")) {
 		return nil, refusal{status: http.StatusUnsupportedMediaType, text: "want Content-Type: application/json, or a CloudEvent"}
@@ -54,11 +59,34 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	return x.jsonEvent(idHeaderOf(r.Field("Idempotency-Key")), workflow.JSONType(r.Field("Content-Type")), data)
 }
 
+// simpleType matches the content types that any page can make a browser post without asking the server first.
+var simpleType = regexp.MustCompile(`(?i)^\s*$|text/plain|multipart/form-data|application/x-www-form-urlencoded`)
+
+// uploadEvent makes an event of any data, for a workflow that does not read its input.
+func (x *exchange) uploadEvent(data []byte) (*event.Event, error) {
+	r := x.request
+	if r.Field("Origin") != "" && simpleType.MatchString(r.Field("Content-Type")) {
+		return nil, refusal{status: http.StatusUnsupportedMediaType, text: "from a browser, want the file itself with a Content-Type such as application/octet-stream"}
+	}
+	if coding := r.Field("Content-Encoding"); !gunzip.Is(coding) {
+		if err := checkNoCoding(coding); err != nil {
+			return nil, err
+		}
+	}
+	return x.inputEvent(idHeaderOf(r.Field("Idempotency-Key")), cmp.Or(r.Field("Content-Type"), "application/octet-stream"), data)
+}
+
+func checkNoCoding(coding string) error {
+	if coding != "" && !strings.EqualFold(coding, "identity") {
+		return refusal{status: http.StatusUnsupportedMediaType, text: fmt.Sprintf("Content-Encoding is %.32q: want gzip, or none", coding)}
+	}
+	return nil
+}
+
 // jsonEvent makes an event of JSON. id is written as in ce-id; "": a random one. Data that has yet to be read keeps its charset.
 func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event, error) {
-	r := x.request
-	if coding := r.Field("Content-Encoding"); coding != "" && !strings.EqualFold(coding, "identity") {
-		return nil, refusal{status: http.StatusUnsupportedMediaType, text: fmt.Sprintf("Content-Encoding is %.32q: want gzip, or none", coding)}
+	if err := checkNoCoding(x.request.Field("Content-Encoding")); err != nil {
+		return nil, err
 	}
 	if data != nil {
 		text, readable := (&workflow.Message{ContentType: contentType, Data: data}).Text()
@@ -70,6 +98,10 @@ func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event,
 	if len(data) > 0 && !json.Valid(data) {
 		return nil, refusal{status: http.StatusBadRequest, text: "want JSON, or a CloudEvent: " + json.Unmarshal(data, new(any)).Error()}
 	}
+	return x.inputEvent(id, contentType, data)
+}
+
+func (x *exchange) inputEvent(id, contentType string, data []byte) (*event.Event, error) {
 	fields := []event.Attribute{
 		{Name: "ce-specversion", Value: "1.0"},
 		{Name: "ce-id", Value: cmp.Or(id, rand.Text())},
@@ -77,7 +109,7 @@ func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event,
 		{Name: "ce-type", Value: PlainJSONType},
 		{Name: "content-type", Value: contentType},
 	}
-	for name, value := range r.Fields {
+	for name, value := range x.request.Fields {
 		if !strings.EqualFold(name, "content-type") {
 			fields = append(fields, event.Attribute{Name: name, Value: value})
 		}

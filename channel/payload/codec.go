@@ -32,6 +32,8 @@ type Codec struct {
 	Logger *slog.Logger
 	// MaxRecordBytes is the backend's limit; 0: it is not known.
 	MaxRecordBytes int
+	// Runs may be nil.
+	Runs RunRenewer
 }
 
 // Decode returns the event in a record of log.
@@ -101,6 +103,9 @@ func severalSteps(c *flow.Channel) bool { return c.Shared || c.Broker || len(c.S
 // may be there.
 func (x *Codec) Encode(ctx context.Context, c *flow.Channel, e *event.Event, extra ...backend.Header) (backend.Record, error) {
 	extra, err := x.appendContext(ctx, extra, c, e, flow.InRecord)
+	if err == nil && e.Type == flow.StoredRunType && x.Runs != nil {
+		e, err = x.Runs.RenewRun(ctx, c, e)
+	}
 	if err != nil {
 		return backend.Record{}, err
 	}

@@ -69,9 +69,9 @@ type discard struct {
 	last bool
 }
 
-// Add queues p for deletion, if it is stored.
+// Add queues p for deletion, if it is stored and not lent.
 func (q *Discards) Add(p event.Payload, from Settled) {
-	if stored, ok := p.(*claimed); ok {
+	if stored, ok := p.(*claimed); ok && !stored.lent {
 		q.add(discard{claim: stored.claim, Settled: from})
 	}
 }

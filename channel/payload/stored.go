@@ -16,6 +16,7 @@ import (
 type claimed struct {
 	claims   *Claims
 	claim    claimcheck.Claim
+	lent     bool                 // a run still needs it
 	shared   atomic.Bool          // other records may refer to it
 	retained atomic.Bool          // the record of a delivered event will refer to it, once this record is settled
 	link     atomic.Pointer[link] // the most recent link

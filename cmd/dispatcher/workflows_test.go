@@ -204,7 +204,8 @@ func TestWorkflowsReachServersStepsFlowsAndBrokers(t *testing.T) {
 		{"race", "", "a: {fork: {compete: true, branches: [b: {" + s.post("never", "1") + "}, c: {" + s.post("quick", "2") + "}]}}", "", "2"},
 		{"timeout", "", "a: {try: [b: {timeout: {after: PT0.1S}, " + s.post("never", "1") + "}], catch: {do: [c: {set: $error.status}]}}", "", "408"},
 		{"large", "", "a: {" + s.post("large", ".") + "}, b: {wait: PT1.1S}, c: {set: length}", large, strconv.Itoa(1 << 20)},
-		{"huge", "", "a: {" + s.post("huge", "1") + "}", "", "502 Limit exceeded: the answer is larger than 4 MiB"},
+		{"huge", "", "a: {" + s.post("huge", "1") + "}", "", "502 Limit exceeded: the answer is larger than 4 MiB; " +
+			"to pass it on unread, give the task metadata: {sidestep.dev/keep: reference}"},
 		{"allowed", "sidestep.dev/allow-hosts: ['" + s.address + "']", "a: {call: http, with: {method: put, endpoint: '${ . }', body: 5}}", `"` + s.url() + `"`, "5"},
 		{"forbidden", "", "a: {call: http, with: {method: get, endpoint: '${ . }'}}", `"` + stranger.url() + `"`, "502 Not configured: the host " + stranger.address + " is not allowed: add it to sidestep.dev/allow-hosts in document.metadata"},
 	}

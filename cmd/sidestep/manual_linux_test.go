@@ -27,6 +27,7 @@ var followed = [][]string{
 	{"README.md", "docs/schedules.md", "docs/webhooks.md"},
 	{"docs/tutorial.md", "docs/tutorial-order.md", "docs/tutorial-history.md", "docs/tutorial-cluster.md", "docs/testing.md", "docs/environments.md"},
 	{"docs/once.md"},
+	{"docs/workflow-files.md"},
 	{"docs/history.md"},
 	{"README.md", "docs/pods.md#Outside a cluster"},
 	{"docs/standalone.md", "docs/brokers.md", "docs/configuration.md", "docs/capacity.md"},

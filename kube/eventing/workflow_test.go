@@ -20,6 +20,7 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 	const head = "do: [a: {wait: PT1S}]\ndocument:\n  {dsl: 1.0.3, namespace: n, name: w, version: 1.0.0"
 	for word, rest := range map[string]string{
 		"retry":      ", metadata: {sidestep.dev/retry: {retry: 1}}}",
+		"keep":       ", metadata: {sidestep.dev/keep: reference}}",
 		"env":        ", metadata: {sidestep.dev/env: {A: b}}}",
 		"webhook":    ", metadata: {sidestep.dev/webhook: {scheme: github, secret: s}}}",
 		"limit":      "}\nuse: {functions: {f: {call: http, with: {method: get, endpoint: 'http://a'}, metadata: {sidestep.dev/limit: {name: a}}}}}",

@@ -200,7 +200,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	} else if name := b.lackingFilter(c); name != "" {
 		out.Refuses = "its Subscription " + name + " is missing or not ready"
 	}
-	out.Broker, out.Webhook = c.Spec.Broker != nil, webhookOf(c)
+	out.Broker, out.Webhook, out.KeepsInput = c.Spec.Broker != nil, webhookOf(c), keepsInput(c)
 	if t := c.Spec.Trigger; t != nil {
 		out.Hosts = nil     // it has no Service
 		f, _ := b.filter(c) // CheckSubscriber tells of it

@@ -9,6 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
+	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -64,6 +65,10 @@ func webhookOf(c *v1alpha1.SidestepChannel) *flow.Webhook {
 		return nil
 	}
 	return webhook.In(c.Spec.Workflow.Definition)
+}
+
+func keepsInput(c *v1alpha1.SidestepChannel) bool {
+	return c.Spec.Workflow != nil && workflow.KeepsInput(c.Spec.Workflow.Definition)
 }
 
 // wantsSignature reports whether the flows of a namespace are strangers to the webhook of c. Their events must not go past its ingress.

@@ -166,6 +166,7 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 		workflow.OverlapKey:  ignored, // it is part of the Schedule
 		workflow.RetryKey:    ignored, // the Program has it
 		workflow.LabelsKey:   ignored, // likewise
+		workflow.KeepKey:     ignored, // likewise
 		flow.LifecycleTarget: func(v value) { w.targets[flow.LifecycleTarget] = d.destination(v, nil) },
 		webhook.MetadataKey:  checkWebhook,
 		replyKey:             func(v value) { w.reply = d.destination(v, nil) },
@@ -288,7 +289,7 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 			step.Targets[name] = *to
 		}
 		c.Subscriptions[0].Workflow, c.Subscriptions[0].Step = step, w.Name
-		c.Webhook = webhook.In(w.Text)
+		c.Webhook, c.KeepsInput = webhook.In(w.Text), workflow.KeepsInput(w.Text)
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func (p *Page) enter(e *event.Event) {
 
 // Start notes that a workflow's run begins. input is its event's data, which may have come from the payload store.
 func (p *Page) Start(e *event.Event, input []byte) {
-	if p.enter(e); p.entry.Input != nil {
+	if p.enter(e); p.entry.Input != nil && (input != nil || e.Payload == nil) { // else the run has not read it
 		p.entry.Input = p.Data(e.DataContentType, input, p.entry.Input.Attributes)
 	}
 	if p.flow.hasSink && p.told == nil {

@@ -36,7 +36,7 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 	r := &engine.Retry{Tried: w.tried(c.effect)}
 	switch since, atWork := w.isStillAtWork(c); {
 	case errors.Is(c.result.Err, egress.ErrNoPlace) && isStoreAway(c.result.Err): // for as long as it takes
-		w.room.SayStoreAway(w.step.UID, "to make a call whose answer may come late", c.result.Err)
+		w.room.SayStoreAway(w.step.UID, "to make a call that has a reference, or whose answer may come late", c.result.Err)
 		r.Tried.UncountedSince = cmp.Or(r.Tried.UncountedSince, time.Now())
 		r.Pause = min(max(time.Since(r.Tried.UncountedSince)/2, engine.ShortWait), storePauseMost)
 		r.Tried.NotBefore = time.Now().Add(r.Pause)

@@ -135,6 +135,11 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 	c = &call{
 		computer: &w.computer, room: w.room, step: w.step, effect: e, key: w.key(e.Key), replies: w.Chain().RepliesLeft, memory: reservation{of: w.memory},
 	}
+	if e.Keeps {
+		if err = w.files().Admit(len(w.run.Files())); err != nil {
+			return nil, err
+		}
+	}
 	var dest, method string
 	switch to, known := w.step.Workflow.Targets[e.Target]; {
 	case e.Request != nil:
@@ -186,6 +191,9 @@ func (w *stint) settle(c *call) {
 	w.recordCall(c, h, time.Since(h.Start))
 	switch {
 	case c.abandoned, w.Context().Err() != nil:
+		if e.File == nil { // else the answer may be that file
+			c.discard(c.outcome.File)
+		}
 	case again != nil:
 		w.tryAgain(c, again)
 	case c.promise != nil:
@@ -259,6 +267,9 @@ func (c *call) dispatch(ctx context.Context) {
 	default:
 		c.callStep(ctx, c.step.Workflow.Targets[e.Target].Target)
 	}
+	if e := c.effect; e.Keeps || e.File != nil || errors.Is(c.result.Err, egress.ErrPayload) {
+		c.afterFiles()
+	}
 	switch res := c.result; {
 	case c.outcome.Err != nil || res.Err == nil || c.outcome.Status >= http.StatusMultipleChoices:
 	case errors.Is(res.Err, egress.ErrAnswerTooLarge):
@@ -290,7 +301,7 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 	c.result.Busy = c.result.Busy || errors.Is(c.result.Err, egress.ErrNoPlace)
 	c.outcome = workflow.Outcome{Status: c.result.Status}
 	if reply := c.result.Reply; reply != nil {
-		defer c.room.Discard(reply)
+		defer c.discardReply(reply)
 		c.takeAnswer(ctx, reply)
 	} else if refusal := c.result.Refusal; refusal != nil {
 		c.outcome.Header, c.outcome.ContentType, c.outcome.Data = refusal.Header, refusal.Header["content-type"], refusal.Body
@@ -301,6 +312,11 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 }
 
 func (c *call) takeAnswer(ctx context.Context, e *event.Event) {
+	if c.keepsAnswer() {
+		c.outcome.Message = messageOf(e.Drop(links.LinkAttribute), nil)
+		c.outcome.File, c.result.Err = c.takeFile(ctx, e)
+		return
+	}
 	data, err := readData(ctx, e, workflow.MaxData, &c.memory)
 	c.outcome.Message, c.result.Err = messageOf(e.Drop(links.LinkAttribute), data), err
 }

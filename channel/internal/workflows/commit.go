@@ -180,6 +180,10 @@ func (w *stint) commitLeave(v engine.Verdict) engine.Outcome {
 // markWhenSafe has the task end the stint's entries, once what the stint has returned is stored.
 func (w *stint) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
+	releaseFiles := w.releaseFiles(o)
+	if w.log == nil && releaseFiles != nil {
+		w.Checkpoint("", releaseFiles)
+	}
 	if w.log == nil || !ends && o.Place.Event == nil {
 		return
 	}
@@ -189,10 +193,13 @@ func (w *stint) markWhenSafe(o *engine.Outcome) {
 	task, log, stint, twinsUntil := w.Task, w.log, w.chain.Stint, w.memory.twinsUntil
 	w.Checkpoint(w.run.Bookmark(), func() error {
 		err := log.Finish(task.Context(), stint, later(task.Input().Origin().Due, twinsUntil))
-		if errors.Is(err, errors.ErrUnsupported) {
+		if backend.IgnoreNotFound(err) != nil && !errors.Is(err, errors.ErrUnsupported) {
+			return err
+		}
+		if releaseFiles == nil {
 			return nil
 		}
-		return backend.IgnoreNotFound(err)
+		return releaseFiles()
 	})
 }
 

@@ -7,6 +7,7 @@
 //	attempts.go  which calls are made again, and when
 //	limits.go    calls that wait for a limit
 //	answers.go   calls whose answers come late
+//	files.go     data that it passes on unread, with package runfiles
 //	waits.go     how a run goes to its mailbox, and wakes; events.go: which events are for it
 //	turns.go     its computing; memory.go: its memory; deaths.go: a run that ends the process
 //	history.go   what is recorded of it

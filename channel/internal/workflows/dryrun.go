@@ -55,7 +55,7 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 	room := New(parts, nil, nil, func(ctx context.Context, namespace, name string) (map[string]string, error) {
 		return d.Secrets(ctx, namespace, name)
 	})
-	room.now = clock
+	room.now, room.dry = clock, true
 	room.programs.put(p.Text, p, 0)
 	step := &flow.Step{Subscription: &subscription, Channel: c}
 	holder := &growth.Holder{Shares: growth.NewShares(parts.Budget), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
@@ -193,7 +193,7 @@ func (s *dryServer) exchange(r *workflow.Request, timeout time.Duration) (*egres
 	switch {
 	case o.TimedOut || takes >= timeout:
 		o.Err, takes = fmt.Errorf("no answer within %v: %w", timeout, os.ErrDeadlineExceeded), timeout
-	case len(o.Data) > workflow.MaxData:
+	case len(o.Data) > workflow.MaxData && !s.effect.Keeps:
 		o.Err = egress.ErrAnswerTooLarge
 	case o.Err == nil:
 		o.Err = response.Inflate(o.Status, workflow.MaxData)

@@ -73,5 +73,8 @@ func parseEvent(effect *workflow.Effect) (*event.Event, error) {
 	if err != nil {
 		return nil, workflow.ConfigurationError("%v", err)
 	}
+	if effect.File != nil {
+		e.Data = effect.File.Data
+	}
 	return e, nil
 }

@@ -18,14 +18,17 @@ import (
 // This file tells the run's page what only a stint knows. Package recording sees by itself how the run ends. A stint of a
 // workflow that is not recorded has no page.
 
-// recordOpening is called when the run of e is loaded. data is that of e.
-func (w *stint) recordOpening(e *event.Event, data []byte) {
+// recordOpening is called when the run of e is loaded. It has got the data of e, or that as a file.
+func (w *stint) recordOpening(e *event.Event, data []byte, file *workflow.File) {
 	if w.page == nil || w.run == nil {
 		return
 	}
 	w.recordDefinition()
 	if w.run.Took, w.run.Lost = w.recordMail, w.recordLoss; e.Type == flow.StoredRunType {
 		return
+	}
+	if file != nil {
+		data = e.Data
 	}
 	if w.page.Start(e, data); w.run.Program().HasLabels() {
 		w.withRun(func() { w.run.Labels(time.Now, w.page.Label) })
@@ -82,7 +85,7 @@ func (w *stint) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	if step.Error = p.ErrorOf(&res); p.KeepsData() {
 		if step.Input = p.DataOf(c.event); e.Request != nil {
 			sent := cmp.Or(c.outcome.Request, e.Request)
-			step.Input = p.Data(sent.Header["content-type"], sent.Body, nil)
+			step.Input = w.bodyOf(sent)
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
@@ -97,8 +100,31 @@ func (w *stint) recordCall(c *call, h *flow.Hop, took time.Duration) {
 
 func (w *stint) recordAnswer(o *workflow.Outcome) {
 	if w.page != nil {
-		w.page.Gave(w.page.Data(o.ContentType, o.Data, o.Attributes))
+		w.page.Gave(w.dataOf(&o.Message))
 	}
+}
+
+// dataOf returns a message for the page. Of a file that has only the type and the size, as of any payload.
+func (w *stint) dataOf(m *workflow.Message) *history.Data {
+	d := w.page.Data(m.ContentType, m.Data, m.Attributes)
+	if m.File != nil && m.Data == nil && w.page.KeepsData() {
+		d = cmp.Or(d, new(history.Data))
+		d.ContentType, d.Size, d.Cut = m.File.ContentType, m.File.Size, m.File.Size > 0
+	}
+	return d
+}
+
+// bodyOf returns the body of a request for the page, up to its first file.
+func (w *stint) bodyOf(r *workflow.Request) *history.Data {
+	if r.Inserts == nil {
+		return w.page.Data(r.Header["content-type"], r.Body, nil)
+	}
+	d := cmp.Or(w.page.Data(r.Header["content-type"], r.Body[:r.Inserts[0].At], nil), &history.Data{ContentType: r.Inserts[0].ContentType})
+	d.Size, d.Cut = int64(len(r.Body)), true
+	for _, f := range r.Inserts {
+		d.Size += f.Size
+	}
+	return d
 }
 
 // recordEmit notes an event that is stored, or never will be.
@@ -115,7 +141,7 @@ func (w *stint) recordEmit(effect *workflow.Effect, e *event.Event, err error) {
 }
 
 func (w *stint) recordMail(task string, l *workflow.Mail) {
-	step := history.Step{Kind: history.Answer, Task: task, At: w.now(), Output: w.page.Data(l.ContentType, l.Data, l.Attributes)}
+	step := history.Step{Kind: history.Answer, Task: task, At: w.now(), Output: w.dataOf(&l.Message)}
 	switch {
 	case l.Event != "":
 		step.Kind = history.Heard

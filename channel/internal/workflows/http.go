@@ -78,12 +78,21 @@ func (c *call) send(ctx context.Context, r *workflow.Request, key string) {
 	if c.link.Text != "" && key != "" { // without a key it fetches a document
 		link = []event.Attribute{{Name: LinkHeader, Value: c.link.Text}}
 	}
-	var response *egress.Response
-	response, c.result = c.exchange(ctx, r, &egress.Call{
+	options := &egress.Call{
 		MaxAnswer: workflow.MaxData, Lane: c.step.UID + c.effect.Task,
 		Reserve: func(n int) error { return c.memory.take(ctx, n) },
 		Request: egress.Request{IdempotencyKey: key, Once: c.effect.Once, Called: c.attempt.Called(), Extra: link},
-	})
+	}
+	if key != "" && (r.Inserts != nil || c.keepsAnswer()) {
+		end, err := c.stream(ctx, r, options)
+		if err != nil {
+			c.refuse(err)
+			return
+		}
+		defer end()
+	}
+	var response *egress.Response
+	response, c.result = c.exchange(ctx, r, options)
 	if c.outcome = (workflow.Outcome{Status: c.result.Status, Request: r}); response != nil {
 		c.outcome.Header, c.outcome.ContentType, c.outcome.Data = response.Header, response.Header["content-type"], response.Body
 	}

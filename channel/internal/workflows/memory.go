@@ -20,7 +20,8 @@ type runMemory struct {
 	*growth.Holder
 	loggedTask
 	forRun *computer // nil before the first stint
-	data   int64     // for the run's own data
+	input  takenInput
+	data   int64 // for the run's own data
 	// turn has an element from when a large input or answer is about to be read, until the run has taken it. So 64 calls at
 	// once do not hold 64 such answers. reserved belongs to the holder of the turn.
 	turn     chan struct{}

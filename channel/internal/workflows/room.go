@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/turns"
+	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -31,6 +32,7 @@ type Room struct {
 	runs    Runs
 	secrets Secrets
 	now     func() time.Time // the clock of the code that a Simulation shares
+	dry     bool             // it is that of a DryRun
 
 	turns     *turns.Queue
 	gate      workflow.Gate
@@ -85,6 +87,9 @@ type Task interface {
 	Workspace() *engine.Workspace
 	Holder(*flow.Step) *growth.Holder
 
+	// Its files.
+	Payloads() *payload.Tracker
+
 	// Effects, and telling the Observer.
 	Begin(s *flow.Step, dest, name, method string, number int) engine.Attempt
 	Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (engine.Outcome, error)
@@ -108,6 +113,7 @@ func New(parts *engine.Parts, e Engine, runs Runs, secrets Secrets) *Room {
 	room.gate = make(workflow.Gate, max(parts.Budget.Total()/budgetOfAPlace, 1))
 	if parts.Claims != nil {
 		room.deaths = deaths.New(parts.Claims.Room(), room.turns, parts.Logger)
+		parts.Codec.Runs = room.storedRuns()
 	}
 	return room
 }

@@ -174,12 +174,18 @@ func (w *stint) open() engine.Outcome {
 }
 
 // load makes the run of e the stint's.
-func (w *stint) load(e *event.Event, memory *reservation) error {
+func (w *stint) load(e *event.Event, memory *reservation) (err error) {
 	isStored, most := e.Type == flow.StoredRunType, workflow.MaxData
 	if isStored {
 		most = workflow.MaxSaved
 	}
-	data, err := readData(w.Context(), e, most, memory)
+	var data []byte
+	var file *workflow.File
+	if !isStored && w.keepsInput() {
+		file, err = w.takeInput(e)
+	} else {
+		data, err = readData(w.Context(), e, most, memory)
+	}
 	switch {
 	case errors.Is(err, egress.ErrAnswerTooLarge):
 		return workflow.TooLarge("the input")
@@ -188,10 +194,13 @@ func (w *stint) load(e *event.Event, memory *reservation) error {
 	case isStored && !w.room.Signer.IsStoredRun(w.step.Channel, e):
 		return foreignRunError{}
 	}
-	if !w.grow(data, func() { w.run, err = w.runOf(e, data) }) {
+	if !w.grow(data, func() { w.run, err = w.runOf(e, data, file) }) {
 		return context.Cause(w.Context())
 	}
-	w.recordOpening(e, data)
+	if err == nil {
+		w.run.FileStore = (*stintFiles)(w)
+	}
+	w.recordOpening(e, data, file)
 	return err
 }
 
@@ -213,7 +222,7 @@ func failure(why error) engine.Outcome {
 	return o
 }
 
-func (w *stint) runOf(e *event.Event, data []byte) (*workflow.Run, error) {
+func (w *stint) runOf(e *event.Event, data []byte, file *workflow.File) (*workflow.Run, error) {
 	if e.Type == flow.StoredRunType {
 		return workflow.Restore(data, w.room.program)
 	}
@@ -221,7 +230,9 @@ func (w *stint) runOf(e *event.Event, data []byte) (*workflow.Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.Start(w.key(""), messageOf(e.Drop(flow.TaskAttribute).Drop(unsureAttribute).Drop(failedAttribute), data))
+	input := messageOf(e.Drop(flow.TaskAttribute).Drop(unsureAttribute).Drop(failedAttribute), data)
+	input.File = file
+	return p.Start(w.key(""), input)
 }
 
 // key returns the Idempotency-Key of an effect. With "" it is the run's id.
@@ -282,7 +293,10 @@ func (w *stint) end(step workflow.Step) engine.Outcome {
 	case step.Fault != nil:
 		return w.faulted(step.Fault)
 	case step.Output != nil:
-		answer := w.answer(WorkflowCompleted, step.Output)
+		answer, err := w.output(step)
+		if err != nil {
+			return w.fail(err)
+		}
 		w.halt(flow.RunCompleted, w.At().Event, egress.Result{Reply: answer})
 		return engine.AnsweredWith(answer)
 	}
@@ -389,8 +403,7 @@ func (w *stint) stored() *event.Event {
 	if w.links != "" {
 		e = e.With(event.Attribute{Name: links.RunAttribute, Value: string(w.links)})
 	}
-	w.withRun(func() { e = w.room.Signer.StoreRun(w.step.Channel, flow.AtTasks(e, w.tasks...), w.run.Save()) })
-	return e
+	return w.save(flow.AtTasks(e, w.tasks...))
 }
 
 func (w *stint) answer(eventType string, data []byte) *event.Event {
@@ -442,6 +455,9 @@ func messageOf(e *event.Event, data []byte) workflow.Message {
 // eventOf returns the event of an effect. It belongs to the run, with keys of its own, and has no caller.
 func (w *stint) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	e, err := parseEvent(effect)
+	if err == nil && effect.File != nil {
+		e.Payload, err = w.files().Payload(effect.File, true)
+	}
 	if err != nil {
 		return nil, err
 	}

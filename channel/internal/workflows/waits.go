@@ -122,7 +122,7 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 				return nil, err
 			}
 		} else if p.Role == join.AnswerRole || p.Role == join.LetterRole && !isStale(p, e) {
-			l, err := mailOf(t.Context(), p, &reserved)
+			l, err := w.mailOf(t.Context(), p, &reserved)
 			if err != nil {
 				return nil, err
 			}
@@ -135,17 +135,16 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 		}
 		return until
 	})
-	w.withRun(func() { e = t.room.Signer.StoreRun(s.Channel, e, w.run.Save()) })
-	return e, err
+	return w.save(e), err
 }
 
 // mailOf reads a part in a mailbox. The error says that the payload store is away.
-func mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.Mail, error) {
+func (w *stint) mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.Mail, error) {
 	l := workflow.Mail{For: string(p.Keys), At: p.Since}
 	if p.Role == join.LetterRole {
 		l.Event = workflow.EventName(p.Event.Source, p.Event.ID)
 	}
-	data, err := readData(ctx, p.Event, workflow.MaxData, memory)
+	data, file, err := w.readMail(ctx, p, memory)
 	switch {
 	case errors.Is(err, event.ErrPayloadUnavailable), ctx.Err() != nil:
 		return l, cmp.Or(err, ctx.Err())
@@ -164,8 +163,21 @@ func mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.M
 		l.Choice = new(string(data))
 	default:
 		l.Message = messageOf(p.Event.Drop(links.LinkAttribute), data)
+		l.File = file
 	}
 	return l, nil
+}
+
+// readMail returns the data of a part, or its file, or both.
+func (w *stint) readMail(ctx context.Context, p *join.Piece, memory *reservation) (data []byte, file *workflow.File, err error) {
+	isAnswer := p.Role == join.AnswerRole && p.Event.Type != links.ChoiceType && !slices.Contains([]join.Outcome{join.Lost, join.Failed, join.Empty}, p.Outcome)
+	if wantsData, wantsFile := w.run.WantsAnswer(string(p.Keys)); isAnswer && wantsFile {
+		if file, err = w.files().Copy(ctx, p.Event); file == nil || !wantsData || file.Size > workflow.MaxData {
+			return nil, file, err
+		}
+	}
+	data, err = readData(ctx, p.Event, workflow.MaxData, memory)
+	return data, file, err
 }
 
 // dropEndedLinks returns the links whose answers the run no longer wants: a timeout has ended, or another branch has won.

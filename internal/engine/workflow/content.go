@@ -124,6 +124,8 @@ func (m *Message) Text() (_ []byte, readable bool) {
 func (m *Message) content(what string) (any, error) {
 	isJSON := IsJSON(m.ContentType)
 	switch {
+	case m.File != nil:
+		return m.File.reference(), nil
 	case len(m.Data) == 0:
 		return nil, nil
 	case len(m.Data) > MaxData:

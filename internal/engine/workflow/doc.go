@@ -23,6 +23,7 @@
 //	branches.go, try.go     for and fork; try
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go
 //	content.go              the form and the charset of a body; form.go and multipart.go write forms and uploads
+//	references.go           data that a run passes on unread
 //	openapirequest.go       the request of an operation: openapistyles.go, openapibody.go, openapireferences.go
 //	errors.go, refusal.go   the types of errors, and what a catch sees of an answer
 //	hosts.go                where a request may go; env.go: the values that differ between installations

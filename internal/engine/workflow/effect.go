@@ -37,7 +37,12 @@ type Effect struct {
 	Target string
 	// Detached: the Target is a flow that is only started. The task gives its own input.
 	Detached bool
+	// File, unless nil, is the data of the Event.
+	File *File
+	// Keeps: the Outcome of a success is to have a File in place of Data.
+	Keeps bool
 
+	files    fileSet
 	number   int // among the Effects of the last Step that has it
 	frame    *frame
 	task     effectTask
@@ -52,6 +57,8 @@ type Message struct {
 	Data        []byte `json:"data,omitempty"`
 	// Attributes are the CloudEvent's that has the data, if there is one.
 	Attributes map[string]string `json:"attributes,omitempty"`
+	// File stands in for Data where the workflow wants a reference.
+	File *File `json:"file,omitempty"`
 }
 
 // Outcome is how an effect has ended. The zero value is a success without an answer.
@@ -107,7 +114,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 	if f.effect == nil {
 		e := &Effect{
 			Key: at.scope.key, Task: at.scope.task, Once: at.scope.once, Retries: at.scope.retries, OnceWins: at.scope.onceWins,
-			Limit: at.task.limit, LimitKey: f.LimitKey,
+			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}
 		// A call that answers late may have days, and must not lose to a rival for a moment's outage.
@@ -118,6 +125,9 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		}
 		if err := b.task.describe(e, object(f.Arguments.data)); err != nil {
 			return nil, err
+		}
+		if e.File != nil && at.FileStore != nil && at.FileStore.StoresEvents(e.Target) {
+			at.file(e.File.ID).Shared = true
 		}
 		f.effect, f.Unsure = e, f.Unsure || momentOf(at.now) < at.state.UnsureUntil
 	}
@@ -136,12 +146,18 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 	if f.effect != e {
 		return // it is no longer wanted
 	}
-	if r.tapeEffect(opDeliver, e) {
+	if o.File != nil && r.tapeEffect(opDeliverFile, e) {
+		r.tapeOutcome(e, &o)
+		r.tape.json(o.File)
+	} else if r.tapeEffect(opDeliver, e) {
 		r.tapeOutcome(e, &o)
 	}
 	f.effect, f.Attempts = nil, nil
 	var data any
 	err := o.failure()
+	if err == nil && e.Keeps && (o.Status < 300 || o.File != nil) {
+		err = r.addFile(&o.Message, e.Key)
+	}
 	if err == nil {
 		data, err = e.task.result(object(f.Arguments.data), &o)
 	}

@@ -90,11 +90,21 @@ func (t eventTask) arguments(at *activation) (map[string]any, error) {
 		event["data"] = at.frame.Input.data
 	}
 	maps.Copy(event, object(given))
+	if data := event["data"]; at.mayHaveFiles() && isReference(data) && object(given)["datacontenttype"] == nil {
+		f, err := at.filesOf(data, 0).find(data)
+		if err != nil {
+			return nil, err
+		}
+		event["datacontenttype"] = f.ContentType
+	}
 	maps.DeleteFunc(event, func(_ string, data any) bool { return data == nil })
 	return event, nil
 }
 
 func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
+	if event, err = withoutFile(e, event); err != nil {
+		return err
+	}
 	contentType, _ := event["datacontenttype"].(string)
 	if text, isString := event["data"].(string); isString && contentType != "" && !IsJSON(contentType) {
 		data, err := inCharset(contentType, []byte(text))

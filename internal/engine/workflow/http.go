@@ -16,9 +16,12 @@ type Request struct {
 	URL    *url.URL
 	Header map[string]string // names in lower case
 	Body   []byte
+	// Inserts complete the Body, in their order.
+	Inserts []Insert
 	// Credentials, unless nil, are to be added when the request is sent.
 	Credentials *Credentials
 
+	files    fileSet
 	computed bool // the run's data has a say in the URL
 	fromTLS  bool // its OpenAPI document has come over https, perhaps after a redirect
 }
@@ -162,7 +165,7 @@ func (e endpoint) evaluate(at *activation, arguments map[string]any) error {
 
 // describe gives an effect its request.
 func (e endpoint) describe(effect *Effect, arguments map[string]any) (err error) {
-	if effect.Request, err = newRequest(arguments); err == nil {
+	if effect.Request, err = newRequest(arguments, effect.files); err == nil {
 		effect.Request.Credentials, effect.Request.computed = e.credentials.of(effect, arguments), e.computed
 	}
 	return err
@@ -228,7 +231,7 @@ func (t httpCall) describe(e *Effect, arguments map[string]any) error {
 const maxRequestHead = 64 << 10
 
 // newRequest makes a request of the fields method, uri, query, headers and body.
-func newRequest(arguments map[string]any) (*Request, error) {
+func newRequest(arguments map[string]any, files fileSet) (*Request, error) {
 	text := func(key string) string {
 		s, _ := arguments[key].(string)
 		return s
@@ -237,7 +240,7 @@ func newRequest(arguments map[string]any) (*Request, error) {
 	if fault != nil {
 		return nil, fault
 	}
-	r := &Request{Method: method}
+	r := &Request{Method: method, files: files}
 	if r.URL, fault = parseURL(text("uri")); fault != nil {
 		return nil, fault
 	}
@@ -272,6 +275,11 @@ func (r *Request) checkHead() error {
 func (r *Request) setBody(data any) (err error) {
 	if data == nil {
 		return nil
+	}
+	if f, err := r.files.find(data); err != nil {
+		return err
+	} else if f != nil {
+		return r.setFile(f)
 	}
 	contentType := cmp.Or(r.Header["content-type"], "application/json")
 	r.Header["content-type"] = contentType

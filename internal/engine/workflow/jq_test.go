@@ -117,7 +117,7 @@ func TestDearDataFaultsItsRun(t *testing.T) {
 	for input, want := range map[string]string{
 		"1":                      "the data of the run is larger than 4 MiB",
 		"1e999999":               "the input is nested more than 128 deep, or has a number of more than 128 digits",
-		strings.Repeat(" ", 5e6): "the input is larger than 4 MiB",
+		strings.Repeat(" ", 5e6): "the input is larger than 4 MiB; to pass it on unread, give the document metadata: {sidestep.dev/keep: reference}",
 	} {
 		if step, _ := new(world).start(p, input); step.Fault == nil || step.Fault.Detail != want {
 			t.Errorf("%.20q: got %.200s, want %s", input, describe(step), want)

@@ -49,6 +49,8 @@ var builtins = func() map[string]builtin {
 		"paths/0":        {body: deep + " | CALL | " + path},
 		"paths/1":        {body: deep + " | CALL(p0) | " + path},
 		"setpath/2":      {body: "p0 as $p | p1 as $v | " + assignment("[$p]", "1") + "CALL($p; $v | " + placed + ")"},
+		"signed_url/0":   {body: "_signed_url($_meter; null)"},
+		"signed_url/1":   {body: "_signed_url($_meter; p0)"},
 		"tostream/0":     {body: deep + " | CALL | " + charging("leaf")},
 		"walk/1":         {body: deep + " | CALL(" + charging("shallow") + " | p0 | " + item + ")"},
 		"with_entries/1": {body: charging("entries") + " | [to_entries[] | p0 | " + item + "] | " + charging("members") + " | from_entries"},
@@ -143,6 +145,7 @@ var natives = []gojq.CompilerOption{
 	method("_difference", 2, func(m *meter, _ any, args []any) any { return m.minus(args[0], args[1]) }),
 	method("_sorted", 2, func(m *meter, input any, args []any) any { return m.sorted(items(input), items(args[0]), args[1]) }),
 	method("_position", 1, func(m *meter, input any, args []any) any { return m.position(items(input), args[0]) }),
+	method("_signed_url", 1, func(m *meter, input any, args []any) any { return m.signedURL(input, args[0]) }),
 
 	method("_leave", 0, func(m *meter, _ any, _ []any) any { return m.leaveShortcuts() }),
 	method("_listed", 2, func(m *meter, _ any, args []any) any { return m.listed(args[0], args[1]) }),

@@ -87,7 +87,7 @@ func (r *Run) Memory() int {
 	if r.program == nil { // it only evaluates a filter
 		return r.entered
 	}
-	memory := max(r.valueMemory(), r.entered) + max(r.program.memory-sharedProgram, 0)
+	memory := max(r.valueMemory(), r.entered) + max(r.program.memory-sharedProgram, 0) + fileBytes*len(r.state.Files)
 	r.state.Root.walk(func(f *frame) {
 		if memory += frameBytes; f.effect != nil {
 			memory += len(f.effect.Key) + len(f.effect.Event)

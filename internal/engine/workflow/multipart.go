@@ -24,11 +24,13 @@ const (
 type upload struct {
 	bound         *form
 	fields, files []uploadPart
+	referred      fileSet
 }
 
 type uploadPart struct {
 	header  textproto.MIMEHeader
 	content []byte
+	file    *File // in place of content
 }
 
 // partRule is what an OpenAPI document says of a part. With the zero value, the data decides.
@@ -37,7 +39,9 @@ type partRule struct {
 	isFile, isObject bool
 }
 
-func newUpload(body any) *upload { return &upload{bound: newForm(body, "the body")} }
+func (r *Request) newUpload(body any) *upload {
+	return &upload{bound: newForm(body, "the body"), referred: r.files}
+}
 
 // describesPart reports whether data is {filename, contentType, content}, and not an object that is to be sent as JSON.
 func describesPart(data any) bool {
@@ -63,7 +67,7 @@ func (u *upload) add(name string, data any, rule partRule) error {
 		return LimitError("the body has more than %d parts", maxParts)
 	}
 	filename := ""
-	if members := object(data); !rule.isObject && (describesPart(data) || rule.isFile && members != nil) {
+	if members := object(data); !rule.isObject && !u.referred.isReference(data) && (describesPart(data) || rule.isFile && members != nil) {
 		for _, key := range slices.Sorted(maps.Keys(members)) {
 			if key != "content" && (key != "filename" && key != "contentType" || isComposite(members[key])) {
 				return expressionError("the part %.60q has %s as %.40q: a file has the texts filename, contentType and content, "+
@@ -75,7 +79,15 @@ func (u *upload) add(name string, data any, rule partRule) error {
 		filename, _ = scalarText(members["filename"])
 		data, rule.contentType, rule.isFile = members["content"], cmp.Or(given, rule.contentType), rule.isFile || named
 	}
-	content, err := rule.encode(name, data)
+	var content []byte
+	file, err := u.referred.find(data)
+	if file != nil {
+		if rule.isFile = true; rule.contentType == "" || strings.ContainsAny(mediaTypeOf(rule.contentType), "*,") {
+			rule.contentType = file.ContentType
+		}
+	} else if err == nil {
+		content, err = rule.encode(name, data)
+	}
 	if err != nil {
 		return err
 	}
@@ -90,7 +102,7 @@ func (u *upload) add(name string, data any, rule partRule) error {
 	if rule.contentType != "" {
 		header.Set("Content-Type", rule.contentType)
 	}
-	*list = append(*list, uploadPart{header, content})
+	*list = append(*list, uploadPart{header, content, file})
 	return u.bound.spend(len(disposition) + len(rule.contentType) + len(content))
 }
 
@@ -118,21 +130,30 @@ func (rule *partRule) encode(name string, data any) ([]byte, error) {
 func (r *Request) setUpload(u *upload) {
 	parts, hash := slices.Concat(u.fields, u.files), sha256.New()
 	for _, p := range parts {
-		hash.Write(p.content)
+		if hash.Write(p.content); p.file != nil {
+			hash.Write([]byte(p.file.SHA256))
+		}
 	}
 	var body bytes.Buffer // it takes all writes, so there are no errors
 	w := multipart.NewWriter(&body)
 	_ = w.SetBoundary(hex.EncodeToString(hash.Sum(nil)[:16]))
 	for _, p := range parts {
 		to, _ := w.CreatePart(p.header)
-		_, _ = to.Write(p.content)
+		switch {
+		case p.file == nil:
+			_, _ = to.Write(p.content)
+		case p.file.Claim == "":
+			_, _ = to.Write(p.file.Data)
+		default:
+			r.Inserts = append(r.Inserts, Insert{body.Len(), *p.file})
+		}
 	}
 	_ = w.Close()
 	r.Header["content-type"], r.Body = w.FormDataContentType(), body.Bytes()
 }
 
 func (r *Request) setMultipart(members map[string]any) error {
-	u := newUpload(members)
+	u := r.newUpload(members)
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		if err := u.addEach(name, members[name], partRule{}); err != nil {
 			return err

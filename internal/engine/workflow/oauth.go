@@ -234,7 +234,7 @@ func (a *Access) OtherIssuer() (issuer string, isOther bool) {
 
 // ask returns the object with which the authority answers a request.
 func (a *Access) ask(send func(*Request) (*Outcome, error), arguments map[string]any) (map[string]any, error) {
-	r, err := newRequest(arguments)
+	r, err := newRequest(arguments, nil)
 	if err != nil {
 		return nil, err
 	}

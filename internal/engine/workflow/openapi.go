@@ -16,6 +16,7 @@ type Operation struct {
 	id          string
 	parameters  map[string]any
 	credentials *Credentials
+	files       fileSet
 }
 
 type openAPICall struct {
@@ -52,7 +53,7 @@ func (t openAPICall) arguments(at *activation) (map[string]any, error) {
 }
 
 func (t openAPICall) describe(e *Effect, arguments map[string]any) error {
-	e.Operation = &Operation{parameters: object(arguments["parameters"]), credentials: t.login.of(e, arguments)}
+	e.Operation = &Operation{parameters: object(arguments["parameters"]), credentials: t.login.of(e, arguments), files: e.files}
 	e.Operation.id, _ = arguments["operationId"].(string)
 	return t.document.describe(e, arguments)
 }

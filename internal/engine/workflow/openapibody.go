@@ -11,6 +11,7 @@ import (
 
 // setBody makes the body of the parameters that OpenAPI 2.0 declares for it, or in 3 of those that are not declared.
 func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map[string]any) error {
+	r.files = c.files
 	described, err := c.resolve(c.levels[0]["requestBody"])
 	content := object(described["content"])
 	switch {
@@ -38,6 +39,12 @@ func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map
 func (c *operationCall) chooseType(r *Request, offered []string, body any) (string, error) {
 	if len(offered) > maxParameters || slices.ContainsFunc(offered, func(t string) bool { return len(t) > maxName }) {
 		return "", LimitError("the operation %s has more than %d media types, or one of more than %d bytes", c.id, maxParameters, maxName)
+	}
+	if r.files.isReference(body) { // it keeps its own type, unless the operation only takes bytes as such
+		if len(offered) == 1 && offered[0] == bytesType {
+			r.Header["content-type"] = cmp.Or(r.Header["content-type"], bytesType)
+		}
+		return "", nil
 	}
 	if len(offered) == 0 {
 		return "", nil
@@ -111,6 +118,7 @@ func (c *operationCall) setRequestBody(r *Request, content, fields map[string]an
 	switch mediaType, members := mediaTypeOf(r.Header["content-type"]), object(body); {
 	case err != nil:
 		return err
+	case r.files.isReference(body):
 	case members != nil && mediaType == formType:
 		return c.setEncodedForm(r, members, object(object(content[chosen])["encoding"]))
 	case members != nil && mediaType == multipartType:
@@ -182,7 +190,7 @@ func (c *operationCall) setEncodedUpload(r *Request, members, media map[string]a
 	if len(members) > maxParts {
 		return LimitError("the body has more than %d parts", maxParts)
 	}
-	u := newUpload(members)
+	u := r.newUpload(members)
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		data, encoding := members[name], object(object(media["encoding"])[name])
 		if data == nil {
@@ -255,7 +263,7 @@ func (c *operationCall) setFormData(r *Request, declared []parameter) (failure e
 	slices.Sort(offered)
 	contentType := cmp.Or(r.Header["content-type"], cmp.Or(offered...), formType)
 	if mediaTypeOf(contentType) == multipartType || slices.ContainsFunc(declared, isFile) {
-		u := newUpload(c.parameters)
+		u := r.newUpload(c.parameters)
 		for _, p := range declared {
 			if isFile(p) {
 				failure = u.addEach(p.name, c.parameters[p.name], partRule{isFile: true})

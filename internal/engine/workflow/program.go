@@ -47,6 +47,7 @@ type Program struct {
 	memory     int
 
 	unrepeatableBranch bool
+	keeps              bool // it has a KeepKey
 }
 
 // taskBytes is the memory of a compiled task, without its expressions and schemas.
@@ -168,6 +169,7 @@ func (c *compiler) workflow(n node) {
 		input: c.transform(n.get("input"), "from"), output: c.transform(n.get("output"), "as"),
 		timeout: c.timeout(n.get("timeout")), body: doTask{c.list(n.need("do"))},
 		retries: c.retries(n.get("document").get("metadata").get(RetryKey)),
+		keeps:   c.keep(n.get("document").get("metadata").get(KeepKey), n.get("schedule").get("read")),
 	}
 }
 

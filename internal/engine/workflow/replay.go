@@ -32,11 +32,15 @@ type Replayer struct {
 func (p *Replayer) Replay(data []byte) error {
 	r := p.Run
 	for p.rest = data; len(p.rest) > 0 && !p.broken; {
-		switch p.number() {
+		switch op := p.number(); op {
 		case opAdvance:
 			p.advance()
-		case opDeliver:
-			if e, o := p.effect(), p.outcome(); !p.broken {
+		case opDeliver, opDeliverFile:
+			e, o := p.effect(), p.outcome()
+			if op == opDeliverFile {
+				p.json(&o.File)
+			}
+			if !p.broken {
 				r.Deliver(e, o)
 				p.Delivered(e, o)
 			}

@@ -23,6 +23,8 @@ type Run struct {
 	Gate Gate
 	// GiveWay, unless nil, is called every 50 ms of an Advance, and to wait for the Gate.
 	GiveWay GiveWay
+	// FileStore must be set if the run gets files with claims.
+	FileStore FileStore
 
 	program *Program
 	state   state
@@ -43,6 +45,8 @@ type Run struct {
 type Step struct {
 	// Output is the JSON that a completed run gives.
 	Output []byte
+	// OutputFile is set beside an Output that is a reference.
+	OutputFile *File
 	// Fault is an error that nothing has caught. The run stands before the failing task: another Advance begins there.
 	Fault *Error
 	// Effects are all that the run waits for. An effect keeps its address until it is delivered or no longer wanted.
@@ -65,6 +69,10 @@ func (ended) Error() string { return "ended" }
 
 // Start begins a run. id must be unique: the ids of the run's events are made of it. The error is an *Error.
 func (p *Program) Start(id string, input Message) (*Run, error) {
+	r := &Run{program: p, state: state{ID: id, Context: &value{data: map[string]any{}}}}
+	if p.root.keeps {
+		_ = r.addFile(&input, "") // it is the first
+	}
 	data, err := p.Schedule.input(input)
 	if err != nil {
 		return nil, err
@@ -73,7 +81,8 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Run{program: p, entered: raw.memory, state: state{ID: id, Context: &value{data: map[string]any{}}, Root: &frame{Raw: raw}}}, nil
+	r.entered, r.state.Root = raw.memory, &frame{Raw: raw}
+	return r, nil
 }
 
 // Advance runs tasks until the run has ended, or all its branches wait. clock tells the time.
@@ -111,12 +120,16 @@ func (r *Run) advance() Step {
 	if err == nil {
 		err = output.checkWhole(MaxData, "the output")
 	}
+	var file *File
+	if err == nil {
+		file, err = r.filesOf(output.data, 0).find(output.data)
+	}
 	var fault *Error
 	if !errors.As(err, &fault) {
 		r.meter.needs(writingCopies * output.memory)
 		text, err := encodeWhole(output.data, "the output")
 		if !errors.As(err, &fault) {
-			return Step{Output: text}
+			return Step{Output: text, OutputFile: file}
 		}
 	}
 	r.ledger.totals, r.ledger.tails = nil, tails{} // they may hold a result that was refused

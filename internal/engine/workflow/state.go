@@ -10,6 +10,9 @@ import (
 
 // state is all that a run must remember. It is stored as JSON, so later releases have to read its fields.
 type state struct {
+	// Files come first, for FilesIn.
+	Files []*File `json:"files,omitempty"`
+
 	ID      string `json:"id"`
 	Tasks   int    `json:"tasks"` // that have begun since the last wait
 	Context *value `json:"context"`
@@ -160,6 +163,8 @@ const (
 	escapedFormat = 2
 	// foldedFormat is escapedFormat with null for each repeat. It is only for runs that releases without it fail as too large.
 	foldedFormat = 3
+	// filesFormat is foldedFormat for a run with files, which releases without it would lose.
+	filesFormat = 4
 )
 
 // MaxSaved bounds the result of Save, in bytes. JSON may need six bytes for one of a text.
@@ -187,6 +192,9 @@ func (r *Run) Save() []byte {
 		if s.Repeats = f.repeats; f.omits && f.repeats != nil {
 			s.Format = foldedFormat
 		}
+	}
+	if r.state.Files != nil {
+		s.Format = filesFormat
 	}
 	for i, data := range values {
 		var lost loss
@@ -220,7 +228,7 @@ func Restore(text []byte, program func(text string) (*Program, error)) (*Run, er
 	if err := json.Unmarshal(text, &s); err != nil {
 		return nil, fmt.Errorf("read stored run: %w", err)
 	}
-	if s.Format < plainFormat || s.Format > foldedFormat {
+	if s.Format < plainFormat || s.Format > filesFormat {
 		return nil, fmt.Errorf("the run was stored in format %d, by a newer release: redrive it there", s.Format)
 	}
 	p, err := program(string(s.Definition))

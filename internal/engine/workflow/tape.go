@@ -18,6 +18,7 @@ const (
 	opPromise
 	opAttempts
 	opNote
+	opDeliverFile
 )
 
 // tape is what a run has been told since TakeTape.

@@ -22,6 +22,7 @@ type task struct {
 	timeout               *span
 	then                  directive
 	unrepeatable          bool
+	keeps                 bool // its answer is a File; of the whole workflow, its input
 	answersWithin         time.Duration
 	retries               *Retries
 	limit                 *Limit
@@ -194,8 +195,13 @@ func (c *compiler) metadata(t *task, n node) {
 			t.retries = c.retries(entry)
 		case key == parallelKey && !n.get("for").given:
 			entry.problem("is only for a for task")
-		case (key == answersKey || key == LimitKey) && !slices.Contains([]any{"http", "openapi", "event"}, any(n.get("call").text())):
+		case (key == answersKey || key == LimitKey) && !isCall(n):
 			entry.problem("is only for call: http, openapi and event")
+		case key == KeepKey:
+			awaitsFlow := n.get("run").given && n.get("run").get("await").data != false
+			if t.keeps = c.keep(entry, n.get("with").get("output")); !isCall(n) && !awaitsFlow {
+				entry.problem("is only for a task with an answer: call: http, openapi and event, and run; for the input, put it into document.metadata")
+			}
 		case key == LimitKey:
 			t.limit = c.limit(entry)
 		case key == answersKey:
@@ -205,9 +211,13 @@ func (c *compiler) metadata(t *task, n node) {
 				entry.problem("want a time from 1s to 366d, such as 2h or 3d")
 			}
 		case key != parallelKey && strings.HasPrefix(key, ownPrefix):
-			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey, LimitKey}))
+			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey, LimitKey, KeepKey}))
 		}
 	}
+}
+
+func isCall(task node) bool {
+	return slices.Contains([]string{"http", "openapi", "event"}, task.get("call").text())
 }
 
 func (s siblings) directive(n node) directive {

@@ -125,7 +125,15 @@ func (r *Run) collect(list *value, at int, item *value) error {
 }
 
 // TooLarge is the error of data beyond MaxData.
-func TooLarge(what string) *Error { return LimitError("%s is larger than %d MiB", what, MaxData>>20) }
+func TooLarge(what string) *Error {
+	return LimitError("%s is larger than %d MiB%s", what, MaxData>>20, keepHints[what])
+}
+
+// keepHints say how such data may be of any size.
+var keepHints = map[string]string{
+	"the answer": "; to pass it on unread, give the task metadata: {" + KeepKey + ": reference}",
+	"the input":  "; to pass it on unread, give the document metadata: {" + KeepKey + ": reference}",
+}
 
 // errTooManyValues is the error of JSON whose data would be beyond MaxData, and take hundreds of megabytes to find that out.
 var errTooManyValues = errors.New("it has too many values")

@@ -66,12 +66,13 @@ type promise struct {
 	Name    string   `json:"name"`
 	Until   moment   `json:"until,omitempty"`
 	Choices []string `json:"choices,omitempty"`
+	Keeps   bool     `json:"keeps,omitempty"`
 }
 
 // Promise ends the call of an effect, whose answer is to come by Mail for the name. With choices, no other answer is valid.
 func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string) {
 	if f := e.frame; f.effect == e {
-		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices}); !until.IsZero() {
+		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices, Keeps: e.Keeps}); !until.IsZero() {
 			f.Promise.Until = momentOf(until)
 		}
 		if r.tapeEffect(opPromise, e) {
@@ -97,6 +98,9 @@ func (r *Run) Post(l Mail) {
 		}
 	}
 	if !slices.ContainsFunc(r.state.Mail, func(kept *keptMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
+		if l.File != nil {
+			_ = r.addFile(&l.Message, l.For) // so that it is renewed; the task that takes it gets the error
+		}
 		r.state.Mail = append(r.state.Mail, &keptMail{Mail: l})
 		r.sortMail()
 	}
@@ -190,6 +194,9 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	default:
 		at.wakeAt(p.Until)
 		return nil, at.await(Wait{Name: p.Name, Until: p.Until.time()})
+	}
+	if err := at.readMail(l, p); err != nil {
+		return nil, err
 	}
 	at.meter.needs(MemoryOf(l.Data))
 	var data any

@@ -61,6 +61,9 @@ func (w *world) start(d *definition, prefix, id string, input workflow.Message, 
 func (r *run) end() {
 	w := r.world
 	r.ended, w.runs = w.now, slices.DeleteFunc(w.runs, func(other *run) bool { return other == r })
+	if f := r.step.OutputFile; f != nil {
+		r.step.Output = contentOf(workflow.Message{ContentType: f.ContentType, Data: f.Data})
+	}
 	if fault := r.step.Fault; fault != nil {
 		w.note(r.prefix+strings.Join(r.step.Tasks, ""), "fails with %s", describe(fault))
 	} else if r.prefix == "" {
@@ -283,6 +286,9 @@ func (r *run) callFlow(e *workflow.Effect, task string) error {
 
 func (r *run) flowHasEnded(e *workflow.Effect, end workflow.Step) {
 	l := workflow.Mail{For: e.Key, At: r.world.now, Message: message(r.Key(e), channel.WorkflowCompleted, nil, end.Output)}
+	if f := end.OutputFile; f != nil {
+		l.ContentType, l.Attributes["datacontenttype"], l.Data = f.ContentType, f.ContentType, f.Data
+	}
 	o := workflow.Outcome{Status: http.StatusOK, Message: l.Message}
 	if end.Fault != nil {
 		l.Failure = r.ErrorOfFlow(end.Fault)

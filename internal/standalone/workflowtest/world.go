@@ -96,7 +96,7 @@ func (w *world) play(ctx context.Context) {
 		}})
 	}
 	id := cmp.Or(w.ID, "test")
-	tested := w.start(w.suite.tested, "", id, message(id, workflow.InputType, w.Attributes, w.Input), func(workflow.Step) {})
+	tested := w.start(w.suite.tested, "", id, w.input(id), func(workflow.Step) {})
 	for len(w.runs) > 0 && w.failures == nil && ctx.Err() == nil {
 		w.turns++
 		switch due := slices.IndexFunc(w.runs, func(r *run) bool { return r.due }); {
@@ -115,6 +115,17 @@ func (w *world) play(ctx context.Context) {
 	if w.failures == nil {
 		w.check(tested)
 	}
+}
+
+// input returns the event that starts the run. A text stands for the bytes of a file, if the workflow takes one.
+func (w *world) input(id string) workflow.Message {
+	m := message(id, workflow.InputType, w.Attributes, w.Input)
+	if w.suite.tested.channel.KeepsInput && len(w.Input) > 0 {
+		file := response(testfile.Answer{Body: w.Input})
+		m.Data, m.ContentType = file.Data, cmp.Or(w.Attributes["datacontenttype"], file.ContentType)
+		m.Attributes["datacontenttype"] = m.ContentType
+	}
+	return m
 }
 
 // message returns an event with JSON as its data.

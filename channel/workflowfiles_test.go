@@ -1,0 +1,173 @@
+package channel_test
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+)
+
+const (
+	keepsAnswer = "metadata: {sidestep.dev/keep: reference}"
+	cutTask     = "cut: {" + keepsAnswer + ", call: event, with: {target: cut, event: {type: t}}}"
+	showTasks   = "a: {call: event, with: {target: show, event: {type: t}}}, " +
+		"b: {call: event, with: {target: show, event: {type: t, data: '${ $workflow.input }'}}}"
+)
+
+// filmWorld has a workflow that keeps its input. The step cut answers with the first half of its data, and show remembers what it gets.
+type filmWorld struct {
+	*payloadWorld
+	c     *channel.Channel
+	film  []byte
+	shown [][]byte
+}
+
+func keepingChannel(t *testing.T, name, tasks string) *channel.Channel {
+	c := workflowChannel(t, "ns", name, tasks, "cut", "show")
+	w := c.Subscriptions[0].Workflow
+	c.KeepsInput, w.Definition = true, strings.Replace(w.Definition, `"document":{`, `"document":{"metadata":{"sidestep.dev/keep":"reference"},`, 1)
+	return c
+}
+
+func newFilmWorld(t *testing.T, tasks string) *filmWorld {
+	w := &filmWorld{payloadWorld: newPayloadWorld(t), c: keepingChannel(t, "c0", tasks), film: bytes.Repeat([]byte("\xfffilm"), 2*threshold)}
+	w.step("http://cut", reading(func(_ *egress.Request, data []byte) egress.Result {
+		return egress.Result{Status: 200, Reply: w.large("cut", data[:len(data)/2])}
+	}))
+	w.step("http://show", keeping(&w.shown))
+	return w
+}
+
+func (w *filmWorld) begin(others ...*channel.Channel) {
+	w.apply(append(others, w.c)...)
+	w.publish("c0", w.large("1", w.film))
+	w.sleep(time.Minute)
+}
+
+// pass lets 27 hours, and so the time of payloads, go by, with a sweeper at work.
+func (w *filmWorld) pass(others ...*channel.Channel) {
+	for range 27 {
+		w.sleep(time.Hour)
+		w.sweep(append(others, w.c)...)
+	}
+}
+
+func (w *filmWorld) wantShown() {
+	w.world.t.Helper()
+	w.sleep(2 * discarded)
+	wantData(w.world.t, w.shown, w.film[:len(w.film)/2], w.film)
+}
+
+func TestFilesLiveAsLongAsTheirRun(t *testing.T) {
+	for name, durability := range map[string]flow.Durability{"calls": flow.DurableCalls, "start": flow.DurableStart} {
+		bubble(t, "in one go, "+name, func(t *testing.T) {
+			w := newFilmWorld(t, cutTask+", "+showTasks)
+			defer w.stop()
+			w.c.Durability = durability
+			w.begin()
+			w.wantShown()
+			w.wantObjects(0, "after the run")
+		})
+	}
+	bubble(t, "through a wait", func(t *testing.T) {
+		w := newFilmWorld(t, cutTask+", rest: {wait: PT26H}, "+showTasks)
+		defer w.stop()
+		w.begin()
+		w.pass()
+		w.wantShown()
+		w.wantNoFiles()
+	})
+	bubble(t, "as a dead letter that is redriven to a paused workflow", func(t *testing.T) {
+		w := newFilmWorld(t, cutTask+", "+showTasks)
+		defer w.stop()
+		w.step("http://show", status(400, ""))
+		w.begin()
+		w.pass()
+		paused := keepingChannel(t, "c0", cutTask+", "+showTasks)
+		paused.Subscriptions[0].Paused = true
+		w.apply(paused)
+		w.redriveAll()
+		w.sleep(time.Hour)
+		w.sweep(w.c)
+		w.step("http://show", keeping(&w.shown))
+		w.apply(w.c)
+		w.wantShown()
+		w.wantNoFiles()
+	})
+	bubble(t, "while the payload store is away", func(t *testing.T) {
+		w := newFilmWorld(t, cutTask+", "+showTasks)
+		defer w.stop()
+		w.apply(w.c)
+		e := w.large("1", w.film)
+		w.vault.Down(claimcheck.ErrUnavailable)
+		w.publish("c0", e)
+		w.sleep(time.Hour)
+		w.vault.Down(nil)
+		w.sleep(5 * time.Minute)
+		w.wantShown()
+	})
+	bubble(t, "and longer for a flow that it has started", func(t *testing.T) {
+		w := newFilmWorld(t, "a: {run: {await: false, workflow: {namespace: ns, name: c1, version: 1.0.0}}}, b: {set: '1'}")
+		defer w.stop()
+		w.c.Subscriptions[0].Workflow.Targets["c1"] = flow.Destination{Channel: "ns/c1"}
+		inner := keepingChannel(t, "c1", "rest: {wait: PT1H}, "+cutTask+", "+showTasks)
+		w.begin(inner)
+		w.pass(inner)
+		w.wantShown()
+		w.wantObjects(0, "after their time")
+	})
+	bubble(t, "and longer for a signed URL", func(t *testing.T) {
+		w := newFilmWorld(t, `a: {set: 'signed_url("28h")'}`)
+		defer w.stop()
+		w.begin()
+		w.pass()
+		w.wantObjects(1, "while the URL is valid")
+		w.sleep(2 * time.Hour)
+		w.sweep(w.c)
+		w.wantObjects(0, "after its time")
+	})
+	bubble(t, "when a step gives back what it has got", func(t *testing.T) {
+		w := newFilmWorld(t, "same: {call: event, with: {target: cut, event: {type: t}}, output: {as: $input}}, "+cutTask+", rest: {wait: PT70S}, "+showTasks)
+		defer w.stop()
+		w.step("http://cut", reply(func(e *event.Event) *event.Event { return w.same(e) }))
+		w.begin()
+		w.sleep(time.Minute)
+		wantData(t, w.shown, w.film, w.film)
+		w.wantNoFiles()
+	})
+	bubble(t, "until it is cancelled", func(t *testing.T) {
+		w := newFilmWorld(t, cutTask+", rest: {wait: PT5M}, "+showTasks)
+		defer w.stop()
+		w.begin()
+		w.cancelRun("1")
+		w.sleep(10 * time.Minute)
+		wantData(t, w.shown)
+		w.wantNoFiles()
+	})
+}
+
+// same stores the data of e as the HTTP client does with an answer.
+func (w *filmWorld) same(e *event.Event) *event.Event {
+	answer := ev("same")
+	p, err := w.claims.Store(w.world.t.Context(), event.Incoming{Owner: "ns/c0", ContentType: "image/png", Head: w.film, Length: e.Size(), Same: e.Payload})
+	if answer.DataContentType, answer.Data, answer.Payload = "image/png", nil, p; err != nil {
+		w.world.t.Error(err)
+	}
+	return answer
+}
+
+// wantNoFiles leaves out the stored runs, which are payloads too at so low a threshold.
+func (w *filmWorld) wantNoFiles() {
+	w.world.t.Helper()
+	for o, err := range w.vault.List(w.world.t.Context(), "payload/") {
+		if err != nil || o.Size >= int64(len(w.film)/2) {
+			w.world.t.Errorf("left is %+v, %v", o, err)
+		}
+	}
+}

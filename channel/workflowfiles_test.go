@@ -2,11 +2,15 @@ package channel_test
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -35,8 +39,8 @@ func keepingChannel(t *testing.T, name, tasks string) *channel.Channel {
 	return c
 }
 
-func newFilmWorld(t *testing.T, tasks string) *filmWorld {
-	w := &filmWorld{payloadWorld: newPayloadWorld(t), c: keepingChannel(t, "c0", tasks), film: bytes.Repeat([]byte("\xfffilm"), 2*threshold)}
+func newFilmWorld(t *testing.T, tasks string, edit ...func(*channel.Config)) *filmWorld {
+	w := &filmWorld{payloadWorld: newPayloadWorld(t, edit...), c: keepingChannel(t, "c0", tasks), film: bytes.Repeat([]byte("\xfffilm"), 2*threshold)}
 	w.step("http://cut", reading(func(_ *egress.Request, data []byte) egress.Result {
 		return egress.Result{Status: 200, Reply: w.large("cut", data[:len(data)/2])}
 	}))
@@ -149,6 +153,39 @@ func TestFilesLiveAsLongAsTheirRun(t *testing.T) {
 		w.sleep(10 * time.Minute)
 		wantData(t, w.shown)
 		w.wantNoFiles()
+	})
+}
+
+func TestAnOldDeadLetterKeepsItsPayloadsOnAnotherBackend(t *testing.T) {
+	bubble(t, "a run with files", func(t *testing.T) {
+		var w *filmWorld
+		all := swapbackend.New(swapbackend.Config{
+			Home: func(string) string { return "a" }, Copying: channel.KeepPayloads(func() *claimcheck.Checkroom { return w.room }),
+		})
+		defer all.Close(context.Background())
+		if err := errors.Join(all.Add("a", membackend.New(membackend.Options{})), all.Add("b", membackend.New(membackend.Options{}))); err != nil {
+			t.Fatal(err)
+		}
+		w = newFilmWorld(t, cutTask+", "+showTasks, func(c *channel.Config) { c.Backend = all })
+		w.backend = all
+		defer w.stop()
+		w.step("http://show", status(400, ""))
+		w.begin()
+		w.pass()
+		for range 20 {
+			next, err := all.Step(t.Context(), w.c.Log(), []string{"ns-c0"}, "b")
+			if err = errors.Join(err, all.Set("ns/c0", next)); err != nil {
+				t.Fatal(err)
+			}
+			w.sleep(time.Minute)
+		}
+		if at := all.Place("ns/c0"); at.Home != "b" || at.Moving() {
+			t.Fatalf("the log is at %+v", at)
+		}
+		w.sweep(w.c)
+		w.step("http://show", keeping(&w.shown))
+		w.redriveAll()
+		w.wantShown()
 	})
 }
 

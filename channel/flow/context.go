@@ -62,6 +62,13 @@ type Caller struct {
 // Origin is a signed claim to a payload, and the channel that the claim was made for. The zero value is none.
 type Origin struct{ Owner, Claim string }
 
+// StatedOrigin returns the Origin in a record, without checking the signature of its Context. The claim has its own.
+func StatedOrigin(rec *backend.Record) Origin {
+	text, _, _ := strings.Cut(HeaderValue(rec, ContextHeader), ";")
+	values, _ := url.ParseQuery(text) // else it has none
+	return Origin{Owner: values.Get("owner"), Claim: values.Get("origin")}
+}
+
 // ContextHeader has the Context of an event, in a record or in a request from one dispatcher to another:
 //
 //	sidestep-context: <fields, as in the query of a URL>;<base64 mac>

@@ -20,6 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
@@ -49,6 +50,7 @@ type brokers struct {
 	pool       *backends.Pool
 	state      *state
 	reconciler *reconciler // its lock guards state
+	payloads   atomic.Pointer[claimcheck.Checkroom]
 	logger     *slog.Logger
 
 	// wanted is the configuration in the files, active the last configuration whose backends are all
@@ -72,7 +74,7 @@ type brokers struct {
 func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *slog.Logger) *brokers {
 	b := &brokers{state: s, logger: logger, wake: make(chan struct{}, 1)}
 	b.swap = swapbackend.New(swapbackend.Config{
-		Home: func(log string) string { return b.homes.Load().OfLog(log) }, Logger: logger,
+		Home: func(log string) string { return b.homes.Load().OfLog(log) }, Logger: logger, Copying: channel.KeepPayloads(b.payloads.Load),
 		Refused: func(log string) {
 			if b.reconciler != nil {
 				b.reconciler.refused.note(log)

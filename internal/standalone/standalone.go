@@ -236,7 +236,11 @@ func (p *process) openStores(ctx context.Context, undo *closers) (*channel.Claim
 	}
 	p.brokers.reconciler = p.reconciler
 	p.Logger.Info("opened the backends", "data", p.Data, "backend", p.set.Config.Backend)
-	return p.openClaims(ctx, undo)
+	claims, err := p.openClaims(ctx, undo)
+	if err == nil {
+		p.brokers.payloads.Store(claims.Room())
+	}
+	return claims, err
 }
 
 // succeed goes on from the state that an earlier process has left on an external broker, if the folder has none.

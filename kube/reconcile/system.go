@@ -21,6 +21,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 
+	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
@@ -114,7 +115,7 @@ type System struct {
 
 // Prepare makes s ready for use, once its fields are set.
 func (s *System) Prepare() {
-	swap := swapbackend.New(swapbackend.Config{Home: s.homeOf, Logger: s.Logger})
+	swap := swapbackend.New(swapbackend.Config{Home: s.homeOf, Copying: channel.KeepPayloads(s.room.Load), Logger: s.Logger})
 	s.pool = backends.NewPool(swap, s.Servers.Open, s.Logger)
 	s.changed = make(chan event.TypedGenericEvent[*corev1.ConfigMap], 1)
 	s.filled = make(chan event.TypedGenericEvent[*corev1.Namespace], 16)

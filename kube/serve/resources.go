@@ -69,7 +69,10 @@ func newResources(reader client.Reader, namespace string, servers Servers, logge
 		reader: reader, namespace: namespace, servers: servers, logger: logger,
 		state: new(clusterbackends.State), failed: make(map[string]string),
 	}
-	swap := swapbackend.New(swapbackend.Config{Home: func(log string) string { return s.now().Homes.OfLog(log) }, Logger: logger})
+	swap := swapbackend.New(swapbackend.Config{
+		Home: func(log string) string { return s.now().Homes.OfLog(log) }, Logger: logger,
+		Copying: channel.KeepPayloads(func() *claimcheck.Checkroom { return s.stores.Room() }), // they are open before any log is read
+	})
 	s.pool = backends.NewPool(swap, servers.Open, logger)
 	return s
 }

@@ -19,6 +19,9 @@ type Config struct {
 	Home func(log string) string
 	// Refused is called when a Publish fails as its log is missing or sealed. It must not block, and may be nil.
 	Refused func(log string)
+	// Copying is called before a record is copied to another member, where it counts as newly stored. After an error it is
+	// tried again later. It may be nil.
+	Copying func(ctx context.Context, log string, r *backend.Record) error
 	// Logger gets failures that are retried. nil: nothing is logged.
 	Logger *slog.Logger
 }
@@ -28,6 +31,7 @@ type Config struct {
 type Backend struct {
 	home    func(string) string
 	refused func(string)
+	copying func(context.Context, string, *backend.Record) error
 	logger  *slog.Logger
 
 	mu      sync.RWMutex
@@ -51,7 +55,7 @@ func New(c Config) *Backend {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Backend{
-		home: c.Home, refused: c.Refused, logger: c.Logger,
+		home: c.Home, refused: c.Refused, copying: c.Copying, logger: c.Logger,
 		members: make(map[string]backend.Backend),
 		places:  make(map[string]*placed),
 		former:  make(map[string][]*placed),

@@ -90,6 +90,11 @@ func (s *subscription) leaving(feeds []*feed) bool { return slices.ContainsFunc(
 // store stores a record that a member delivered on the side log's new member.
 func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) error {
 	r := records.Again(d)
+	if b.copying != nil {
+		if err := b.copying(ctx, log, r); err != nil {
+			return fmt.Errorf("carry a record of side log %s to where its log is now: %w", log, err)
+		}
+	}
 	err := b.Publish(ctx, log, r)
 	if errors.Is(err, backend.ErrNotFound) {
 		if err := b.ensureAtHome(ctx, log); err != nil {

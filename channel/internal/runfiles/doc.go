@@ -4,5 +4,6 @@
 //	                                             ^
 //	                        the run's list of workflow.File, with their claims
 //
-// store.go puts and finds files, body.go makes a request's body of them, and life.go renews and deletes them.
+// store.go puts and finds files, body.go makes a request's body of them, and life.go renews and deletes them; moved.go renews them
+// for a change of the backend.
 package runfiles

@@ -1,0 +1,34 @@
+package runfiles
+
+import (
+	"context"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+)
+
+// RenewRecord is payload.RenewRecord that also renews the files of a stored run.
+func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) error {
+	saved, err := payload.RenewRecord(ctx, room, log, rec)
+	if err != nil {
+		return err
+	}
+	run, notEvent := event.FromRecord(rec)
+	if notEvent != nil || run.Type != flow.StoredRunType || run.Get(renewAttribute) == "" {
+		return nil
+	}
+	claims, err := payload.NewClaims(payload.ClaimsConfig{Room: room})
+	if err != nil {
+		return err
+	}
+	if saved != nil {
+		run.Payload = claims.Claimed(*saved, true)
+	}
+	namespace, _, _ := strings.Cut(log, "/")
+	_, err = StoredRuns{Claims: claims}.RenewRun(ctx, &flow.Channel{Namespace: namespace}, run)
+	return err
+}

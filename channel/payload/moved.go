@@ -1,0 +1,44 @@
+package payload
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+)
+
+// RenewRecord does for a record of log that is copied as it is what Encode does for a new one: the sweeper goes by the age of
+// records. It returns the claim to the data of the record's event, or nil. room is nil until the payload store is open.
+func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) (*claimcheck.Claim, error) {
+	if entered, answer, answered := flow.Disclose(rec); answered {
+		if _, err := renewClaim(ctx, room, flow.HeaderValue(&answer, claimHeader), ownerOf(log)); err != nil {
+			return nil, err
+		}
+		rec = &entered
+	}
+	origin := flow.StatedOrigin(rec)
+	if _, err := renewClaim(ctx, room, origin.Claim, origin.Owner); err != nil {
+		return nil, err
+	}
+	return renewClaim(ctx, room, flow.HeaderValue(rec, claimHeader), ownerOf(log))
+}
+
+// renewClaim fails only if it is worth another attempt.
+func renewClaim(ctx context.Context, room *claimcheck.Checkroom, header, owner string) (*claimcheck.Claim, error) {
+	switch {
+	case header == "":
+		return nil, nil
+	case room == nil:
+		return nil, fmt.Errorf("%w: it is not open yet", claimcheck.ErrUnavailable)
+	}
+	claim, err := room.ParseHeader(header, owner)
+	if err != nil {
+		return nil, room.RenewOfOtherKey(ctx, header)
+	}
+	if _, err := room.Carry(ctx, claim, owner); err != nil {
+		return nil, err
+	}
+	return &claim, nil
+}

@@ -100,3 +100,7 @@ do:
         retry: a
         do: [a: {run: {workflow: {namespace: shop, name: other, version: '1.0.0', input: 1}, await: false}}]
         then: end
+---
+document: {dsl: 1.0.3, namespace: shop, name: files, version: 1.0.0, metadata: {sidestep.dev/keep: reference}}
+do:
+  - a: {metadata: {sidestep.dev/keep: reference}, call: http, with: {method: get, endpoint: 'https://a.example'}}

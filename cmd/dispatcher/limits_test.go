@@ -154,6 +154,32 @@ func (r *limitTrial) throughKills(calls int) {
 	r.api.await(r.t, "killed", calls)
 }
 
+// waiting returns how many calls are in their lines.
+func (r *limitTrial) waiting() (calls float64) {
+	for _, d := range r.dispatchers {
+		calls += d.sum(r.t, "sidestep_subscription_waiting_runs", `reason="limit"`)
+	}
+	return calls
+}
+
+// awaitAllRead returns once the posted events have joined their lines. That may take any time, as long as the lines grow.
+func (r *limitTrial) awaitAllRead() {
+	const events = 10
+	r.post("behind", events)
+	isRead := func() bool {
+		r.api.mu.Lock()
+		defer r.api.mu.Unlock()
+		return len(r.api.done["behind"]) == events
+	}
+	for !isRead() {
+		before := r.waiting()
+		await.For(r.t, fmt.Sprintf("more than %.0f waiting calls", before), func() bool {
+			time.Sleep(time.Second) // metrics are costly
+			return isRead() || r.waiting() > before
+		})
+	}
+}
+
 func (r *limitTrial) wantRefusedUnder(percent int) {
 	r.api.mu.Lock()
 	defer r.api.mu.Unlock()
@@ -213,11 +239,10 @@ func TestLimitsByKeyAtFullSize(t *testing.T) {
 		t.Run("backlog/"+kind, func(t *testing.T) {
 			r := startLimitTrial(t, kind, onJetStream(t))
 			began := time.Now()
-			r.post("large", 100_000)
-			r.post("behind", 10) // an event is in the line of its key only once it has been read
+			r.post("large", 110_000) // some are called meanwhile
 			posted := time.Now()
-			r.api.await(t, "behind", 10)
-			t.Logf("posting took %v, and reading %v more", posted.Sub(began), time.Since(posted))
+			r.awaitAllRead()
+			t.Logf("posting took %v, and reading %v more; %.0f calls wait", posted.Sub(began), time.Since(posted), r.waiting())
 			var longest time.Duration
 			for i := range 20 {
 				began = time.Now()

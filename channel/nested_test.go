@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -121,6 +122,36 @@ func TestAFlowThatWasCalledByADrainingOneReturnsToItsSuccessorOfTheSameName(t *t
 		again[1].Subscriptions[0].UID = "new"
 		w.apply(again...)
 		w.wantAt("http://s2", "s4[{order 7}]")
+	})
+}
+
+// On a cluster a deleted flow returns with new UIDs.
+func TestAnAnswerThatWaitsForItsReplyGoesOnUnderANewUID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		flows := func(uid string) []*channel.Channel {
+			c := nested(w, channel.Always)
+			last := c[1].Subscriptions[0]
+			last.UID, last.Policy = uid, egress.Policy{Retry: 5, Delay: time.Hour}
+			last.Reply = &channel.Destination{Target: egress.Target{URL: "http://reply"}}
+			return slices.Delete(c, 2, 3)
+		}
+		w.step("http://reply", status(503, "not now"))
+		w.apply(flows("u1")...)
+		w.publish("c0", withOrder("1"))
+		w.sleep(time.Minute)
+		w.apply(flows("new")...)
+		w.step("http://reply", accept)
+		w.sleep(time.Minute)
+		move := records.Move{From: records.Group{Log: "ns/c1", Name: "u1"}, To: records.Group{Log: "ns/c1", Name: "new"}, Purpose: channel.HeldPurpose}
+		if err := move.Run(t.Context(), w.backend); err != nil {
+			t.Fatal(err)
+		}
+		w.sleep(2 * time.Hour)
+		if inner, replies := len(w.called("http://s3")), len(w.called("http://reply")); inner != 1 || replies != 2 {
+			t.Errorf("the inner flow has run %d times, and the reply was tried %d times; want 1 and 2", inner, replies)
+		}
 	})
 }
 

@@ -96,7 +96,8 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 
 // Progress reads how far e has come with the subscription uid. A record without
 // the header, or with one meant for another subscription (the channel got a
-// second one since), is at its beginning: nil.
+// second one since), is at its beginning: nil. An answer keeps its progress, as it is stored for one subscription alone: it meets
+// another UID only when its deleted flow has come back.
 func (s *Signer) Progress(r *backend.Record, e *event.Event, uid string) (*Progress, error) {
 	value := HeaderValue(r, triedHeader)
 	if value == "" {
@@ -122,7 +123,7 @@ func (s *Signer) parse(value string, e *event.Event, uid string) (*Progress, err
 	if !s.signed(sum, e, value[:strings.LastIndexByte(value, ';')]) {
 		return nil, ErrForged
 	}
-	if f[1] != uid {
+	if f[1] != uid && (f[0] == "1" || f[triedFields1] != ToReply.String()) {
 		return nil, nil
 	}
 	p, err := parseTried(f)

@@ -168,6 +168,12 @@ func (o *ordeal) undergo(calls int, edit func()) []string {
 			o.answerOne()
 		}
 	}
+	runs, _ := o.d.Runs(o.t.Context(), channel.RunChoice{}) // it fails only if the last process was struck just now
+	for _, run := range runs {
+		if run.Waits == channel.ForAnswer {
+			o.faults = append(o.faults, "a copy of the run still waits for an answer")
+		}
+	}
 	for _, v := range all {
 		_ = v.d.Close(dead)
 	}

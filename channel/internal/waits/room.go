@@ -101,6 +101,9 @@ func (room *Room) Detour(task Task, to Recipient, s *flow.Step) engine.Outcome {
 	case inboxRecord:
 		in := t.Input()
 		p, _ := join.PartOf(&in.Record.Record) // handIn refuses a record that is no part
+		if p.Role == join.RunRole && in.Record.Redelivered {
+			p.Deadline = p.Since // a former leader may have gone on with this run, which finds that out when it wakes
+		}
 		return detourWith(&pendingPart{Part: p, event: in.Event, host: in.UID, branches: in.Steps, inInbox: true})
 	case *pendingPart:
 		o = t.handIn(s, detour)

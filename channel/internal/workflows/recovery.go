@@ -59,6 +59,9 @@ func (w *stint) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
+	if o := w.checkHold(); o.Verdict != engine.Undecided { // the entries may be those of another process that has slept as long
+		return o
+	}
 	w.room.callLogs.recovered.Add(1)
 	w.tasks, w.unsaved = r.Step.Tasks, true
 	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
@@ -183,10 +186,8 @@ func (r *replay) endAgain() engine.Outcome {
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	case r.left == noteParked && len(step.Effects) > 0:
+	case r.left == noteParked: // its twin may have taken the mail, and only a run that wakes asks the call log
 		return r.park(step, time.Now())
-	case r.left == noteParked:
-		return r.park(step, step.Wake)
 	case len(step.Effects) == 0:
 		return r.sleep(step)
 	}

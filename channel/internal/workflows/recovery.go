@@ -47,6 +47,9 @@ func (w *stint) recover() engine.Outcome {
 	if err == nil {
 		err = w.chain.Read(w.Context(), r.take)
 	}
+	if err == nil {
+		err = r.replayGathered()
+	}
 	switch {
 	case errors.Is(err, event.ErrPayloadUnavailable):
 		return w.afterLogError(calllog.ErrOvertaken) // the next stint waits for the store
@@ -91,9 +94,10 @@ func (w *stint) awaitRival() error {
 type replay struct {
 	*stint
 	workflow.Replayer
-	writes  int
-	left    byte // noteLeft or noteParked, once the tape has that
-	failure error
+	writes   int
+	gathered []byte // read, and not yet replayed
+	left     byte   // noteLeft or noteParked, once the tape has that
+	failure  error
 }
 
 func (r *replay) take(tape []byte) (err error) {
@@ -103,7 +107,18 @@ func (r *replay) take(tape []byte) (err error) {
 		}
 	}
 	r.memory.bytes += len(tape)
-	if !r.grow(tape, func() { err = r.Replay(tape) }) {
+	if r.gathered = append(r.gathered, tape...); len(r.gathered) < mostGathered {
+		return nil
+	}
+	return r.replayGathered()
+}
+
+// mostGathered bytes are replayed in one turn: after a crash each turn costs two writes (package deaths).
+const mostGathered = 64 << 10
+
+func (r *replay) replayGathered() (err error) {
+	tape := r.gathered
+	if r.gathered = nil; len(tape) > 0 && !r.grow(tape, func() { err = r.Replay(tape) }) {
 		return engine.ErrStopped
 	}
 	r.failure = cmp.Or(r.failure, err)

@@ -1,5 +1,5 @@
 // Package testfile is the format of the files *.test.yaml, which "sidestep capture" writes and "sidestep test" runs.
-// docs/testing.md says what each field means, and schemas/test.json tells editors.
+// docs/testing.md says what each field means, and ../schemas/test.json tells editors.
 package testfile
 
 import (

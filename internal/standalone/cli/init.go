@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/sidestep-dev/sidestep/schemas"
+	"github.com/sidestep-dev/sidestep/internal/ops/schemas"
 )
 
 // Init is the command "init".

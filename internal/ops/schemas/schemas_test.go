@@ -108,7 +108,7 @@ func fieldsOfLoader(document any, object map[string]any) (known []string) {
 		return known
 	}
 	words := map[string]any{}
-	for _, file := range must(filepath.Glob("../sequence/manifest/*.go")) {
+	for _, file := range must(filepath.Glob("../../../sequence/manifest/*.go")) {
 		for _, found := range regexp.MustCompile(`"(\w\w+)": +func\(v value`).FindAllSubmatch(must(os.ReadFile(file)), -1) {
 			words[string(found[1])] = 1
 		}
@@ -221,11 +221,11 @@ func TestTheSchemasAcceptAllExamples(t *testing.T) {
 	t.Parallel()
 	files := map[string][]byte{}
 	for _, pattern := range []string{"cli/starter", "workflowtest/testdata/passing", "workflowtest/testdata/manual"} {
-		for _, file := range must(filepath.Glob("../internal/standalone/" + pattern + "/*.yaml")) {
+		for _, file := range must(filepath.Glob("../../standalone/" + pattern + "/*.yaml")) {
 			files[file] = must(os.ReadFile(file))
 		}
 	}
-	for _, page := range must(filepath.Glob("../docs/*.md")) {
+	for _, page := range must(filepath.Glob("../../../docs/*.md")) {
 		for _, shown := range regexp.MustCompile("(?ms)^```yaml\n# (\\S+\\.yaml)\n(.*?)^```$").FindAllSubmatch(must(os.ReadFile(page)), -1) {
 			files[fmt.Sprintf("%s: %s", page, shown[1])] = shown[2]
 		}

@@ -100,7 +100,10 @@ func (st *stage) play(ctx context.Context) error {
 		"%d events posted, %d arrived: %s and %s", all.events, all.files, terminal.Count(all.files-all.dead, "picture"), terminal.Count(all.dead, "dead letter"))))
 	st.screen.Printf("  %s, %d of them short-circuited; %s to the log\n  the pictures are in %s\n",
 		terminal.Count(all.calls, "call"), all.short, terminal.Count(all.writes, "write"), st.folders.pictures)
-	return st.playWorkflow(ctx, len(acts())+1, run)
+	if err := st.playWorkflow(ctx, len(acts())+1, run); err != nil {
+		return err
+	}
+	return st.playCrash(ctx, len(acts())+2, run)
 }
 
 // show posts one event, waits until all of its way is known, and draws it.

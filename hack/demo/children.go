@@ -68,6 +68,13 @@ func endsSoon(ctx context.Context) bool {
 	}
 }
 
+// kill ends the child as a crash would.
+func (c *child) kill() {
+	c.claimed.Store(true)
+	_ = c.cmd.Process.Kill() // or else it has ended
+	<-c.ended
+}
+
 // stop asks the child to end, and kills it if it does not. A child that has
 // ended by itself is no error here: that was reported. Nor is a second stop.
 func (c *child) stop() error {

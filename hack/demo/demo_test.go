@@ -42,6 +42,7 @@ func TestTheDemoSeesEveryEventArrive(t *testing.T) {
 		"by reference",
 		`{"invoice":"invoice-1","parcel":"ship-1"}`,
 		`{"refunded":"refund-1"}`,
+		"the shop has counted 1 charge\n",
 		"attempt 3",
 		"dead letter: lost/harbour-",
 	} {

@@ -10,7 +10,7 @@
 //	                                            v
 //	                                         journal --> internal/ops/timeline
 //
-//	go run ./hack/demo                   five acts, and it ends
+//	go run ./hack/demo                   six acts, and it ends
 //	go run ./hack/demo --stay            the same, and then stays up
 //	go run ./hack/demo --data DIR        keep the log and the pictures in DIR
 //	go run ./hack/demo --plain           no colour, nothing that moves, ASCII

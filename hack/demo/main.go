@@ -15,7 +15,7 @@ import (
 )
 
 // limit bounds the demo once everything is built: it takes a few seconds.
-const limit = 60 * time.Second
+const limit = 2 * time.Minute
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -21,9 +21,10 @@ type stage struct {
 	pictures string // those of the repository
 	journal  *journal
 	names    map[string]string // of steps, by address
+	fail     func(error)       // ends the demo
 
 	steps, dispatcher *child
-	shop              *http.Server
+	shop              *shop
 	stopWatching      func()
 	urls              map[string]string // of what takes events, by name
 	admin             string            // URL
@@ -34,12 +35,12 @@ type stage struct {
 // to be struck, also after an error.
 func raise(ctx context.Context, fail func(error), s *terminal.Screen, root string, f *folders) (*stage, error) {
 	st := &stage{
-		screen: s, folders: f, journal: newJournal(),
+		screen: s, folders: f, journal: newJournal(), fail: fail,
 		pictures: filepath.Join(root, "config", "samples", "pictures"),
 		client:   http.Client{Transport: &http.Transport{}},
 	}
 	t := s.Task("start the steps")
-	addresses, err := st.startSteps(ctx, fail)
+	addresses, err := st.startSteps(ctx)
 	t.End(err)
 	if err != nil {
 		return st, err
@@ -50,14 +51,18 @@ func raise(ctx context.Context, fail func(error), s *terminal.Screen, root strin
 	if err := st.openShop(); err != nil {
 		return st, err
 	}
-	t = s.Task("start the dispatcher")
-	err = st.startDispatcher(ctx, fail)
-	t.End(err)
-	if err != nil {
-		return st, err
+	return st, st.raiseDispatcher(ctx)
+}
+
+// raiseDispatcher starts the dispatcher, and watches its hops.
+func (st *stage) raiseDispatcher(ctx context.Context) error {
+	t := st.screen.Task("start the dispatcher")
+	err := st.startDispatcher(ctx)
+	if t.End(err); err != nil {
+		return err
 	}
-	st.stopWatching, err = watchHops(ctx, fail, st.journal, st.admin+"/debug/hops")
-	return st, err
+	st.stopWatching, err = watchHops(ctx, st.fail, st.journal, st.admin+"/debug/hops")
+	return err
 }
 
 // strike ends the dispatcher first: it drains into the steps.
@@ -68,7 +73,7 @@ func (st *stage) strike() error {
 	st.client.CloseIdleConnections()
 	err := errors.Join(st.dispatcher.stop(), st.steps.stop())
 	if st.shop != nil {
-		err = errors.Join(err, st.shop.Close())
+		err = errors.Join(err, st.shop.server.Close())
 	}
 	return err
 }
@@ -110,7 +115,7 @@ func (a *awaited) wait(ctx context.Context) (map[string]string, error) {
 // stepCount is how many steps the samples have.
 const stepCount = 16
 
-func (st *stage) startSteps(ctx context.Context, fail func(error)) (addresses map[string]string, err error) {
+func (st *stage) startSteps(ctx context.Context) (addresses map[string]string, err error) {
 	listening := await(stepCount)
 	out := func(line string) {
 		var l struct {
@@ -126,7 +131,7 @@ func (st *stage) startSteps(ctx context.Context, fail func(error)) (addresses ma
 			st.journal.addKept(l.kept)
 		}
 	}
-	st.steps, err = startChild(fail, out, func(string) {}, filepath.Join(st.folders.bin, "steps"),
+	st.steps, err = startChild(st.fail, out, func(string) {}, filepath.Join(st.folders.bin, "steps"),
 		"--all", "--listen", "127.0.0.1:0", "--out", st.folders.pictures, "--output", "json")
 	if err != nil {
 		return nil, err
@@ -141,7 +146,7 @@ func (st *stage) startSteps(ctx context.Context, fail func(error)) (addresses ma
 	return addresses, nil
 }
 
-func (st *stage) startDispatcher(ctx context.Context, fail func(error)) (err error) {
+func (st *stage) startDispatcher(ctx context.Context) (err error) {
 	const adminKey = "admin"
 	ready := await(6) // pics, prints, studio, films, order and the admin server
 	out := func(line string) {
@@ -155,7 +160,7 @@ func (st *stage) startDispatcher(ctx context.Context, fail func(error)) (err err
 			ready.set(adminKey, "http://"+at)
 		}
 	}
-	st.dispatcher, err = startChild(fail, out, log, filepath.Join(st.folders.bin, "dispatcher"),
+	st.dispatcher, err = startChild(st.fail, out, log, filepath.Join(st.folders.bin, "dispatcher"),
 		"standalone", "-f", st.folders.samples, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0",
 		"--data", st.folders.log, "--drain", "10s", "--output", "json")
 	if err != nil {

@@ -20,34 +20,27 @@ import (
 //go:embed order.yaml
 var orderWorkflow string
 
-// openShop serves the plain HTTP services that the workflow calls, and puts the workflow beside the samples.
+// openShop starts the shop, and puts the workflow beside the samples.
 func (st *stage) openShop() error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return fmt.Errorf("open the shop: %w", err)
 	}
-	st.shop = &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/ship/unicorn" {
-			http.Error(w, "out of stock", http.StatusConflict)
-			return
-		}
-		service, _, _ := strings.Cut(r.URL.Path[1:], "/")
-		w.Header().Set("Content-Type", "application/json")
-		fmt.Fprintf(w, `{"id": %q}`, service+"-1")
-	})}
-	go func() { _ = st.shop.Serve(l) }() // ends with Close
+	st.shop = &shop{shipsPiano: make(chan struct{})}
+	st.shop.server = http.Server{ReadHeaderTimeout: time.Minute, Handler: st.shop}
+	go func() { _ = st.shop.server.Serve(l) }() // ends with Close
 	text := strings.ReplaceAll(orderWorkflow, "http://shop/", "http://"+l.Addr().String()+"/")
 	return os.WriteFile(filepath.Join(st.folders.samples, "order.yaml"), []byte(text), 0o640)
 }
 
-// playWorkflow is the last act.
+// playWorkflow sends an order that is delivered, and one that is refunded.
 func (st *stage) playWorkflow(ctx context.Context, act int, run string) error {
 	s := st.screen
 	s.Printf("\n%s\n  %s\n\n", s.Bold(fmt.Sprintf("Act %d: a workflow with a decision, two calls at once, and a refund", act)),
-		s.Dim("It takes plain JSON, calls services that know nothing of events, and answers\n  its caller. Each run is stored once."))
+		s.Dim("It takes plain JSON, calls services that know nothing of events, and answers\n  its caller."))
 	for _, item := range []string{"lamp", "unicorn"} {
 		j := &timeline.Journey{Title: `{"item": "` + item + `", "total": 30}`, About: "id " + run + "-" + item, Posted: time.Now()}
-		output, err := st.order(ctx, run+"-"+item, j.Title)
+		output, err := st.order(ctx, run+"-"+item, j.Title, true)
 		if err != nil {
 			return err
 		}
@@ -64,21 +57,25 @@ func (st *stage) playWorkflow(ctx context.Context, act int, run string) error {
 	return nil
 }
 
-// order starts a run, and returns its output.
-func (st *stage) order(ctx context.Context, id, input string) (output []byte, err error) {
+// order starts a run, and returns its output if it waits.
+func (st *stage) order(ctx context.Context, id, input string, waits bool) (output []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, st.urls["Workflow/order"], strings.NewReader(input))
 	if err != nil {
 		return nil, fmt.Errorf("post %s: %w", id, err)
 	}
 	req.Header.Set("Idempotency-Key", id)
-	req.Header.Set("Prefer", "wait=60")
+	want := http.StatusAccepted
+	if waits {
+		req.Header.Set("Prefer", "wait=60")
+		want = http.StatusOK
+	}
 	resp, err := st.client.Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("post %s: %w", id, err)
 	}
 	defer resp.Body.Close()
-	if output, err = io.ReadAll(resp.Body); err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("post %s: got %s, want 200: %s", id, resp.Status, output)
+	if output, err = io.ReadAll(resp.Body); err == nil && resp.StatusCode != want {
+		err = fmt.Errorf("post %s: got %s, want %d: %s", id, resp.Status, want, output)
 	}
 	return output, err
 }

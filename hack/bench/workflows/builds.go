@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 // compareBuilds returns a table of this build's processor time for a run, as a share of each other build's.
@@ -28,7 +30,7 @@ func compareBuilds(ctx context.Context, o options, others []*contender) (string,
 	return text, nil
 }
 
-// compareHistory is compareBuilds for two processes of one build, of which only the first keeps history.
+// compareHistory compares the rates and processor times of two processes of one build, of which only the first keeps history.
 func compareHistory(ctx context.Context, o options, dir, step string) (string, error) {
 	var all []*contender
 	for _, keep := range []string{"168h", "0s"} {
@@ -45,7 +47,57 @@ func compareHistory(ctx context.Context, o options, dir, step string) (string, e
 			&contender{name: "Sequence, keep: " + keep, url: d.base + "five-kn-sequence-0", on: d, event: true})
 	}
 	all[2].beside, all[3].beside = all[0], all[1]
-	return compareBuilds(ctx, o, all[2:])
+	rates, err := compareRates(ctx, o, all)
+	if err != nil {
+		return "", err
+	}
+	times, err := compareBuilds(ctx, o, all[2:])
+	return rates + "\n" + times, err
+}
+
+// compareRates gives the contenders of compareHistory turns. Each turn ends when history has all runs, so that the database takes
+// no time from the next one. The table says how long that took: a rate is only true if history keeps up with it.
+func compareRates(ctx context.Context, o options, all []*contender) (string, error) {
+	var behind time.Duration
+	for round := range 1 + o.rounds {
+		for _, i := range [2][4]int{{0, 2, 1, 3}, {2, 0, 3, 1}}[round%2] {
+			c, began, before := all[i], time.Now(), all[i].runs.Load()
+			if err := together(ctx, func() bool { return time.Since(began) < o.turn }, c.runOnce); err != nil {
+				return "", err
+			}
+			ended := time.Now()
+			if err := all[0].on.awaitHistory(ctx, all[0].runs.Load()+all[1].runs.Load()); err != nil {
+				return "", err
+			}
+			if round > 0 {
+				c.rates, behind = append(c.rates, float64(c.runs.Load()-before)/ended.Sub(began).Seconds()), max(behind, time.Since(ended))
+			}
+		}
+	}
+	text := "| runs a second | without history | with history | share |\n|---|--:|--:|--:|\n"
+	for _, c := range all[2:] {
+		kind, _, _ := strings.Cut(c.name, ",")
+		text += fmt.Sprintf("| %s | %s | %s | × %s |\n", kind, stats.Summarize(c.rates).Format(0), stats.Summarize(c.beside.rates).Format(0),
+			stats.Summarize(stats.Ratios(c.beside.rates, c.rates)).Format(2))
+	}
+	return text + fmt.Sprintf("\nHistory had every run at most %.2f s after the end of a turn.\n", behind.Seconds()), nil
+}
+
+// awaitHistory returns when history has so many completed runs.
+func (d *dispatcher) awaitHistory(ctx context.Context, runs int64) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	api, completed := adminapi.Client{URL: d.admin}, adminapi.RunFilter{Statuses: []history.Status{history.Completed}}
+	for ; runs > 0; time.Sleep(20 * time.Millisecond) {
+		counts, err := api.Counts(ctx, adminapi.Choice{}, completed, history.Grouping{})
+		if err != nil {
+			return fmt.Errorf("wait for %d runs in history: %w", runs, err)
+		}
+		if len(counts) == 1 && counts[0].Runs == runs {
+			break
+		}
+	}
+	return nil
 }
 
 // timeShare gives two builds the same number of runs at the same time, and divides the processor time of the first by that of the

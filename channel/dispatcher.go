@@ -49,7 +49,7 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	d.runs = runs.New(&core.Parts, core, d.waits)
 	d.waits.Runs = d.runs
 	d.recording = recording.New(&core.Parts, core, c.RunHistory)
-	d.recording.OwnerOf, d.runs.Record = c.OwnerOf, d.recording.Cancelled
+	d.recording.OwnerOf, d.recording.Vanished, d.runs.Record = c.OwnerOf, d.runs.Vanished, d.recording.Cancelled
 	d.workflows = workflows.New(&core.Parts, core, d.runs, c.Secrets)
 	d.waits.Limits = limits.New(&core.Tables, core.Window, workflows.DeclaredLimits)
 	d.workflows.Limits = workflows.Limits{Room: d.waits.Limits, Leads: d.waits.Leads}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -78,6 +79,12 @@ func openShop(t *testing.T, history string) (w *session, restart func()) {
 		case "/broken":
 			w.WriteHeader(http.StatusInternalServerError)
 		case "/charge":
+			if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), "hang") {
+				select {
+				case <-r.Context().Done():
+				case <-t.Context().Done():
+				}
+			}
 			w.Header().Set("Content-Type", "application/json")
 			io.WriteString(w, `{"receipt":"r-77"}`)
 		}
@@ -191,4 +198,25 @@ func TestHistoryTellsRunsAfterARestart(t *testing.T) {
 	w.tells("forget plain --yes", "1 run and 1 kept answer")
 	w.tells("why plain", "no run", "was erased")
 	w.order("plain", http.StatusGone) // its name is still there
+
+	w.order("hang", http.StatusAccepted)
+	w.until("hang", "runs --reason step")
+	w.tells("cancel hang --yes", "its call at task charge of order")
+}
+
+func TestHistorySaysWhatADamagedDatabaseHasTaken(t *testing.T) {
+	w, restart := openShop(t, "{}")
+	w.order("sleep", http.StatusAccepted)
+	w.until("sleep", "runs --label way=sleep")
+	w.until("  until  ", "why sleep")
+	folder := filepath.Join(w.dir, "data", "history")
+	if err := errors.Join(os.RemoveAll(folder), os.Mkdir(folder, 0o700),
+		os.WriteFile(filepath.Join(folder, "history.db"), []byte(strings.Repeat("x", 8192)), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	restart()
+	w.tells("forget other --yes", "history.db.damaged")
+	w.tells("cancel sleep --yes", "stored for task either/")
+	w.until("cancelled          -", "runs --status cancelled")
+	w.tells("forget sleep --yes", "is erased", "history.db.damaged")
 }

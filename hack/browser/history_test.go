@@ -47,7 +47,7 @@ func TestFinishedRunsAreFoundAndDrawnOnTheirOwnDefinition(t *testing.T) {
 	}
 	do(t, tab, goTo("#flows"), says(taskBox("send"), "send"), says(".versions", "checkout 1.0.0: 1"),
 		goTo("#runs?find=order-1"), lists("order-1"), click(".runs .id"), has(".lit", "check pay pay/charge tax ship"),
-		click(taskBox("pay/charge")), says(".attempts", "1. answered 500"), says(".attempts", "2. answered 200"),
+		click(taskBox("pay/charge")), says(".attempts", "1. answered 500"), says(".attempts li:first-child", "2. answered 200"),
 		says(".attempts pre", `"card": "debit"`), says(".attempts pre", "9007199254740993"),
 		goTo("#event?id=order-2&task=pay/charge"), says(".fate.faulted", "faulted"), says(".attempts pre", "<b>expired</b>"),
 		goTo("#event?id=order-4"), says(".remedy", "Input of tax"), says(".remedy pre", `"total": null`),

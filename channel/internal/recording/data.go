@@ -39,18 +39,6 @@ func withoutQuery(url string) string {
 	return cut(url, longestText)
 }
 
-func attribute(e *event.Event, name string) string {
-	switch name {
-	case "id":
-		return e.ID
-	case "source":
-		return e.Source
-	case "type":
-		return e.Type
-	}
-	return e.Get(name)
-}
-
 // KeepsData reports whether the flow's owner has asked for data.
 func (p *Page) KeepsData() bool { return p.kept && p.flow.data }
 

@@ -9,6 +9,7 @@
 //	page.go       one stint of one run; data.go: its data and errors; replay.go: a workflow's stint after a crash
 //	arrivals.go   runs that are accepted, and have no stint yet
 //	operators.go  runs that are cancelled, redriven, dropped or have expired; removed.go: those of a flow that is gone
+//	vanished.go   runs whose end nothing has recorded
 //	outbox.go     a side log that the room fills and empties, and its limit
 //	backlog.go    entries on their way into that log; codec.go: their stored form; feed.go: their way out of it
 //	lifecycle.go  lifecycle events
@@ -17,6 +18,6 @@
 //
 // # Goroutines
 //
-// Each outbox has one that reads it, and one while something is being written to it. Two more look after arrivals, sizes and
-// gaps, once a flow is recorded. Stop awaits all.
+// Each outbox has one that reads it, and one while something is being written to it. Three more look after arrivals, sizes,
+// gaps and vanished runs, once a flow is recorded. Stop awaits all.
 package recording

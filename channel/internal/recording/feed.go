@@ -11,7 +11,7 @@ import (
 
 const (
 	// A batch for the database has the records that come within gatherFor, up to batchBytes.
-	gatherFor  = 200 * time.Millisecond
+	gatherFor  = 400 * time.Millisecond
 	batchBytes = 256 << 10
 	// feedsAtOnce bounds the memory of decoded batches, and the connections to the database.
 	feedsAtOnce = 2

@@ -88,7 +88,7 @@ func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
 
 func (n *notes) Sent(h *flow.Hop) {
 	p := n.page
-	if p == nil || h.Leg == flow.ToDeadLetter {
+	if p == nil || h.Leg == flow.ToDeadLetter || egress.FoundNoPlace(h.Result) { // without a place nothing was sent
 		return
 	}
 	tried := n.task.At().Tried

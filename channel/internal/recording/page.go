@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
@@ -54,6 +55,7 @@ type Page struct {
 	identity uint64
 	answer   *event.Event // the latest
 	raisedAt string
+	endedAt  time.Time // zero unless the stint was replayed
 
 	// stint, unless "", takes the place of identity, and part counts its entries: see replay.go.
 	stint string
@@ -87,7 +89,7 @@ func (p *Page) enter(e *event.Event) {
 	p.entry.Type, p.entry.Input, p.entry.Caller = e.Type, p.DataOf(e), flow.ContextIn(e).Caller.ID
 	p.entry.WorkflowID = p.flow.first.WorkflowID(p.of)
 	for _, name := range p.flow.labels {
-		p.Label(name, attribute(e, name))
+		p.Label(name, plain.Attribute(e, name))
 	}
 }
 
@@ -191,13 +193,16 @@ func (p *Page) stand(status history.Status, seq int64) {
 
 // finish ends the run, or its branch, with its latest answer. That of a workflow may be an error that it has raised.
 func (p *Page) finish() {
+	if p.stand(history.Completed, seqEnded); !p.endedAt.IsZero() {
+		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) { // the tape has whole milliseconds, and a reply comes later
+			p.entry.Ended = p.now()
+		}
+	}
 	if p.flow.kind != kindWorkflow || p.answer == nil || p.answer.Type != WorkflowFaulted {
-		p.stand(history.Completed, seqEnded)
 		p.entry.Output = p.DataOf(p.answer)
 		return
 	}
-	p.stand(history.Faulted, seqEnded)
-	p.entry.Error = &history.Error{Task: p.raisedAt}
+	p.entry.Status, p.entry.Error = history.Faulted, &history.Error{Task: p.raisedAt}
 	_ = json.Unmarshal(p.answer.Data, p.entry.Error) // the workflow has written it
 }
 

@@ -2,6 +2,7 @@ package recording
 
 import (
 	"context"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
 )
@@ -53,3 +54,6 @@ func (p *Page) Gave(answer *history.Data) {
 		p.entry.Steps[n-1].Output, p.dataBytes = answer, p.dataBytes+sizeOf(answer)
 	}
 }
+
+// EndedAt notes when a replayed run has reached its end, which may have been before the crash.
+func (p *Page) EndedAt(at time.Time) { p.endedAt = at }

@@ -19,6 +19,8 @@ type Room struct {
 	*engine.Parts
 	// OwnerOf is as in channel.Config, and may be nil.
 	OwnerOf func(channel string) (name, kind string)
+	// Vanished returns those of some entries whose runs neither work nor wait.
+	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
 
 	engine Engine
 	source history.Source // may be nil
@@ -102,6 +104,7 @@ func (room *Room) tend() {
 				room.writeArrivals(time.Now().Add(-arrivalWait))
 			}
 		})
+		room.spawn("vanished runs", room.watchUnfinished)
 		room.spawn("history's backlog", func(ctx context.Context) {
 			for sleep.For(ctx, measureEvery) {
 				room.writeGaps(ctx)

@@ -142,6 +142,9 @@ func (room *Room) putCancellation(ctx context.Context, namespace string, places 
 		Channel: first.Step.Channel.LogName(), Subscription: first.Step.FullName(), Step: first.stepName(),
 		Waits: waits[:min(len(waits), mostCancelledWaits)], WorkflowID: first.Step.WorkflowID(first.Run),
 	}
+	if len(first.Tasks) > 0 {
+		c.Tasks = []string{strings.Clone(join.Short(first.Tasks[0]))}
+	}
 	if trigger := first.Step.Channel.Trigger; trigger != nil {
 		c.Broker = trigger.Broker
 	}

@@ -51,6 +51,8 @@ type Cancellation struct {
 	Step         string `json:"step,omitempty"`
 	// WorkflowID is the run's $workflow.id at that place, if it is a workflow.
 	WorkflowID string `json:"workflowId,omitempty"`
+	// Tasks has the first task at which such a run was stored.
+	Tasks []string `json:"tasks,omitempty"`
 	// Waits are the run's waits in joins, for their leaders to end.
 	Waits []CancelledWait `json:"waits,omitempty"`
 }

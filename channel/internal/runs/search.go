@@ -7,8 +7,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -92,6 +94,26 @@ func (room *Room) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
 	all, err := (&runSearch{room: room, RunChoice: c}).find(ctx)
 	room.addLatestDeadlines(ctx, all)
 	return all, err
+}
+
+// Vanished returns those of some entries of whose runs the logs have nothing, or only dead letters.
+func (room *Room) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
+	var mu sync.Mutex
+	missing := maps.Clone(entries)
+	// Records are not collected, as they may be large. But only the end of a journal tells whether a part still waits.
+	fits := func(r *StoredRun) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		if r.Key == "" && r.Waits != AsDeadLetter {
+			delete(missing, r.Run.Entry)
+		}
+		return r.Key != ""
+	}
+	parts, err := (&runSearch{room: room, RunChoice: RunChoice{entries: entries, Fits: fits}}).round(ctx)
+	for i := range parts {
+		delete(missing, parts[i].Run.Entry)
+	}
+	return missing, err
 }
 
 // addLatestDeadlines gives the waits for late answers the times that their links were given. Without the payload store

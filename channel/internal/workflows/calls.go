@@ -188,6 +188,9 @@ func (w *stint) settle(c *call) {
 	if again != nil {
 		h.Pause = again.Pause
 	}
+	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {
+		res.Status = fault.Status // not before nextAttempt, which would take a raised 503 for a busy server
+	}
 	w.recordCall(c, h, time.Since(h.Start))
 	switch {
 	case c.abandoned, w.Context().Err() != nil:

@@ -146,7 +146,7 @@ func (w *stint) recordMail(task string, l *workflow.Mail) {
 	case l.Event != "":
 		step.Kind = history.Heard
 	case l.Failure != nil:
-		step.Error = w.page.ErrorOf(&egress.Result{Err: l.Failure})
+		step.Status, step.Error = l.Failure.Status, w.page.ErrorOf(&egress.Result{Err: l.Failure})
 	case l.Choice != nil:
 		step.Output = w.page.Data("text/plain", []byte(*l.Choice), map[string]string{"type": links.ChoiceType})
 	}
@@ -172,6 +172,9 @@ func (w *stint) recordLoss(task string, fault *workflow.Error) {
 
 // recordStep notes where the run stands after it has advanced. It waits if it has nothing to call.
 func (w *stint) recordStep(step *workflow.Step) {
+	if w.page != nil && w.memory.recovering && (step.Output != nil || step.Fault != nil) {
+		w.page.EndedAt(w.now())
+	}
 	switch {
 	case w.page == nil, w.waitsTold, step.Output != nil, len(step.Effects) > 0:
 	case step.Fault != nil:

@@ -33,10 +33,12 @@ const (
 	// Dead: it is a dead letter. A redrive makes it Unfinished, and it ends again.
 	Dead      Status = "dead"
 	Cancelled Status = "cancelled"
+	// Unknown: the run no longer works or waits, and its end was not recorded. Any later entry corrects that.
+	Unknown Status = "unknown"
 )
 
 // Statuses returns the values of Status. A run has the last of them that one of its branches has.
-func Statuses() []Status { return []Status{Completed, Faulted, Unfinished, Dead, Cancelled} }
+func Statuses() []Status { return []Status{Completed, Faulted, Unknown, Unfinished, Dead, Cancelled} }
 
 // MaxLabels is how many labels a run may have.
 const MaxLabels = 8
@@ -144,7 +146,7 @@ type Step struct {
 	Error   *Error `json:"error,omitempty"`
 	// Pause is the time until the next attempt, if Sidestep makes one by itself.
 	Pause time.Duration `json:"pauseNs,omitempty"`
-	// Again: the attempt was not the first, although Attempt may be 1: those that a busy server refuses do not count.
+	// Again: the attempt was not the first, although Attempt may be 1: see Run.NumberAttempts.
 	Again bool `json:"again,omitempty"`
 	// Abandoned: the run has cut the call off, for a timeout or because another branch has won.
 	Abandoned bool `json:"abandoned,omitempty"`

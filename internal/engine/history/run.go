@@ -17,6 +17,29 @@ type Run struct {
 	Definitions map[string]string `json:"definitions,omitempty"`
 }
 
+// NumberAttempts gives each attempt of a step a number of its own. The engine only counts the attempts that use up the step's
+// retries, and not those that a busy server refuses. A workflow counts both by itself.
+func (r *Run) NumberAttempts() {
+	type leg struct {
+		branch, subscription string
+		kind                 StepKind
+	}
+	last := make(map[leg]*Step)
+	for _, e := range r.Entries {
+		for i := range e.Steps {
+			s := &e.Steps[i]
+			if s.Subscription == "" || s.Attempt == 0 {
+				continue
+			}
+			of := leg{e.Branch, s.Subscription, s.Kind}
+			if before := last[of]; before != nil && before.Error != nil && (before.Pause > 0 || s.Again) {
+				s.Attempt = max(s.Attempt, before.Attempt+1)
+			}
+			last[of] = s
+		}
+	}
+}
+
 // Summary is a run in a list. It has no data. A Store keeps its times to the microsecond.
 type Summary struct {
 	Key
@@ -42,6 +65,12 @@ type Summary struct {
 	Progress Progress `json:"-"`
 }
 
+// Took returns the time from the run's start to its end, if history has both.
+func (s *Summary) Took() (_ time.Duration, known bool) {
+	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0 // only a pod has seen an event that entered its flow there
+	return s.Ended.Sub(s.Started), hasStart && s.Status != Unfinished && s.Status != Unknown
+}
+
 // Progress is what Add has to remember beside the other fields of a Summary. A Store keeps it as JSON.
 type Progress struct {
 	Branches map[string]Standing `json:"b,omitempty"`
@@ -53,6 +82,8 @@ type Standing struct {
 	At     int64  `json:"t"` // Unix microseconds
 	Status Status `json:"s"`
 	Error  *Error `json:"e,omitempty"`
+	// Death is the Seq of the death whose time and error a dropped dead letter keeps.
+	Death int64 `json:"d,omitempty"`
 }
 
 // Add takes an entry of the run into account. Each is added once, in any order.
@@ -108,8 +139,14 @@ func (p *Progress) merge(branch string, next Standing) {
 	if known && !next.replaces(old) {
 		old, next = next, old
 	}
-	if next.Status == Faulted && next.Error == nil { // a dead letter was dropped, and the run keeps its error
-		next.Error = old.Error
+	if wasLetter := next.Status == Faulted && (next.Error == nil || next.Death > 0); wasLetter {
+		if old.Status == Dead {
+			old.Death = old.Seq
+		}
+		if old.Death > next.Death {
+			next.At, next.Error, next.Death = old.At, old.Error, old.Death
+		}
+		next.Error = cmp.Or(next.Error, old.Error)
 	}
 	if p.Branches == nil {
 		p.Branches = make(map[string]Standing, 1)
@@ -118,7 +155,7 @@ func (p *Progress) merge(branch string, next Standing) {
 }
 
 func (s Standing) replaces(old Standing) bool {
-	if s.Seq == old.Seq && s.Status == old.Status && (s.Status == Completed || s.Status == Cancelled) {
+	if s.Seq == old.Seq && s.Status == old.Status && (s.Status == Completed || s.Status == Faulted || s.Status == Cancelled) {
 		return s.At < old.At // what is said again after a crash, or when a cancelled record is due, does not move the end
 	}
 	if order := cmp.Or(cmp.Compare(s.Seq, old.Seq), cmp.Compare(s.At, old.At)); order != 0 {
@@ -134,7 +171,7 @@ func (p *Progress) outcome() (status Status, failure *Error, ended time.Time) {
 		if name == OtherBranches && len(p.Branches) > 1 {
 			continue
 		}
-		if others, said := p.Branches[OtherBranches]; said && b.Status == Unfinished {
+		if others, said := p.Branches[OtherBranches]; said && b.Status == Unfinished && (others.Status != Unknown || b.At <= others.At) {
 			b = others
 		}
 		if last = max(last, b.At); weight(b.Status) > weight(status) {

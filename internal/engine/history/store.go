@@ -17,7 +17,7 @@ type Store interface {
 	Run(ctx context.Context, key Key) (*Run, error)
 	// Count counts the runs that q chooses, whatever its Limit and After: by status, and as by says. The earliest come first.
 	Count(ctx context.Context, q Query, by Grouping) ([]Count, error)
-	// Forget erases a run, and ignores its entries from then on. It returns ErrNotFound or ErrUnfinished.
+	// Forget erases a run, and ignores its entries from then on, but for those of a later redrive. It returns ErrNotFound or ErrUnfinished.
 	Forget(ctx context.Context, key Key) error
 	// Extent says how complete the history of the Namespaces and the Flow of q is.
 	Extent(ctx context.Context, q Query) (Extent, error)
@@ -95,6 +95,8 @@ type Extent struct {
 	Trimmed time.Time `json:"trimmed,omitzero"`
 	// Gaps are the latest hundred, the latest first.
 	Gaps []Gap `json:"gaps,omitempty"`
+	// Damaged: a damaged file was set aside and is still there, out of the reach of Forget.
+	Damaged bool `json:"damaged,omitempty"`
 	// Bytes is the size of the whole history, and MaxBytes its cap.
 	Bytes    int64 `json:"bytes"`
 	MaxBytes int64 `json:"maxBytes"`

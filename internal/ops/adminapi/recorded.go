@@ -64,10 +64,16 @@ type Forgotten struct {
 	Remains []string `json:"remains"`
 }
 
+// DamagedFile says where erased runs may remain while history.Extent.Damaged is set.
+const DamagedFile = "the damaged database that was set aside: delete history.db.damaged"
+
 // MayForget returns why the runs with an id cannot be erased, or nil.
-func MayForget(id string, runs []history.Summary) error {
+func MayForget(id string, runs []history.Summary, damaged bool) error {
 	refuse := func(status int, format string, v ...any) error {
 		return &Error{Status: status, Text: fmt.Sprintf(format, v...)}
+	}
+	if len(runs) == 0 && damaged {
+		return refuse(http.StatusNotFound, "history has no run %.80q, but it may be in %s", id, DamagedFile)
 	}
 	if len(runs) == 0 {
 		return refuse(http.StatusNotFound, "history has no run %.80q", id)

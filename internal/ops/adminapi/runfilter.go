@@ -31,7 +31,7 @@ func filterParameters() []string {
 
 // RunStatuses returns the values of the parameter status.
 func RunStatuses() []string {
-	return []string{"completed", "faulted", "dead", "cancelled", "unfinished", "all"}
+	return []string{"completed", "faulted", "dead", "cancelled", "unfinished", "unknown", "all"}
 }
 
 // ParseRunFilter reads the parameters of a RunFilter. Each error begins with the name of a parameter.

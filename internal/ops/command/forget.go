@@ -55,7 +55,8 @@ func (a *app) forgetCommand() *cobra.Command {
 func (u *mergedFleet) confirmForget(ctx context.Context, c adminapi.Choice) error {
 	runs, err := u.Summaries(ctx, c, adminapi.RunFilter{})
 	if err == nil {
-		err = adminapi.MayForget(c.ID, runs)
+		reach, _ := u.Reach(ctx, adminapi.Choice{}) // it only adds a hint
+		err = adminapi.MayForget(c.ID, runs, reach.Damaged)
 	}
 	if err != nil {
 		return err

@@ -26,7 +26,7 @@ type historyFlags struct {
 func addHistoryFlags(c *cobra.Command) *historyFlags {
 	h := &historyFlags{given: make(url.Values)}
 	for name, usage := range map[string]string{
-		"status":      "list the runs in history with this `status`: " + strings.Join(adminapi.RunStatuses(), ", "),
+		"status":      "runs in history with this `status`: " + strings.Join(adminapi.RunStatuses(), ", "),
 		"since":       "only runs that started since this `time`: 2h, today, yesterday, 2026-01-31",
 		"until":       "only runs that started before this `time`",
 		"label":       "only runs with this label, as `NAME=VALUE`; may be repeated",
@@ -124,6 +124,8 @@ func (u *mergedFleet) countRuns(ctx context.Context, c adminapi.Choice, f admina
 		n := history.Count{Status: status}
 		if at := slices.IndexFunc(found, func(n history.Count) bool { return n.Status == status }); at >= 0 {
 			n = found[at]
+		} else if status == history.Unknown && len(f.Statuses) == 0 {
+			continue // most installations never have one
 		}
 		counts, total.Runs = append(counts, n), total.Runs+n.Runs
 	}
@@ -184,8 +186,11 @@ func (a *app) printSummaries(all []history.Summary, heading bool) {
 	}
 	for i := range all {
 		r, took, paint := &all[i], "-", s.Yellow
-		if !r.Ended.IsZero() {
-			if took, paint = terminal.Brief(r.Ended.Sub(r.Started)), s.Red; r.Status == history.Completed {
+		if d, known := r.Took(); known {
+			took = terminal.Brief(d)
+		}
+		if !r.Ended.IsZero() && r.Status != history.Unknown {
+			if paint = s.Red; r.Status == history.Completed {
 				paint = s.Green
 			}
 		}

@@ -104,11 +104,16 @@ func (a *app) runs(ctx context.Context, f *Fleet, c adminapi.Choice, data bool) 
 	if err != nil || !several || len(all) == 0 || c.Reason == adminapi.Cancelled {
 		return all, err
 	}
-	attempts, _ := each(ctx, f, func(Dispatcher, error) {}, func(ctx context.Context, d Dispatcher) ([]adminapi.Attempt, error) {
-		return d.Attempts(ctx, adminapi.Choice{Namespace: c.Namespace, Limit: adminapi.MaxListed})
-	}) // without them a run seems to wait for its turn
-	adminapi.WithAttempts(all, slices.Concat(attempts...))
+	adminapi.WithAttempts(all, callsUnderWay(ctx, f, c.Namespace)) // without them a run seems to wait for its turn
 	return all, nil
+}
+
+// callsUnderWay returns those of the dispatchers that answer.
+func callsUnderWay(ctx context.Context, f *Fleet, namespace string) []adminapi.Attempt {
+	attempts, _ := each(ctx, f, func(Dispatcher, error) {}, func(ctx context.Context, d Dispatcher) ([]adminapi.Attempt, error) {
+		return d.Attempts(ctx, adminapi.Choice{Namespace: namespace, Limit: adminapi.MaxListed})
+	})
+	return slices.Concat(attempts...)
 }
 
 func (a *app) printRuns(all []adminapi.Run) {
@@ -178,7 +183,7 @@ func (a *app) cancelCommand() *cobra.Command {
 				}
 			}
 			run, err := a.cancel(c.Context(), f, choice)
-			return a.printCancelled(&run, err)
+			return a.printCancelled(c.Context(), f, &run, err)
 		},
 	}
 	c.Flags().StringVar(&choice.Source, "source", "", "the run's source, if several have its id")
@@ -224,7 +229,7 @@ func (a *app) several(all []adminapi.Run) error {
 	return errors.New(text)
 }
 
-func (a *app) printCancelled(r *adminapi.Run, err error) error {
+func (a *app) printCancelled(ctx context.Context, f *Fleet, r *adminapi.Run, err error) error {
 	var refused *adminapi.Error
 	switch {
 	case errors.As(err, &refused) && len(refused.Runs) > 0:
@@ -234,7 +239,19 @@ func (a *app) printCancelled(r *adminapi.Run, err error) error {
 	case a.asJSON():
 		return printJSON(a, r)
 	}
-	a.screen.Printf("%s\n", a.uncut(fmt.Sprintf("%s is cancelled since %s; it was stored for %s", terminal.Text(r.ID), clock(r.Since), terminal.Text(r.Step)), 0))
+	place := func(step string, tasks ...string) string {
+		if len(tasks) == 0 || tasks[0] == "" {
+			return terminal.Text(step)
+		}
+		return timeline.TaskNames(tasks...) + " of " + terminal.Text(step)
+	}
+	where := "it was stored for " + place(r.Step, r.Tasks...)
+	for _, call := range callsUnderWay(ctx, f, f.Namespace) {
+		if call.Entry == r.Entry {
+			where = "its call at " + place(call.Step, call.Task) + " is under way, and may still take effect"
+		}
+	}
+	a.screen.Printf("%s\n", a.uncut(fmt.Sprintf("%s is cancelled since %s; %s", terminal.Text(r.ID), clock(r.Since), where), 0))
 	return nil
 }
 

@@ -50,8 +50,8 @@ func withRun(places []adminapi.Now, e *adminapi.Event) []toldNow {
 // aboutRun returns the fields that history adds to a run's place.
 func (a *app) aboutRun(r *adminapi.ToldRun) [][2]string {
 	text := strings.TrimSpace(a.flowOfRun(&r.Summary) + " " + r.Version)
-	if !r.Ended.IsZero() {
-		text += fmt.Sprintf(", %s after %s", r.Status, terminal.Brief(r.Ended.Sub(r.Started)))
+	if took, known := r.Took(); known {
+		text += fmt.Sprintf(", %s after %s", r.Status, terminal.Brief(took))
 	}
 	failure := ""
 	if e := r.Error; e != nil && e.Type != "" {
@@ -110,7 +110,7 @@ func (a *app) doubtsOf(id string, seen *adminapi.Seen) []string {
 	for _, g := range seen.Reach.Gaps {
 		if slices.ContainsFunc(seen.Events, func(e adminapi.Event) bool {
 			r := e.Run
-			return r != nil && (g.Flow == "" || g.Flow == r.Flow) && !g.Until.Before(r.Started) && (r.Ended.IsZero() || !g.From.After(r.Ended))
+			return r != nil && (g.Flow == "" || g.Flow == r.Flow) && !g.Until.Before(r.Started) && (r.Ended.IsZero() || r.Status == history.Unknown || !g.From.After(r.Ended))
 		}) {
 			reach.Gaps = append(reach.Gaps, g)
 		}

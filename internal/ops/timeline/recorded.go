@@ -35,6 +35,7 @@ func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
 		t.hops = append(t.hops, t.mark(adminapi.Completed, "", r.Ended))
 	}
 	slices.SortStableFunc(t.hops, func(a, b adminapi.Hop) int { return cmp.Compare(a.Start.UnixMicro(), b.Start.UnixMicro()) })
+	setRealPauses(t.hops)
 	e := adminapi.Event{Hops: t.hops, Run: t.run, Cut: r.Omitted > 0}
 	for i := range e.Hops {
 		if unseen -= e.Hops[i].Omitted; e.Hops[i].IsCall() && e.Hops[i].Leg == adminapi.ToStep {
@@ -47,6 +48,29 @@ func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
 	e.Now = []adminapi.Now{t.now()}
 	e.Shorten()
 	return e
+}
+
+// setRealPauses replaces a planned pause by the time until the next attempt, which a busy server or a restart may have put off.
+// Where the rounds of a parallel loop wait together, nothing says whose attempt comes next, and the plan stays.
+func setRealPauses(hops []adminapi.Hop) {
+	type attempt struct {
+		task, dest string
+		number     int
+	}
+	awaited := make(map[attempt]*adminapi.Hop)
+	for i := range hops {
+		h := &hops[i]
+		this, next := attempt{h.Task, h.Dest, h.Attempt}, attempt{h.Task, h.Dest, h.Attempt + 1}
+		if before := awaited[this]; before != nil && h.Start.After(before.End()) {
+			before.Pause = h.Start.Sub(before.End())
+			delete(awaited, this)
+		}
+		if _, shared := awaited[next]; h.Pause > 0 && shared {
+			awaited[next] = nil
+		} else if h.Pause > 0 {
+			awaited[next] = h
+		}
+	}
 }
 
 // afterLongestGap returns the hop before which the stints are missing that a Store has left out.
@@ -121,7 +145,7 @@ func (t *telling) step(s *history.Step) {
 			h.Due = &s.Until
 		}
 	case history.Answer:
-		h.Ending = adminapi.Answered
+		h.Ending, h.Status = adminapi.Answered, cmp.Or(s.Status, h.Status)
 	default:
 		h.Ending = string(s.Kind)
 	}
@@ -145,7 +169,7 @@ func statusOf(s *history.Step) int {
 
 // end tells how a stint has ended, if that was badly. A completed branch says nothing of the run.
 func (t *telling) end(e *history.Entry) {
-	if e.Status == "" || e.Status == history.Unfinished || e.Status == history.Completed {
+	if e.Status == "" || e.Status == history.Unfinished || e.Status == history.Unknown || e.Status == history.Completed {
 		return
 	}
 	h := t.mark(string(e.Status), "", e.Ended)
@@ -182,7 +206,7 @@ func (t *telling) now() adminapi.Now {
 			n.Text += " at its " + TaskNames(n.Tasks...)
 		}
 		if t.deleted != "" {
-			n.State, n.Text = adminapi.Gone, "it has failed at "+at+t.deleted
+			n.State, n.Since, n.Text = adminapi.Gone, r.Updated, "it has failed at "+at+t.deleted
 		}
 	case history.Dead:
 		if n.Text = "at " + at; t.sink != "" {
@@ -190,6 +214,8 @@ func (t *telling) now() adminapi.Now {
 		}
 	case history.Cancelled:
 		n.Text = "it goes on no further"
+	case history.Unknown:
+		n.State, n.Text = adminapi.NotKnown, "any further: it no longer works or waits in "+flow
 	default:
 		n.Since, n.Text = r.Updated, "history has no end of its run in "+flow
 	}

@@ -73,7 +73,15 @@ func (r *joined) flow() string { return r.Run.Namespace + "/" + r.Run.Flow }
 
 // isOver reports whether nothing can follow: a dead run may have been redriven.
 func (r *joined) isOver() bool {
-	return r.Run.Status != history.Unfinished && r.Run.Status != history.Dead
+	return r.Run.Status != history.Unfinished && r.Run.Status != history.Dead && r.Run.Status != history.Unknown
+}
+
+// last returns the end of a run that is over, or the drop of its dead letter.
+func (r *joined) last() time.Time {
+	if r.Run.Status == history.Faulted {
+		return r.Run.Updated
+	}
+	return r.Run.Ended
 }
 
 // owns reports whether a place in the store is the run's.
@@ -81,7 +89,7 @@ func (r *joined) owns(n *adminapi.Now) bool {
 	if n.Flow != r.flow() || n.Entry != r.Run.Entry() {
 		return false
 	}
-	return !r.isOver() || r.Run.Status == history.Cancelled || !n.Since.After(r.Run.Ended)
+	return !r.isOver() || r.Run.Status == history.Cancelled || !n.Since.After(r.last())
 }
 
 // hasCall reports whether history has the call of a hop.
@@ -95,7 +103,7 @@ func (r *joined) mayHave(h *adminapi.Hop) bool {
 	flow, kind := sequence.OwnerOf(channelOf(h))
 	inFlow := cmp.Or(flow, channelOf(h)) == r.flow() || kind == sequence.TriggerKind && r.Run.Kind == sequence.BrokerKind
 	return inFlow && h.Namespace == r.Run.Namespace && cmp.Or(h.RunSource, h.Source) == r.Run.Source &&
-		h.Start.After(r.Run.Started.Add(-clocksDiffer)) && (!r.isOver() || !h.Start.After(r.Run.Ended))
+		h.Start.After(r.Run.Started.Add(-clocksDiffer)) && (!r.isOver() || !h.Start.After(r.last()))
 }
 
 // runsOf returns the runs that hops are of: those that have one of their calls, and in other flows the nearest in time.
@@ -179,6 +187,8 @@ func (r *joined) event() adminapi.Event {
 		switch r.Run.Status {
 		case history.Unfinished:
 			return false
+		case history.Unknown:
+			return n.Entry == "" && n.State != adminapi.Done && n.State != adminapi.Dead
 		case history.Dead:
 			return n.State == adminapi.NotKnown || n.Entry == "" && n.State != adminapi.Dead && !n.Since.After(end.Since)
 		case history.Cancelled:

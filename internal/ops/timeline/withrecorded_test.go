@@ -33,6 +33,7 @@ func TestHistoryAndRecentCallsTellOneRun(t *testing.T) {
 		"nor is its redrive":                {history.Dead, recent(adminapi.AtStep, "n/w", call("w", 1), call("w", 3)), "under way 2"},
 		"nor is a second post":              {history.Dead, recent(adminapi.Done, "", post, call("w", 6)), "dead 1, done 1"},
 		"its outer flow has no history":     {history.Completed, recent(adminapi.Waiting, "n/outer", call("w", 1), call("outer", 3)), "done 1, waiting 2"},
+		"it has vanished":                   {history.Unknown, recent(adminapi.AtStep, "n/w", call("w", 1)), "not known 1"},
 		"the store has it":                  {history.Unfinished, stored("e"), "waiting 1"},
 		"its record is not settled yet":     {history.Faulted, stored("e"), "faulted 1"},
 		"the store has another with its id": {history.Completed, stored("other"), "done 1, stored"},
@@ -51,5 +52,16 @@ func TestHistoryAndRecentCallsTellOneRun(t *testing.T) {
 		if got := strings.Join(told, ", ") + strings.Repeat(", stored", len(c.seen.Stored)); got != c.want {
 			t.Errorf("%s: told as %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestAPauseIsToldAsLongAsItWas(t *testing.T) {
+	var run adminapi.RecordedRun
+	attempt := func(n int, at int64) history.Step {
+		return history.Step{Kind: history.Call, Task: "pay", At: time.Unix(at, 0), Took: time.Second, Attempt: n, Status: 503, Pause: time.Millisecond}
+	}
+	run.Entries = []history.Entry{{Steps: []history.Step{attempt(1, 10), attempt(2, 13)}}}
+	if hops := OfRecorded(&run).Hops; hops[1].Pause != 2*time.Second || hops[2].Pause != time.Millisecond {
+		t.Errorf("got %v and %v, want the real 2s and the planned 1ms", hops[1].Pause, hops[2].Pause)
 	}
 }

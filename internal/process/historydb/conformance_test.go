@@ -103,7 +103,7 @@ func findsByEitherID(f fixture) {
 		e.ID = later.ID
 		f.write(e)
 		f.write(later)
-		f.must(f.db.writer.script(f.Context(), "UPDATE sidestep_schema SET last_run = last_run + 10000")) // to another block
+		f.must(f.db.writer.script(f.Context(), "UPDATE sidestep_schema SET last_run = last_run + 500000")) // to another block
 		all = append(all, later)
 	}
 	for _, e := range all {
@@ -247,5 +247,20 @@ func refusesWrongQueries(f fixture) {
 		if _, err := f.db.List(f.Context(), q); !errors.Is(err, history.ErrQuery) {
 			f.Errorf("%+v: %v", q, err)
 		}
+	}
+}
+
+func TestADroppedLetterKeepsItsLastDeathInEveryOrder(t *testing.T) {
+	first := next(order(1), history.Dead)
+	last := next(first, history.Dead)
+	drop := next(last, history.Faulted)
+	first.Error, last.Error = &history.Error{Title: "first"}, &history.Error{Title: "last"}
+	for _, entries := range [][]history.Entry{{first, last, drop}, {first, drop, last}, {drop, first, last}, {drop, last, first}} {
+		f := onSQLite(t)
+		for _, e := range entries {
+			f.write(e)
+		}
+		r := f.run(first.Key)
+		f.same("its end", []any{r.Status, r.Ended, r.Error}, []any{history.Faulted, last.Ended, last.Error})
 	}
 }

@@ -214,10 +214,20 @@ func isDamage(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "database disk image is malformed") || strings.Contains(err.Error(), "file is not a database"))
 }
 
+const damagedSuffix = ".damaged"
+
+func (db *DB) hasDamagedFile() bool {
+	if db.file == "" {
+		return false
+	}
+	_, err := os.Stat(db.file + damagedSuffix)
+	return err == nil
+}
+
 // setAside makes way for a new file. The damaged one is kept, as much of it can often be recovered.
 func (db *DB) setAside(damage error) error {
 	_ = db.disconnect() // it may well fail on such a file
-	aside := db.file + ".damaged"
+	aside := db.file + damagedSuffix
 	for _, suffix := range []string{"-shm", "-wal", ""} {
 		_ = os.Remove(aside + suffix) // of an earlier time, if there is one
 		if err := os.Rename(db.file+suffix, aside+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -8,7 +8,7 @@ import (
 
 // dialect is all that differs between the databases.
 type dialect struct {
-	// types fills in the schema.
+	// types fills in the schema. Each of SQLite's indexes ends in n by itself.
 	types *strings.Replacer
 	// begin starts a transaction that writes, and lockSchema keeps others from migrating during it.
 	begin, lockSchema string
@@ -18,6 +18,8 @@ type dialect struct {
 	snapshot sql.IsolationLevel
 	// rows is how many rows a statement takes at most, a power of four. Many save round trips, which SQLite does not have.
 	rows int
+	// insert begins a plain insert. SQLite need not prepare to undo half of one, as any error ends the transaction.
+	insert string
 	// numbered: parameters are $1, $2 and so on.
 	numbered bool
 	// hints: queries name their index, as the planner has no statistics.
@@ -26,17 +28,17 @@ type dialect struct {
 
 var (
 	sqlite = &dialect{
-		types: strings.NewReplacer("{rowid}", "INTEGER", "{clustered}", "WITHOUT ROWID"),
-		begin: "BEGIN IMMEDIATE", rows: 1, hints: true,
+		types: strings.NewReplacer("{rowid}", "INTEGER", "{clustered}", "WITHOUT ROWID", "{, n}", ""),
+		begin: "BEGIN IMMEDIATE", insert: "INSERT OR FAIL", rows: 1, hints: true,
 	}
 	postgres = &dialect{
-		types: strings.NewReplacer("{rowid}", "BIGINT", "{clustered}", ""),
+		types: strings.NewReplacer("{rowid}", "BIGINT", "{clustered}", "", "{, n}", ", n"),
 		// A process that freezes in its turn must not stop the others. And no plan is kept: one that was made for
 		// an empty table would go on reading all of it.
 		begin: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '20s'; " +
 			"SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off",
 		lockSchema: "SELECT pg_advisory_xact_lock(hashtext('sidestep_schema'))",
-		snapshot:   sql.LevelRepeatableRead, rows: 64, numbered: true, forUpdate: " FOR UPDATE",
+		snapshot:   sql.LevelRepeatableRead, insert: "INSERT", rows: 64, numbered: true, forUpdate: " FOR UPDATE",
 	}
 )
 
@@ -57,7 +59,7 @@ func (d *dialect) bind(statement string) string {
 
 // runsBy returns the table of runs as r, to be read by an index.
 func (d *dialect) runsBy(index string) string {
-	if d.hints {
+	if d.hints && index != byNumber {
 		return "sidestep_runs r INDEXED BY sidestep_runs_" + index
 	}
 	return "sidestep_runs r"

@@ -37,6 +37,7 @@ func TestADamagedFileIsSetAsideAndLeavesAGap(t *testing.T) {
 			f.write(order(99))
 			f.same("runs", f.ids(history.Query{}), []string{"99"})
 			f.same("gaps", f.extent(history.Query{}).Gaps, []history.Gap{{From: timeOf(0), Until: noon, Reason: "the database was damaged"}})
+			f.same("it is told", f.extent(history.Query{}).Damaged, true)
 			if kept, err := os.ReadFile(f.db.file + ".damaged"); !bytes.Equal(kept, content) {
 				t.Errorf("the damaged file is not kept: %v", err)
 			}

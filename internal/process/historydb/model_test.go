@@ -40,13 +40,13 @@ func agreesWithTheModel(f fixture) {
 		f.write(batch...)
 	}
 	moment := func() time.Time { return seldom(r, noon.Add(2*time.Minute), order(7*r.IntN(50)).Began) }
-	for range 150 {
+	for range 250 {
 		q := history.Query{
 			Namespaces: seldom(r, []string{"shop"}, []string{"zoo", "bank"}, []string{"none"}), Flow: seldom(r, "order"),
 			ID: seldom(r, "", "14"), Source: seldom(r, "", "", "/shop", "/other"), Definition: seldom(r, "d2"),
 			Statuses: seldom(r, history.Statuses()[:2], history.Statuses()[2:]), Since: moment(), Until: moment(),
 			Labels:     seldom(r, map[string]string{"land": "de"}, map[string]string{"land": "fr", "customer": "0"}),
-			SlowerThan: seldom(r, time.Second), Limit: pick(r, 0, 11),
+			SlowerThan: seldom(r, time.Millisecond, time.Second-1, time.Second, 90*time.Second), Limit: pick(r, 0, 11),
 		}
 		chosen := slices.DeleteFunc(slices.Clone(runs), func(s history.Summary) bool { return !chooses(&q, &s) })
 		f.wantList(q, chosen)

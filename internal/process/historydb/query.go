@@ -5,160 +5,14 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/google/uuid"
 
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
 )
 
-const (
-	// maxMerged is how many flows are read one by one for a list. More are found among all runs.
-	maxMerged = 200
-	// maxGroups bounds the answer of Count.
-	maxGroups = 100_000
-)
-
-// selection is the part of a query from FROM on.
-type selection struct {
-	from  string
-	terms []string
-	args  []any
-	// order is the table whose columns started and n have the order of the index.
-	order string
-}
-
-func (s *selection) and(term string, args ...any) {
-	s.terms, s.args = append(s.terms, term), append(s.args, args...)
-}
-
-// oneOf adds a term unless there are no values.
-func oneOf[T ~string](s *selection, column string, values ...T) {
-	if len(values) > 0 {
-		s.and(column + " IN " + marks(len(values)))
-		for _, v := range values {
-			s.args = append(s.args, fit(string(v)))
-		}
-	}
-}
-
-// equal adds a term unless the value is "".
-func (s *selection) equal(column, value string) {
-	if value != "" {
-		s.and(column+" = ?", fit(value))
-	}
-}
-
-func (s *selection) String() string {
-	if len(s.terms) == 0 {
-		return s.from
-	}
-	return s.from + " WHERE " + strings.Join(s.terms, " AND ")
-}
-
-// ofFlows selects the rows of a table r that belong to the namespaces and the flow of q.
-func ofFlows(from string, q *history.Query) *selection {
-	s := &selection{from: from, order: "r"}
-	namespace := "r.namespace"
-	if q.ID != "" {
-		namespace = unindexed(namespace)
-	}
-	oneOf(s, namespace, q.Namespaces...)
-	s.equal("r.flow", q.Flow)
-	return s
-}
-
-// ofGroups adds the other terms that both sidestep_runs and sidestep_counts have columns for.
-func (s *selection) ofGroups(q *history.Query) *selection {
-	oneOf(s, "r.status", q.Statuses...)
-	s.equal("r.definition", q.Definition)
-	if !q.Since.IsZero() {
-		s.and(s.order+".started >= ?", q.Since.UnixMicro())
-	}
-	if !q.Until.IsZero() {
-		s.and(s.order+".started < ?", q.Until.UnixMicro())
-	}
-	return s
-}
-
-// choose selects the runs of q, by the index that is likely to leave the fewest.
-func (d *dialect) choose(q *history.Query) *selection {
-	s := ofFlows(d.runsBy("started"), q)
-	labels := slices.Sorted(maps.Keys(q.Labels))
-	switch {
-	case uuid.Validate(q.ID) == nil:
-		s.from = "sidestep_runs r"
-		if d.hints {
-			s.from += " NOT INDEXED"
-		}
-		s.and("r.n IN ("+d.withEitherID()+")", q.ID, q.ID)
-	case q.ID != "":
-		s.from = d.runsBy("id")
-		s.equal("r.id", q.ID)
-	case len(labels) > 0:
-		s.from, s.order = "sidestep_labels l CROSS JOIN sidestep_runs r", "l"
-		s.and("r.n = l.n AND l.name = ? AND l.value = ?", fit(labels[0]), fit(q.Labels[labels[0]]))
-		labels = labels[1:]
-	case onlyUncompleted(q):
-		s.from = d.runsBy("status")
-		s.and("r.status <> 'completed'")
-	case q.Flow != "" && len(q.Namespaces) > 0:
-		s.from = d.runsBy("flow")
-	}
-	for _, name := range labels {
-		s.and("EXISTS (SELECT 1 FROM sidestep_labels o WHERE o.name = ? AND o.value = ? AND o.started = "+s.order+".started AND o.n = "+s.order+".n)",
-			fit(name), fit(q.Labels[name]))
-	}
-	s.equal("r.source", q.Source)
-	if q.SlowerThan > 0 {
-		s.and("r.took > ?", q.SlowerThan.Microseconds())
-	}
-	return s.ofGroups(q)
-}
-
-// withEitherID returns the query for the runs that have a sender's id, or else a $workflow.id. The latter is random, and a plain
-// index would cost each run a page to write. So runs are indexed in blocks, and this looks into each block.
-func (d *dialect) withEitherID() string {
-	return `WITH RECURSIVE sent AS (SELECT n FROM ` + d.runsBy("id") + ` WHERE id = ?),
-		blocks (b) AS (
-			SELECT (SELECT min(n) FROM sidestep_runs) / 4096 WHERE NOT EXISTS (SELECT 1 FROM sent)
-			UNION ALL SELECT (SELECT min(n) FROM sidestep_runs WHERE n >= (b + 1) * 4096) / 4096 FROM blocks WHERE b IS NOT NULL)
-		SELECT n FROM sent
-		UNION ALL SELECT n FROM blocks CROSS JOIN ` + d.runsBy("workflow_id") + ` WHERE n / 4096 = b AND workflow_id = ?`
-}
-
-func onlyUncompleted(q *history.Query) bool {
-	return len(q.Statuses) > 0 && !slices.Contains(q.Statuses, history.Completed)
-}
-
-// split divides q into queries for each of which an index has the runs in the order of their start.
-func (r *reader) split(q history.Query) (parts []history.Query, err error) {
-	switch {
-	case q.ID != "" || len(q.Labels) > 0:
-	case onlyUncompleted(&q):
-		for _, status := range slices.Compact(slices.Sorted(slices.Values(q.Statuses))) {
-			q.Statuses = []history.Status{status}
-			parts = append(parts, q)
-		}
-		return parts, nil
-	case q.Flow != "" || len(q.Namespaces) > 0:
-		s := ofFlows("sidestep_flows r", &q)
-		err := r.each("SELECT namespace, flow FROM "+s.String()+" LIMIT ?", append(s.args, maxMerged+1), func(rows *sql.Rows) error {
-			part := q
-			part.Namespaces = make([]string, 1)
-			err := rows.Scan(&part.Namespaces[0], &part.Flow)
-			parts = append(parts, part)
-			return err
-		})
-		if len(parts) <= maxMerged {
-			return parts, err
-		}
-	}
-	return []history.Query{q}, nil
-}
+// maxGroups bounds the answer of Count.
+const maxGroups = 100_000
 
 func validate(q *history.Query) error {
 	for _, status := range q.Statuses {
@@ -187,19 +41,19 @@ func (db *DB) List(ctx context.Context, q history.Query) ([]history.Summary, err
 	limit := min(cmp.Or(max(q.Limit, 0), history.DefaultLimit), history.MaxLimit)
 	var page []*row
 	err := db.view(ctx, func(r *reader) error {
-		parts, err := r.split(q)
+		spans, err := r.plan(&q)
 		if err != nil {
 			return err
 		}
-		for _, part := range parts {
+		for _, p := range spans {
 			if len(page) == limit {
-				part.Since = page[limit-1].Started
+				q.Since = page[limit-1].Started
 			}
-			s := r.choose(&part)
+			s := r.choose(p, q)
 			if q.After != "" {
 				s.and(fmt.Sprintf("(%[1]s.started, %[1]s.n) < (?, ?)", s.order), started, n)
 			}
-			rows, err := r.runs(fmt.Sprintf("%s%s ORDER BY %[3]s.started DESC, %[3]s.n DESC LIMIT %d", selectRuns, s, s.order, limit), s.args...)
+			rows, err := r.runs(s.page(limit), s.args...)
 			if err != nil {
 				return err
 			}
@@ -220,6 +74,11 @@ func (db *DB) List(ctx context.Context, q history.Query) ([]history.Summary, err
 	return list, nil
 }
 
+// page returns the query for the latest runs of a selection.
+func (s *selection) page(limit int) string {
+	return fmt.Sprintf("%s%s ORDER BY %[3]s.started DESC, %[3]s.n DESC LIMIT %d", selectRuns, s, s.order, limit)
+}
+
 // Count implements history.Store.
 func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) ([]history.Count, error) {
 	if err := validate(&q); err != nil || db.Unused() {
@@ -234,7 +93,7 @@ func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) (
 			}
 		}
 		for i := range rest {
-			if err := r.sum(sums, "count(*)", r.choose(&rest[i]), by); err != nil {
+			if err := r.count(sums, rest[i], by); err != nil {
 				return err
 			}
 		}
@@ -248,8 +107,9 @@ func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) (
 	}
 	var counts []history.Count
 	for c, runs := range sums {
-		c.Runs = runs
-		counts = append(counts, c)
+		if c.Runs = runs; runs > 0 {
+			counts = append(counts, c)
+		}
 	}
 	slices.SortFunc(counts, func(a, b history.Count) int {
 		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Flow, b.Flow),
@@ -273,6 +133,62 @@ func wholeMinutes(q history.Query, by history.Grouping) (minutes *history.Query,
 		rest = append(rest, after)
 	}
 	return &inner, rest
+}
+
+// count adds the runs of q to sums.
+func (r *reader) count(sums map[history.Count]int64, q history.Query, by history.Grouping) error {
+	spans, err := r.plan(&q)
+	if err != nil {
+		return err
+	}
+	for _, p := range spans {
+		withCompleted := len(q.Statuses) == 0 || slices.Contains(q.Statuses, history.Completed)
+		if p.index == byLabel && withCompleted && q.Source+q.Definition == "" && q.SlowerThan <= 0 && !by.Version {
+			return r.countLabelled(sums, p, q, by)
+		}
+		if err := r.sum(sums, "count(*)", r.choose(p, q), by); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// countLabelled reads no rows of completed runs. It counts the labels as if all had completed, and then corrects that for the few others.
+func (r *reader) countLabelled(sums map[history.Count]int64, label span, q history.Query, by history.Grouping) error {
+	for rest := q; len(sums) <= maxGroups; { // period by period, as GROUP BY would sort all labels
+		c, period := history.Count{Status: history.Completed}, rest
+		if every := by.Every.Microseconds(); every > 0 {
+			var first sql.NullInt64
+			s := r.inSpan(label, &rest)
+			if err := r.one("SELECT min(l.started) FROM "+s.String(), s.args, &first); err != nil {
+				return err
+			}
+			if !first.Valid {
+				break
+			}
+			c.From = timeOf(first.Int64 / every * every)
+			if rest.Since = c.From.Add(by.Every); q.Until.IsZero() || rest.Since.Before(q.Until) {
+				period.Until = rest.Since
+			}
+		}
+		var runs int64
+		s := r.inSpan(label, &period).inFlows(&q).withLabels(label, &q)
+		if err := r.one("SELECT count(*) FROM "+s.String(), s.args, &runs); err != nil {
+			return err
+		}
+		if sums[c] += runs; c.From.IsZero() {
+			break
+		}
+	}
+	others, wanted := make(map[history.Count]int64), q.Statuses
+	q.Statuses = slices.DeleteFunc(history.Statuses(), func(s history.Status) bool { return s == history.Completed })
+	err := r.count(others, q, by)
+	for c, runs := range others {
+		if sums[history.Count{Status: history.Completed, From: c.From}] -= runs; len(wanted) == 0 || slices.Contains(wanted, c.Status) {
+			sums[c] += runs
+		}
+	}
+	return err
 }
 
 // sum adds the total of each group of a selection to sums.

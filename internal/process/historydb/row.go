@@ -8,6 +8,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -31,10 +34,29 @@ const (
 	labelOverhead = 150
 )
 
-const runColumns = "n, namespace, flow, run, id, workflow_id, source, type, kind, definition, version, status, started, took, updated, " +
-	"calls, retries, error, labels, progress, stints, bytes, keep, expires"
+const (
+	readColumns = "n, namespace, flow, run, id, workflow_id, source, type, kind, definition, version, status, started, took, updated, " +
+		"calls, retries, error, labels, progress, stints, bytes, keep"
+	runColumns = readColumns + ", expires, pace, workflow_hash"
+)
 
-var selectRuns = "SELECT r." + strings.ReplaceAll(runColumns, ", ", ", r.") + " FROM "
+var selectRuns = "SELECT r." + strings.ReplaceAll(readColumns, ", ", ", r.") + " FROM "
+
+// paces are stored: a run's pace is how many of them it has exceeded. An index by the duration itself would cost each run a page to
+// write, and would not have the runs in the order of their start. They are the round numbers that people ask for.
+var paces = []time.Duration{
+	20 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 500 * time.Millisecond,
+	time.Second, 2 * time.Second, 3 * time.Second, 5 * time.Second, 10 * time.Second, 20 * time.Second, 30 * time.Second,
+	time.Minute, 2 * time.Minute, 5 * time.Minute, 10 * time.Minute, 30 * time.Minute, time.Hour, 6 * time.Hour, 24 * time.Hour,
+}
+
+func paceOf(took time.Duration) int {
+	pace, _ := slices.BinarySearch(paces, took)
+	return pace
+}
+
+// hashOf returns what the index has of a $workflow.id. SQLite stores it in three bytes.
+func hashOf(id string) int64 { return int64(crc32.ChecksumIEEE([]byte(id)) >> 9) }
 
 // row is a row of sidestep_runs.
 type row struct {
@@ -46,12 +68,19 @@ type row struct {
 
 // addTo adds the values of runColumns.
 func (r *row) addTo(l *load) {
-	var took, failure, labels any
+	var took, pace, hash, failure, labels any
 	expires := r.Updated.Add(cmp.Or(r.keep, defaultKeep))
 	if r.Status == history.Unfinished {
 		expires = expires.Add(longestSilence)
 	} else {
-		took = r.Ended.UnixMicro() - r.Started.UnixMicro()
+		micros := r.Ended.UnixMicro() - r.Started.UnixMicro()
+		if p := paceOf(time.Duration(micros) * time.Microsecond); p > 0 {
+			pace = int64(p)
+		}
+		took = micros
+	}
+	if r.workflowID.Valid {
+		hash = hashOf(r.workflowID.String)
 	}
 	if r.Error != nil {
 		failure = toJSON(r.Error)
@@ -61,19 +90,34 @@ func (r *row) addTo(l *load) {
 	}
 	l.add(r.n, r.Namespace, r.Flow, r.Run, r.ID, r.workflowID, r.Source, r.Type, r.Kind, r.Definition, r.Version,
 		string(r.Status), r.Started.UnixMicro(), took, r.Updated.UnixMicro(), int64(r.Calls), int64(r.Retries), failure, labels,
-		toJSON(&r.Progress), r.stints, r.bytes, r.keep.Microseconds(), expires.UnixMicro())
+		r.progress(), r.stints, r.bytes, r.keep.Microseconds(), expires.UnixMicro(), pace, hash)
+}
+
+// progress returns the text of the run's Progress. For most runs that is only a Seq, as other columns have the rest.
+func (r *row) progress() string {
+	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && b == r.completedWith(b.Seq) {
+		return strconv.FormatInt(b.Seq, 10)
+	}
+	return toJSON(&r.Progress)
+}
+
+func (r *row) completedWith(seq int64) history.Standing {
+	return history.Standing{Seq: seq, At: r.Ended.UnixMicro(), Status: history.Completed}
 }
 
 func scanRow(rows *sql.Rows) (*row, error) {
 	r := new(row)
-	var started, updated, keep, expires int64
+	var started, updated, keep int64
 	var took sql.NullInt64
 	var failure, labels, progress []byte
 	err := rows.Scan(&r.n, &r.Namespace, &r.Flow, &r.Run, &r.ID, &r.workflowID, &r.Source, &r.Type, &r.Kind, &r.Definition, &r.Version,
-		(*string)(&r.Status), &started, &took, &updated, &r.Calls, &r.Retries, &failure, &labels, &progress, &r.stints, &r.bytes, &keep, &expires)
+		(*string)(&r.Status), &started, &took, &updated, &r.Calls, &r.Retries, &failure, &labels, &progress, &r.stints, &r.bytes, &keep)
 	r.Started, r.Updated, r.keep = timeOf(started), timeOf(updated), time.Duration(keep)*time.Microsecond
 	if took.Valid {
 		r.Ended = timeOf(started + took.Int64)
+	}
+	if seq, err := strconv.ParseInt(string(progress), 10, 64); err == nil {
+		r.Progress.Branches, progress = map[string]history.Standing{"": r.completedWith(seq)}, nil
 	}
 	// NULL leaves a field empty. So does a damaged text, which would otherwise stop every sweep at this row.
 	_ = errors.Join(fromJSON(failure, &r.Error), fromJSON(labels, &r.Labels), fromJSON(progress, &r.Progress))

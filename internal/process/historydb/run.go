@@ -30,6 +30,7 @@ func (db *DB) Run(ctx context.Context, key history.Key) (run *history.Run, err e
 		if run.Entries, err = r.entries(found, db.stintsAtEachEnd); err != nil {
 			return err
 		}
+		run.NumberAttempts()
 		run.Omitted = int(found.stints) - len(run.Entries)
 		return r.addDefinitions(run)
 	})
@@ -124,6 +125,7 @@ func (db *DB) Extent(ctx context.Context, q history.Query) (x history.Extent, er
 		if x.Gaps, err = r.gaps(&q); err != nil {
 			return err
 		}
+		x.Damaged = db.hasDamagedFile()
 		x.Bytes, x.MaxBytes, err = db.size(r)
 		return err
 	})

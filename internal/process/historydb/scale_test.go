@@ -57,10 +57,12 @@ func (f fixture) copyFirstBlock(block int) {
 		"{status}", "replace(status, 'cancelled', 'completed')", "{flow}", "replace(flow, 'rare', 'other')")
 	f.must(f.db.writer.script(f.Context(), r.Replace(`BEGIN;
 		INSERT INTO sidestep_runs SELECT n + {n}, namespace, {flow}, {own} run, {own} id, {own} workflow_id, source, type, kind, definition, version,
-			{status}, started + {t}, took % 1000000, updated + {t}, calls, retries, error, labels, progress, stints, bytes, keep, expires + {t}
+			{status}, started + {t}, took % 1000000, updated + {t}, calls, retries, error, labels, progress, stints, bytes, keep, expires + {t},
+			CASE WHEN took < 1000000 THEN pace END, (workflow_hash + {n}) % 8388608
 			FROM sidestep_runs WHERE {first};
 		INSERT INTO sidestep_stints SELECT n + {n}, stint, 0, 0, '{}' FROM sidestep_stints WHERE {first};
-		INSERT INTO sidestep_labels SELECT 'customer', CASE WHEN flow LIKE 'flow-%' THEN 'large' ELSE {own} (n / 20) END, started + {t}, n + {n}
+		INSERT INTO sidestep_labels SELECT 'customer', CASE WHEN flow LIKE 'flow-%' THEN 'large' ELSE {own} (n / 20) END, started + {t}, n + {n},
+			namespace, {flow}
 			FROM sidestep_runs WHERE {first};
 		INSERT INTO sidestep_counts SELECT started + {t}, namespace, {flow}, definition, version, {status}, runs
 			FROM sidestep_counts WHERE started < `+fmt.Sprint(noon.Add(blockTime).UnixMicro())+`;
@@ -101,6 +103,9 @@ func BenchmarkAmongMany(b *testing.B) {
 		}
 		f.fill(blockRuns, func(i int) history.Entry { return oneOfMany(runs - blockRuns + i) })
 		fmt.Println("after the last:", peakMemory(), "with", f.extent(history.Query{}).Bytes>>20, "MiB stored")
+		if f.db.dialect == postgres { // as it would have done by itself during a week
+			f.must(f.db.writer.script(f.Context(), "VACUUM ANALYZE"))
+		}
 		f.must(f.db.Close())
 		f = f.another()
 		f.db.SetMaxBytes(1 << 40)
@@ -131,8 +136,18 @@ func BenchmarkAmongMany(b *testing.B) {
 		list("common label", 100, history.Query{Labels: large})
 		list("common label and rare status", 0, history.Query{Labels: large, Statuses: cancelled})
 		list("few are slow", 10, history.Query{SlowerThan: time.Minute})
+		list("common label and common status", 0, history.Query{Labels: large, Statuses: []history.Status{history.Faulted}})
+		list("common label in another busy flow", 0, history.Query{Labels: large, Flow: "order"})
+		list("common label and few are slow", 0, history.Query{Labels: large, SlowerThan: time.Second})
+		list("many are slow", 100, history.Query{Flow: "order", SlowerThan: 150 * time.Millisecond})
+		measure("count the few slow", 10, func(f fixture) int { return int(f.total(history.Query{SlowerThan: time.Second})) })
 		measure("count", runs, func(f fixture) int { return int(f.total(history.Query{})) })
 		measure("count a common label", runs/10-runs/blockRuns+1, func(f fixture) int { return int(f.total(history.Query{Labels: large})) })
+		measure("chart of a common label", runs/blockRuns, func(f fixture) int {
+			counts, err := f.db.Count(f.Context(), history.Query{Namespaces: []string{"shop"}, Labels: large}, history.Grouping{Every: blockTime})
+			f.must(err)
+			return len(counts)
+		})
 		measure("sweep and extent", 0, func(f fixture) int { f.sweepAfter(0); return len(f.extent(history.Query{}).Gaps) })
 		fmt.Println(peakMemory())
 	})

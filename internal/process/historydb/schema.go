@@ -15,14 +15,16 @@ CREATE TABLE sidestep_runs (
 	kind TEXT NOT NULL, definition TEXT NOT NULL, version TEXT NOT NULL,
 	status TEXT NOT NULL, started BIGINT NOT NULL, took BIGINT, updated BIGINT NOT NULL,
 	calls BIGINT NOT NULL, retries BIGINT NOT NULL, error TEXT, labels TEXT,
-	progress TEXT NOT NULL, stints BIGINT NOT NULL, bytes BIGINT NOT NULL, keep BIGINT NOT NULL, expires BIGINT NOT NULL
+	progress TEXT NOT NULL, stints BIGINT NOT NULL, bytes BIGINT NOT NULL, keep BIGINT NOT NULL, expires BIGINT NOT NULL,
+	pace INTEGER, workflow_hash INTEGER
 );
 CREATE INDEX sidestep_runs_run ON sidestep_runs (run);
 CREATE INDEX sidestep_runs_id ON sidestep_runs (id, started);
-CREATE INDEX sidestep_runs_workflow_id ON sidestep_runs ((n / 4096), workflow_id) WHERE workflow_id IS NOT NULL;
-CREATE INDEX sidestep_runs_started ON sidestep_runs (started, n, took);
-CREATE INDEX sidestep_runs_flow ON sidestep_runs (namespace, flow, started, n, took);
+CREATE INDEX sidestep_runs_workflow_id ON sidestep_runs ((n / 12000), workflow_hash) WHERE workflow_hash IS NOT NULL;
+CREATE INDEX sidestep_runs_started ON sidestep_runs (started{, n});
+CREATE INDEX sidestep_runs_flow ON sidestep_runs (namespace, flow, started{, n});
 CREATE INDEX sidestep_runs_status ON sidestep_runs (status, started, n, namespace, flow) WHERE status <> 'completed';
+CREATE INDEX sidestep_runs_pace ON sidestep_runs (pace, started, n, took, status, namespace, flow) WHERE pace IS NOT NULL;
 CREATE INDEX sidestep_runs_expires ON sidestep_runs (expires);
 
 CREATE TABLE sidestep_stints (
@@ -30,8 +32,8 @@ CREATE TABLE sidestep_stints (
 	PRIMARY KEY (n, stint)
 );
 CREATE TABLE sidestep_labels (
-	name TEXT NOT NULL, value TEXT NOT NULL, started BIGINT NOT NULL, n BIGINT NOT NULL,
-	PRIMARY KEY (name, value, started, n)
+	name TEXT NOT NULL, value TEXT NOT NULL, started BIGINT NOT NULL, n BIGINT NOT NULL, namespace TEXT NOT NULL, flow TEXT NOT NULL,
+	PRIMARY KEY (name, value, started, n, namespace, flow)
 ) {clustered};
 CREATE TABLE sidestep_counts (
 	started BIGINT NOT NULL, namespace TEXT NOT NULL, flow TEXT NOT NULL, definition TEXT NOT NULL, version TEXT NOT NULL,
@@ -52,7 +54,7 @@ CREATE TABLE sidestep_gaps (
 	PRIMARY KEY (began, namespace, flow)
 ) {clustered};
 CREATE TABLE sidestep_forgotten (
-	run TEXT NOT NULL, namespace TEXT NOT NULL, flow TEXT NOT NULL, expires BIGINT NOT NULL,
+	run TEXT NOT NULL, namespace TEXT NOT NULL, flow TEXT NOT NULL, through BIGINT NOT NULL, expires BIGINT NOT NULL,
 	PRIMARY KEY (run, namespace, flow)
 ) {clustered};
 `}

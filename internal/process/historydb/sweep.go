@@ -3,6 +3,7 @@ package historydb
 import (
 	"context"
 	"errors"
+	"math"
 	"path/filepath"
 	"time"
 
@@ -40,8 +41,13 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 		if err := t.remove([]*row{r}); err != nil {
 			return err
 		}
-		return t.exec("INSERT INTO sidestep_forgotten (run, namespace, flow, expires) VALUES (?, ?, ?, ?)",
-			r.Run, r.Namespace, r.Flow, db.now().Add(rememberFor).UnixMicro())
+		through := int64(math.MaxInt64)
+		if r.Status == history.Dead || r.Status == history.Unknown { // it may be redriven
+			through = r.Updated.UnixMicro()
+		}
+		return t.exec(`INSERT INTO sidestep_forgotten (run, namespace, flow, through, expires) VALUES (?, ?, ?, ?, ?)
+			ON CONFLICT (run, namespace, flow) DO UPDATE SET through = excluded.through, expires = excluded.expires`,
+			r.Run, r.Namespace, r.Flow, through, db.now().Add(rememberFor).UnixMicro())
 	})
 	if err != nil || refusal != nil || db.file == "" {
 		return errors.Join(err, refusal)

@@ -14,10 +14,10 @@ import (
 var (
 	insertRuns   = insert("sidestep_runs", runColumns, "")
 	insertStints = insert("sidestep_stints", "n, stint, began, seq, entry", "")
-	insertLabels = insert("sidestep_labels", "name, value, started, n", "ON CONFLICT DO NOTHING")
-	deleteLabels = bulk{"DELETE FROM sidestep_labels WHERE ", "(name = ? AND value = ? AND started = ? AND n = ?)", " OR ", ""}
+	insertLabels = insert("sidestep_labels", "name, value, started, n, namespace, flow", "ON CONFLICT DO NOTHING")
+	deleteLabels = bulk{"DELETE FROM sidestep_labels WHERE ", "(name = ? AND value = ? AND started = ? AND n = ? AND namespace = ? AND flow = ?)", " OR ", ""}
 	// updateRuns leaves out the columns that later entries seldom change, so that SQLite leaves their indexes alone.
-	updateRuns  = replaceRuns("source, type, kind, definition, version, status, took, updated, calls, retries, error, labels, progress, stints, bytes, keep, expires")
+	updateRuns  = replaceRuns("source, type, kind, definition, version, status, took, pace, updated, calls, retries, error, labels, progress, stints, bytes, keep, expires")
 	rewriteRuns = replaceRuns(strings.TrimPrefix(runColumns, "n, "))
 	addCounts   = insert("sidestep_counts", "started, namespace, flow, definition, version, status, runs",
 		"ON CONFLICT (started, namespace, flow, definition, version, status) DO UPDATE SET runs = sidestep_counts.runs + excluded.runs")
@@ -89,7 +89,7 @@ func gather(entries []history.Entry) (runs [][]*stint) {
 // known is what the database has of the runs of a batch.
 type known struct {
 	rows      map[history.Key]*row
-	forgotten map[history.Key]bool
+	forgotten map[history.Key]int64 // up to which beginning the stints are erased
 	stints    map[stintKey]bool
 }
 
@@ -99,7 +99,7 @@ type stintKey struct {
 }
 
 func (t *tx) lookUp(runs [][]*stint) (*known, error) {
-	k := &known{make(map[history.Key]*row), make(map[history.Key]bool), make(map[stintKey]bool)}
+	k := &known{make(map[history.Key]*row), make(map[history.Key]int64), make(map[stintKey]bool)}
 	names := make([]any, len(runs))
 	for i, stints := range runs {
 		names[i] = stints[0].Run
@@ -112,10 +112,18 @@ func (t *tx) lookUp(runs [][]*stint) (*known, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = t.eachIn("SELECT namespace, flow, run FROM sidestep_forgotten WHERE run IN ", names, func(rows *sql.Rows) error {
+	var anyForgotten bool
+	if err := t.one("SELECT 1 FROM sidestep_forgotten LIMIT 1", nil, &anyForgotten); err != nil {
+		return nil, err
+	}
+	if !anyForgotten {
+		names = nil
+	}
+	err = t.eachIn("SELECT namespace, flow, run, through FROM sidestep_forgotten WHERE run IN ", names, func(rows *sql.Rows) error {
 		var key history.Key
-		err := rows.Scan(&key.Namespace, &key.Flow, &key.Run)
-		k.forgotten[key] = true
+		var through int64
+		err := rows.Scan(&key.Namespace, &key.Flow, &key.Run, &through)
+		k.forgotten[key] = through
 		return err
 	})
 	if err != nil {
@@ -143,6 +151,27 @@ func (t *tx) lookUp(runs [][]*stint) (*known, error) {
 	return k, nil
 }
 
+// wanted returns the stints of a run that are to be stored. A forgotten run comes back only with new work, and not with the drop of
+// its dead letter. Nor does the status Unknown bring back a run that the cap has just deleted.
+func (k *known) wanted(stints []*stint) []*stint {
+	key := stints[0].Key
+	through, forgotten := k.forgotten[key]
+	if !forgotten && stints[0].Status != history.Unknown {
+		return stints
+	}
+	stints = slices.DeleteFunc(slices.Clone(stints), func(s *stint) bool { return s.Began.UnixMicro() <= through })
+	if k.rows[key] == nil && !slices.ContainsFunc(stints, (*stint).works) {
+		return nil
+	}
+	return stints
+}
+
+func (s *stint) works() bool {
+	return slices.ContainsFunc(s.Steps, func(step history.Step) bool {
+		return step.Kind != history.Dropped && step.Kind != history.Expired && step.Kind != history.Cancel
+	})
+}
+
 // addRuns stores the stints that are new, and returns about how many bytes they take.
 func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
 	k, err := t.lookUp(runs)
@@ -153,7 +182,7 @@ func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
 	texts, oldLabels, labels := load{bulk: insertStints}, load{bulk: deleteLabels}, load{bulk: insertLabels}
 	fresh.values = slices.Grow(fresh.values, len(runs)*strings.Count(fresh.item, "?"))
 	for _, stints := range runs {
-		if k.forgotten[stints[0].Key] {
+		if stints = k.wanted(stints); len(stints) == 0 {
 			continue
 		}
 		r := k.rows[stints[0].Key]
@@ -201,7 +230,7 @@ func (r *row) add(s *stint) {
 	}
 	for name, value := range s.Labels {
 		if _, has := r.Labels[name]; !has {
-			r.bytes += int64(labelOverhead + 3*(len(name)+len(value)))
+			r.bytes += int64(labelOverhead + 3*(len(name)+len(value)) + 2*(len(s.Namespace)+len(s.Flow)))
 		}
 	}
 	r.Add(&s.Entry)
@@ -215,7 +244,7 @@ func (r *row) add(s *stint) {
 
 func (r *row) addLabelsTo(l *load) {
 	for name, value := range r.Labels {
-		l.add(name, value, r.Started.UnixMicro(), r.n)
+		l.add(name, value, r.Started.UnixMicro(), r.n, r.Namespace, r.Flow)
 	}
 }
 

@@ -18,7 +18,8 @@ type writer struct {
 }
 
 // writerCache holds the inner pages of SQLite's indexes, and those that one batch changes. The number is in KiB.
-const writerCache = "PRAGMA cache_size = -16384"
+// The journal of a statement with many rows stays in memory too, and would else be a temporary file.
+const writerCache = "PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY"
 
 func newWriter(ctx context.Context, db *DB, pool *sql.DB) (*writer, error) {
 	conn, err := pool.Conn(ctx)
@@ -182,10 +183,17 @@ func (l *load) statements(most int) iter.Seq2[string, []any] {
 	}
 }
 
+// insertedRows is dialect.rows for a plain insert. It opens each index once for all its rows.
+const insertedRows = 64
+
 // send runs the loads in their order.
 func (t *tx) send(loads ...load) error {
 	for _, l := range loads {
-		for statement, args := range l.statements(t.rows) {
+		rows := t.rows
+		if rest, inserts := strings.CutPrefix(l.head, "INSERT"); inserts && !strings.Contains(l.tail, "UPDATE") {
+			l.head, rows = t.insert+rest, insertedRows
+		}
+		for statement, args := range l.statements(rows) {
 			if err := t.exec(statement, args...); err != nil {
 				return err
 			}

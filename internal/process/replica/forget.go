@@ -21,7 +21,14 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 		if out.Runs, err = s.List(ctx, c.HistoryQuery(adminapi.RunFilter{})); err != nil {
 			return out, err
 		}
-		if err := adminapi.MayForget(c.ID, out.Runs); err != nil {
+		extent, err := s.Extent(ctx, c.HistoryQuery(adminapi.RunFilter{}))
+		if err != nil {
+			return out, err
+		}
+		if extent.Damaged {
+			out.Remains = []string{"perhaps a copy in " + adminapi.DamagedFile}
+		}
+		if err := adminapi.MayForget(c.ID, out.Runs, extent.Damaged); err != nil {
 			return out, err
 		}
 		c.Namespace, c.Source, c.ID = out.Runs[0].Namespace, out.Runs[0].Source, out.Runs[0].ID // which may have been a $workflow.id
@@ -44,7 +51,7 @@ func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
 	if len(open) == 0 {
 		return err
 	}
-	return adminapi.MayForget(c.ID, open)
+	return adminapi.MayForget(c.ID, open, false)
 }
 
 // erase takes the answer first: once the run is gone, nothing says where that is.
@@ -89,6 +96,7 @@ func (a archive) remains(ctx context.Context, c adminapi.Choice, erased int) (al
 	return append(slices.Compact(all),
 		"its name, if its flow has deduplicate: a repeat still begins no run",
 		"its events, for as long as retain, Kafka or the payload store keep them",
+		"the bytes of its deleted records, until NATS or PostgreSQL reuses their space",
 		"what steps, sinks, logs, traces and backups have of it")
 }
 

@@ -140,7 +140,7 @@ func (o *operator) cancelled(c *adminapi.Choice) (all []adminapi.Run) {
 func cancelledRun(c *channel.Cancellation) adminapi.Run {
 	r := adminapi.Run{
 		ID: c.ID, Source: c.Source, Entry: c.Entry, Channel: c.Channel, Subscription: c.Subscription, Step: timeline.StepName(c.Step),
-		Reason: adminapi.Cancelled, Since: c.Time.UTC(), Cursor: c.Entry,
+		Reason: adminapi.Cancelled, Since: c.Time.UTC(), Cursor: c.Entry, Tasks: c.Tasks,
 	}
 	if c.Step == "" {
 		r.Step = adminapi.RemovedStep

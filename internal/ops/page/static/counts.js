@@ -4,7 +4,7 @@ import { withQuery } from "./address.js"
 import { h } from "./dom.js"
 import { brief, clock, short } from "./words.js"
 
-const statuses = ["completed", "faulted", "dead", "cancelled", "unfinished"]
+const statuses = ["completed", "faulted", "dead", "cancelled", "unfinished", "unknown"]
 
 /** @typedef {{from: number, to: number, every: number}} Periods in ms */
 
@@ -33,6 +33,7 @@ export const total = (counts, status) => counts.reduce((sum, n) => sum + (!statu
  * @param {string} chosen
  */
 export const tiles = (counts, chosen) => h("div", { class: "tiles", role: "group", "aria-label": "Runs by status" }, ["", ...statuses].map(status =>
+  (status !== "unknown" || total(counts ?? [], status) > 0) &&
   h("a", { href: withQuery({ status, after: "" }), "data-status": status || "all", "aria-current": chosen.split(",").includes(status) && "true" },
     h("span", { class: status && `status ${status}` }, status || "all"), h("b", null, counts ? short(total(counts, status)) : "…"))))
 

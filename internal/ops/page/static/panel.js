@@ -36,8 +36,8 @@ function attempts(way, task) {
   const shown = new Set([...own.slice(0, most), ...own.filter(failed).slice(-most), ...own.slice(-most)])
   const said = calls.length ? count(calls.length, "call") + (way.cut ? " or more" : "") : begun ? `It began ${times(begun)}` : own.length ? "No call" : "The run has not come here"
   return [
-    h("p", { class: "about" }, said, shown.size < own.length ? "; the first, the last and failed ones are shown." : "."),
-    h("ol", { class: "attempts" }, own.filter(hop => shown.has(hop)).map(hop => attempt(hop, calls.indexOf(hop) + 1))),
+    h("p", { class: "about" }, said, calls.length > 1 && ", the latest first", shown.size < own.length ? "; the first, the last and failed ones are shown." : "."),
+    h("ol", { class: "attempts" }, own.filter(hop => shown.has(hop)).map(hop => attempt(hop, calls.indexOf(hop) + 1)).reverse()),
   ]
 }
 

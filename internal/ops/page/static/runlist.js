@@ -197,6 +197,13 @@ function filters(flows) {
 export const labelsOf = run => h("span", { class: "chips" }, Object.entries(run.labels ?? {}).map(([name, value]) =>
   h("a", { href: `#runs?${new URLSearchParams({ label: `${name}=${value}` })}` }, `${name}=${value}`)))
 
+/**
+ * The time from a run's start to its end; "" unless history has both. history.Summary.Took has the same rule.
+ * @param {Summary} run
+ */
+export const took = run => run.ended && run.status !== "unknown" && (run.type || (run.kind !== "Workflow" && run.calls > 0))
+  ? brief(Date.parse(run.ended) - Date.parse(run.started)) : ""
+
 /** @param {Row} row */
 function line({ run, places, unrecorded }) {
   const { id, source, namespace, status, error } = run
@@ -211,5 +218,5 @@ function line({ run, places, unrecorded }) {
       Boolean(run.retries) && h("span", null, count(run.retries ?? 0, "retry", "retries")),
       waits.map(place => h("span", null, place.tasks ? "" : `at ${place.step}, `, `waits for ${waitsFor(place)}`, place.until && `, until ${clock(place.until)}`)),
       status !== "cancelled" && (status === "unfinished" || waits.length > 0) && cancelButton({ id, source, entry: run.run.split(".")[0] })),
-    h("span", { class: "took" }, run.ended ? brief(Date.parse(run.ended) - Date.parse(run.started)).replace(/\.0(?=.ms)/, "") : `${age(since(run.started))} …`))
+    h("span", { class: "took" }, run.ended ? took(run).replace(/\.0(?=.ms)/, "") : `${age(since(run.started))} …`))
 }

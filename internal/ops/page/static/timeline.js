@@ -4,7 +4,7 @@ import { h } from "./dom.js"
 import { ended, failed, further, hopsOf, isCall, isKept, meetsEdit, stores } from "./fate.js"
 import { remedy } from "./letters.js"
 import { panel } from "./panel.js"
-import { labelsOf } from "./runlist.js"
+import { labelsOf, took } from "./runlist.js"
 import { brief, clock, count, exact, size, target, times, ways } from "./words.js"
 import { oneRun, waysOf } from "./workflow.js"
 
@@ -168,7 +168,7 @@ export function timeline(way, how) {
     fates(way.now ?? []),
     how.letters.filter(l => way.now?.some(now => now.letter === l.id && now.subscription === l.subscription)).slice(0, 3).map(remedy),
     h("dl", { class: "facts" }, [
-      ["flow", run && `${run.flow} ${run.version ?? ""}`], ["came", clock(first.start)], ["took", run && !run.ended ? "" : brief(total)],
+      ["flow", run && `${run.flow} ${run.version ?? ""}`], ["came", clock(first.start)], ["took", run ? took(run) : brief(total)],
       ["type", first.type], ["source", first.source], ["size", run ? "" : size(first.bytes)],
       ["error", [run?.error?.type, run?.error?.status].filter(Boolean).join(", status ")], ["trace", trace],
     ].filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", { title: value }, value))),

@@ -229,6 +229,7 @@ interface Summary {
   run: string
   id: string
   source: string
+  type?: string
   kind?: string
   version?: string
   labels?: Record<string, string>

@@ -1,0 +1,93 @@
+package recording
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
+)
+
+// A run may end unrecorded: in a gap, at a dispatcher without history, or by the backend's retention. So the unfinished runs are
+// compared with the logs now and then. That reads all that waits, so it is rare, and takes one page of runs at a time.
+const (
+	// silentFor is how long a run has had no entry before it is searched for, and also the time until the first search.
+	silentFor    = 5 * time.Minute
+	compareEvery = time.Hour
+	// searchAgain is the pause before a second search. The first misses a run that moves to a log which was read already.
+	searchAgain = time.Minute
+)
+
+func (room *Room) watchUnfinished(ctx context.Context) {
+	after := ""
+	for pause := silentFor; sleep.For(ctx, pause); {
+		next, ended, err := room.endVanished(ctx, after)
+		if pause = compareEvery; err != nil {
+			room.Logger.Debug("history's unfinished runs cannot be compared with the logs", "error", err)
+		} else if after = next; next != "" && ended > 0 {
+			pause = searchAgain
+		}
+	}
+}
+
+// endVanished gives the status Unknown to the vanished runs of the page after a cursor. next is "" after the last page.
+func (room *Room) endVanished(ctx context.Context, after string) (next string, ended int, _ error) {
+	namespaces := map[string]bool{}
+	for s := range stepsOf(room.Tables.Current()) {
+		namespaces[s.Channel.Namespace] = true
+	}
+	store, err := room.store("")
+	if err != nil || len(namespaces) == 0 {
+		return "", 0, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, compareEvery)
+	defer cancel()
+	silentSince := time.Now().Add(-silentFor)
+	runs, err := store.List(ctx, history.Query{
+		Namespaces: slices.Collect(maps.Keys(namespaces)), Statuses: []history.Status{history.Unfinished},
+		Until: silentSince, After: after, Limit: history.MaxLimit,
+	})
+	if err != nil {
+		return "", 0, err
+	}
+	if len(runs) == history.MaxLimit {
+		next = runs[len(runs)-1].Cursor
+	}
+	runs = slices.DeleteFunc(runs, func(r history.Summary) bool { return r.Updated.After(silentSince) })
+	if runs, err = room.vanished(ctx, runs); err != nil {
+		return "", 0, err
+	}
+	for some := range slices.Chunk(runs, history.DefaultLimit) {
+		var batch history.Batch
+		for _, r := range some {
+			batch.Entries = append(batch.Entries, history.Entry{
+				Key: r.Key, Stint: "vanished-" + strconv.FormatInt(r.Updated.UnixMicro(), 36), Branch: history.OtherBranches,
+				Began: r.Updated, Ended: r.Updated, Status: history.Unknown, Error: &history.Error{Title: "its end was not recorded"},
+			})
+		}
+		if err := store.Write(ctx, &batch); err != nil {
+			return "", 0, err
+		}
+	}
+	return next, len(runs), nil
+}
+
+// vanished returns the runs that two searches have not found.
+func (room *Room) vanished(ctx context.Context, runs []history.Summary) (_ []history.Summary, err error) {
+	missing := map[string]bool{}
+	for i := range runs {
+		missing[runs[i].Entry()] = true
+	}
+	for _, pause := range []time.Duration{0, searchAgain} {
+		if len(missing) == 0 || !sleep.For(ctx, pause) {
+			return nil, ctx.Err()
+		}
+		if missing, err = room.Vanished(ctx, missing); err != nil {
+			return nil, err
+		}
+	}
+	return slices.DeleteFunc(runs, func(r history.Summary) bool { return !missing[r.Entry()] }), nil
+}

@@ -403,6 +403,8 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                       properties: *subscriber
                     state: {type: string, enum: [Pending, Active, Draining, Held, Moving, Leaving]}
+                    group: {type: string, description: The UID of the former subscription whose stored events this one has adopted.}
+                    restoring: {type: boolean, description: Paused until the other flows of its backup are there.}
                     format: {type: string, enum: [binary, json, channel]}
                     step:
                       type: object

@@ -180,7 +180,7 @@ func serve(ctx context.Context, o options) (err error) {
 		ClusterDomain: network.GetClusterDomainName(),
 	}
 	scaler := reconcile.NewScaler(direct, o.namespace, o.dispatcher, system.DispatcherLimits, dispatchers, recorder, o.logger)
-	metrics.Registry.MustRegister(r.Discarded, scaler, telemetry.NewInternalErrors())
+	metrics.Registry.MustRegister(r.Discarded, scaler, system, telemetry.NewInternalErrors())
 	if err := r.SetupWithManager(m); err != nil {
 		return err
 	}

@@ -56,6 +56,13 @@ spec:
       annotations:
         summary: 'a step of {{ $labels.namespace }}/{{ $labels.channel }} has been paused for a day, and holds what comes'
         action: '"kubectl sidestep flows -n {{ $labels.namespace }}" has the command that resumes it'
+    - alert: SidestepEventsUnowned
+      expr: max by (namespace, channel) (sidestep_unowned_records) > 0
+      for: 10m
+      labels: {severity: warning}
+      annotations:
+        summary: '{{ $value }} stored records of {{ $labels.namespace }}/{{ $labels.channel }} belong to no flow, and are not delivered'
+        action: 'apply their flow, or drop them: see docs/backup.md'
     - alert: SidestepRemovedEventsWait
       expr: |
         max by (namespace, channel, subscription) (sidestep_subscription_lag_records{channel=~"removed-[0-9a-f]{16}"}) > 0

@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -57,14 +58,20 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	if err := signing.Use(keys, &p.claimKeys, nil); err != nil {
 		return nil, err
 	}
-	url, err := p.claimURL(c.Store)
+	here, err := p.ownClaims()
 	if err != nil {
 		return nil, err
 	}
-	p.claims, err = payloadstores.Open(ctx, url, payloadstores.Config{
+	p.claims, err = payloadstores.Open(ctx, p.claimURL(c.Store), payloadstores.Config{
 		Ledger: newClaimLedger(p.state, &p.reconciler.mu), Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
 		Dial: func() (*nats.Conn, error) { return p.brokers.dial("sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
 		Buckets: p.Clients.Buckets, MayBeAway: true,
+		Complete: func(_ context.Context, url string) (string, error) {
+			if url == p.state.OwnClaims {
+				return here, nil
+			}
+			return url, nil
+		},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("claim-check: %w", err)
@@ -85,13 +92,17 @@ func onExternalBackend(c *manifest.Config) bool {
 }
 
 // claimURL returns the URL of the store that the files name, or of the default.
-func (p *process) claimURL(configured string) (string, error) {
-	if configured != "" {
-		return configured, nil
-	}
+func (p *process) claimURL(configured string) string { return cmp.Or(configured, p.state.OwnClaims) }
+
+// ownClaims returns the URL that the default store has now, and notes it if it is the first.
+func (p *process) ownClaims() (string, error) {
 	dir, err := filepath.Abs(filepath.Join(p.Data, claimFolder))
 	if err != nil {
 		return "", fmt.Errorf("find the folder for payloads: %w", err)
 	}
-	return payloadurl.FolderURL(dir), nil
+	here := payloadurl.FolderURL(dir)
+	p.reconciler.mu.Lock()
+	defer p.reconciler.mu.Unlock()
+	p.state.OwnClaims = cmp.Or(p.state.OwnClaims, here) // it is saved with the first table
+	return here, nil
 }

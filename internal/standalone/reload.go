@@ -182,11 +182,7 @@ func (p *process) useBackends(ctx context.Context, set *manifest.Set) error {
 
 // useStore makes new payloads go to the store that the files name.
 func (p *process) useStore(ctx context.Context, set *manifest.Set) error {
-	url, err := p.claimURL(set.Config.ClaimCheck.Store)
-	if err == nil {
-		err = p.claims.Use(ctx, url)
-	}
-	if err != nil {
+	if err := p.claims.Use(ctx, p.claimURL(set.Config.ClaimCheck.Store)); err != nil {
 		return passingError{fmt.Errorf("claim-check: payloads go on to the store that they went to before: %w", err)}
 	}
 	return nil

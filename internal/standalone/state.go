@@ -49,6 +49,9 @@ type state struct {
 	Paused map[string]time.Time `json:"paused,omitempty"`
 	// ClaimStores are the URLs of the stores that payloads may be in, the current store first.
 	ClaimStores []string `json:"claimStores,omitempty"`
+	// OwnClaims is the URL that the payloads' folder under --data had at first. Stored events name that store by it, wherever
+	// the folder is now.
+	OwnClaims string `json:"ownClaims,omitempty"`
 	// Places of the channels' logs, by "namespace/name", and how the backends that
 	// these name are reached.
 	Places  map[string]swapbackend.Place `json:"places,omitempty"`

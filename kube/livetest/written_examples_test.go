@@ -14,6 +14,7 @@ import (
 const dryRun = `kubectl() {
 	case " $* " in
 	*" rollout status "* | *" wait "* | *" exec "* | *pod-monitor.yaml* | *" get sidestepchannels "*) ;;
+	*" create -f sidestep-state.yaml "*) command kubectl "$@" --dry-run=client ;; # here its objects exist
 	*" get "*) command kubectl "$@" ;;
 	*) command kubectl "$@" --dry-run=server ;;
 	esac

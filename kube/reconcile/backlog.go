@@ -13,7 +13,7 @@ import (
 
 // backlog returns the backlog of a position's group. ErrNotFound: there is no such group.
 func (w *work) backlog(ctx context.Context, p *v1alpha1.Position) (channel.Backlog, error) {
-	return channel.BacklogOf(ctx, w.admin, channel.Group{Log: w.log(), UID: string(p.Subscriber.UID)})
+	return channel.BacklogOf(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
 // left returns how many events a position has yet to settle, dead letters included. A group that is gone has none.
@@ -71,20 +71,27 @@ func (s *System) oldestOn(ctx context.Context, c *v1alpha1.SidestepChannel, id s
 func groupsOf(c *v1alpha1.SidestepChannel) []channel.Group {
 	groups := make([]channel.Group, 0, len(c.Status.Positions))
 	for i := range c.Status.Positions {
-		groups = append(groups, partitionsOf(c, string(c.Status.Positions[i].Subscriber.UID))...)
+		groups = append(groups, partitionsOf(c, c.Status.Positions[i].GroupName())...)
 	}
 	return groups
 }
 
 // backlogOn returns the backlog of groups on one backend.
 func backlogOn(ctx context.Context, all *swapbackend.Backend, id string, groups []channel.Group) (channel.Backlog, error) {
-	m := all.Member(id)
-	if m == nil {
-		return channel.Backlog{}, fmt.Errorf("backend %s, which has logs, is not open: %w", id, backend.ErrUnavailable)
+	m, err := memberOf(all, id)
+	if err != nil {
+		return channel.Backlog{}, err
 	}
 	left, err := channel.BacklogOf(ctx, m, groups...)
 	if isNotFound(err) {
 		return channel.Backlog{}, nil // none is made yet, or not any more
 	}
 	return left, err
+}
+
+func memberOf(all *swapbackend.Backend, id string) (backend.Backend, error) {
+	if m := all.Member(id); m != nil {
+		return m, nil
+	}
+	return nil, fmt.Errorf("backend %s, which has logs, is not open: %w", id, backend.ErrUnavailable)
 }

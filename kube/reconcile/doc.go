@@ -11,7 +11,8 @@
 //	                      |-- formats, template: settings that Knative does not hand on
 //	                      '-- status: written here alone, once or twice
 //
-//	config-sidestep --> System --> sidestep-state: the configuration in effect, for everybody
+//	config-sidestep --> System --> sidestep-state: the configuration in effect, for everybody,
+//	                               and the inventory, by which restored flows find their groups (restore.go)
 //
 // # In which order
 //

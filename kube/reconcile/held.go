@@ -11,6 +11,7 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 	"knative.dev/pkg/apis"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -130,7 +131,7 @@ func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 
 // group returns the group of a position.
 func (w *work) group(c *v1alpha1.SidestepChannel, p *v1alpha1.Position) records.Group {
-	g := records.Group{Log: watch.Key(c.Namespace, c.Name), Name: string(p.Subscriber.UID), Ordered: c.Spec.Ordering == v1alpha1.PerKey}
+	g := records.Group{Log: watch.Key(c.Namespace, c.Name), Name: p.GroupName(), Ordered: c.Spec.Ordering == v1alpha1.PerKey}
 	if c.Status.Place != nil {
 		g.Partitions = c.Status.Place.Partitions
 	}
@@ -157,7 +158,7 @@ func (w *work) moveEvents(ctx context.Context, m *records.Move, to *v1alpha1.Sid
 // heldChannel returns the channel that holds the events of a position. oldest is when the oldest of
 // them was stored; zero if there is none.
 func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.SidestepChannel {
-	key := string(w.c.UID) + string(p.Subscriber.UID)
+	key := string(w.c.UID) + p.GroupName()
 	if p.Since != nil { // it may be removed again
 		key += p.Since.UTC().String()
 	}
@@ -174,9 +175,12 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	c.Spec = *w.c.Spec.DeepCopy()
 	c.Spec.Broker, c.Spec.Trigger, c.Spec.Partitions, c.Spec.MaxBacklog = nil, nil, 0, 0
 	if c.Spec.Workflow != nil {
+		c.Spec.Workflow.Subscriber.UID = types.UID(p.GroupName())
 		return c // that is its subscriber
 	}
 	s := watch.Current(w.c, p).DeepCopy()
+	s.UID = types.UID(p.GroupName())
+
 	if watch.CheckSubscriber(c, s) != nil { // it would get no position, and its events could not wait for a mended one
 		s = &eventingduckv1.SubscriberSpec{UID: s.UID, Name: s.Name, Generation: s.Generation, SubscriberURI: apis.HTTP(unusableHost)}
 	}
@@ -245,7 +249,7 @@ func (w *work) giveBack(ctx context.Context, p *v1alpha1.Position) (done bool, e
 	}
 	w.soon(drainPoll)
 	if slices.ContainsFunc(to.Status.Positions, func(is v1alpha1.Position) bool {
-		return is.State == v1alpha1.Moving && is.Subscriber.UID == p.Subscriber.UID
+		return is.State == v1alpha1.Moving && is.GroupName() == p.GroupName()
 	}) {
 		return false, nil // more events are to come, and would be deleted with this channel
 	}

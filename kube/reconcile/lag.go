@@ -41,7 +41,7 @@ func (w *work) lags(ctx context.Context) error {
 			events += left.Kept.Records
 		}
 		if isHeld(w.c) && left.Journaled > 0 {
-			parts, err := channel.WaitingParts(ctx, w.admin, channel.Group{Log: w.log(), UID: string(p.Subscriber.UID)})
+			parts, err := channel.WaitingParts(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 			if err != nil {
 				return err
 			}

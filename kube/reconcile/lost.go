@@ -16,7 +16,7 @@ func (w *work) makeAnew(ctx context.Context, lost *v1alpha1.Position) error {
 	var groups backend.Groups
 	for i := range w.c.Status.Positions {
 		if p := &w.c.Status.Positions[i]; p == lost || p.Delivered() {
-			groups = append(groups, backend.Group{Name: string(p.Subscriber.UID)})
+			groups = append(groups, backend.Group{Name: p.GroupName()})
 		}
 	}
 	l := w.description()

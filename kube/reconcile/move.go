@@ -141,7 +141,7 @@ func (w *work) carryHeld(ctx context.Context) error {
 		if !p.Delivered() || !watch.Paused(w.c, &p.Subscriber) {
 			continue
 		}
-		if err := w.admin.CarryHeld(ctx, w.description(), string(p.Subscriber.UID), channel.HeldPurpose); err != nil {
+		if err := w.admin.CarryHeld(ctx, w.description(), p.GroupName(), channel.HeldPurpose); err != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ var errBehind = errors.New("the channel has changed meanwhile")
 func (w *work) groups() []string {
 	names := make([]string, len(w.c.Status.Positions))
 	for i := range w.c.Status.Positions {
-		names[i] = string(w.c.Status.Positions[i].Subscriber.UID)
+		names[i] = w.c.Status.Positions[i].GroupName()
 	}
 	return names
 }

@@ -52,7 +52,7 @@ func (w *work) grow(ctx context.Context) error {
 	}
 	for i := range w.c.Status.Positions {
 		if at := &w.c.Status.Positions[i]; at.State != v1alpha1.Pending && at.State != v1alpha1.Leaving {
-			if err := w.admin.EnsureGroup(ctx, w.log(), backend.Group{Name: string(at.Subscriber.UID)}); err != nil {
+			if err := w.admin.EnsureGroup(ctx, w.log(), backend.Group{Name: at.GroupName()}); err != nil {
 				return err
 			}
 		}
@@ -68,8 +68,12 @@ func (w *work) grow(ctx context.Context) error {
 
 // partitionsOf returns a subscription's group in each partition of a channel's log.
 func partitionsOf(c *v1alpha1.SidestepChannel, uid string) []channel.Group {
-	log, n := c.Namespace+"/"+c.Name, 1
-	if p := c.Status.Place; p != nil {
+	return partitionsAt(c.Status.Place, c.Namespace+"/"+c.Name, uid)
+}
+
+func partitionsAt(p *v1alpha1.Place, log, uid string) []channel.Group {
+	n := 1
+	if p != nil {
 		n = max(n, p.Partitions, p.Growing)
 	}
 	groups := make([]channel.Group, n)

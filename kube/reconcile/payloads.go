@@ -103,7 +103,10 @@ func (s *System) oldest(ctx context.Context, namespace string) (time.Time, error
 	if err := s.Client.List(ctx, &all, client.InNamespace(namespace)); err != nil {
 		return time.Time{}, fmt.Errorf("list channels of namespace %s: %w", namespace, err)
 	}
-	var oldest time.Time
+	oldest, err := s.oldestUnowned(ctx, namespace, all.Items)
+	if err != nil {
+		return time.Time{}, err
+	}
 	for i := range all.Items {
 		c := &all.Items[i]
 		if c.Status.Place == nil {
@@ -117,9 +120,7 @@ func (s *System) oldest(ctx context.Context, namespace string) (time.Time, error
 			if moved, err := time.Parse(time.RFC3339Nano, c.Annotations[oldestAnnotation]); err == nil && !at.IsZero() && moved.Before(at) {
 				at = moved
 			}
-			if !at.IsZero() && (oldest.IsZero() || at.Before(oldest)) {
-				oldest = at
-			}
+			oldest = earlier(oldest, at)
 		}
 	}
 	return oldest, nil

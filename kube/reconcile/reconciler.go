@@ -213,6 +213,7 @@ func (w *work) keep(ctx context.Context) error {
 	if apierrors.IsConflict(err) || errors.Is(err, errBehind) {
 		return err
 	}
+	w.endRestore()
 	w.kafkaSettings()
 	w.noteHeld()
 	err = errors.Join(err, w.reach(ctx), w.deadLetterSink(ctx), w.policies(ctx))
@@ -306,6 +307,9 @@ func (w *work) store(ctx context.Context) (err error) {
 		if err := errors.Join(w.mayPartition(), w.mayRunWorkflow()); err != nil {
 			return err
 		}
+		if err := w.restorePlace(ctx); err != nil {
+			return err
+		}
 		if _, err := w.admin.EnsureLog(ctx, w.description()); err != nil {
 			return err
 		}
@@ -315,6 +319,9 @@ func (w *work) store(ctx context.Context) (err error) {
 		return err
 	}
 	next, changed := positions(w.c, w.now)
+	if err := w.adoptGroups(ctx, next[len(w.c.Status.Positions):]); err != nil {
+		return err
+	}
 	w.holdEdit(ctx, next)
 	w.c.Status.Positions = next
 	annotated, err := w.steps(ctx)
@@ -363,7 +370,7 @@ func (w *work) makeGroups(ctx context.Context) error {
 		if p.State != v1alpha1.Pending || !may {
 			continue
 		}
-		err := w.admin.EnsureGroup(ctx, w.log(), backend.Group{Name: string(p.Subscriber.UID)})
+		err := w.admin.EnsureGroup(ctx, w.log(), backend.Group{Name: p.GroupName()})
 		if errors.Is(err, backend.ErrNotFound) {
 			err = w.makeAnew(ctx, p)
 		}
@@ -431,7 +438,7 @@ func (w *work) deleteGroups(ctx context.Context) error {
 	}
 	stay := make([]v1alpha1.Position, 0, len(w.c.Status.Positions))
 	for _, p := range w.c.Status.Positions {
-		uid := p.Subscriber.UID
+		uid := types.UID(p.GroupName())
 		gone := isGoing(p) && !f.lingering[uid]
 		if gone && p.State == v1alpha1.Moving {
 			var err error

@@ -189,7 +189,17 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	} else if done, err := w.holdAll(ctx, late); err != nil || !done {
 		return false, err
 	}
-	if gone, err := remover.Delete(ctx, w.admin, log); err != nil || gone {
+	_, unowned, err := w.formerGroups(ctx)
+	if err != nil {
+		return false, err
+	}
+	var gone bool
+	if unowned > 0 && !ends {
+		gone, err = w.leaveLog(ctx, log.Drop)
+	} else {
+		gone, err = remover.Delete(ctx, w.admin, log)
+	}
+	if err != nil || gone {
 		return gone, err
 	}
 	if w.soon(drainPoll); !late {

@@ -53,7 +53,7 @@ func (r *returned) log(ctx context.Context, log, uid string, answers bool) (*cha
 	}
 	for i := range from.Status.Positions {
 		p := &from.Status.Positions[i]
-		if string(p.Subscriber.UID) != uid || !p.Delivered() {
+		if p.GroupName() != uid || !p.Delivered() {
 			continue
 		}
 		c, err := r.ensure(ctx, returnedChannel(from, p, key, answers, r.System.state.Config.Dispatch.Retries()))

@@ -96,6 +96,9 @@ func (rb *Rollback) refuseNew(ctx context.Context) error {
 	var names, partitioned, workflows []string
 	for i := range all.Items {
 		c := &all.Items[i]
+		if slices.ContainsFunc(c.Status.Positions, func(p v1alpha1.Position) bool { return p.Group != "" }) {
+			return fmt.Errorf("channel %s/%s is from a backup, and an older release would not find its events: delete its flow, and apply it again", c.Namespace, c.Name)
+		}
 		if w := c.Spec.Workflow; w != nil {
 			workflows = append(workflows, c.Namespace+"/"+nameOf(&w.Subscriber))
 		} else if b := c.Spec.Broker; b != nil {

@@ -36,6 +36,7 @@ type Settings struct {
 
 	dropNotice func(context.Context) (channel.DropNotice, error) // may be nil
 	namesFlaw  string
+	stock      *sharedStock
 }
 
 // Settings returns the settings in effect. A config-sidestep that is invalid, or names an
@@ -57,7 +58,7 @@ func (s *System) Settings(ctx context.Context) (Settings, error) {
 	defer s.mu.Unlock()
 	return Settings{
 		Starting: !s.started, State: s.state, Problem: s.problem, Features: flags, Away: s.away(), Spent: s.spent, dropNotice: s.dropNotice,
-		namesFlaw: s.namesFlaw,
+		namesFlaw: s.namesFlaw, stock: &s.stock,
 	}, nil
 }
 

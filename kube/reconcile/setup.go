@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"context"
+	"maps"
 
 	corev1 "k8s.io/api/core/v1"
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
@@ -11,6 +12,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller"
+	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
 	"sigs.k8s.io/controller-runtime/pkg/predicate"
 	ctrlreconcile "sigs.k8s.io/controller-runtime/pkg/reconcile"
@@ -38,7 +40,7 @@ func (r *Reconciler) SetupWithManager(m ctrl.Manager) error {
 		Named("sidestepchannel").
 		For(&v1alpha1.SidestepChannel{}).
 		Owns(&corev1.Service{}).
-		Watches(&corev1.ConfigMap{}, handler.EnqueueRequestsFromMapFunc(r.everything)).
+		Watches(&corev1.ConfigMap{}, handler.EnqueueRequestsFromMapFunc(r.everything), builder.WithPredicates(predicate.Funcs{UpdateFunc: changesData})).
 		Watches(&corev1.Secret{}, handler.EnqueueRequestsFromMapFunc(r.everything)).
 		Watches(&eventingv1alpha1.EventPolicy{}, handler.EnqueueRequestsFromMapFunc(r.namespace),
 			builder.WithPredicates(predicate.ResourceVersionChangedPredicate{})).
@@ -65,6 +67,11 @@ func (r *Reconciler) SetupWithManager(m ctrl.Manager) error {
 		return err
 	}
 	return r.watchSteps(m, c)
+}
+
+// changesData is false for a write of the inventory, which follows each new channel.
+func changesData(e event.UpdateEvent) bool {
+	return !maps.Equal(e.ObjectOld.(*corev1.ConfigMap).Data, e.ObjectNew.(*corev1.ConfigMap).Data)
 }
 
 // ofBroker returns a request for the channel of a Broker: a policy may select the Broker by its labels.

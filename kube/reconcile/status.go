@@ -168,9 +168,9 @@ func (w *work) want() want {
 		p := &w.c.Status.Positions[i]
 		switch p.State {
 		case v1alpha1.Active:
-			out.subscriptions[p.Subscriber.UID] = watch.Current(w.c, p).Generation // the position has an older one during an edit
+			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation // the position has an older one during an edit
 		case v1alpha1.Moving, v1alpha1.Leaving:
-			out.without = append(out.without, p.Subscriber.UID)
+			out.without = append(out.without, types.UID(p.GroupName()))
 		case v1alpha1.Pending, v1alpha1.Draining, v1alpha1.Held:
 		}
 	}
@@ -219,7 +219,8 @@ func (w *work) attend(ctx context.Context) {
 	w.subscribers(was, f)
 	if known && !w.waits(nil) {
 		w.Dispatchers.Done(w.key())
-		if alone(status.Positions) && !isHeld(w.c) && len(status.Subscribers) == 1 && status.Subscribers[0].Ready == corev1.ConditionTrue {
+		only := alone(status.Positions) && !w.hasUnowned(w.settings.stock.get().all)
+		if only && !isHeld(w.c) && len(status.Subscribers) == 1 && status.Subscribers[0].Ready == corev1.ConditionTrue {
 			status.EarlyDeletion = v1alpha1.EarlyAllowed
 		}
 	}
@@ -314,12 +315,12 @@ func subscriberStatus(
 		s.Message = "its position in the log is being made"
 	case was.Ready == corev1.ConditionTrue && was.ObservedGeneration == spec.Generation:
 		s.Ready = corev1.ConditionTrue
-	case f == nil, f.early && f.missing[spec.UID] != "":
+	case f == nil, f.early && f.missing[types.UID(p.GroupName())] != "":
 		s.Message = "dispatchers are being asked whether they know it"
 	case f.replicas == 0:
 		s.Message = "no dispatcher is running"
-	case f.missing[spec.UID] != "":
-		s.Message = f.missing[spec.UID]
+	case f.missing[types.UID(p.GroupName())] != "":
+		s.Message = f.missing[types.UID(p.GroupName())]
 	default:
 		s.Ready = corev1.ConditionTrue
 	}

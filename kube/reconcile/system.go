@@ -87,6 +87,7 @@ type System struct {
 	changed chan event.TypedGenericEvent[*corev1.ConfigMap]
 	filled  chan event.TypedGenericEvent[*corev1.Namespace]
 	room    atomic.Pointer[claimcheck.Checkroom] // the Checkroom of stores
+	stock   sharedStock
 
 	// Now is the time; nil: time.Now.
 	Now func() time.Time
@@ -146,6 +147,7 @@ func (s *System) Start(ctx context.Context) error {
 	s.Dispatchers = cmp.Or(s.Dispatchers, s.Roll)
 	defer s.sweeping.Wait()
 	s.background(ctx, "keys", s.keepSecrets)
+	s.background(ctx, "inventory", s.keepInventory)
 	s.background(ctx, "quotas", s.watchQuotas)
 	s.background(ctx, "backends", func(ctx context.Context) { s.pool.Watch(ctx, s.poke) })
 	if s.Dispatchers != nil {
@@ -244,6 +246,7 @@ func (s *System) resume(ctx context.Context) error {
 		if state, err = clusterbackends.ReadState(cm); err != nil {
 			return err
 		}
+		s.loadInventory(cm)
 		s.mu.Lock()
 		s.state = state
 		s.mu.Unlock()
@@ -448,6 +451,11 @@ func (s *System) prune(ctx context.Context) error {
 			for _, id := range placeOf(p, false).All() {
 				used[id] = true
 			}
+		}
+	}
+	for _, e := range s.stock.get().unowned {
+		for _, id := range placeOf(&e.Place, false).All() {
+			used[id] = true
 		}
 	}
 	now := s.now()

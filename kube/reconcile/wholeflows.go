@@ -72,7 +72,7 @@ func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChan
 		var groups []channel.Group
 		for i := range c.Status.Positions {
 			if p := &c.Status.Positions[i]; p.Delivered() || p.State == v1alpha1.Moving {
-				groups = append(groups, partitionsOf(c, string(p.Subscriber.UID))...)
+				groups = append(groups, partitionsOf(c, p.GroupName())...)
 			}
 		}
 		if c.Status.Place == nil || len(groups) == 0 {

@@ -10,7 +10,6 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/types"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 	messagingv1 "knative.dev/eventing/pkg/apis/messaging/v1"
@@ -91,7 +90,7 @@ func Known(c *v1alpha1.SidestepChannel) bool { return c.Status.Backend != "" && 
 func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map[string]dispatcherstatus.Entry, []Problem) {
 	b := builder{
 		Options: o, byHost: make(map[string]*v1alpha1.SidestepChannel), byKey: make(map[string]*v1alpha1.SidestepChannel),
-		byUID: make(map[types.UID]*v1alpha1.SidestepChannel, len(channels)), branches: branchesOf(channels), limitedBy: make(map[string]string),
+		byUID: make(map[string]*v1alpha1.SidestepChannel, len(channels)), branches: branchesOf(channels), limitedBy: make(map[string]string),
 	}
 	for _, c := range channels {
 		if Known(c) {
@@ -128,7 +127,7 @@ type builder struct {
 	byHost map[string]*v1alpha1.SidestepChannel
 	byKey  map[string]*v1alpha1.SidestepChannel
 	// byUID has the channel that delivers to a subscription, by the subscription's UID.
-	byUID     map[types.UID]*v1alpha1.SidestepChannel
+	byUID     map[string]*v1alpha1.SidestepChannel
 	branches  map[string][]int // see branchesOf
 	problems  []Problem
 	limitedBy map[string]string // tables.Step.LimitedBy, by the UID of a subscription
@@ -144,7 +143,7 @@ func (b *builder) index(c *v1alpha1.SidestepChannel) {
 	}
 	for i := range c.Status.Positions {
 		if p := &c.Status.Positions[i]; p.Delivered() {
-			b.byUID[p.Subscriber.UID] = older(b.byUID[p.Subscriber.UID], c)
+			b.byUID[p.GroupName()] = older(b.byUID[p.GroupName()], c)
 		}
 	}
 }
@@ -176,7 +175,7 @@ func isClosed(c *v1alpha1.SidestepChannel) bool {
 }
 
 // claim reports whether c delivers to a subscription. It does so once, also if its status names it twice.
-func (b *builder) claim(c *v1alpha1.SidestepChannel, uid types.UID) bool {
+func (b *builder) claim(c *v1alpha1.SidestepChannel, uid string) bool {
 	if b.byUID[uid] != c {
 		return false
 	}
@@ -226,23 +225,23 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 			continue
 		}
 		spec := Current(c, p)
-		if !b.claim(c, p.Subscriber.UID) {
+		if !b.claim(c, p.GroupName()) {
 			key := Key(c.Namespace, c.Name)
 			b.problems = append(b.problems, Problem{key, key + "/" + string(spec.UID), errors.New("uid: an older subscription has the same")})
 			continue
 		}
-		sub, err := b.subscription(c, spec, p.Step)
+		sub, err := b.subscription(c, spec, p.GroupName(), p.Step)
 		if err != nil {
 			b.warn(c, spec, err)
 			if out.Trigger != nil && spec.UID != "" {
 				// It gets no new events, and its events in the Broker's log wait until it can be used.
 				out.Trigger = new(channel.Trigger)
-				out.Subscriptions = append(out.Subscriptions, &channel.Subscription{UID: string(spec.UID), Namespace: c.Namespace, Paused: true})
+				out.Subscriptions = append(out.Subscriptions, &channel.Subscription{UID: p.GroupName(), Namespace: c.Namespace, Paused: true})
 			}
 			continue
 		}
 		sub.Policy.Format = format(c, p, whole(c, spec))
-		sub.Paused = sub.Paused || Paused(c, spec)
+		sub.Paused = sub.Paused || p.Restoring || Paused(c, spec)
 		out.Subscriptions = append(out.Subscriptions, sub)
 		entry.Subscriptions[sub.UID] = spec.Generation
 	}
@@ -277,16 +276,16 @@ func Current(c *v1alpha1.SidestepChannel, p *v1alpha1.Position) *eventingduckv1.
 // CheckSubscriber returns an error if a subscriber cannot be used.
 func CheckSubscriber(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) error {
 	var b builder
-	_, err := b.subscription(c, s, nil)
+	_, err := b.subscription(c, s, string(s.UID), nil)
 	return err
 }
 
-func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec, object *v1alpha1.Step) (*channel.Subscription, error) {
+func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec, group string, object *v1alpha1.Step) (*channel.Subscription, error) {
 	if s.UID == "" {
 		return nil, errors.New("uid: is empty")
 	}
 	if c.Spec.Broker != nil {
-		return &channel.Subscription{UID: string(s.UID), Namespace: c.Namespace, Name: c.Spec.Broker.Name}, nil
+		return &channel.Subscription{UID: group, Namespace: c.Namespace, Name: c.Spec.Broker.Name}, nil
 	}
 	if _, err := b.filter(c); err != nil {
 		return nil, err
@@ -299,7 +298,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if delivery.BackoffMax, err = backoffMax(c, s.UID); err != nil {
 		b.warn(c, s, fmt.Errorf("going on without delivery.backoffMax: %w", err))
 	}
-	in := &tables.Subscription{UID: string(s.UID), Delivery: delivery}
+	in := &tables.Subscription{UID: group, Delivery: delivery}
 	if s.Name != nil {
 		in.Name = *s.Name
 	}

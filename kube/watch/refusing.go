@@ -70,8 +70,8 @@ func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Ch
 	var own []*channel.Subscription
 	if c.Spec.Trigger != nil { // without its subscription, the Broker would pass over the Trigger's events
 		for i := range c.Status.Positions {
-			if uid := c.Status.Positions[i].Subscriber.UID; uid != "" && b.byUID[uid] == c && own == nil {
-				own = append(own, &channel.Subscription{UID: string(uid), Namespace: c.Namespace, Paused: true})
+			if uid := c.Status.Positions[i].GroupName(); uid != "" && b.byUID[uid] == c && own == nil {
+				own = append(own, &channel.Subscription{UID: uid, Namespace: c.Namespace, Paused: true})
 			}
 		}
 	}

@@ -16,6 +16,7 @@ var removerProperties = []property{
 	{"a slow remover leaves the next log of the name alone", fenceOfAFormerLife},
 	{"a seal outlasts a fence", fenceOnASeal},
 	{"a removal loses no record that was accepted", fenceAmidPublishing},
+	{"another process lists the groups of a log until it is deleted", groupsAreListed},
 }
 
 func (f *fixture) remover() backend.Remover {
@@ -187,5 +188,24 @@ func fenceAmidPublishing(f *fixture) {
 	}
 	if counted < 0 {
 		f.Errorf("%d records were accepted, and deleted without having been counted", -counted)
+	}
+}
+
+func groupsAreListed(f *fixture) {
+	b := f.remover()
+	other, ok := f.connect().(backend.Lister)
+	if !ok {
+		f.Skip("the backend lists no groups")
+	}
+	log := f.log(b, false, "g")
+	f.publish(b, log, "1")
+	side := f.sideLog(b, log, "g", "retry")
+	for _, want := range [][]string{{"g"}, nil} {
+		all, err := other.Groups(f.ctx())
+		f.must("Groups", err)
+		if !slices.Equal(all[log], want) || all[side] != nil {
+			f.Errorf("the groups are %q, and those of the side log %q; want %q, and none", all[log], all[side], want)
+		}
+		f.must("DeleteLog", b.DeleteLog(f.ctx(), log))
 	}
 }

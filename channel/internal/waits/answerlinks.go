@@ -79,7 +79,7 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 			return nil, links.ErrLinkAnswered
 		}
 		return nil, cmp.Or(err, links.ErrLinkGone)
-	case l.host == nil:
+	case l.host == nil, !over && room.isUnowned(ctx, v, l.wait):
 		return nil, links.ErrLinkAway
 	}
 	verdict, err := links.In(room.Claims).Verdict(ctx, l.host, l.key)
@@ -105,6 +105,16 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 		l.Step, l.within = cmp.Or(l.wait.Task, RemovedBranch), l.wait.Within
 	}
 	return l, nil
+}
+
+// isUnowned reports whether a wait is in a group that no subscription reads. A new subscription of the same name would take its
+// answer in vain. wait may be nil.
+func (room *Room) isUnowned(ctx context.Context, v *flow.View, wait *links.Wait) bool {
+	if wait == nil || v.Step(wait.UID) != nil {
+		return false
+	}
+	_, err := room.Backend.Lag(ctx, wait.Log, wait.UID)
+	return err == nil
 }
 
 // Err returns ErrLinkAnswered or ErrLinkOver unless the link is open.

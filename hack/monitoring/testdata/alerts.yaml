@@ -216,6 +216,22 @@ tests:
       exp_annotations:
         action: '"kubectl sidestep flows -n shop" shows the step with the greatest lag: mend or scale it, or raise the quota in config-sidestep'
         summary: the quota for log of namespace shop is used up, and it takes no new events
+- name: a flow is missing after a restore
+  interval: 1m
+  input_series:
+  - series: sidestep_unowned_records{namespace="shop",channel="order"}
+    values: 20x20
+  alert_rule_test:
+  - eval_time: 9m
+    alertname: SidestepEventsUnowned
+    exp_alerts: []
+  - eval_time: 11m
+    alertname: SidestepEventsUnowned
+    exp_alerts:
+    - exp_labels: {namespace: shop, channel: order, severity: warning}
+      exp_annotations:
+        action: 'apply their flow, or drop them: see docs/backup.md'
+        summary: 20 stored records of shop/order belong to no flow, and are not delivered
 - name: the store is full
   interval: 1m
   input_series:

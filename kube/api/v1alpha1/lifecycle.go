@@ -32,6 +32,9 @@ const (
 	// ConditionMoved is there while the log is on its way to another backend, and names the step that
 	// the move waits for. It is not part of Ready.
 	ConditionMoved apis.ConditionType = "Moved"
+	// ConditionRestored is False while a restored channel waits for other flows, or its log has events that no subscription
+	// owns. It is not part of Ready.
+	ConditionRestored apis.ConditionType = "Restored"
 	// ConditionTemplateFollowed is False while the channel differs from the current channelTemplate
 	// that it was made from, and says how to change it; also while that template has fields that no
 	// channel has. It is not part of Ready.

@@ -1,6 +1,8 @@
 package v1alpha1
 
 import (
+	"cmp"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
@@ -271,6 +273,13 @@ type Position struct {
 	// in spec.subscribers, that counts.
 	Subscriber eventingduckv1.SubscriberSpec `json:"subscriber"`
 	State      PositionState                 `json:"state"`
+	// Group is the UID of a former subscription of the same name, whose stored events this one has adopted. Dispatchers
+	// know the subscription by it.
+	// +optional
+	Group string `json:"group,omitempty"`
+	// Restoring pauses the subscription until the other flows of its backup are there.
+	// +optional
+	Restoring bool `json:"restoring,omitempty"`
 	// Format in which the subscription wants events, as its Subscription says: Knative
 	// does not hand that on. "": it was not asked yet.
 	// +optional
@@ -313,6 +322,9 @@ const (
 	// Leaving: the group is being deleted.
 	Leaving PositionState = "Leaving"
 )
+
+// GroupName returns the name of the position's group in the log.
+func (p *Position) GroupName() string { return cmp.Or(p.Group, string(p.Subscriber.UID)) }
 
 // Delivered reports whether dispatchers deliver to the subscription.
 func (p *Position) Delivered() bool { return p.State == Active || p.State == Draining }

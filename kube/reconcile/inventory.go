@@ -1,0 +1,167 @@
+package reconcile
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
+	"github.com/sidestep-dev/sidestep/kube/internal/inventory"
+	"github.com/sidestep-dev/sidestep/kube/watch"
+)
+
+// inventoryPoll is how often the inventory is compared with the channels in the cache.
+const inventoryPoll = time.Second
+
+// stock is the inventory at one time. Its slices and maps are never changed.
+type stock struct {
+	all inventory.List
+	// unowned are the groups that no channel has a position for, and records their last counts.
+	unowned inventory.List
+	records map[inventory.ID]count
+	// incomplete: a restore has yet to bring back some subscription.
+	incomplete bool
+	// taken is when the channels were listed, and adopted when a position last took over a group, or this controller began.
+	taken, adopted time.Time
+}
+
+// sharedStock is written by System, and read by reconciliations. A nil one is empty.
+type sharedStock struct {
+	mu sync.Mutex
+	is stock
+}
+
+func (s *sharedStock) get() stock {
+	if s == nil {
+		return stock{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.is
+}
+
+func (s *sharedStock) change(f func(*stock)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f(&s.is)
+}
+
+// loadInventory is called before any channel is reconciled.
+func (s *System) loadInventory(cm *corev1.ConfigMap) {
+	all, err := inventory.Decode(cm.BinaryData[inventory.Key])
+	if err != nil {
+		s.Logger.Error("the inventory is damaged, and is made anew: restored flows do not find their events", "error", err)
+	}
+	s.stock.change(func(is *stock) { *is = stock{all: all, adopted: time.Now()} })
+}
+
+// entriesOf returns the groups that channels own.
+func entriesOf(channels ...v1alpha1.SidestepChannel) inventory.List {
+	var all []inventory.Entry
+	for i := range channels {
+		c := &channels[i]
+		if c.Status.Place == nil {
+			continue
+		}
+		leaves := !c.DeletionTimestamp.IsZero() || isHeld(c) || c.Labels[returnedLabel] != ""
+		for j := range c.Status.Positions {
+			p := &c.Status.Positions[j]
+			e := inventory.Entry{
+				ID: inventory.ID{Log: watch.Key(c.Namespace, c.Name), Group: p.GroupName()}, Name: nameOf(&p.Subscriber), Place: *c.Status.Place,
+				Removed: leaves || p.Since != nil, Paused: c.Annotations[adminapi.PausedAnnotation],
+			}
+			if w := c.Spec.Workflow; w != nil {
+				e.Listens = w.Listens
+			}
+			all = append(all, e)
+		}
+	}
+	return inventory.Sorted(all)
+}
+
+// inventoryKeeper has the state of keepInventory.
+type inventoryKeeper struct {
+	*System
+	nextSearch map[string]time.Time // by backend
+	written    inventory.List
+	encoded    []byte // of written
+}
+
+// keepInventory writes the inventory into sidestep-state, and reports unowned groups, until ctx ends.
+func (s *System) keepInventory(ctx context.Context) {
+	k := &inventoryKeeper{System: s, nextSearch: make(map[string]time.Time)}
+	for said := (time.Time{}); sleep.For(ctx, inventoryPoll); {
+		if _, err := s.Backend(ctx); err != nil {
+			continue // the stored inventory may not be loaded yet
+		}
+		if err := k.refresh(ctx); err != nil && ctx.Err() == nil && time.Since(said) >= reportAgain {
+			said = time.Now()
+			s.Logger.Warn("the inventory, which a restore needs, may be out of date; trying again", "error", err)
+		}
+	}
+}
+
+func (k *inventoryKeeper) refresh(ctx context.Context) error {
+	found, searchErr := k.search(ctx) // first, as a position is in a status before its group is made
+	was, next := k.stock.get(), stock{taken: time.Now()}
+	var channels v1alpha1.SidestepChannelList
+	if err := k.Reader.List(ctx, &channels, client.UnsafeDisableDeepCopy); err != nil {
+		return fmt.Errorf("list channels: %w", err)
+	}
+	owned := entriesOf(channels.Items...)
+	next.unowned, next.records = k.countUnowned(ctx, inventory.Sorted(slices.Concat(was.all, found)).Without(owned), was.records)
+	cm, err := k.configMap(ctx, clusterbackends.StateName)
+	if err != nil || cm == nil {
+		return err
+	}
+	dropErr := k.dropAsAsked(ctx, cm, &next)
+	next.all, next.incomplete = inventory.Sorted(slices.Concat(owned, next.unowned)), isIncomplete(next.unowned, channels.Items)
+	k.stock.change(func(is *stock) { next.adopted = is.adopted; *is = next })
+	return errors.Join(searchErr, dropErr, k.write(ctx, cm, &next))
+}
+
+func isIncomplete(unowned inventory.List, channels []v1alpha1.SidestepChannel) bool {
+	for i := range channels {
+		if slices.ContainsFunc(channels[i].Status.Positions, func(p v1alpha1.Position) bool { return p.Restoring && p.State == v1alpha1.Pending }) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(unowned, func(e inventory.Entry) bool { return !e.Removed })
+}
+
+// write brings sidestep-state up to date, of which cached is a recent copy.
+func (k *inventoryKeeper) write(ctx context.Context, cached *corev1.ConfigMap, is *stock) error {
+	if !reflect.DeepEqual(is.all, k.written) {
+		encoded, err := is.all.Encode()
+		if err != nil {
+			return err
+		}
+		k.written, k.encoded = is.all, encoded
+	}
+	report := is.report()
+	if bytes.Equal(cached.BinaryData[inventory.Key], k.encoded) && cached.Annotations[unownedAnnotation] == report {
+		return nil
+	}
+	if report != "" && cached.Annotations[unownedAnnotation] == "" {
+		k.Events.Eventf(cached, nil, warning, "EventsUnowned", "Reconcile",
+			"%d stored subscriptions belong to no flow: the annotation %s lists them", len(is.unowned), unownedAnnotation)
+	}
+	return k.note(ctx, func(cm *corev1.ConfigMap) {
+		cm.BinaryData = map[string][]byte{inventory.Key: k.encoded}
+		if delete(cm.Annotations, unownedAnnotation); report != "" {
+			metav1.SetMetaDataAnnotation(&cm.ObjectMeta, unownedAnnotation, report)
+		}
+	})
+}

@@ -1,0 +1,157 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/inventory"
+	"github.com/sidestep-dev/sidestep/kube/watch"
+)
+
+// restoreWait is how long after the last adoption restored positions wait for the other flows. Without those, a Broker would
+// drop the events of a missing Trigger, and an inner flow would find no outer one.
+const restoreWait = 10 * time.Minute
+
+func owns(ps []v1alpha1.Position, group string) bool {
+	return slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.GroupName() == group })
+}
+
+// formerGroups returns the groups of the channel's log that exist, and that it has no position for, and their records. It asks
+// no backend unless the inventory has such a group.
+func (w *work) formerGroups(ctx context.Context) (all []inventory.Entry, records int64, _ error) {
+	for _, e := range w.settings.stock.get().all.Of(w.log()) {
+		if owns(w.stored.Status.Positions, e.Group) {
+			continue
+		}
+		is, err := contentsOf(ctx, w.admin, &e)
+		if err != nil {
+			return nil, 0, err
+		}
+		if is.exists {
+			all, records = append(all, e), records+is.records
+		}
+	}
+	return all, records, nil
+}
+
+// restorePlace has a channel without a status use the backends and partitions that its stored log has.
+func (w *work) restorePlace(ctx context.Context) error {
+	if w.c.Status.Place != nil {
+		return nil
+	}
+	former, _, err := w.formerGroups(ctx)
+	if err != nil || len(former) == 0 {
+		return err
+	}
+	named := slices.IndexFunc(former, func(e inventory.Entry) bool { return e.Name != "" })
+	w.c.Status.Place = former[max(named, 0)].Place.DeepCopy()
+	return w.locate(ctx)
+}
+
+// adoptGroups gives new positions the stored groups of their names.
+func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error {
+	if len(fresh) == 0 {
+		return nil
+	}
+	former, _, err := w.formerGroups(ctx)
+	if err != nil {
+		return err
+	}
+	for i := range fresh {
+		p := &fresh[i]
+		var own *inventory.Entry
+		for j := range former {
+			if e := &former[j]; e.Group == p.GroupName() {
+				own = nil // only the status was lost
+				break
+			} else if e.Name == nameOf(&p.Subscriber) && !owns(fresh, e.Group) && (own == nil || own.Removed) {
+				own = e
+			}
+		}
+		if own == nil {
+			continue
+		}
+		if err := w.restoreSettings(ctx, own); err != nil {
+			return err
+		}
+		p.Group, p.Restoring = own.Group, true
+		w.settings.stock.change(func(is *stock) { is.adopted = time.Now() })
+		w.event(normal, "Adopted", "Subscription %s goes on with the stored events of its name", own.Name)
+	}
+	return nil
+}
+
+// restoreSettings brings back the pause of a channel, and the filters that runs of former definitions listen with.
+func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
+	next := w.stored.DeepCopy()
+	if e.Paused != "" && next.Annotations[adminapi.PausedAnnotation] == "" {
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, adminapi.PausedAnnotation, e.Paused)
+	}
+	if of := next.Spec.Workflow; of != nil {
+		kept := flow.KeepListens(watch.Listens(of), watch.Listens(&v1alpha1.WorkflowOfChannel{Listens: e.Listens}), w.now)
+		for _, l := range kept[len(of.Listens):] {
+			of.Listens = append(of.Listens, v1alpha1.Listen{Filter: l.Filter, Attributes: l.Attributes, Until: &metav1.Time{Time: l.Until}})
+		}
+	}
+	if equality.Semantic.DeepEqual(next, w.stored) {
+		return nil
+	}
+	if err := w.Client.Patch(ctx, next, client.MergeFromWithOptions(w.stored, client.MergeFromWithOptimisticLock{})); err != nil {
+		return err
+	}
+	w.writes.note(next)
+	w.stored = next.DeepCopy()
+	w.c.ObjectMeta, w.c.Spec = next.ObjectMeta, next.Spec
+	return nil
+}
+
+// hasUnowned reports whether the inventory has a group of the channel's log that no position has.
+func (w *work) hasUnowned(l inventory.List) bool {
+	return slices.ContainsFunc(l.Of(w.log()), func(e inventory.Entry) bool { return !owns(w.c.Status.Positions, e.Group) })
+}
+
+// endRestore lets restored positions go on once the other flows are back, and says in the status what is missing.
+func (w *work) endRestore() {
+	is, manage, ps := w.settings.stock.get(), w.c.Conditions(), w.c.Status.Positions
+	restoring := slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.Restoring })
+	if restoring && w.now.Sub(is.adopted) < restoreWait && (is.incomplete || !is.taken.After(is.adopted)) {
+		manage.MarkFalse(v1alpha1.ConditionRestored, "AwaitsFlows",
+			"its events wait until all flows of the backup are applied, or none has come for %v; the annotation %s of the ConfigMap sidestep-state lists the missing ones",
+			restoreWait, unownedAnnotation)
+		w.soon(2 * inventoryPoll)
+		return
+	}
+	for i := range ps {
+		ps[i].Restoring = false
+	}
+	if w.hasUnowned(is.unowned) {
+		manage.MarkFalse(v1alpha1.ConditionRestored, "EventsUnowned",
+			"its log keeps events for a subscription that it does not have: see the annotation %s of the ConfigMap sidestep-state", unownedAnnotation)
+		return
+	}
+	_ = manage.ClearCondition(v1alpha1.ConditionRestored)
+}
+
+// leaveLog deletes only the own groups of a deleted channel, and reports whether they are gone. The log has unowned events,
+// which a later channel may adopt.
+func (w *work) leaveLog(ctx context.Context, drop func()) (bool, error) {
+	if drop != nil {
+		drop()
+	} else if left, err := w.leftToDeliver(ctx); err != nil || left > 0 {
+		return false, err
+	}
+	for _, group := range w.groups() {
+		if err := w.admin.DeleteGroup(ctx, w.log(), group); err != nil && !isNotFound(err) {
+			return false, err
+		}
+	}
+	return true, nil
+}

@@ -1,0 +1,249 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/inventory"
+)
+
+// Annotations of sidestep-state.
+const (
+	// unownedAnnotation lists the groups that no flow owns.
+	unownedAnnotation = "sidestep.dev/unowned"
+	// dropAnnotation is set by an operator: "namespace/channel" or "namespace/*", with commas between them.
+	dropAnnotation = "sidestep.dev/drop-unowned"
+)
+
+const (
+	// searchEvery is how often a backend is asked for groups that the inventory lacks.
+	searchEvery = time.Hour
+	// countEvery is how often the records of an unowned group are counted.
+	countEvery   = 30 * time.Second
+	mostReported = 200
+)
+
+type count struct {
+	records int64
+	at      time.Time
+}
+
+// search returns the groups of the backends whose turn it is.
+func (k *inventoryKeeper) search(ctx context.Context) (found []inventory.Entry, failed error) {
+	k.mu.Lock()
+	state := k.state
+	k.mu.Unlock()
+	for id := range state.Backends {
+		lister, ok := k.pool.Swap.Member(id).(backend.Lister)
+		if !ok || k.pool.Away(id) != nil || k.now().Before(k.nextSearch[id]) {
+			continue
+		}
+		more, err := groupsOn(ctx, lister, id)
+		if k.nextSearch[id] = k.now().Add(searchEvery); err != nil {
+			k.nextSearch[id], failed = k.now().Add(reportAgain), fmt.Errorf("backend %s: %w", id, err)
+		}
+		found = append(found, more...)
+	}
+	return found, failed
+}
+
+func groupsOn(ctx context.Context, b backend.Lister, id string) (found []inventory.Entry, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	groups, err := b.Groups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	sides, err := b.SideLogs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	partitions := make(map[string]int)
+	for _, side := range sides {
+		if log, n, ok := backend.ParsePartition(side); ok {
+			partitions[log] = max(partitions[log], n+1)
+		}
+	}
+	for log, names := range groups {
+		for _, name := range names {
+			found = append(found, inventory.Entry{
+				ID: inventory.ID{Log: log, Group: name}, Place: v1alpha1.Place{Home: id, Partitions: partitions[log]}, Removed: true,
+			})
+		}
+	}
+	return found, nil
+}
+
+// contents are what the backends have of a group.
+type contents struct {
+	exists  bool
+	records int64 // with dead letters
+	oldest  time.Time
+}
+
+func contentsOf(ctx context.Context, all *swapbackend.Backend, e *inventory.Entry) (is contents, _ error) {
+	for _, id := range placeOf(&e.Place, false).All() {
+		m, err := memberOf(all, id)
+		if err != nil {
+			return is, err
+		}
+		left, err := channel.BacklogOf(ctx, m, partitionsAt(&e.Place, e.Log, e.Group)...)
+		if backend.IgnoreNotFound(err) != nil {
+			return is, fmt.Errorf("count the stored events of %s: %w", e.Log, err)
+		}
+		is = contents{is.exists || err == nil, is.records + left.Unsettled.Records + left.Kept.Records, earlier(is.oldest, left.Oldest())}
+	}
+	return is, nil
+}
+
+// earlier returns the earlier of two times, of which zero is none.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// countUnowned returns the groups that are not known to be deleted, and their counts.
+func (s *System) countUnowned(ctx context.Context, groups inventory.List, was map[inventory.ID]count) (inventory.List, map[inventory.ID]count) {
+	ctx, cancel := context.WithTimeout(ctx, lookTimeout) // the next round goes on
+	defer cancel()
+	counts := make(map[inventory.ID]count)
+	return slices.DeleteFunc(groups, func(e inventory.Entry) bool {
+		if counts[e.ID] = was[e.ID]; s.now().Sub(was[e.ID].at) < countEvery || ctx.Err() != nil {
+			return false
+		}
+		is, err := contentsOf(ctx, s.pool.Swap, &e)
+		if err == nil {
+			counts[e.ID] = count{is.records, s.now()}
+		}
+		// A deleted channel may have given up a former backend that does not come back: see abandon.
+		return err == nil && !is.exists || err != nil && e.Removed && len(e.Place.Former) > 0
+	}), counts
+}
+
+// oldestUnowned is oldest for the groups that channels lack. Their payloads and keys are needed when their flows come.
+func (s *System) oldestUnowned(ctx context.Context, namespace string, channels []v1alpha1.SidestepChannel) (oldest time.Time, _ error) {
+	for _, e := range s.stock.get().all.Without(entriesOf(channels...)) {
+		if namespace != "" && !strings.HasPrefix(e.Log, namespace+"/") {
+			continue
+		}
+		is, err := contentsOf(ctx, s.pool.Swap, &e)
+		if err != nil {
+			return oldest, err
+		}
+		oldest = earlier(oldest, is.oldest)
+	}
+	return oldest, nil
+}
+
+// report returns the text of unownedAnnotation.
+func (s *stock) report() string {
+	var b strings.Builder
+	for i, e := range s.unowned {
+		if i == mostReported {
+			fmt.Fprintf(&b, "and %d more\n", len(s.unowned)-i)
+			break
+		}
+		records := "not counted yet"
+		if c := s.records[e.ID]; !c.at.IsZero() {
+			records = fmt.Sprint(c.records, " records")
+		}
+		fmt.Fprintf(&b, "%s, subscription %s: %s\n", e.Log, cmp.Or(e.Name, "unknown"), records)
+	}
+	return b.String()
+}
+
+// dropAsAsked deletes the unowned groups that dropAnnotation names.
+func (s *System) dropAsAsked(ctx context.Context, cm *corev1.ConfigMap, is *stock) (failed error) {
+	asked := cm.Annotations[dropAnnotation]
+	if asked == "" {
+		return nil
+	}
+	names, before := strings.Fields(strings.ReplaceAll(asked, ",", " ")), len(is.unowned)
+	is.unowned = slices.DeleteFunc(is.unowned, func(e inventory.Entry) bool {
+		if namespace, _, _ := strings.Cut(e.Log, "/"); failed != nil || !slices.Contains(names, e.Log) && !slices.Contains(names, namespace+"/*") {
+			return false
+		}
+		failed = s.drop(ctx, &e)
+		return failed == nil
+	})
+	if failed != nil {
+		return fmt.Errorf("%s: %w", dropAnnotation, failed)
+	}
+	s.Events.Eventf(cm, nil, warning, "UnownedDropped", "Reconcile", "Dropped %d unowned subscriptions of %.200q", before-len(is.unowned), asked)
+	return s.note(ctx, func(cm *corev1.ConfigMap) {
+		if cm.Annotations[dropAnnotation] == asked {
+			delete(cm.Annotations, dropAnnotation)
+		}
+	})
+}
+
+// drop deletes a group, and its log if that has no other group and no channel.
+func (s *System) drop(ctx context.Context, e *inventory.Entry) error {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	var c v1alpha1.SidestepChannel
+	namespace, name, _ := strings.Cut(e.Log, "/")
+	if err := s.Client.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &c); client.IgnoreNotFound(err) != nil {
+		return err
+	}
+	if owns(c.Status.Positions, e.Group) {
+		return errors.New("channel " + e.Log + " has adopted its events just now")
+	}
+	for _, id := range placeOf(&e.Place, false).All() {
+		m, err := memberOf(s.pool.Swap, id)
+		if err != nil {
+			return err
+		}
+		notice, err := s.dropNotice(ctx)
+		if notice.Backend = m; err == nil {
+			err = notice.Tell(ctx, records.Group{Log: e.Log, Name: e.Group, Partitions: e.Place.Partitions}, cmp.Or(e.Name, name))
+		}
+		if err != nil {
+			s.Logger.Warn("some callers and links of the dropped events go on waiting", "channel", e.Log, "error", err)
+		}
+		for _, g := range slices.Backward(partitionsAt(&e.Place, e.Log, e.Group)) {
+			if err := m.DeleteGroup(ctx, g.Log, g.UID); backend.IgnoreNotFound(err) != nil {
+				return err
+			}
+		}
+		if remover, ok := m.(backend.Remover); ok && c.UID == "" {
+			if _, err := remover.DeleteIf(ctx, e.Log, func(groups []string) (bool, error) { return len(groups) == 0, nil }); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+var unownedRecords = prometheus.NewDesc("sidestep_unowned_records", "Stored records that belong to no flow.", []string{"namespace", "channel"}, nil)
+
+// Describe implements prometheus.Collector.
+func (s *System) Describe(to chan<- *prometheus.Desc) { to <- unownedRecords }
+
+// Collect implements prometheus.Collector.
+func (s *System) Collect(to chan<- prometheus.Metric) {
+	is, byLog := s.stock.get(), make(map[string]int64)
+	for _, e := range is.unowned {
+		byLog[strings.ToValidUTF8(e.Log, "?")] += is.records[e.ID].records
+	}
+	for log, n := range byLog {
+		namespace, name, _ := strings.Cut(log, "/")
+		to <- prometheus.MustNewConstMetric(unownedRecords, prometheus.GaugeValue, float64(n), namespace, name)
+	}
+}

@@ -1,6 +1,7 @@
 package livetest
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -22,11 +24,26 @@ import (
 
 // The API server keeps who has set the number of dispatchers: one that somebody has set by hand stays.
 func TestTheControllerScalesUnlessSomebodyElseDoes(t *testing.T) {
+	t.Run("created", func(t *testing.T) {
+		scalesUnlessSomebodyElseDoes(t, func(w *world, d *appsv1.Deployment) error {
+			return w.client.Create(t.Context(), d, client.FieldOwner("helm"))
+		})
+	})
+	t.Run("applied on the server", func(t *testing.T) {
+		scalesUnlessSomebodyElseDoes(t, func(w *world, d *appsv1.Deployment) error {
+			d.APIVersion, d.Kind = "apps/v1", "Deployment"
+			text, err := json.Marshal(d)
+			return errors.Join(err, w.client.Patch(t.Context(), d, client.RawPatch(types.ApplyPatchType, text), client.FieldOwner("helm")))
+		})
+	})
+}
+
+func scalesUnlessSomebodyElseDoes(t *testing.T, install func(*world, *appsv1.Deployment) error) {
 	w := begin(t)
 	w.dispatcher("d-1", "127.0.0.1")
 	d := configured[*appsv1.Deployment](t, "500-dispatcher.yaml")
 	d.Namespace, d.Spec.Template.Spec.SchedulerName = w.namespace, "nobody"
-	if err := w.client.Create(t.Context(), d, client.FieldOwner("helm")); err != nil {
+	if err := install(w, d); err != nil {
 		t.Fatal(err)
 	}
 	limits := manifest.Dispatchers{Min: 1, Max: 5}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -66,6 +67,7 @@ type Scaler struct {
 	teller string              // which says how many events wait
 	told   string              // the other scaler that was last reported
 	byHand handSet
+	number int32 // as it was last seen or set; 0: not yet
 
 	wanted, needed *prometheus.GaugeVec
 }
@@ -197,6 +199,7 @@ func (s *Scaler) scale(ctx context.Context, d *appsv1.Deployment, from int, to *
 	case err != nil:
 		return fmt.Errorf("scale the dispatchers: %w", err)
 	}
+	s.number, s.byHand = int32(to.Number), handSet{}
 	s.Logger.Info("dispatchers are scaled", "from", from, "to", to.Number, "reason", to.Reason, "why", to.Text)
 	s.Events.Eventf(d, nil, normal, string(to.Reason), "Scale", "From %d to %d: %s", from, to.Number, to.Text)
 	return nil
@@ -227,20 +230,19 @@ func (s *Scaler) other(ctx context.Context, d *appsv1.Deployment) (string, error
 func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 	byHand, now := handSet{}, s.now()
 	defer func() { s.byHand = byHand }()
+	if d.Spec.Replicas != nil && !slices.ContainsFunc(d.ManagedFields, ownsNumber) {
+		// After a server-side apply without a number, as by Helm 4, the API server does not note who scales.
+		if byHand = s.byHand; s.number != 0 && s.number != *d.Spec.Replicas {
+			byHand = handSet{number: *d.Spec.Replicas, at: now}
+		}
+		s.number = *d.Spec.Replicas
+		return byHand.at
+	}
 	for _, m := range d.ManagedFields {
-		if m.Manager == scaleOwner || m.Manager == hpaOwner || m.FieldsV1 == nil || m.Time != nil && !m.Time.After(last) {
+		if m.Manager == scaleOwner || m.Manager == hpaOwner || !ownsNumber(m) || d.Spec.Replicas == nil || m.Time != nil && !m.Time.After(last) {
 			continue
 		}
-		var fields struct {
-			Spec map[string]json.RawMessage `json:"f:spec"`
-		}
-		if json.Unmarshal(m.FieldsV1.Raw, &fields) != nil {
-			continue
-		}
-		if _, sets := fields.Spec["f:replicas"]; !sets || d.Spec.Replicas == nil {
-			continue
-		}
-		if _, created := fields.Spec["f:selector"]; created && *d.Spec.Replicas == 1 {
+		if ownsField(m, "f:selector") && *d.Spec.Replicas == 1 {
 			continue // the API server's default, which it attributes to the Deployment's creator
 		}
 		if m.Time != nil {
@@ -255,6 +257,16 @@ func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 		}
 	}
 	return last
+}
+
+func ownsNumber(m metav1.ManagedFieldsEntry) bool { return ownsField(m, "f:replicas") }
+
+// ownsField reports whether a manager has set a field of the spec.
+func ownsField(m metav1.ManagedFieldsEntry, name string) bool {
+	var fields struct {
+		Spec map[string]json.RawMessage `json:"f:spec"`
+	}
+	return m.FieldsV1 != nil && json.Unmarshal(m.FieldsV1.Raw, &fields) == nil && fields.Spec[name] != nil
 }
 
 // sample asks the dispatchers for their load since the last time.

@@ -73,7 +73,7 @@ spec:
         env:
         - {name: GOMEMLIMIT, value: 1600MiB}   # bounds what payloads leave behind; less than the limit
         resources:
-          requests: {cpu: 100m, memory: 128Mi}
+          requests: {cpu: 100m, memory: 256Mi}
           limits: {memory: 2Gi}
         securityContext:
           allowPrivilegeEscalation: false

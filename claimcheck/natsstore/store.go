@@ -226,6 +226,7 @@ func (s *store) reachable() error {
 
 // The server's codes for having no room.
 const (
+	codeAccountFull           = 10002
 	codeInsufficientResources = 10023
 	codeMemoryExceeded        = 10028
 	codeStorageExceeded       = 10047
@@ -247,7 +248,7 @@ func fault(err error) error {
 
 func isFull(e *jetstream.APIError) bool {
 	switch e.ErrorCode {
-	case codeInsufficientResources, codeMemoryExceeded, codeStorageExceeded, codeStoreFailed:
+	case codeAccountFull, codeInsufficientResources, codeMemoryExceeded, codeStorageExceeded, codeStoreFailed:
 		return true
 	}
 	return false

@@ -74,7 +74,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitOK
 	}
 	work := serve
-	if len(args) > 0 && args[0] == "rollback" {
+	if len(args) > 0 && args[0] == "members" {
+		args = args[1:]
+		work = func(ctx context.Context, o options) error { return members(ctx, o, stdout) }
+	} else if len(args) > 0 && args[0] == "rollback" {
 		args = args[1:]
 		work = func(ctx context.Context, o options) error { return rollback(ctx, o, stdout, stderr) }
 	}

@@ -92,8 +92,8 @@ spec:
       for: 5m
       labels: {severity: critical}
       annotations:
-        summary: 'the backend has no room for events of one channel or more'
-        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or give the store more disk'
+        summary: 'the disk of the backend is full, or a quota is used up, and senders get 503'
+        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or enlarge the claims data-sidestep-store-N (docs/store.md)'
     - alert: SidestepBackendUnreachable
       expr: max(sidestep_backend_unreachable) > 0
       for: 2m

@@ -76,6 +76,23 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 		want("deployment/sidestep-dispatcher", ".spec.replicas", "5")
 		want("secret/sidestep-signing", ".data.key", "aw==")
 		want("configmap/sidestep-state", ".data.config", "c")
+
+		refused := func(line, why string) {
+			t.Helper()
+			if got := sh("! " + line + " 2>&1"); !strings.Contains(got, why) {
+				t.Errorf("%s says %s, want %s", line, got, why)
+			}
+		}
+		larger := documented("store.md", "helm .*store.size")
+		refused(upgrade+" --set store.replicas=3", "made with 1")
+		sh(kubectl + "delete statefulset sidestep-store")
+		sh(upgrade + " --set store.replicas=3,store.size=10240Mi") // the API server makes 10Gi of it
+		refused(upgrade+" --set store.replicas=1", "made with 3")
+		refused(upgrade+" --set history.storageClass=fast", "history.storageClass is")
+		refused(larger, "--cascade=orphan")
+		sh(documented("store.md", "kubectl .*--cascade=orphan"))
+		sh(larger)
+		want("statefulset/sidestep-store", ".spec.volumeClaimTemplates[0].spec.resources.requests.storage", "50Gi")
 		sh("helm uninstall sidestep --namespace knative-eventing --wait")
 	}
 }

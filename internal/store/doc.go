@@ -15,5 +15,5 @@
 // A start takes as long as its log takes to be read; /healthz is not well until then, so that
 // probes must be patient.
 //
-// Goroutines: the server's and natsserver's; Run awaits their end.
+// Goroutines: the server's, natsserver's and watchRoom; Run awaits their end.
 package store

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -57,9 +56,6 @@ const (
 	maxPassword       = 1 << 10
 	clusterName       = "sidestep"
 	anywhere          = "0.0.0.0"
-	// keepFree is the share of the disk, in percent, that is left free: a server whose disk is full
-	// loses more than the records that do not fit.
-	keepFree = 10
 )
 
 // Validate checks c, and reports all its faults.
@@ -136,7 +132,10 @@ func Run(ctx context.Context, c Config) error {
 	if c.running != nil {
 		c.running(s)
 	}
+	var watching sync.WaitGroup
+	watching.Go(func() { c.watchRoom(ctx, s) })
 	security.follow(ctx, s)
+	watching.Wait()
 	c.Logger.Info("stopping")
 	return nil
 }
@@ -154,7 +153,7 @@ func (c *Config) options() (*server.Options, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make folder: %w", err)
 	}
-	most, err := room(c.Dir)
+	most, _, err := room(c.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -224,28 +223,6 @@ func readPassword(file string) (string, error) {
 		return "", fmt.Errorf("read password: %s has %d bytes: want %d to %d", file, len(p), minPassword, maxPassword)
 	}
 	return p, nil
-}
-
-// room returns how many bytes the server may use of the disk that dir is on.
-func room(dir string) (int64, error) {
-	var s syscall.Statfs_t
-	if err := syscall.Statfs(dir, &s); err != nil {
-		return 0, fmt.Errorf("ask for the size of the disk of %s: %w", dir, err)
-	}
-	return int64(s.Blocks) * s.Bsize / 100 * (100 - keepFree), nil
-}
-
-// tellRoom makes the server tell clients how much a store with so many members can keep: the quotas
-// of namespaces go by it. The server forgets it when it loads its options again.
-func tellRoom(s *server.Server, members int) error {
-	most := s.JetStreamConfig().MaxStore * int64(max(1, members)) // each copy counts
-	err := s.GlobalAccount().UpdateJetStreamLimits(map[string]server.JetStreamAccountLimits{"": {
-		MaxStore: most, MaxMemory: -1, MaxStreams: -1, MaxConsumers: -1, MaxAckPending: -1, MemoryMaxStreamBytes: -1, StoreMaxStreamBytes: -1,
-	}})
-	if err != nil {
-		return fmt.Errorf("tell clients how much room there is: %w", err)
-	}
-	return nil
 }
 
 // logger passes the server's log to slog, without its notices.

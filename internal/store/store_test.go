@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"go.uber.org/goleak"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
@@ -98,6 +100,13 @@ func TestOneServerIsAClusterAndKeepsWhatItConfirmed(t *testing.T) {
 		if _, err := js.Publish(ctx, "x", []byte("y")); err != nil {
 			t.Fatal(err)
 		}
+		await.For(t, "its one member to be shown", func() error {
+			var table strings.Builder
+			if err := PrintMembers(ctx, js.Conn(), &table); err != nil || !strings.Contains(table.String(), "s-0     current  1/1      1") {
+				return errors.Join(err, errors.New(table.String()))
+			}
+			return nil
+		})
 		js.Conn().Close()
 		stop()
 	}

@@ -138,15 +138,16 @@ func wantRoom(t *testing.T, nc *nats.Conn, c *Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	each, err := room(c.Dir)
-	if err != nil {
-		t.Fatal(err)
-	}
 	await.For(t, "room that clients are told of", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+		most, left, err := room(c.Dir)
+		if err != nil {
+			return err
+		}
 		account, err := js.AccountInfo(ctx)
-		if want := each * int64(max(1, len(c.Peers))); err == nil && account.Limits.MaxStore != want {
+		want := min(most, left) * int64(max(1, len(c.Peers))) // other programs write to this disk meanwhile
+		if err == nil && (account.Limits.MaxStore < want*9/10 || account.Limits.MaxStore > want*11/10) {
 			err = fmt.Errorf("they are told of %d bytes, want %d", account.Limits.MaxStore, want)
 		}
 		return err

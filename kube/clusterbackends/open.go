@@ -82,6 +82,7 @@ func (s *Servers) storeConfig(logger *slog.Logger) (natsbackend.Config, error) {
 	c := natsbackend.Config{
 		URL: s.Store.URL, User: User, PasswordFile: s.Store.PasswordFile, Replicas: s.Store.Replicas, Logger: logger,
 		AccountLimits: true,
+		OwnStore:      true,
 		OnlyURL:       true, // its Service; a pod that is made anew has another address
 	}
 	if !strings.HasPrefix(s.Store.URL, "tls:") { // or else it is somebody's own, with a certificate of theirs

@@ -91,7 +91,7 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	}
 	// A subscription of the channel hands on the events that several Triggers want.
 	follow(manage, eventingv1.BrokerConditionFilter, subscribed(c))
-	followWarnings(manage, is, v1alpha1.ConditionCircleFree, v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored)
+	followWarnings(manage, is, v1alpha1.ConditionCircleFree, v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored, v1alpha1.ConditionWithinQuota)
 	b.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
 	b.Status.AppliedEventPoliciesStatus = *c.Status.AppliedEventPoliciesStatus.DeepCopy()
 	return nil

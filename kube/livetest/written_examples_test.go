@@ -10,10 +10,11 @@ import (
 )
 
 // dryRun has the API server check each change without making it. No pod runs here, so nothing is awaited
-// or executed in one. Channels that other tests have left may go at any moment, and are not listed.
+// or executed in one, none is restarted, and no claim is bound, as it must be to grow.
+// Channels that other tests have left may go at any moment, and are not listed.
 const dryRun = `kubectl() {
 	case " $* " in
-	*" rollout status "* | *" wait "* | *" exec "* | *pod-monitor.yaml* | *" get sidestepchannels "*) ;;
+	*" rollout "* | *" get pvc "* | *" wait "* | *" exec "* | *pod-monitor.yaml* | *" get sidestepchannels "*) ;;
 	*" create -f sidestep-state.yaml "*) command kubectl "$@" --dry-run=client ;; # here its objects exist
 	*" get "*) command kubectl "$@" ;;
 	*) command kubectl "$@" --dry-run=server ;;

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -58,10 +60,15 @@ func (s *System) lookAtQuotas(ctx context.Context) {
 			is[e.Namespace] = spent{log: is[e.Namespace].log, payloads: true}
 		}
 	}
+	store := s.pool.Swap.Member(manifest.BackendEmbedded)
+	full := store != nil && errors.Is(store.Room(""), backend.ErrFull)
 	s.mu.Lock()
-	was := s.spent
-	s.spent = is
+	was, wasFull := s.spent, s.diskFull
+	s.spent, s.diskFull = is, full
 	s.mu.Unlock()
+	if full != wasFull {
+		s.poke()
+	}
 	changed := slices.Collect(maps.Keys(is))
 	for namespace := range was {
 		if _, still := is[namespace]; !still {
@@ -92,11 +99,14 @@ func (s *System) oneNamespace() bool {
 }
 
 // quota says in the status that the channel gets no new events, since its namespace keeps
-// too much.
+// too much, or the disk is full.
 func (w *work) quota() {
 	manage := w.c.Conditions()
 	most, lag := cmp.Or(w.c.Spec.MaxBacklog, w.settings.State.Config.Dispatch.MaxBacklog), w.c.Status.Lag
 	switch is := w.settings.Spent[w.c.Namespace]; {
+	case w.settings.diskFull && w.c.Status.Backend == manifest.BackendEmbedded:
+		manage.MarkFalse(v1alpha1.ConditionWithinQuota, "DiskFull",
+			"the disk of sidestep-store is full: new events get 503, and those under way go on; clear the channel with the greatest lag, or enlarge the claims data-sidestep-store-N")
 	case most > 0 && lag != nil && *lag >= most:
 		manage.MarkFalse(v1alpha1.ConditionWithinQuota, "BacklogFull",
 			"the slowest subscription has %d events left, and may have %d: the channel takes no new ones until some were delivered", *lag, most)

@@ -35,6 +35,7 @@ type Settings struct {
 	Spent map[string]spent
 
 	dropNotice func(context.Context) (channel.DropNotice, error) // may be nil
+	diskFull   bool
 	namesFlaw  string
 	stock      *sharedStock
 }
@@ -58,7 +59,7 @@ func (s *System) Settings(ctx context.Context) (Settings, error) {
 	defer s.mu.Unlock()
 	return Settings{
 		Starting: !s.started, State: s.state, Problem: s.problem, Features: flags, Away: s.away(), Spent: s.spent, dropNotice: s.dropNotice,
-		namesFlaw: s.namesFlaw, stock: &s.stock,
+		namesFlaw: s.namesFlaw, stock: &s.stock, diskFull: s.diskFull,
 	}, nil
 }
 

@@ -105,11 +105,12 @@ type System struct {
 
 	writing sync.Mutex // held while the state is changed
 
-	mu      sync.Mutex // guards the fields below
-	started bool       // the state in effect is known, and was opened as far as possible
-	state   *clusterbackends.State
-	problem error
-	spent   map[string]spent // by namespace; replaced as a whole
+	mu       sync.Mutex // guards the fields below
+	started  bool       // the state in effect is known, and was opened as far as possible
+	state    *clusterbackends.State
+	problem  error
+	spent    map[string]spent // by namespace; replaced as a whole
+	diskFull bool             // of our store
 	// namesFlaw is why the payload store cannot decide on names, or "".
 	namesFlaw string
 }

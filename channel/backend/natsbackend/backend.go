@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -54,6 +55,8 @@ type Backend struct {
 	mu      sync.RWMutex
 	members map[*nats.Subscription]*member
 	closed  bool
+
+	storeFull atomic.Bool // see watchStoreDisk
 }
 
 var _ backend.SideKeeper = (*Backend)(nil)
@@ -88,6 +91,9 @@ func Connect(ctx context.Context, c Config) (*Backend, error) {
 	b.running.Go(b.look)
 	b.running.Go(b.watchQuotas)
 	b.running.Go(b.watchLosses)
+	if c.OwnStore {
+		b.running.Go(b.watchStoreDisk)
+	}
 	return b, nil
 }
 

@@ -70,6 +70,8 @@ type Config struct {
 	// ($JS.API.INFO). Then no namespace may keep more than is free: see Backend.SetQuota. With
 	// a Server it is so anyway.
 	AccountLimits bool
+	// OwnStore: the server is Sidestep's store. Room keeps a part of its AccountLimits for events under way.
+	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool
 	// MaxRecordsPerLog bounds the records that one log keeps. Beyond it Publish

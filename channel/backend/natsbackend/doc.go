@@ -28,7 +28,7 @@
 //   - quotas: quota.go, usage.go
 //
 // Goroutines, each awaited by Close: hand gives messages to members; tick looks after members' held
-// records and open requests; anchor leaves anchors in streams that are used; watchQuotas finds
+// records and open requests; anchor leaves anchors in streams that are used; watchStoreDisk sees a full store; watchQuotas finds
 // namespaces that keep too much; watchLosses finds a purged catalog and lost consumers; an
 // order.run for each member of an ordered log; short-lived
 // goroutines that change a stream's subjects, wait for the place of a large record, or look whether

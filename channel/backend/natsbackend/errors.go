@@ -14,6 +14,7 @@ import (
 // Codes of the JetStream API that mean something to us
 // (nats-server, server/errors.json).
 const (
+	codeAccountFull           = 10002
 	codeInsufficientResources = 10023
 	codeMaxConsumers          = 10026
 	codeNoMessage             = 10037
@@ -53,7 +54,7 @@ func apiError(code int, text string) error {
 	switch code {
 	case codeTooLarge:
 		return fmt.Errorf("%s: %w", text, backend.ErrTooLarge)
-	case codeNoSpace, codeInsufficientResources:
+	case codeAccountFull, codeNoSpace, codeInsufficientResources:
 		return fmt.Errorf("%s: %w", text, backend.ErrFull)
 	case codeMaxConsumers:
 		return fmt.Errorf("%s: %s: %w", text, advice[code], backend.ErrFull)

@@ -129,6 +129,9 @@ func (b *Backend) Room(log string) error {
 			return err
 		}
 	}
+	if b.storeFull.Load() {
+		return errStoreFull
+	}
 	return b.quota.within(log)
 }
 

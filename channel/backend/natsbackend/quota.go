@@ -171,7 +171,7 @@ func (b *Backend) space(ctx context.Context) (used, free int64, err error) {
 	}
 	free = b.freeNow()
 	if limit > 0 {
-		free = min(free, limit-used)
+		free = min(free, limit-used-b.storeReserve(limit))
 	}
 	return used, free, nil
 }

@@ -40,9 +40,9 @@ dispatcher:
 # Keeps the logs for backend embedded, and large payloads unless config.claim-check has a store.
 store:
   enabled: true
-  replicas: 1                   # 1 | 3, from the installation on
-  size: 10Gi                    # of each volume, from the installation on
-  storageClass: ""              # default: the cluster's, from the installation on
+  replicas: 1                   # 1 | 3; to change this, size or storageClass later: docs/store.md
+  size: 10Gi                    # of each volume
+  storageClass: ""              # default: the cluster's
   fsGroup: 65532                # the group that may write to the volume; null on OpenShift, which assigns one
   resources: {}                 # limits.memory in Mi or Gi
   nodeSelector: {}

@@ -247,8 +247,8 @@ tests:
     - exp_labels:
         severity: critical
       exp_annotations:
-        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or give the store more disk'
-        summary: the backend has no room for events of one channel or more
+        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or enlarge the claims data-sidestep-store-N (docs/store.md)'
+        summary: the disk of the backend is full, or a quota is used up, and senders get 503
 - name: a broker is gone
   interval: 1m
   input_series:

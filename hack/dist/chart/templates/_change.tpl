@@ -18,6 +18,36 @@
 {{- end }}
 {{- end }}
 
+{{- /* Refuses changes of an installed StatefulSet that would stop it, or fail halfway through the upgrade. */ -}}
+{{- define "sidestep.checkStatefulSet" -}}
+{{- $name := .metadata.name }}
+{{- $is := lookup "apps/v1" "StatefulSet" .metadata.namespace $name }}
+{{- if $is }}
+{{- $part := trimPrefix "sidestep-" $name }}
+{{- $has := (first $is.spec.volumeClaimTemplates).spec }}
+{{- $wants := (first .spec.volumeClaimTemplates).spec }}
+{{- if ne (include "sidestep.bytes" $has.resources.requests.storage) (include "sidestep.bytes" $wants.resources.requests.storage) }}
+{{- fail (printf "%s.size is %v, and %s has %v: first enlarge its claims, and run \"kubectl -n knative-eventing delete statefulset %s --cascade=orphan\" (docs/store.md)" $part $wants.resources.requests.storage $name $has.resources.requests.storage $name) }}
+{{- end }}
+{{- if ne (default "" $has.storageClassName) (default "" $wants.storageClassName) }}
+{{- fail (printf "%s.storageClass is %q, and %s has %q: first copy its files to new claims, and delete the StatefulSet (docs/store.md)" $part (default "" $wants.storageClassName) $name (default "" $has.storageClassName)) }}
+{{- end }}
+{{- if eq $part "store" }}
+{{- $members := contains "--peers=" (join " " (first $is.spec.template.spec.containers).args) | ternary 3 1 }}
+{{- if ne $members (int .spec.replicas) }}
+{{- fail (printf "store.replicas is %d, and the store was made with %d, which cannot change: move logs and payloads to another backend, replace the store, and move back (docs/store.md)" (int .spec.replicas) $members) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The bytes of a size: the API server writes 1024Gi as 1Ti. */ -}}
+{{- define "sidestep.bytes" -}}
+{{- $units := dict "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 "Pi" 0x4000000000000 }}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- mulf (trimSuffix $unit (toString .)) (default 1 (get $units $unit)) }}
+{{- end }}
+
 {{- /* Whether the file at path is to be installed: not empty if so. */ -}}
 {{- define "sidestep.wanted" -}}
 {{- $dir := dir .path }}
@@ -110,6 +140,7 @@
 {{- $claim := first $o.spec.volumeClaimTemplates }}
 {{- if $set.size }}{{ $_ := set $claim.spec.resources.requests "storage" $set.size }}{{ end }}
 {{- with default $store.storageClass $set.storageClass }}{{ $_ := set $claim.spec "storageClassName" . }}{{ end }}
+{{- include "sidestep.checkStatefulSet" $o }}
 {{- $_ := unset $pod.securityContext "fsGroup" }}
 {{- if $store.fsGroup }}{{ $_ := set $pod.securityContext "fsGroup" (int64 $store.fsGroup) }}{{ end }}
 {{- /* The heap's bound stays below the limit: 1600 MiB of 2 GiB. */}}

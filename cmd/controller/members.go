@@ -1,0 +1,24 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/store"
+	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
+)
+
+// members shows the members of the store. It runs in the controller's pod, which has the store's password.
+func members(ctx context.Context, o options, stdout io.Writer) error {
+	servers := &clusterbackends.Servers{Store: clusterbackends.Store{URL: o.storeURL, PasswordFile: o.passwordFile}, Logger: o.logger}
+	nc, err := servers.Dial()
+	if err != nil {
+		return fmt.Errorf("connect to the store: %w", err)
+	}
+	defer nc.Close()
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	return store.PrintMembers(ctx, nc, stdout)
+}

@@ -263,6 +263,9 @@ func (eng *Engine) answersBroker(s *flow.Step, repliesLeft int) {
 // fanOut makes the Triggers that want the record's event process it.
 func (t *task) fanOut() flow.Ending {
 	wanted := t.in.triggers()
+	if t.r.hasLeftTable() { // its Triggers may have left with the Broker, and come back with it
+		return flow.GivenBack
+	}
 	endings := make([]flow.Ending, len(wanted))
 	var all sync.WaitGroup
 	for i, s := range wanted {
@@ -274,6 +277,9 @@ func (t *task) fanOut() flow.Ending {
 	}
 	return flow.Completed
 }
+
+// hasLeftTable reports whether the runner's subscription is removed. Its remover keeps or deletes its records then.
+func (r *runner) hasLeftTable() bool { return r.eng.Tables.Current().Step(r.uid) == nil }
 
 // triggers returns the steps of the Triggers that the record is for: the Triggers that it names,
 // even if their filters have changed since, or else the Triggers that want it now.

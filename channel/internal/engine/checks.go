@@ -58,9 +58,9 @@ func (t *task) checkStep(s *flow.Step) Outcome {
 		return EndAs(flow.GivenBack)
 	case s != nil:
 		return Outcome{}
-	case t.at.uid == t.in.trigger:
+	case t.at.uid == t.in.trigger && !t.r.hasLeftTable():
 		return EndAs(flow.Completed) // the record is a Broker's, and other Triggers may still need it
-	case t.at.uid == t.r.uid:
+	case t.at.uid == t.r.uid, t.at.uid == t.in.trigger:
 		return EndAs(flow.GivenBack) // the record is the removed subscription's own: its remover keeps or deletes it
 	}
 	return Outcome{Verdict: StepGone}

@@ -33,8 +33,8 @@ type passingError struct{ error }
 
 func (e passingError) Unwrap() error { return e.error }
 
-// mostUnparsed limits the snapshots of the files that wait in memory.
-const mostUnparsed = 8
+// mostUnparsed limits the snapshots of the files that wait in memory. Beyond it several edits count as one.
+const mostUnparsed = 64
 
 // readEdits reads the files after each edit, from now until undo. It waits neither for the start nor for an edit that is
 // being parsed or applied: each can take long enough for several more edits, and events need each version to find their steps.

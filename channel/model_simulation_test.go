@@ -42,7 +42,7 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 	if raceEnabled || testing.Short() {
 		n = 30
 	}
-	simulate(t, n, func(t *testing.T, seed uint64) {
+	history := func(t *testing.T, seed uint64) {
 		h := flowmodel.New(flowmodel.Options{Seed: seed, Server: "http://steps", Tick: 200 * time.Millisecond, Patience: time.Hour, Simulated: true, Recorded: seed%3 > 0})
 		s := newModelSystem(t, h, 1+int(seed%2))
 		s.storesTables = seed%4 < 2
@@ -50,7 +50,10 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 		if err := h.Run(s); err != nil {
 			t.Error(err)
 		}
-	})
+	}
+	if simulate(t, n, history); os.Getenv("SIDESTEP_SEED") == "" {
+		bubble(t, "a part goes on whose write has failed", func(t *testing.T) { history(t, 8798) })
+	}
 }
 
 // modelSystem is dispatchers with their ingress, on a backend and a payload store in memory.

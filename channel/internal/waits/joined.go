@@ -261,6 +261,9 @@ func (c *lease) note(w *join.Whole) {
 // and its event go on as they are, so that an earlier task of the same wait may have stored them.
 func (t visit) releasePayloads(ending flow.Ending) {
 	c := t.lease()
+	if _, is := c.term.unstored.LoadAndDelete(c.Key); is {
+		return // that part has gone on from memory, and its own record may still come again
+	}
 	mayBeStored := t.Input().Record.Redelivered || c.due && c.Reason == join.Complete
 	if c.late && (mayBeStored || ending == flow.DeadLettered || ending == flow.Kept || ending == flow.SetAside) {
 		return

@@ -289,6 +289,9 @@ func (t visit) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	if j := room.terms.led(host.UID); j != nil && t.mayAdd(host, p) {
 		t.endCopies(j, host, p)
 		c, err := j.Add(t.Context(), &p.Part, &rec)
+		if err != nil && p.event.Payload != nil {
+			j.unstored.Store(p.Key, true)
+		}
 		if c != nil && t.lease() != nil { // its lease has ended with a former term
 			j.Release(c)
 			return nil, room.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)

@@ -54,6 +54,7 @@ type term struct {
 	reached      atomic.Pointer[inboxPosition]
 	firstAnswers sync.Map // see queueAnswer
 	unsorted     sync.Map // see awaitEarlierMail
+	unstored     sync.Map // keys with a part whose write has failed: see releasePayloads
 	deadRuns     deadRuns
 	grants       grants
 	misplaced    atomic.Bool // a part has come that followEdits has to move

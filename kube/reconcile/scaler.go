@@ -67,7 +67,7 @@ type Scaler struct {
 	teller string              // which says how many events wait
 	told   string              // the other scaler that was last reported
 	byHand handSet
-	number int32 // as it was last seen or set; 0: not yet
+	number int32 // as it was last set, or seen without an owner; else 0
 
 	wanted, needed *prometheus.GaugeVec
 }
@@ -232,12 +232,15 @@ func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 	defer func() { s.byHand = byHand }()
 	if d.Spec.Replicas != nil && !slices.ContainsFunc(d.ManagedFields, ownsNumber) {
 		// After a server-side apply without a number, as by Helm 4, the API server does not note who scales.
-		if byHand = s.byHand; s.number != 0 && s.number != *d.Spec.Replicas {
+		if s.number == *d.Spec.Replicas {
+			byHand = s.byHand
+		} else if s.number != 0 {
 			byHand = handSet{number: *d.Spec.Replicas, at: now}
 		}
 		s.number = *d.Spec.Replicas
 		return byHand.at
 	}
+	s.number = 0
 	for _, m := range d.ManagedFields {
 		if m.Manager == scaleOwner || m.Manager == hpaOwner || !ownsNumber(m) || d.Spec.Replicas == nil || m.Time != nil && !m.Time.After(last) {
 			continue

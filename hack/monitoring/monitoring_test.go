@@ -109,7 +109,7 @@ func scalers(t *testing.T) []query {
 // Each metric and each label that is named exists, and each panel has something to show.
 func TestQueriesFitWhatADispatcherTells(t *testing.T) {
 	s := observe(t)
-	s.labels["sidestep_unowned_records"] = map[string]bool{"namespace": true, "channel": true} // the controller's: kube/reconcile tests it
+	s.labels["sidestep_unowned_records"] = map[string]bool{"__name__": true, "namespace": true, "channel": true} // the controller's: kube/reconcile tests it
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 1e6, Timeout: time.Minute, EnableAtModifier: true, Parser: parser.NewParser(parser.Options{})})
 	defer engine.Close()
 	for _, q := range append(append(alerts(t), panels(t)...), scalers(t)...) {

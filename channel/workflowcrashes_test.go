@@ -57,9 +57,10 @@ type ordeal struct {
 	struck         chan *victim
 
 	judging sync.Mutex
-	bodies  map[string]string   // by key
-	answers map[string][]string // likewise
-	links   []string            // that are to be answered
+	bodies  map[string]string    // by key
+	answers map[string][]string  // likewise
+	byWoken map[string]time.Time // when a woken process has last made each call
+	links   []string             // that are to be answered
 	faults  []string
 }
 
@@ -99,17 +100,23 @@ func (v *victim) Publish(ctx context.Context, log string, r *backend.Record) err
 // Send answers differently each time.
 func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ time.Duration) egress.Result {
 	v.thaw()
-	o, key, body, wasStruck := v.o, q.IdempotencyKey, string(q.Event.Data), v.wakes.Load() != nil
+	o, key, body := v.o, q.IdempotencyKey, string(q.Event.Data)
 	if q.Target.URL == "http://slow" {
 		defer time.Sleep(7 * time.Second)
 	}
 	o.judging.Lock()
 	defer o.judging.Unlock()
+	wasStruck := v.wakes.Load() != nil // only now: the strike may have come while this call was under way
+	if wasStruck && o.freeze > 0 {
+		o.byWoken[key] = time.Now()
+	}
+	// A woken process may repeat a call that its successor has under way. Within one instant either can arrive first.
+	mayBeLate := wasStruck || o.byWoken[key].Equal(time.Now())
 	if first, known := o.bodies[key]; known && first != body {
 		o.faults = append(o.faults, fmt.Sprintf("one key has the bodies %s and %s", first, body))
 	}
 	for _, earlier := range o.answers[key] {
-		if !wasStruck && strings.Contains(fmt.Sprint(o.bodies), earlier) {
+		if !mayBeLate && strings.Contains(fmt.Sprint(o.bodies), earlier) {
 			o.faults = append(o.faults, fmt.Sprintf("the call with %s is repeated, though its answer has led to another", body))
 		}
 	}
@@ -127,6 +134,7 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 
 func newOrdeal(t *testing.T, tasks string) *ordeal {
 	o := &ordeal{payloadWorld: newPayloadWorld(t), t: t, struck: make(chan *victim, 9), bodies: map[string]string{}, answers: map[string][]string{}}
+	o.byWoken = map[string]time.Time{}
 	o.stop()
 	c := workflowChannel(t, "ns", "c", tasks+", end: "+asks("quick"), "quick", "slow", "flaky", "late")
 	step := c.Subscriptions[0]

@@ -21,9 +21,12 @@ func TestABrokerThatIsHeldKeepsTheEventThatItWasReading(t *testing.T) {
 		}
 		apply()
 		w.vault.SetPlan(func(faultstore.Op, string) error { time.Sleep(time.Second); return nil })
-		go w.publish("b", typed("1", "a"))
-		time.Sleep(time.Millisecond)
-		w.apply()
+		time.AfterFunc(time.Millisecond, func() {
+			if _, err := w.d.Apply(new(channel.Table)); err != nil {
+				t.Error(err)
+			}
+		})
+		w.publish("b", typed("1", "a"))
 		w.sleep(time.Minute)
 		w.vault.SetPlan(nil)
 		apply()

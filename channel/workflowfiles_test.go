@@ -24,7 +24,7 @@ const (
 		"b: {call: event, with: {target: show, event: {type: t, data: '${ $workflow.input }'}}}"
 )
 
-// filmWorld has a workflow that keeps its input. The step cut answers with the first half of its data, and show remembers what it gets.
+// filmWorld has a workflow that keeps its input. The step cut answers with the first half of its data, and show remembers the data that it gets.
 type filmWorld struct {
 	*payloadWorld
 	c     *channel.Channel

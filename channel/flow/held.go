@@ -1,6 +1,6 @@
 package flow
 
-// Held returns a View of Table.Held. Nothing is delivered by it: it finds the logs in which a held flow keeps what it has to hear of.
+// Held returns a View of Table.Held. Nothing is delivered by it: it finds the inbox of a held Parallel's join.
 func (v *View) Held() *View { return v.heldView() }
 
 // viewOfHeld works on copies, as a View writes into its table, and others are reading t.

@@ -56,7 +56,7 @@ type waiter struct {
 
 func (w waiter) isGone() bool { return !w.owner.Waits(w.ref) }
 
-// push adds a waiter behind those that have waited longer. Those that are gone are dropped whenever the line has to grow, which keeps
+// push adds a waiter behind the older waiters. Waiters that are gone are dropped whenever the line has to grow, which keeps
 // the average cost constant.
 func (k *key) push(w waiter) {
 	if len(k.waiters) == cap(k.waiters) {

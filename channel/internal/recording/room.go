@@ -19,7 +19,7 @@ type Room struct {
 	*engine.Parts
 	// OwnerOf is as in channel.Config, and may be nil.
 	OwnerOf func(channel string) (name, kind string)
-	// Vanished returns those of some entries whose runs neither work nor wait.
+	// Vanished returns the entries whose runs neither work nor wait.
 	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
 
 	engine Engine

@@ -101,7 +101,7 @@ func (r StoredRuns) RenewRun(ctx context.Context, c *flow.Channel, run *event.Ev
 	return Store{Claims: r.Claims, Channel: c}.Renew(ctx, run, files)
 }
 
-// Cancelled deletes the files of a run that was cancelled. What it cannot find is left to the sweeper.
+// Cancelled deletes the files of a run that was cancelled. Files that it cannot find are left to the sweeper.
 func (r StoredRuns) Cancelled(ctx context.Context, c *flow.Channel, run *event.Event) {
 	if run.Get(renewAttribute) == "" || !r.Signer.IsStoredRun(c, run) {
 		return

@@ -96,7 +96,7 @@ func (room *Room) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
 	return all, err
 }
 
-// Vanished returns those of some entries of whose runs the logs have nothing, or only dead letters.
+// Vanished returns the entries whose runs have no records in the logs, or only dead letters.
 func (room *Room) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)

@@ -9,6 +9,7 @@ import (
 
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
@@ -120,7 +121,7 @@ func (s *System) oldest(ctx context.Context, namespace string) (time.Time, error
 			if moved, err := time.Parse(time.RFC3339Nano, c.Annotations[oldestAnnotation]); err == nil && !at.IsZero() && moved.Before(at) {
 				at = moved
 			}
-			oldest = earlier(oldest, at)
+			oldest = sidelog.Older(oldest, at)
 		}
 	}
 	return oldest, nil

@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/inventory"
 )
@@ -105,17 +106,9 @@ func contentsOf(ctx context.Context, all *swapbackend.Backend, e *inventory.Entr
 		if backend.IgnoreNotFound(err) != nil {
 			return is, fmt.Errorf("count the stored events of %s: %w", e.Log, err)
 		}
-		is = contents{is.exists || err == nil, is.records + left.Unsettled.Records + left.Kept.Records, earlier(is.oldest, left.Oldest())}
+		is = contents{is.exists || err == nil, is.records + left.Unsettled.Records + left.Kept.Records, sidelog.Older(is.oldest, left.Oldest())}
 	}
 	return is, nil
-}
-
-// earlier returns the earlier of two times, of which zero is none.
-func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // countUnowned returns the groups that are not known to be deleted, and their counts.
@@ -146,7 +139,7 @@ func (s *System) oldestUnowned(ctx context.Context, namespace string, channels [
 		if err != nil {
 			return oldest, err
 		}
-		oldest = earlier(oldest, is.oldest)
+		oldest = sidelog.Older(oldest, is.oldest)
 	}
 	return oldest, nil
 }

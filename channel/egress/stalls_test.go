@@ -2,6 +2,7 @@ package egress
 
 import (
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,28 +55,39 @@ func TestStalledPathsCountForALimitThatIsSet(t *testing.T) {
 }
 
 // Before its first answer, a slow server looks as if all its paths hang.
+//
+// The scheduler orders the attempts of one instant, and one history may have twice the refusals of the next. So the mean is judged.
 func TestManyPathsSpareASmallSlowServer(t *testing.T) {
 	t.Parallel()
+	const histories = 50
 	for _, full := range []outcome{late, refused, crowded} {
-		synctest.Test(t, func(t *testing.T) {
-			server := model{workers: 1, queue: 6, each: steady(time.Second), full: full}.start(1)
-			refusals := make(chan struct{}, 10_000)
-			var wg sync.WaitGroup
-			for range 20 {
-				path := &pathOf{server, new(lane)}
-				wg.Go(func() {
-					for range 10 {
-						for o, _ := path.try(); o != answered; o, _ = path.try() {
-							refusals <- struct{}{}
-							time.Sleep(time.Second)
-						}
-					}
-				})
-			}
-			wg.Wait()
-			if t.Logf("outcome %d: %d refusals", full, len(refusals)); len(refusals) > 100 {
-				t.Error("want at most 100 for 200 events")
+		var refusals int64
+		for range histories {
+			synctest.Test(t, func(*testing.T) {
+				refusals += refusalsAtManyPaths(model{workers: 1, queue: 6, each: steady(time.Second), full: full}.start(1))
+			})
+		}
+		if t.Logf("outcome %d: %d refusals on average", full, refusals/histories); refusals > 100*histories {
+			t.Error("want at most 100 for 200 events")
+		}
+	}
+}
+
+// refusalsAtManyPaths sends 10 events to each of 20 paths, and returns how many attempts failed.
+func refusalsAtManyPaths(server *modelled) int64 {
+	var refusals atomic.Int64
+	var wg sync.WaitGroup
+	for range 20 {
+		path := &pathOf{server, new(lane)}
+		wg.Go(func() {
+			for range 10 {
+				for o, _ := path.try(); o != answered; o, _ = path.try() {
+					refusals.Add(1)
+					time.Sleep(time.Second)
+				}
 			}
 		})
 	}
+	wg.Wait()
+	return refusals.Load()
 }

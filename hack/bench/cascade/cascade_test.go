@@ -63,7 +63,7 @@ func TestARoundTellsHowLongEachEventTook(t *testing.T) {
 	}
 }
 
-func TestTheReportJudgesByTheRounds(t *testing.T) {
+func TestTheReportComparesWithinEachRound(t *testing.T) {
 	r := &results{
 		options: options{rounds: 3, events: 10},
 		hop:     map[string][]float64{ours: {100, 110, 100}, theirs: {1000, 1100, 1200}},
@@ -72,8 +72,8 @@ func TestTheReportJudgesByTheRounds(t *testing.T) {
 	}
 	text := r.report("a machine")
 	for _, want := range []string{
-		"| hop p50, µs | 1,100 (1,000–1,200) | 100 (100–110) | 10.00 (10.00–12.00) | ≥ 5.00 | yes |",
-		"| from the POST to the last step, p50, ms | 10.0 (10.0–11.0) | 5.0 (5.0–5.0) | 2.00 (2.00–2.20) | ≥ 5.00 | no |",
+		"| hop p50, µs | 1,100 (1,000–1,200) | 100 (100–110) | 10.00 (10.00–12.00) |\n",
+		"| from the POST to the last step, p50, ms | 10.0 (10.0–11.0) | 5.0 (5.0–5.0) | 2.00 (2.00–2.20) |\n",
 		"Rounds: 3, each with 10 events",
 	} {
 		if !strings.Contains(text, want) {

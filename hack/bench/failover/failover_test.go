@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestTheReportSaysWhatIsReached(t *testing.T) {
+func TestTheReportHasAColumnForEachBroker(t *testing.T) {
 	t.Parallel()
 	o := options{logs: 20_000, processes: 3, brokers: []string{"nats", "kafka"}}
 	text := report(o, map[string]result{
@@ -14,8 +14,8 @@ func TestTheReportSaysWhatIsReached(t *testing.T) {
 		"kafka": {logs: 10_000, failover: 9 * time.Second, late: 1600, half: 8 * time.Second, members: []cost{{memory: 10 << 20}, {memory: 300 << 20, connections: 14}}},
 	}, "a machine")
 	for _, want := range []string{
-		"| | nats | kafka | goal | reached |", "| logs | 20000 | 10000 |", "| 3.0 | 9.0 | <= 15 | yes |", "| 0 | 1600 |", "| 100 | 300 | <= 400 | yes |",
-		"| 6.0% | 0.0% | < 5% | no |", "| sockets | 2 | 14 |",
+		"| | nats | kafka |\n", "| logs | 20000 | 10000 |", "| 3.0 | 9.0 |\n", "| 0 | 1600 |", "| 100 | 300 |\n",
+		"| 6.0% | 0.0% |\n", "| sockets | 2 | 14 |",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%s\nlacks %s", text, want)

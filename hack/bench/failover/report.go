@@ -8,13 +8,6 @@ import (
 
 const sectionName = "bench-failover"
 
-// What it is to be, with 20,000 logs.
-const (
-	goalFailover = 15 * time.Second
-	goalMemory   = 400 << 20
-	goalCPU      = 0.05
-)
-
 func report(o options, results map[string]result, on string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "`make bench-failover` writes this section. Do not edit it.\n\n"+
@@ -24,32 +17,23 @@ func report(o options, results map[string]result, on string) string {
 	for _, kind := range o.brokers {
 		head, line = head+"| "+kind+" ", line+"|---:"
 	}
-	fmt.Fprintf(&b, "%s| goal | reached |\n%s|---|---|\n", head, line)
-	row := func(what, goal string, reached func(result) bool, of func(result) string) {
+	fmt.Fprintf(&b, "%s|\n%s|\n", head, line)
+	row := func(what string, of func(result) string) {
 		fmt.Fprintf(&b, "| %s ", what)
-		all := true
 		for _, kind := range o.brokers {
 			fmt.Fprintf(&b, "| %s ", of(results[kind]))
-			all = all && (reached == nil || reached(results[kind]))
 		}
-		verdict := ""
-		if reached != nil {
-			verdict = map[bool]string{true: "yes", false: "no"}[all]
-		}
-		fmt.Fprintf(&b, "| %s | %s |\n", goal, verdict)
+		b.WriteString("|\n")
 	}
-	row("logs", "", nil, func(r result) string { return fmt.Sprint(r.logs) })
-	row("from the kill until every log's record has come, s", fmt.Sprintf("<= %.0f", goalFailover.Seconds()),
-		func(r result) bool { return r.failover <= goalFailover }, func(r result) string { return seconds(r.failover) })
-	row(fmt.Sprintf("logs whose record came after more than %.0f s", usual.Seconds()), "", nil,
+	row("logs", func(r result) string { return fmt.Sprint(r.logs) })
+	row("from the kill until every log's record has come, s", func(r result) string { return seconds(r.failover) })
+	row(fmt.Sprintf("logs whose record came after more than %.0f s", usual.Seconds()),
 		func(r result) string { return fmt.Sprint(r.late) })
-	row("the median of those, s", "", nil, func(r result) string { return seconds(r.half) })
-	row("memory at rest (RSS), MiB", fmt.Sprintf("<= %d", goalMemory>>20),
-		func(r result) bool { return r.worst().memory <= goalMemory }, func(r result) string { return fmt.Sprint(r.worst().memory >> 20) })
-	row("processor, idle, of a core", fmt.Sprintf("< %.0f%%", 100*goalCPU),
-		func(r result) bool { return r.worst().cpu < goalCPU }, func(r result) string { return fmt.Sprintf("%.1f%%", 100*r.worst().cpu) })
-	row("sockets", "", nil, func(r result) string { return fmt.Sprint(r.worst().connections) })
-	row(fmt.Sprintf("%d processes ready, one after the other, s", o.processes), "", nil, func(r result) string { return seconds(r.ready) })
+	row("the median of those, s", func(r result) string { return seconds(r.half) })
+	row("memory at rest (RSS), MiB", func(r result) string { return fmt.Sprint(r.worst().memory >> 20) })
+	row("processor, idle, of a core", func(r result) string { return fmt.Sprintf("%.1f%%", 100*r.worst().cpu) })
+	row("sockets", func(r result) string { return fmt.Sprint(r.worst().connections) })
+	row(fmt.Sprintf("%d processes ready, one after the other, s", o.processes), func(r result) string { return seconds(r.ready) })
 	return b.String()
 }
 

@@ -76,14 +76,14 @@ func diskContenders() (all []contender) {
 	return all
 }
 
-func diskGoals() []goal {
-	return []goal{
-		{"throughput: slow disk / no syncs", perSecond, "disk-slow", "disk-none", atLeast, 0.7},
-		{"the same with Never", perSecond, "disk-never-slow", "disk-never-none", atLeast, 0.5},
-		{"the same on 32 flows", perSecond, "disk-many-slow", "disk-many-none", atLeast, 0.5},
-		{"time until 202, alone: this / the other build", answerP50, "disk-real", "disk-other-real", atMost, 1.05},
-		{"throughput: this disk / no syncs", perSecond, "disk-real", "disk-none", noBound, 0},
-		{"throughput on the slow disk: this / the other build", perSecond, "disk-slow", "disk-other-slow", noBound, 0},
+func diskComparisons() []comparison {
+	return []comparison{
+		{"throughput: slow disk / no syncs", perSecond, "disk-slow", "disk-none"},
+		{"the same with Never", perSecond, "disk-never-slow", "disk-never-none"},
+		{"the same on 32 flows", perSecond, "disk-many-slow", "disk-many-none"},
+		{"time until 202, alone: this / the other build", answerP50, "disk-real", "disk-other-real"},
+		{"throughput: this disk / no syncs", perSecond, "disk-real", "disk-none"},
+		{"throughput on the slow disk: this / the other build", perSecond, "disk-slow", "disk-other-slow"},
 	}
 }
 

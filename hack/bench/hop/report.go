@@ -94,10 +94,10 @@ func (r *results) measured(title string, ingress bool, columns []column) table {
 func (r *results) compared() table {
 	t := table{
 		title: "Ratios, each within its round; median (min–max) of the rounds",
-		head:  []string{"ratio", "measured", "target", "reached"},
+		head:  []string{"ratio", "measured"},
 	}
-	for _, v := range r.verdicts() {
-		t.rows = append(t.rows, []string{v.text, v.ratio.Format(2), v.target(), v.reached()})
+	for _, v := range r.outcomes() {
+		t.rows = append(t.rows, []string{v.text, v.ratio.Format(2)})
 	}
 	return t
 }

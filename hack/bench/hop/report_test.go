@@ -26,19 +26,19 @@ func twoRounds(t *testing.T) results {
 	return r
 }
 
-func TestAGoalIsReachedIfTheRoundsShowIt(t *testing.T) {
+func TestARatioIsTheMedianOfItsRounds(t *testing.T) {
 	t.Parallel()
 	r := twoRounds(t)
 	got := make(map[string]string)
-	for _, v := range r.verdicts() {
-		if v.bound == noBound {
+	for _, v := range r.outcomes() {
+		if v.ratio.N == 0 {
 			continue
 		}
-		got[v.text] = fmt.Sprintf("%.2f %s", v.ratio.Median, v.reached())
+		got[v.text] = fmt.Sprintf("%.2f", v.ratio.Median)
 	}
 	want := map[string]string{
-		"hop: Always / net/http loop":        "1.15 not shown (about 53 rounds would tell)",
-		"throughput: Always / net/http loop": "0.50 no",
+		"hop: Always / net/http loop":        "1.15",
+		"throughput: Always / net/http loop": "0.50",
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got %v, want %v", got, want)
@@ -55,14 +55,14 @@ func TestARoundWithoutAMeasurementIsLeftOutOfItsRatio(t *testing.T) {
 	if got := r.values[key{netHTTP, hopP50}]; len(got) != 3 || !math.IsNaN(got[0]) || got[1] != 50 || !math.IsNaN(got[2]) {
 		t.Fatalf("got %v, want nothing but round 1", got)
 	}
-	for _, v := range r.verdicts() {
+	for _, v := range r.outcomes() {
 		switch {
 		case v.over == sidestepAlways && v.under == netHTTP && v.measure == hopP50:
-			if v.ratio.N != 1 || v.reached() != "not shown (one round tells nothing)" {
+			if v.ratio.N != 1 || v.ratio.Median != 1.1 {
 				t.Errorf("got %+v, want the one round's ratio", v)
 			}
-		case v.bound != noBound && v.reached() != "not measured":
-			t.Errorf("%s: got %q without a measurement", v.text, v.reached())
+		case v.ratio.N != 0:
+			t.Errorf("%s: got %+v without a measurement", v.text, v.ratio)
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestTheReportShowsTheSameNumbersAsTextAndAsMarkdown(t *testing.T) {
 	}
 	markdown := r.markdown(m)
 	for _, want := range []string{
-		"net/http loop", "115 (100–130)", "3,000 (3,000–3,000)", "1.15 (1.00–1.30)", "≤ 1.20", "not shown", "no",
+		"net/http loop", "115 (100–130)", "3,000 (3,000–3,000)", "1.15 (1.00–1.30)",
 		"2 cores (M), Linux 6.1, go1, stores on ext4", "2 (1–2) %",
 	} {
 		for name, report := range map[string]string{"text": text.String(), "Markdown": markdown} {

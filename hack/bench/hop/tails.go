@@ -65,8 +65,8 @@ func tailContenders() (all []contender) {
 	return all
 }
 
-func tailGoals() []goal {
-	return []goal{{"p99.9 at half the in-memory channel's capacity: Always / that channel", wayP999, "tails-beside", tailsInMemory, atMost, 0.5}}
+func tailComparisons() []comparison {
+	return []comparison{{"p99.9 at half the in-memory channel's capacity: Always / that channel", wayP999, "tails-beside", tailsInMemory}}
 }
 
 func rateColumns() []column {

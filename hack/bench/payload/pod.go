@@ -18,32 +18,22 @@ on the path that they get; a *hop* is the time from just before a step writes it
 sidecar's peak with four at once. checkpointAfter is 10m, so that no chain is stored for taking long.
 `
 
-// podGoal is the least of a bare relay's throughput.
-const podGoal = 0.8
-
 // podMarkdown is the report of what goes from step to step within a pod.
 func (r *results) podMarkdown(on machine.Machine) string {
 	var out strings.Builder
 	out.WriteString(podMethod + "\n")
 	row(&out, "payload", "relay, MiB/s", "sidecar, MiB/s", "sidecar / relay", "a hop by reference, µs", "/ 1 KiB")
 	row(&out, "---", "---:", "---:", "---:", "---:", "---:")
-	most, least := r.sizes[len(r.sizes)-1], r.sizes[0]
+	least := r.sizes[0]
 	for _, n := range r.sizes {
 		row(&out, size(n), r.rate(podRelay, n).Format(1), r.rate(podValue, n).Format(1), r.ratio(key{podRelay, n}, key{podValue, n}).Format(2),
 			stats.Summarize(r.times[key{podRef, n}]).Format(0), r.ratio(key{podRef, n}, key{podRef, least}).Format(2))
 	}
 	out.WriteString("\n")
 	r.valueHops(&out, podValue, "through a sidecar")
-	row(&out, "goal", "measured", "reached")
-	row(&out, "---", "---:", "---:")
-	verdict := verdictRows(&out)
-	verdict(fmt.Sprintf("by value, %s: throughput / relay", size(most)), r.ratios(key{podRelay, most}, key{podValue, most}), 2,
-		stats.Goal{Want: podGoal, Least: true})
-	verdict(fmt.Sprintf("by reference: hop at %s / hop at %s", size(most), size(least)), r.ratios(key{podRef, most}, key{podRef, least}), 2,
-		stats.Goal{Want: hopGoal})
-	r.memoryVerdicts(verdict)
+	r.peakMemory(&out)
 	others := stats.Summarize(r.foreign)
-	fmt.Fprintf(&out, "\n- Measured on %s. Rounds: %d, each with every contender once, in a shuffled order.\n", on, r.rounds)
+	fmt.Fprintf(&out, "- Measured on %s. Rounds: %d, each with every contender once, in a shuffled order.\n", on, r.rounds)
 	fmt.Fprintf(&out, "- Part of all processor time that other programs used meanwhile: %s.\n", others.Format(2))
 	return out.String()
 }

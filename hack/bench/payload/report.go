@@ -16,16 +16,6 @@ all of it. For a hop by value a step answers with the payload, or posts it to th
 answer until the next step's handler is entered; a payload takes turns with one of 1 KiB, which travels in the log, and the hops of both begin after 100 ms of rest. Memory is the peak of a fresh process that carries four at once. All parts share the cores.
 `
 
-// goals of the project.
-const (
-	throughputGoal = 0.7
-	hopGoal        = 1.2
-	memoryGoal     = 64 // MiB
-)
-
-// valueHopGoals are by size, as multiples of a direct call.
-var valueHopGoals = map[int64]float64{mib: 2, 16 * mib: 1.8, 128 * mib: 2, 512 * mib: 2}
-
 // markdown is the report as a section of a document.
 func (r *results) markdown(on machine.Machine) string {
 	var out strings.Builder
@@ -33,7 +23,7 @@ func (r *results) markdown(on machine.Machine) string {
 	r.throughput(&out)
 	r.valueHops(&out, valueHop, "through a dispatcher")
 	r.hops(&out)
-	r.verdicts(&out)
+	r.peakMemory(&out)
 	others := stats.Summarize(r.foreign)
 	fmt.Fprintf(&out, "- Measured on %s. Rounds: %d, each with every contender once, in a shuffled order.\n", on, r.rounds)
 	fmt.Fprintf(&out, "- Part of all processor time that other programs used meanwhile: %s.\n", others.Format(2))
@@ -139,60 +129,24 @@ func (r *results) hops(out *strings.Builder) {
 	out.WriteByte('\n')
 }
 
-// verdictRow adds a row with a goal for what the rounds showed.
-type verdictRow func(text string, values []float64, decimals int, goal stats.Goal)
-
-func verdictRows(out *strings.Builder) verdictRow {
-	return func(text string, values []float64, decimals int, goal stats.Goal) {
-		if len(values) > 0 {
-			row(out, fmt.Sprintf("%s %s", text, goal), stats.Summarize(values).Format(decimals), goal.Judge(values))
-		}
-	}
-}
-
 // besides is the ratio of hops of a size to those of the smallest one beside them,
 // round by round.
 func (r *results) besides(k key) []float64 { return stats.Ratios(r.times[k], r.beside[k]) }
 
-func (r *results) verdicts(out *strings.Builder) {
+// peakMemory says what a large payload costs in memory.
+func (r *results) peakMemory(out *strings.Builder) {
 	most, least := r.sizes[len(r.sizes)-1], r.sizes[0]
-	fmt.Fprintf(out, "**Goals**\n\n")
-	row(out, "goal", "measured", "reached")
-	row(out, "---", "---:", "---:")
-	verdict := verdictRows(out)
-	if r.has(bareRelay, valueFile) {
-		for _, n := range r.sizes {
-			if n < mib/2-mib/32 {
-				continue // it does not leave the log
-			}
-			verdict(fmt.Sprintf("by value, files, %s: throughput / relay", size(n)), r.ratios(key{bareRelay, n}, key{valueFile, n}), 2,
-				stats.Goal{Want: throughputGoal, Least: true})
-		}
-	}
-	for _, n := range r.sizes {
-		if goal, ok := valueHopGoals[n]; ok && r.has(direct, valueHop) {
-			verdict(fmt.Sprintf("by value, %s: hop / direct call", size(n)), r.ratios(key{valueHop, n}, key{direct, n}), 2, stats.Goal{Want: goal})
-		}
-	}
-	for _, name := range []string{refFile, refS3} {
-		if r.has(name) {
-			verdict(fmt.Sprintf("%s: hop at %s / hop at %s", name, size(most), size(least)), r.besides(key{name, most}), 2, stats.Goal{Want: hopGoal})
-		}
-	}
-	r.memoryVerdicts(verdict)
-	out.WriteByte('\n')
-}
-
-// memoryVerdicts say what a large payload costs in memory.
-func (r *results) memoryVerdicts(verdict verdictRow) {
-	most, least := r.sizes[len(r.sizes)-1], r.sizes[0]
+	row(out, "contender", fmt.Sprintf("peak memory with %d × %s less that with %d × %s, MiB", atOnce, size(most), atOnce, size(least)))
+	row(out, "---", "---:")
 	for _, c := range r.wanted {
 		large, small := r.memory[key{c.name, most}], r.memory[key{c.name, least}]
 		var more []float64
 		for i := range large {
-			more = append(more, max(large[i]-small[i], 1)) // a goal is judged by ratios
+			more = append(more, max(large[i]-small[i], 1)) // less than 1 MiB is noise
 		}
-		verdict(fmt.Sprintf("%s: peak memory with %d × %s less that with %d × %s, in MiB", c.name, atOnce, size(most), atOnce, size(least)),
-			more, 0, stats.Goal{Want: memoryGoal})
+		if len(more) > 0 {
+			row(out, c.name, stats.Summarize(more).Format(0))
+		}
 	}
+	out.WriteByte('\n')
 }

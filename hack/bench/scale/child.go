@@ -18,8 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
-// How long a start and a stop may take before they are given up, whatever the
-// goals are.
+// How long a start and a stop may take before they are given up.
 const (
 	startLimit = 20 * time.Minute
 	stopLimit  = 2 * time.Minute

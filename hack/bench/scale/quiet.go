@@ -12,19 +12,10 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 )
 
-// quietGoal is what a start with so many Sequences is to cost at most, if none of them gets an event.
-type quietGoal struct {
-	sequences int
-	spent     time.Duration // processor time
-	memory    int64
-}
+// quietCounts are the numbers of Sequences that are measured.
+var quietCounts = []int{5_000, 20_000}
 
-var quietGoals = []quietGoal{
-	{sequences: 5_000, spent: 10 * time.Second, memory: 400 << 20},
-	{sequences: 20_000, spent: 40 * time.Second, memory: 1229 << 20},
-}
-
-// quietResult has two starts for each goal.
+// quietResult has two starts for each of quietCounts.
 type quietResult struct {
 	backend string
 	machine string
@@ -35,15 +26,15 @@ type quietResult struct {
 func measureQuiet(ctx context.Context, o options, dir string, progress io.Writer) (*quietResult, error) {
 	r := &quietResult{backend: o.backend, machine: machine()}
 	say := func(format string, v ...any) { fmt.Fprintf(progress, format+"\n", v...) }
-	for _, g := range quietGoals {
-		o.channels = g.sequences * steps
-		within := filepath.Join(dir, fmt.Sprint(g.sequences))
+	for _, sequences := range quietCounts {
+		o.channels = sequences * steps
+		within := filepath.Join(dir, fmt.Sprint(sequences))
 		if err := os.MkdirAll(within, 0o700); err != nil {
 			return r, err
 		}
 		starts, err := quietStarts(ctx, o, within, say)
 		if err != nil {
-			return r, fmt.Errorf("%d Sequences: %w", g.sequences, err)
+			return r, fmt.Errorf("%d Sequences: %w", sequences, err)
 		}
 		r.starts = append(r.starts, starts)
 	}
@@ -99,11 +90,11 @@ func (r *quietResult) text() string { return r.markdown() }
 func (r *quietResult) markdown() string {
 	var s strings.Builder
 	fmt.Fprintf(&s, "Sequences of %d steps that get no events, in one standalone process (%s):\n\n"+
-		"| Sequences | start | until ready | processor time | goal | memory at rest | goal | reached |\n|---:|---|---:|---:|---:|---:|---:|---|\n", steps, r.machine)
-	for i, g := range quietGoals {
+		"| Sequences | start | until ready | processor time | memory at rest |\n|---:|---|---:|---:|---:|\n", steps, r.machine)
+	for i, sequences := range quietCounts {
 		for j, x := range r.starts[i] {
-			fmt.Fprintf(&s, "| %d | %s | %s | %s | <= %s | %s | <= %s | %s |\n", g.sequences, [...]string{"first", "again"}[j], seconds(x.ready),
-				seconds(x.spent), seconds(g.spent), mebibytes(x.idle), mebibytes(g.memory), yes(x.spent <= g.spent && x.idle <= g.memory))
+			fmt.Fprintf(&s, "| %d | %s | %s | %s | %s |\n", sequences, [...]string{"first", "again"}[j], seconds(x.ready),
+				seconds(x.spent), mebibytes(x.idle))
 		}
 	}
 	return s.String()

@@ -6,21 +6,13 @@ import (
 	"time"
 )
 
-func TestQuietStartsReachTheirGoalsInProcessorTimeAndMemory(t *testing.T) {
+func TestEachQuietStartHasARow(t *testing.T) {
 	t.Parallel()
-	good := start{spent: 10 * time.Second, idle: 400 << 20}
-	slow, large := good, good
-	slow.spent++
-	large.idle++
-	r := quietResult{starts: [][2]start{{good, slow}, {good, large}}}
-	rows := strings.Split(r.markdown(), "\n")
-	for _, want := range []struct{ row, end string }{{"| 5000 | first", "yes |"}, {"| 5000 | again", "no |"}, {"| 20000 | first", "yes |"}, {"| 20000 | again", "yes |"}} {
-		found := false
-		for _, row := range rows {
-			found = found || strings.HasPrefix(row, want.row) && strings.HasSuffix(row, want.end)
-		}
-		if !found {
-			t.Errorf("no row %q ends with %q in\n%s", want.row, want.end, r.markdown())
+	first, again := start{ready: time.Second, spent: 2 * time.Second, idle: 300 << 20}, start{ready: 4 * time.Second, spent: 5 * time.Second, idle: 600 << 20}
+	r := quietResult{starts: [][2]start{{first, {}}, {{}, again}}}
+	for _, want := range []string{"| 5000 | first | 1.0 s | 2.0 s | 300 MiB |\n", "| 20000 | again | 4.0 s | 5.0 s | 600 MiB |\n"} {
+		if text := r.markdown(); !strings.Contains(text, want) {
+			t.Errorf("no %q in\n%s", want, text)
 		}
 	}
 }

@@ -8,15 +8,6 @@ import (
 	"time"
 )
 
-// What 5,000 channels are to cost a dispatcher at most, at the first start and at a
-// restart.
-const (
-	goalReady    = 10 * time.Second
-	goalMemory   = 400 << 20
-	goalCPU      = 0.05
-	goalFailover = 10 * time.Second
-)
-
 // result of the whole measurement on one backend.
 type result struct {
 	backend  string
@@ -27,79 +18,69 @@ type result struct {
 	variants []variant
 }
 
-// row of the table, with a cell for each start of each variant. A goal is reached if all
-// of them reach it.
+// row of the table, with a cell for each start of each variant.
 type row struct {
-	what          string
-	cells         []string
-	goal, reached string
+	what  string
+	cells []string
 }
 
-// each is a row of what is measured of every start. reached: nil if there is no goal.
-func (r *result) each(what, goal string, reached func(*start) bool, of func(*start) string) row {
-	x := row{what: what, goal: goal}
-	all := true
+// each is a row of what is measured of every start.
+func (r *result) each(what string, of func(*start) string) row {
+	x := row{what: what}
 	for i := range r.variants {
 		for j := range r.variants[i].starts {
-			s := &r.variants[i].starts[j]
-			x.cells = append(x.cells, of(s))
-			judged := *s
-			if j == 0 {
-				// To make topics takes Kafka its time, whoever asks for it.
-				judged.ready -= r.topics
-			}
-			all = all && (reached == nil || reached(&judged))
+			x.cells = append(x.cells, of(&r.variants[i].starts[j]))
 		}
-	}
-	if reached != nil {
-		x.reached = yes(all)
 	}
 	return x
 }
 
 func (r *result) rows() []row {
 	rows := []row{
-		r.each("start until ready", r.readyGoal(), func(s *start) bool { return s.ready <= goalReady }, func(s *start) string { return seconds(s.ready) }),
-		r.each("memory at rest (RSS)", "<= "+mebibytes(goalMemory), func(s *start) bool { return s.idle <= goalMemory }, func(s *start) string { return mebibytes(s.idle) }),
-		r.each("processor, idle", "< "+percent(goalCPU)+" of a core", func(s *start) bool { return s.cpu < goalCPU }, func(s *start) string { return percent(s.cpu) }),
+		r.each("start until ready", func(s *start) string { return seconds(s.ready) }),
+		r.each("memory at rest (RSS)", func(s *start) string { return mebibytes(s.idle) }),
+		r.each("processor, idle", func(s *start) string { return percent(s.cpu) }),
 	}
 	if r.backend != embedded {
-		rows = append(rows, r.each("TCP connections to the broker", fmt.Sprintf("those of %d channels (%d), or twice that", fewChannels, r.few),
-			func(s *start) bool { return s.connections > 0 && s.connections <= 2*r.few }, func(s *start) string { return fmt.Sprint(s.connections) }))
+		rows = append(rows, r.each("TCP connections to the broker", func(s *start) string { return fmt.Sprint(s.connections) }))
 	}
 	rows = append(rows, r.failover()...)
 	return append(rows,
-		r.each("processor time of the start", "", nil, func(s *start) string { return seconds(s.spent) }),
-		r.each("memory after an event to every channel", "", nil, func(s *start) string { return mebibytes(s.used) }),
-		r.each("memory, peak", "", nil, func(s *start) string { return mebibytes(s.peak) }),
-		r.each("goroutines", "", nil, func(s *start) string { return fmt.Sprint(s.goroutines) }),
-		r.each("time to accept an event for every channel", "", nil, func(s *start) string { return seconds(s.events) }),
-		r.each("time until all of them were delivered", "", nil, func(s *start) string { return seconds(s.delivered) }),
-		r.each("stop on SIGTERM", "", nil, func(s *start) string { return seconds(s.stop) }),
+		r.each("processor time of the start", func(s *start) string { return seconds(s.spent) }),
+		r.each("memory after an event to every channel", func(s *start) string { return mebibytes(s.used) }),
+		r.each("memory, peak", func(s *start) string { return mebibytes(s.peak) }),
+		r.each("goroutines", func(s *start) string { return fmt.Sprint(s.goroutines) }),
+		r.each("time to accept an event for every channel", func(s *start) string { return seconds(s.events) }),
+		r.each("time until all of them were delivered", func(s *start) string { return seconds(s.delivered) }),
+		r.each("stop on SIGTERM", func(s *start) string { return seconds(s.stop) }),
 	)
 }
 
-func (r *result) readyGoal() string {
-	if r.backend == onKafka {
-		return fmt.Sprintf("<= %s, beyond the %s in which another client makes as many topics", seconds(goalReady), seconds(r.topics))
+// yardsticks are the figures to compare the table with, on an external broker.
+func (r *result) yardsticks() string {
+	if r.backend == embedded {
+		return ""
 	}
-	return "<= " + seconds(goalReady)
+	text := fmt.Sprintf("\n- TCP connections with %d channels: %d.\n", fewChannels, r.few)
+	if r.backend == onKafka {
+		text += fmt.Sprintf("- Another client makes as many topics in %s.\n", seconds(r.topics))
+	}
+	return text
 }
 
 // failover are rows of the variants with several dispatchers, if there are any.
 func (r *result) failover() []row {
-	over := row{what: "from the death of one until every channel's next event was delivered", goal: "<= " + seconds(goalFailover)}
+	over := row{what: "from the death of one until every channel's next event was delivered"}
 	accepted := row{what: "of that, until all of these events were accepted"}
-	reached, any := true, false
+	any := false
 	for _, v := range r.variants {
 		cells := [2]string{}
 		if v.replicas > 1 {
 			any, cells = true, [2]string{seconds(v.failover), seconds(v.accepted)}
-			reached = reached && v.failover <= goalFailover
 		}
 		over.cells, accepted.cells = append(over.cells, "", cells[0]), append(accepted.cells, "", cells[1])
 	}
-	if over.reached = yes(reached); !any {
+	if !any {
 		return nil
 	}
 	return []row{over, accepted}
@@ -108,13 +89,6 @@ func (r *result) failover() []row {
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 func mebibytes(n int64) string       { return fmt.Sprintf("%.0f MiB", float64(n)/(1<<20)) }
 func percent(share float64) string   { return fmt.Sprintf("%.1f%%", 100*share) }
-
-func yes(reached bool) string {
-	if reached {
-		return "yes"
-	}
-	return "no"
-}
 
 // columns are the heads of the cells.
 func (r *result) columns() (all []string) {
@@ -151,22 +125,22 @@ func (r *result) text() string {
 	var s strings.Builder
 	fmt.Fprintf(&s, "%s\n\n", r.title())
 	w := tabwriter.NewWriter(&s, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "\t%s\tgoal\treached\n", strings.Join(r.columns(), "\t"))
+	fmt.Fprintf(w, "\t%s\n", strings.Join(r.columns(), "\t"))
 	for _, x := range r.rows() {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", x.what, strings.Join(x.cells, "\t"), x.goal, x.reached)
+		fmt.Fprintf(w, "%s\t%s\n", x.what, strings.Join(x.cells, "\t"))
 	}
 	w.Flush()
-	return s.String()
+	return s.String() + r.yardsticks()
 }
 
 func (r *result) markdown() string {
 	var s strings.Builder
 	head := r.columns()
-	fmt.Fprintf(&s, "%s:\n\n| | %s | goal | reached |\n|%s\n", r.title(), strings.Join(head, " | "), strings.Repeat("---|", len(head)+3))
+	fmt.Fprintf(&s, "%s:\n\n| | %s |\n|%s\n", r.title(), strings.Join(head, " | "), strings.Repeat("---|", len(head)+1))
 	for _, x := range r.rows() {
-		fmt.Fprintf(&s, "| %s | %s | %s | %s |\n", x.what, strings.Join(x.cells, " | "), x.goal, x.reached)
+		fmt.Fprintf(&s, "| %s | %s |\n", x.what, strings.Join(x.cells, " | "))
 	}
-	return s.String()
+	return s.String() + r.yardsticks()
 }
 
 // section is the report's in a document.

@@ -8,45 +8,20 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestGoalsAreNotReachedBeyondTheirBounds(t *testing.T) {
+func TestTheReportHasWhatKafkaCostsAnyClient(t *testing.T) {
 	t.Parallel()
-	reaches := start{ready: goalReady, idle: goalMemory, cpu: goalCPU - 0.001, connections: 20}
-	misses := start{ready: goalReady + 1, idle: goalMemory + 1, cpu: goalCPU, connections: 21}
-	for want, variants := range map[string][]variant{
-		"yes": {{replicas: 1, starts: [2]start{reaches, reaches}}, {replicas: 3, starts: [2]start{reaches, reaches}, failover: goalFailover}},
-		"no":  {{replicas: 1, starts: [2]start{reaches, reaches}}, {replicas: 3, starts: [2]start{reaches, misses}, failover: goalFailover + 1}},
-	} {
-		for _, r := range (&result{backend: onNATS, few: 10, variants: variants}).rows()[:5] {
-			if r.reached != want {
-				t.Errorf("%s %s: reached %q, want %q", r.what, r.cells, r.reached, want)
-			}
-		}
-	}
-}
-
-func TestTheTimeInWhichKafkaMakesTopicsIsNotOurs(t *testing.T) {
-	t.Parallel()
-	for want, starts := range map[string][2]start{
-		"yes": {{ready: 3 * goalReady}, {ready: goalReady}},
-		"no":  {{ready: 3*goalReady + 1}, {ready: goalReady}},
-		// It made them at the first start.
-		"no.": {{ready: 3 * goalReady}, {ready: 3 * goalReady}},
-	} {
-		r := &result{backend: onKafka, topics: 2 * goalReady, variants: []variant{{replicas: 1, starts: starts}}}
-		if got := r.rows()[0].reached; got != strings.TrimSuffix(want, ".") {
-			t.Errorf("%v: reached %q, want %q", starts, got, want)
-		}
-	}
-	starts := [2]start{{ready: goalReady + 1}, {ready: goalReady}}
-	for _, backend := range []string{onNATS, embedded} {
-		if r := (&result{backend: backend, variants: []variant{{replicas: 1, starts: starts}}}).rows()[0]; r.reached != "no" {
-			t.Errorf("%s: reached %q, want no", backend, r.reached)
+	starts := [2]start{{ready: 30 * time.Second}, {ready: time.Second}}
+	r := &result{backend: onKafka, few: 15, topics: 20 * time.Second, variants: []variant{{replicas: 1, starts: starts}}}
+	for _, want := range []string{"|---|---|---|\n| start until ready | 30.0 s | 1.0 s |\n", "with 50 channels: 15.", "as many topics in 20.0 s."} {
+		if text := r.markdown(); !strings.Contains(text, want) {
+			t.Errorf("no %q in\n%s", want, text)
 		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/cluster"
-	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
 )
 
 // With Sidestep in Istio, all steps are in the mesh too, under STRICT. Knative Services are left out, as they would need
@@ -16,7 +15,7 @@ import (
 
 const meshSection = "bench-talk-mesh"
 
-// meshLargest is the largest payload that a goal is set for, in MiB.
+// meshLargest is the largest payload that is measured in a mesh, in MiB.
 const meshLargest = 16
 
 const meshMethod = "`make bench-talk` writes this section where Sidestep is in Istio. Do not edit it.\n\n" +
@@ -97,25 +96,8 @@ spec:
 `, namespace, containers.String())
 }
 
-// meshTables has the times and the goals in a mesh.
+// meshTables has the times in a mesh.
 func (r *results) meshTables(b *strings.Builder) {
 	r.table(b, services, "hop", r.hop)
 	r.table(b, services, "whole way", r.whole)
-	fmt.Fprintf(b, "| hop | measured | goal | reached |\n|---|---:|---:|---|\n")
-	for _, g := range []struct {
-		bytes        int64
-		ours, theirs string
-		want         float64
-	}{
-		{kib, sidestep, inMemory, 0.6},
-		{16 * mib, sidestep, inMemory, 0.6},
-		{kib, inOne, calls, 0.5},
-		{16 * mib, inOne, calls, 0.7},
-	} {
-		goal, ours, theirs := stats.Goal{Want: g.want}, r.hop[key{way{services, g.ours}, g.bytes}], r.hop[key{way{services, g.theirs}, g.bytes}]
-		if len(ours) > 0 {
-			fmt.Fprintf(b, "| %s: %s / %s | %s | %s | %s |\n", size{bytes: g.bytes}, g.ours, g.theirs, ratio(ours, theirs), goal, goal.Judge(stats.Ratios(ours, theirs)))
-		}
-	}
-	b.WriteByte('\n')
 }

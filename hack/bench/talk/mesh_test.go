@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestInAMeshTheReportJudgesThePodAgainstDirectCalls(t *testing.T) {
+func TestInAMeshTheReportHasThePodBesideDirectCalls(t *testing.T) {
 	t.Parallel()
 	r := &results{options: options{rounds: 3, mesh: true}, sizes: sizes[:1], hop: map[key][]float64{}, whole: map[key][]float64{}}
 	for i, v := range []float64{1, 4, 3, 0.25} {
@@ -15,8 +15,8 @@ func TestInAMeshTheReportJudgesThePodAgainstDirectCalls(t *testing.T) {
 	}
 	text := r.report("a machine")
 	for _, want := range []string{
-		"| 1 KiB: Sidestep / InMemoryChannel | 0.75 (0.75–0.75) | ≤ 0.6",
-		"| 1 KiB: Sidestep, all in one / each calls the next | 0.25 (0.25–0.25) | ≤ 0.5",
+		"| Services: hop | each calls the next | InMemoryChannel | Sidestep | Sidestep, all in one |",
+		"| 1 KiB | 1.00 (1.00–1.00) | 4.00 (4.00–4.00) | 3.00 (3.00–3.00) | 0.250 (0.250–0.250) | 0.75 (0.75–0.75) | 3.00 (3.00–3.00) |",
 	} {
 		if !strings.Contains(text, want) || strings.Contains(text, knative) {
 			t.Errorf("want %q and no %s in\n%s", want, knative, text)

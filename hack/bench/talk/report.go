@@ -65,8 +65,6 @@ func (r *results) tables(b *strings.Builder) {
 		r.table(b, steps, "hop", r.hop)
 		r.table(b, steps, "whole way", r.whole)
 	}
-	r.goals(b)
-	r.largeGoals(b)
 }
 
 // escape keeps what somebody else has said from being Markdown.
@@ -120,50 +118,4 @@ func ratio(a, b []float64) string {
 		return stats.Number(ratios[0], 2)
 	}
 	return fmt.Sprintf("%s (%s–%s)", stats.Number(math.Sqrt(low*high), 2), stats.Number(low, 2), stats.Number(high, 2))
-}
-
-// largeGoals judges the hops of large payloads.
-func (r *results) largeGoals(b *strings.Builder) {
-	fmt.Fprintf(b, "| hop by value | measured | goal | reached |\n|---|---:|---:|---|\n")
-	for _, g := range []struct {
-		ours, theirs way
-		want         map[int64]float64
-	}{
-		{way{services, sidestep}, way{services, calls}, map[int64]float64{mib: 2, 16 * mib: 1.8, 128 * mib: 2, 512 * mib: 2}},
-		{way{knative, inOne}, way{knative, calls}, map[int64]float64{mib: 0.5, 16 * mib: 0.5, 128 * mib: 0.7, 512 * mib: 0.7}},
-		{way{services, sidestep}, way{services, inMemory}, map[int64]float64{mib: 0.5, 16 * mib: 0.5, 128 * mib: 0.5}},
-	} {
-		for _, s := range r.sizes {
-			if want, has := g.want[s.bytes]; has {
-				goal, ours, theirs := stats.Goal{Want: want}, r.hop[key{g.ours, s.bytes}], r.hop[key{g.theirs, s.bytes}]
-				fmt.Fprintf(b, "| %s: %s / %s | %s | %s | %s |\n", s, g.ours, g.theirs.by, ratio(ours, theirs), goal, goal.Judge(stats.Ratios(ours, theirs)))
-			}
-		}
-	}
-	b.WriteByte('\n')
-}
-
-// goals are judged with the smallest payload.
-func (r *results) goals(b *strings.Builder) {
-	least := r.sizes[0]
-	fmt.Fprintf(b, "| with %s | measured | goal | reached |\n|---|---:|---:|---|\n", least)
-	for _, g := range []struct {
-		what       string
-		values     map[key][]float64
-		steps, and string
-		want       float64
-	}{
-		{"hop", r.hop, knative, inMemory, 0.35},
-		{"hop", r.hop, knative, calls, 1},
-		{"whole way", r.whole, services, inMemory, 0.6},
-		{"whole way", r.whole, knative, inMemory, 0.5},
-	} {
-		goal, and := stats.Goal{Want: g.want}, g.and
-		if and == calls {
-			and = "direct calls"
-		}
-		ours, theirs := g.values[key{way{g.steps, sidestep}, least.bytes}], g.values[key{way{g.steps, g.and}, least.bytes}]
-		fmt.Fprintf(b, "| %s: %s, Sidestep / %s | %s | %s | %s |\n", g.steps, g.what, and, ratio(ours, theirs), goal, goal.Judge(stats.Ratios(ours, theirs)))
-	}
-	b.WriteByte('\n')
 }

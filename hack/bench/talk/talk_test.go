@@ -145,7 +145,6 @@ func TestTheReportComparesWithinARound(t *testing.T) {
 	for _, want := range []string{
 		"| 1 KiB | 0.100 (0.100–0.101) | 0.200 (0.200–0.202) | 0.300 (0.300–0.303) | 1.50 (1.50–1.50) | 3.00 (3.00–3.00) |",
 		"| 32 KiB | 100 (100–101) | – | 300 (300–303) | – | 3.00 (3.00–3.00) |",
-		"| Knative Services: hop, Sidestep / InMemoryChannel | 1.20 (1.20–1.20) | ≤ 0.35 | no |",
 		"- Services, InMemoryChannel has no value with 32 KiB: `answered 413 'too' large`.",
 		"- Services, InMemoryChannel, with 1 KiB: events that did not get through: 2, such as `it is lost`.",
 		"Rounds: 25 with 1 KiB, 25 with 32 KiB",

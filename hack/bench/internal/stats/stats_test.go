@@ -77,26 +77,3 @@ func TestConfidenceIsThatOfStudentsT(t *testing.T) {
 		t.Errorf("one value: between %v and %v", low, high)
 	}
 }
-
-func TestAGoalIsJudgedByTheWholeInterval(t *testing.T) {
-	close := []float64{0.99, 1.01, 1.00, 0.99, 1.01}
-	wide := []float64{0.6, 1.5, 0.9, 1.2}
-	for _, c := range []struct {
-		ratios []float64
-		goal   Goal
-		want   string
-	}{
-		{close, Goal{Want: 1.05}, "yes"},
-		{close, Goal{Want: 0.95}, "no"},
-		{close, Goal{Want: 0.95, Least: true}, "yes"},
-		{close, Goal{Want: 1.05, Least: true}, "no"},
-		{wide, Goal{Want: 1.3}, "not shown (about 11 rounds would tell)"},
-		{wide, Goal{Want: 1.0001}, "not shown (more than 999 rounds would tell)"},
-		{[]float64{0.5}, Goal{Want: 1.05}, "not shown (one round tells nothing)"},
-		{nil, Goal{Want: 1.05}, "not measured"},
-	} {
-		if got := c.goal.Judge(c.ratios); got != c.want {
-			t.Errorf("%v, %s: got %q, want %q", c.ratios, c.goal, got, c.want)
-		}
-	}
-}

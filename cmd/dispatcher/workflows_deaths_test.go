@@ -3,10 +3,10 @@ package main
 import (
 	"bytes"
 	"encoding/base64"
-	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -74,26 +74,34 @@ func (r *deathTrial) call(path string) (heldCall, *installation) {
 	return call, r.all[at]
 }
 
-// noted reports whether a note says that a death would be the nth, and that the run has got to its fourth computing: the long one.
-func (r *deathTrial) noted(nth int) bool {
+// noted returns how many deaths would count after a kill now, once the run has got to its fourth computing: the long one.
+func (r *deathTrial) noted() int {
 	names, _ := filepath.Glob(filepath.Join(r.store, "global-note", "computing-*"))
-	return slices.ContainsFunc(names, func(name string) bool {
+	for _, name := range names {
 		text, _ := os.ReadFile(name)
-		return !strings.HasSuffix(name, ".tmp") && bytes.Contains(text, fmt.Append(nil, nth, 4))
-	})
+		if found := deathNote.FindSubmatch(text); found != nil && !strings.HasSuffix(name, ".tmp") {
+			return int(found[1][0] - '0')
+		}
+	}
+	return 0
 }
 
-// killWhileItComputes reports whether the kill has come in time. If not, the run has got past its deaths.
-func (r *deathTrial) killWhileItComputes(nth int) bool {
+var deathNote = regexp.MustCompile(`(\d) 4`)
+
+// killWhileItComputes returns how many deaths count afterwards. A kill between two computings adds none, and after one that
+// comes too late the run has got past them all.
+func (r *deathTrial) killWhileItComputes(before int) (deaths int) {
 	call, i := r.call("/before")
 	close(call.end)
-	for began := time.Now(); !r.noted(nth) && len(r.arrived) == 0 && time.Since(began) < patience; {
+	for began := time.Now(); r.noted() <= before && len(r.arrived) == 0 && time.Since(began) < patience; {
 		time.Sleep(time.Millisecond)
 	}
 	i.kill()
-	hit := r.noted(nth)
+	if deaths = r.noted(); deaths > before+1 {
+		r.t.Fatalf("one kill has made %d deaths of %d", deaths, before)
+	}
 	i.start(r.t)
-	return hit
+	return deaths
 }
 
 func TestOnlyKillsWhileARunComputesMakeADeadLetter(t *testing.T) {
@@ -116,12 +124,11 @@ func TestOnlyKillsWhileARunComputesMakeADeadLetter(t *testing.T) {
 				i.kill()
 				i.start(t)
 			}
-			for deaths, misses := 0, 0; deaths < 3; {
-				if deaths++; !r.killWhileItComputes(deaths) {
-					if deaths, misses = 0, misses+1; misses > 10 {
-						t.Fatal("the run computes without a note")
-					}
+			for deaths, kills := 0, 0; deaths < 3; kills++ {
+				if kills == 40 {
+					t.Fatal("the run computes without a note")
 				}
+				deaths = r.killWhileItComputes(deaths)
 			}
 			api := adminapi.Client{URL: "http://" + first.admin}
 			var dead []adminapi.DeadLetter

@@ -47,7 +47,11 @@ func replicated(t *testing.T) (claimcheck.Store, func()) {
 		return nil
 	}
 	await.For(t, "all replicas", whole)
-	s := open(t, conn, natsstore.Config{Bucket: "claims", Existing: true})
+	var s claimcheck.Store
+	await.Through(t, claimcheck.ErrUnavailable, "the store", func() (err error) {
+		s, err = natsstore.Open(t.Context(), conn, natsstore.Config{Bucket: "claims", Existing: true})
+		return err
+	})
 	return s, func() {
 		emptied := cluster[0]
 		if conn.ConnectedAddr() == emptied.Address {

@@ -81,23 +81,30 @@ func refilled(t *testing.T, h Harness) {
 	}
 	s, refill := h.Replicated(t)
 	t.Cleanup(func() { _ = s.Close() })
+	store := func(name string, data []byte) {
+		await.Through(t, claimcheck.ErrUnavailable, name, func() error { return s.Put(t.Context(), name, bytes.NewReader(data)) })
+	}
 	// Two payloads that are written at once lie among each other, so that a range has to be searched for.
 	large := payloadBytes(t, 1, 12*mib)
 	var both sync.WaitGroup
-	for _, name := range []string{"payload/a", "payload/b"} {
-		both.Go(func() {
-			if err := s.Put(t.Context(), name, bytes.NewReader(large)); err != nil {
-				t.Error(err)
-			}
-		})
+	payloads, errs := []string{"payload/a", "payload/b"}, make([]error, 2)
+	for i, name := range payloads {
+		both.Go(func() { errs[i] = s.Put(t.Context(), name, bytes.NewReader(large)) })
 	}
 	both.Wait()
+	for i, err := range errs {
+		if errors.Is(err, claimcheck.ErrUnavailable) { // busy replicas may elect another leader
+			store(payloads[i], large)
+		} else if err != nil {
+			t.Fatal(err)
+		}
+	}
 	var notes []string
 	for i := range 50 {
 		notes = append(notes, fmt.Sprint("note/ns/x", i), fmt.Sprint(onceNote, i))
 	}
 	for _, name := range notes {
-		put(t, s, name, []byte(name))
+		store(name, []byte(name))
 	}
 	var certain atomic.Int64
 	look := func(round int) (err error) {

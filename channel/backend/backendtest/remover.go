@@ -4,8 +4,10 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
 // removerProperties test backends that implement backend.Remover.
@@ -176,10 +178,13 @@ func fenceAmidPublishing(f *fixture) {
 	begun.Wait()
 	var counted int64
 	f.deleteIf(b, log, true, true, func([]string) {
+		fenced := time.Now()
 		for _, name := range []string{log, side} {
 			lag, err := b.Lag(ctx, name, "g")
 			f.must("Lag", err)
-			counted += lag.Records
+			if lag.Records > 0 { // JetStream counts a record a moment after it has stored it, but never says 0 meanwhile
+				counted += max(lag.Records, f.storedBefore(b, name, fenced))
+			}
 		}
 	})
 	ended.Wait()
@@ -189,6 +194,20 @@ func fenceAmidPublishing(f *fixture) {
 	if counted < 0 {
 		f.Errorf("%d records were accepted, and deleted without having been counted", -counted)
 	}
+}
+
+// storedBefore counts the records of group g that are older than t; 0 if the backend cannot show them.
+func (f *fixture) storedBefore(b backend.Backend, log string, t time.Time) (n int64) {
+	f.Helper()
+	for d, err := range records.OfGroup(f.ctx(), b, log, "g", backend.Position{}) {
+		if errors.Is(err, errors.ErrUnsupported) {
+			return 0
+		}
+		if f.must("BrowseGroup", err); d.Stored.Before(t) {
+			n++
+		}
+	}
+	return n
 }
 
 func groupsAreListed(f *fixture) {

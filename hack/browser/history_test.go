@@ -42,7 +42,8 @@ func TestFinishedRunsAreFoundAndDrawnOnTheirOwnDefinition(t *testing.T) {
 
 	text, err := os.ReadFile(s.flowsFile())
 	edited := strings.NewReplacer("'1.0.0'", "'1.1.0'", ".total / 5", "(.total // 0) / 5", "- ship:", "- send:").Replace(string(text))
-	if err := errors.Join(err, os.WriteFile(s.flowsFile(), []byte(edited), 0o600)); err != nil {
+	next := s.flowsFile() + ".next" // a file that is written in place is empty for a moment, which removes its flows
+	if err := errors.Join(err, os.WriteFile(next, []byte(edited), 0o600), os.Rename(next, s.flowsFile())); err != nil {
 		t.Fatal(err)
 	}
 	do(t, tab, goTo("#flows"), says(taskBox("send"), "send"), says(".versions", "checkout 1.0.0: 1"),

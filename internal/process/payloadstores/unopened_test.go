@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"net"
+	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 func startNATS(t *testing.T, dir string, port int) *server.Server {
@@ -31,8 +32,11 @@ func startNATS(t *testing.T, dir string, port int) *server.Server {
 
 func TestAProcessStartsWhileTheServerOfItsStoreIsAway(t *testing.T) {
 	dir, v := t.TempDir(), &folderStores{t: t}
-	first := startNATS(t, dir, server.RANDOM_PORT)
-	port, url, other := first.Addr().(*net.TCPAddr).Port, "nats://used?url="+first.ClientURL(), "nats://other?url="+first.ClientURL()
+	address, err := freeport.Address() // nobody else takes it while the server is away
+	v.must(err)
+	port := int(netip.MustParseAddrPort(address).Port())
+	first := startNATS(t, dir, port)
+	url, other := "nats://used?url="+first.ClientURL(), "nats://other?url="+first.ClientURL()
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	v.must(err)
 	if _, err := Open(t.Context(), other, Config{Ledger: &book{urls: []string{other}}, Keys: keys, MayBeAway: true}); !errors.Is(err, claimcheck.ErrUnavailable) {

@@ -218,7 +218,7 @@ func TestAnEventWhoseCallHangsIsListedAsRemoved(t *testing.T) {
 	})
 }
 
-func TestALostBranchWaitsForOtherProcessesToReadTheEdit(t *testing.T) {
+func TestALostPositionOfAParallelStaysForAProcessThatNeverLearnsOfTheEdit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		parallel := func(names ...string) *channel.Channel {
@@ -229,14 +229,21 @@ func TestALostBranchWaitsForOtherProcessesToReadTheEdit(t *testing.T) {
 			}
 			return c
 		}
-		w, _ := twoProcesses(t)
+		w, stale := twoProcesses(t)
 		w.mustApply(parallel("x", "y"))
+		stale.mustApply(parallel("x", "y"))
 		w.mustApply(parallel("x"))
-		if after(drainTime - time.Second); !w.exists("ns/fan-kn-parallel", "y") {
-			t.Error("its group is gone before dispatch.drainOnDelete has passed")
+		sent := 0
+		for end := time.Now().Add(2 * drainTime); time.Now().Before(end); after(drainPoll * 3 / 4) {
+			sent++
+			if stale.publish("fan-kn-parallel", fmt.Sprint(sent)); !w.exists("ns/fan-kn-parallel", "y") {
+				t.Fatalf("event %d was accepted while its last branch had no group", sent)
+			}
 		}
-		if after(2 * time.Second); w.exists("ns/fan-kn-parallel", "y") {
-			t.Error("its group is still there")
+		stale.mustApply()
+		w.mustApply()
+		if after(2 * drainTime); w.exists("ns/fan-kn-parallel", "y") || len(w.deadlines()) > 0 {
+			t.Errorf("the position outlives its Parallel, with the removals %v", w.deadlines())
 		}
 	})
 }

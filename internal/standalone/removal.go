@@ -53,11 +53,25 @@ func (l *reconciler) look(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var err error
-	if removals := l.state.removals(); len(removals) > 0 {
+	if removals := l.state.removalsThatCanEnd(); len(removals) > 0 {
 		err = l.advance(ctx, removals)
 	}
 	l.tally.report(l.state.removals(), l.logger)
 	return errors.Join(err, l.repair(ctx))
+}
+
+// removalsThatCanEnd leaves out the positions that a Parallel has lost, if other processes may share it. One that has not read the
+// edit still accepts events for them, and a group cannot be fenced as a log can. They go with their Parallel.
+func (s *state) removalsThatCanEnd() []removal {
+	removals := s.removals()
+	if s.shared == nil || len(removals) == 0 {
+		return removals
+	}
+	flows := remover.FlowsOf(&s.Table)
+	return slices.DeleteFunc(removals, func(r removal) bool {
+		return r.state() == lifecycle.Draining && flows.Lives(r.channel.LogName()) &&
+			slices.ContainsFunc(r.groups(), func(sub *channel.Subscription) bool { return sub.Part.Parallel })
+	})
 }
 
 // advance takes removals to their next states. Drained removals are deleted together: a file that is deleted may have
@@ -80,8 +94,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		f, log := &facts[i], r.channel.LogName()
 		*f = lifecycle.Facts{Growing: observed[log] < epoch, Late: !time.Now().Before(r.until), Shared: r.sub != nil, Dropped: l.discard}
 		if r.sub != nil && r.sub.Part.Parallel && flows.Lives(log) {
-			// A group cannot be fenced, so processes that share it get the time to read the edit.
-			f.Growing, f.Late = f.Growing || !f.Late && l.state.shared != nil, false
+			f.Late = false // its events may be for a branch that remains
 		}
 		var err error
 		if r.state() == lifecycle.Held && r.sub != nil {

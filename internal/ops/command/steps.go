@@ -126,7 +126,8 @@ func (a *app) chosen(ctx context.Context, f *Fleet, args []string, choice *admin
 func stepNamed(of []adminapi.Step, name string) (*adminapi.Step, error) {
 	numbered := func(is func(i int, s *adminapi.Step) bool) (numbers []string, found *adminapi.Step) {
 		for i := range of {
-			if is(i, &of[i]) {
+			// A position that the flow has lost comes last, and may have the name of a step that has moved up.
+			if is(i, &of[i]) && (found == nil || found.Removed || !of[i].Removed) {
 				numbers, found = append(numbers, strconv.Itoa(i+1)), &of[i]
 			}
 		}

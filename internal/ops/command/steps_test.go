@@ -26,3 +26,13 @@ func TestArgumentsNameStepsAsPeopleDo(t *testing.T) {
 		}
 	}
 }
+
+func TestANameMeansTheStepThatRemainsBeforeALostPosition(t *testing.T) {
+	t.Parallel()
+	steps := []adminapi.Step{{Name: "ship"}, {Name: "ship", Removed: true}, {Name: "mail", Removed: true}}
+	for name, want := range map[string]int{"ship": 0, "2": 1, "mail": 2} {
+		if got, err := stepNamed(steps, name); got != &steps[want] {
+			t.Errorf("%s means %+v (%v), want %+v", name, got, err, steps[want])
+		}
+	}
+}

@@ -63,6 +63,9 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 		}
 		steps = append(steps, step)
 	}
+	if !c.NamesOnly {
+		steps = withoutLostBranches(steps)
+	}
 	slices.SortFunc(steps, inOrder)
 	return steps, err
 }

@@ -23,10 +23,15 @@ func (g *authenticator) Check(c server.ClientAuthentication) bool {
 		subtle.ConstantTimeCompare([]byte(shown.Password), []byte(g.password)) != 1 {
 		return false
 	}
-	if c.GetTLSConnectionState() == nil && g.secured() {
+	if c.GetTLSConnectionState() == nil && g.secured() && !inProcess(c) {
 		g.log.Info("a connection without TLS is ended: it has to be made anew with it",
 			"address", c.RemoteAddress(), "member", c.Kind() == server.ROUTER)
 		return false
 	}
 	return true
+}
+
+func inProcess(c server.ClientAuthentication) bool {
+	address := c.RemoteAddress()
+	return address != nil && address.Network() == "pipe"
 }

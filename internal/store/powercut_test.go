@@ -287,6 +287,8 @@ func (s *loadedStore) close() {
 func openStore(ctx context.Context, dir string, addresses []string) (*loadedStore, error) {
 	s := new(loadedStore)
 	c := natsbackend.Config{Replicas: max(1, len(addresses)/2), MaxBytesPerShard: smallStream, AckWait: time.Second, Persist: true}
+	c.OwnStore = c.Replicas > 1
+	c.AccountLimits = c.OwnStore
 	err := s.serve(dir, addresses, &c)
 	if err == nil {
 		s.Backend, err = natsbackend.Connect(ctx, c)

@@ -98,6 +98,12 @@ func Run(ctx context.Context, c Config) error {
 	}
 	l := &logger{log: c.Logger}
 	s.SetLoggerV2(l, false, false, false)
+	var own self
+	if len(c.Peers) > 1 {
+		barriers := natsserver.NewBarriers(s, own.consumerNames, l, c.Logger)
+		defer barriers.Close()
+		s.SetLoggerV2(barriers, true, false, false)
+	}
 	stopHealth, err := c.serveHealth(s)
 	if err != nil {
 		return err
@@ -127,6 +133,13 @@ func Run(ctx context.Context, c Config) error {
 	}
 	if err := tellRoom(s, len(c.Peers)); err != nil {
 		return err
+	}
+	if len(c.Peers) > 1 {
+		disconnect, err := own.connect(s, options)
+		if err != nil {
+			return err
+		}
+		defer disconnect()
 	}
 	c.Logger.Info("serving", "clients", s.ClientURL(), "files", c.Dir, "sync", c.SyncAlways, "peers", len(c.Peers))
 	if c.running != nil {

@@ -23,6 +23,9 @@ func TestMain(m *testing.M) {
 	if dir := os.Getenv(loadVariable); dir != "" {
 		os.Exit(runLoad(dir))
 	}
+	if config := os.Getenv(memberVariable); config != "" {
+		os.Exit(runMember(config))
+	}
 	goleak.VerifyTestMain(m)
 }
 

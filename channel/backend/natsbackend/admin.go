@@ -293,7 +293,7 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 	i, err := b.consumerInfo(ctx, e.shard, name)
 	if err == nil && i.TimeStamp.Sub(i.Created) > beginsWithin {
 		b.sawConsumer(&e, name, group, strangers)
-		return nil
+		return b.markConsumer(ctx, e.shard, i)
 	}
 	if errors.Is(err, backend.ErrNotFound) {
 		if err = b.dropDeletionNote(ctx, name); err == nil {
@@ -308,7 +308,7 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 	}
 	if err == nil {
 		b.sawConsumer(&e, name, group, strangers)
-		err = b.awaitBegin(ctx, b.names.shardStream(e.shard), name)
+		err = b.awaitBegin(ctx, e.shard, name)
 	}
 	return err
 }
@@ -319,7 +319,7 @@ const beginsWithin = 10 * time.Second
 // awaitBegin waits until a consumer has chosen where it starts. In a cluster it is visible before
 // that, and would skip records published until then. It answers pull requests only afterwards, so
 // awaitBegin sends one: a malformed request, which fetches nothing.
-func (b *Backend) awaitBegin(ctx context.Context, stream, consumer string) error {
+func (b *Backend) awaitBegin(ctx context.Context, shard int, consumer string) error {
 	if b.config.Server != nil {
 		return nil // it is no cluster
 	}
@@ -329,9 +329,12 @@ func (b *Backend) awaitBegin(ctx context.Context, stream, consumer string) error
 	for {
 		wait := backoff.Next()
 		try, cancel := context.WithTimeout(ctx, 4*wait) // the server may drop a request while the consumer starts
-		_, err := b.nc.RequestWithContext(try, b.next+stream+"."+consumer, []byte("{"))
+		_, err := b.nc.RequestWithContext(try, b.next+b.names.shardStream(shard)+"."+consumer, []byte("{"))
 		cancel()
-		if err == nil || !errors.Is(err, nats.ErrNoResponders) && !errors.Is(err, context.DeadlineExceeded) {
+		if err == nil {
+			return b.markNewConsumer(ctx, shard, consumer)
+		}
+		if !errors.Is(err, nats.ErrNoResponders) && !errors.Is(err, context.DeadlineExceeded) {
 			return err
 		}
 		if !sleep.For(ctx, wait) {

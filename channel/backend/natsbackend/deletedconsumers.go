@@ -166,7 +166,7 @@ func (b *Backend) resolveDoubt(ctx context.Context, c *knownConsumer) error {
 	if err != nil {
 		return err
 	}
-	if err := b.awaitBegin(ctx, b.names.shardStream(c.log.shard), c.name); err != nil { // another process may be making it
+	if err := b.awaitBegin(ctx, c.log.shard, c.name); err != nil { // another process may be making it
 		return adminError("wait for consumer", err)
 	}
 	b.consumers.trust(c)

@@ -131,7 +131,7 @@ func (b *Backend) makeFirstGroups(ctx context.Context, e entry, groups []backend
 		err := b.createConsumer(ctx, e, g.Name)
 		if err == nil {
 			b.sawConsumer(&e, name, g.Name, strangers)
-			err = b.awaitBegin(ctx, b.names.shardStream(e.shard), name)
+			err = b.awaitBegin(ctx, e.shard, name)
 		}
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			return err

@@ -1,10 +1,16 @@
 package natsbackend
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/natsserver"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
@@ -15,6 +21,8 @@ const (
 	maxStoreReserve = 1 << 30
 	// roomyInterval replaces diskInterval while much more is free than can be written in that time.
 	roomyInterval = 2 * time.Second
+	// markedWithin is how long a consumer is marked again by whoever finds it, as its maker may have failed to.
+	markedWithin = 10 * time.Minute
 )
 
 var errStoreFull = fmt.Errorf("the disk of the store has room only for events that are under way: %w", backend.ErrFull)
@@ -38,4 +46,31 @@ func (b *Backend) watchStoreDisk() {
 			b.config.Logger.Warn("the disk of the store is full, and new events are refused: enlarge its volume, or clear the subscription with the greatest lag")
 		}
 	}
+}
+
+func (b *Backend) markNewConsumer(ctx context.Context, shard int, name string) error {
+	if !b.config.OwnStore {
+		return nil
+	}
+	i, err := b.consumerInfo(ctx, shard, name)
+	if err != nil {
+		return err
+	}
+	return b.markConsumer(ctx, shard, i)
+}
+
+// markConsumer tells the stream's replicas of a consumer, ahead of its records. They would drop these until they hear of it: see natsserver.Barriers.
+func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.ConsumerInfo) error {
+	if !b.config.OwnStore || i.Cluster == nil || len(i.Cluster.Replicas) == 0 || i.TimeStamp.Sub(i.Created) > markedWithin {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
+	defer cancel()
+	_, err := b.js.PublishMsg(ctx, &nats.Msg{
+		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
+	})
+	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
+		return nil // a full store takes no records either, and needs its groups to drain
+	}
+	return err
 }

@@ -33,15 +33,15 @@ type fileStream struct {
 	outbox reflect.Value // the jsOutQ of its answers and deliveries; not valid while the stream is being made
 }
 
+// accountStreams returns the jsAccount that has the server's streams. It is not valid while JetStream is off.
+func accountStreams(s *server.Server) (js reflect.Value) {
+	readLocked(reflect.ValueOf(s.GlobalAccount()).Elem(), func(a reflect.Value) { js = field(a, "js").Elem() })
+	return js
+}
+
 func fileStreamsOf(s *server.Server) (streams []fileStream) {
-	account := s.GlobalAccount()
-	if account == nil {
-		return nil
-	}
-	var js reflect.Value
 	var all []reflect.Value
-	readLocked(reflect.ValueOf(account).Elem(), func(a reflect.Value) { js = field(a, "js").Elem() })
-	readLocked(js, func(js reflect.Value) {
+	readLocked(accountStreams(s), func(js reflect.Value) {
 		for _, stream := range field(js, "streams").Seq2() {
 			all = append(all, stream.Elem())
 		}

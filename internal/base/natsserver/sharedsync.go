@@ -29,7 +29,7 @@ import (
 // for stays unsynced.
 const tendInterval = 250 * time.Millisecond
 
-// powerCutVersions are the versions of the server that have passed the store's TestAPowerCut with SIDESTEP_LONG=1. A patch release
+// powerCutVersions are the versions of the server that have passed the store's tests with SIDESTEP_LONG=1. A patch release
 // can keep all fields and change the order of its writes, and a program that imports Sidestep chooses its own.
 var powerCutVersions = []string{"2.15.2"}
 

@@ -1,0 +1,75 @@
+package natsserver
+
+import (
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+)
+
+// This file reads what a member knows of its cluster. Its functions are called within reach.
+
+// raftNode returns the member's part in a Raft group, or nil.
+func raftNode(s *server.Server, group string) server.RaftNode {
+	v := reflect.ValueOf(s).Elem()
+	mu := pointer[sync.RWMutex](v, "rnMu")
+	mu.RLock()
+	defer mu.RUnlock()
+	return (*pointer[map[string]server.RaftNode](v, "raftNodes"))[group]
+}
+
+// clusterProgress returns the last and the last applied entry of the cluster's Raft log. They mean nothing while the member
+// recovers or catches up: it then counts entries as applied, and acts on them at the end.
+func clusterProgress(s *server.Server) (last, applied uint64, ok bool) {
+	node := raftNode(s, "_meta_")
+	if node == nil {
+		return 0, 0, false
+	}
+	last, _, applied = node.Progress()
+	js := field(reflect.ValueOf(s).Elem(), "js").Addr().MethodByName("Load").Call(nil)[0].Elem()
+	readLocked(js, func(js reflect.Value) { ok = !*pointer[bool](js, "metaRecovering") })
+	ok = ok && !node.Leaderless() && !catchesUp(node)
+	if applied > 0 && applies(node) {
+		applied-- // it may be acting on a catch-up that ended with this entry
+	}
+	return last, applied, ok
+}
+
+func catchesUp(node server.RaftNode) bool {
+	v := reflect.ValueOf(node).Elem()
+	mu := pointer[sync.RWMutex](v, "RWMutex")
+	mu.RLock()
+	defer mu.RUnlock()
+	return !field(v, "catchup").IsNil()
+}
+
+// applies reports whether committed entries are queued, or being applied.
+func applies(node server.RaftNode) bool {
+	queue := reflect.ValueOf(node.ApplyQ()).Elem()
+	mu := pointer[sync.Mutex](queue, "Mutex")
+	mu.Lock()
+	defer mu.Unlock()
+	return field(queue, "elts").Len() > 0 || atomic.LoadInt64(pointer[int64](queue, "inprogress")) > 0
+}
+
+// consumersOf returns when each of the member's consumers of a stream was made, and whether the stream may drop messages that they do not want.
+func consumersOf(s *server.Server, name string) (created map[string]int64, drops bool) {
+	var stream reflect.Value
+	readLocked(accountStreams(s), func(js reflect.Value) {
+		stream = reflect.Indirect(field(js, "streams").MapIndex(reflect.ValueOf(name)))
+	})
+	consumers, drops := make(map[string]reflect.Value), true
+	readLocked(stream, func(stream reflect.Value) {
+		drops = pointer[server.StreamConfig](stream, "cfg").Retention == server.InterestPolicy
+		for name, consumer := range field(stream, "consumers").Seq2() {
+			consumers[name.String()] = consumer.Elem()
+		}
+	})
+	created = make(map[string]int64, len(consumers))
+	for name, consumer := range consumers {
+		readLocked(consumer, func(c reflect.Value) { created[name] = pointer[time.Time](c, "created").UnixNano() })
+	}
+	return created, drops
+}

@@ -1,0 +1,78 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
+
+// load sends to two logs until end is called.
+func (c *client) load(t *testing.T) (end func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var sending sync.WaitGroup
+	t.Cleanup(sending.Wait)
+	for _, log := range []string{"shop/busy-0", "shop/busy-1"} {
+		c.fill(t, log)
+		sending.Go(func() {
+			for n := 100; sleep.For(ctx, 50*time.Millisecond); n++ {
+				_ = c.send(ctx, log, n) // a refused record is not owed
+			}
+		})
+	}
+	return func() { cancel(); sending.Wait() }
+}
+
+// Groups are made, deleted and made anew while a member is away. It then gets their records and hears of the groups at the same time.
+func TestAMemberThatComesBackHasEveryRecord(t *testing.T) {
+	long(t)
+	kill := func(_ *testing.T, p *process) { p.kill() }
+	restart := func(t *testing.T, p *process) { startAll(t, p) }
+	for name, tt := range map[string]struct{ leave, back func(*testing.T, *process) }{
+		"stopped": {func(t *testing.T, p *process) { p.stop(t) }, restart},
+		"killed":  {kill, restart},
+		"emptied": {kill, func(t *testing.T, p *process) { must(t, os.RemoveAll(p.Dir)); startAll(t, p) }},
+		"frozen": {
+			func(t *testing.T, p *process) { p.signal(t, syscall.SIGSTOP) },
+			func(t *testing.T, p *process) { p.signal(t, syscall.SIGCONT) },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			all := processes(t, 3)
+			startAll(t, all...)
+			c := clientOf(t, 3, all[:2]...)
+			end := c.load(t)
+			for i := range 4 {
+				c.fill(t, fmt.Sprint("shop/before-", i))
+			}
+			c.makeLog(t, "shop/shared", "first")
+			c.makeLog(t, "shop/anew", "g")
+			c.awaitCopies(t)
+
+			tt.leave(t, all[2])
+			for i := range 6 {
+				c.fill(t, fmt.Sprint("shop/meanwhile-", i))
+			}
+			c.fill(t, "shop/shared")
+			c.receive(t, "shop/shared", "first")
+			c.makeLog(t, "shop/gone", "g")
+			for _, log := range []string{"shop/gone", "shop/anew"} {
+				await.For(t, "the group to go", func() error { return c.DeleteGroup(t.Context(), log, "g") })
+			}
+			c.fill(t, "shop/anew")
+
+			tt.back(t, all[2])
+			c.awaitCopies(t)
+			c.readFrom(t, all[2])
+			end()
+			c.receiveAll(t)
+		})
+	}
+}

@@ -13,7 +13,9 @@ type authenticator struct {
 	user, password string
 	// secured reports whether nobody is let in without TLS.
 	secured func() bool
-	log     *slog.Logger
+	// admits, if set, may keep a client waiting.
+	admits func() bool
+	log    *slog.Logger
 }
 
 // Check implements server.Authentication.
@@ -23,12 +25,15 @@ func (g *authenticator) Check(c server.ClientAuthentication) bool {
 		subtle.ConstantTimeCompare([]byte(shown.Password), []byte(g.password)) != 1 {
 		return false
 	}
-	if c.GetTLSConnectionState() == nil && g.secured() && !inProcess(c) {
+	if inProcess(c) {
+		return true
+	}
+	if c.GetTLSConnectionState() == nil && g.secured() {
 		g.log.Info("a connection without TLS is ended: it has to be made anew with it",
 			"address", c.RemoteAddress(), "member", c.Kind() == server.ROUTER)
 		return false
 	}
-	return true
+	return g.admits == nil || g.admits()
 }
 
 func inProcess(c server.ClientAuthentication) bool {

@@ -7,7 +7,7 @@
 //	                                   Config.Dir, synced before each confirmation
 //
 // It is clustered from the start, with one server as with three: the files of a
-// server that stood alone cannot join a cluster.
+// server that stood alone cannot join a cluster. grow.go takes it from one to three.
 //
 // Clients and peers of a release that knows no TLS are served as well until a file says that
 // there are none any more, see security.
@@ -15,5 +15,5 @@
 // A start takes as long as its log takes to be read; /healthz is not well until then, so that
 // probes must be patient.
 //
-// Goroutines: the server's, natsserver's and watchRoom; Run awaits their end.
+// Goroutines: the server's, natsserver's, growth.run and watchRoom; Run awaits their end.
 package store

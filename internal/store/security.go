@@ -41,8 +41,10 @@ type security struct {
 	poll, hear                     time.Duration
 }
 
-// secure adds the TLS settings to the options.
-func (c *Config) secure(o *server.Options) (*security, error) {
+// secure adds the check of clients and the TLS settings to the options.
+func (c *Config) secure(o *server.Options, admits func() bool) (*security, error) {
+	clients := &authenticator{user: o.Username, password: o.Password, secured: func() bool { return false }, admits: admits, log: c.Logger}
+	o.CustomClientAuthentication = clients
 	if c.Certificates == "" {
 		return nil, nil // no certificates, no TLS
 	}
@@ -60,9 +62,9 @@ func (c *Config) secure(o *server.Options) (*security, error) {
 	s.clientsSecured.Store(required)
 	s.membersSecured.Store(required)
 	o.TLSConfig, o.TLSTimeout, o.AllowNonTLS = s.certificates.forClients(), handshakeTimeout, !required
-	o.CustomClientAuthentication = &authenticator{o.Username, o.Password, s.clientsSecured.Load, c.Logger}
+	clients.secured = s.clientsSecured.Load
 	if s.members > 1 {
-		o.CustomRouterAuthentication = &authenticator{o.Username, o.Password, s.membersSecured.Load, c.Logger}
+		o.CustomRouterAuthentication = &authenticator{user: o.Username, password: o.Password, secured: s.membersSecured.Load, log: c.Logger}
 		o.Cluster.TLSConfig, o.Cluster.TLSTimeout = s.certificates.forMembers(), handshakeTimeout
 	}
 	s.options = o.Clone()

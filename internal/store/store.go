@@ -88,7 +88,8 @@ func Run(ctx context.Context, c Config) error {
 	if err != nil {
 		return fmt.Errorf("configure store: %w", err)
 	}
-	security, err := c.secure(options)
+	growth := c.growth(ctx)
+	security, err := c.secure(options, growth.admits)
 	if err != nil {
 		return fmt.Errorf("configure store: %w", err)
 	}
@@ -147,6 +148,7 @@ func Run(ctx context.Context, c Config) error {
 	}
 	var watching sync.WaitGroup
 	watching.Go(func() { c.watchRoom(ctx, s) })
+	watching.Go(func() { growth.run(ctx, s, own.conn.Load()) })
 	security.follow(ctx, s)
 	watching.Wait()
 	c.Logger.Info("stopping")

@@ -22,6 +22,7 @@ type catalog struct {
 	names    names
 	js       jetstream.JetStream
 	stream   jetstream.Stream
+	ownStore bool
 	replicas int
 	maxBytes int64         // of the stream; 0: no bound
 	limit    time.Duration // of one exchange
@@ -84,7 +85,7 @@ var errConflict = errors.New("changed by another process")
 
 func openCatalog(ctx context.Context, n names, js jetstream.JetStream, config *Config) (*catalog, error) {
 	c := &catalog{
-		names: n, js: js, replicas: config.Replicas, maxBytes: catalogBytes(config.MaxBytes), limit: config.RequestTimeout,
+		names: n, js: js, replicas: config.Replicas, ownStore: config.OwnStore, maxBytes: catalogBytes(config.MaxBytes), limit: config.RequestTimeout,
 		requests: make(semaphore, maxAdminRequests), known: make(map[string]entry), lost: make(map[string]struct{}),
 	}
 	c.life.Store(1)
@@ -112,7 +113,7 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 		// Refuse new entries when full: no log may be forgotten to make room for another.
 		config.MaxBytes, config.Discard = c.maxBytes, jetstream.DiscardNew
 	}
-	s, err := catalogStream(ctx, c.js, c.names, config)
+	s, err := catalogStream(ctx, c.js, c.names, config, c.ownStore)
 	if err != nil {
 		return nil, adminError("open catalog", err)
 	}
@@ -122,7 +123,7 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 
 // catalogStream makes the stream, or changes it, where that is needed only: a server
 // that is killed meanwhile may have lost it (docs/design/jetstream.md).
-func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetstream.StreamConfig) (jetstream.Stream, error) {
+func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetstream.StreamConfig, keepCopies bool) (jetstream.Stream, error) {
 	s, err := js.Stream(ctx, c.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		// Without the catalog, the records in the other streams cannot be traced to their logs.
@@ -142,6 +143,9 @@ func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetst
 		return nil, err
 	default:
 		is := s.CachedInfo().Config
+		if keepCopies {
+			c.Replicas = max(c.Replicas, is.Replicas)
+		}
 		forgets := is.AllowMsgTTL || tooOld(js.Conn().ConnectedServerVersion()) != nil
 		bounded := c.MaxBytes == 0 || is.MaxBytes == c.MaxBytes
 		if slices.Equal(is.Subjects, c.Subjects) && is.MaxMsgsPerSubject == c.MaxMsgsPerSubject && forgets && bounded && is.Replicas == c.Replicas {

@@ -74,3 +74,17 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 	}
 	return err
 }
+
+// replicasOf returns how many copies a shard's stream is to have; nil is a new stream. The store adds copies by itself, and may
+// have grown since this process started.
+func (b *Backend) replicasOf(ctx context.Context, stream jetstream.Stream) (_ int, err error) {
+	if !b.config.OwnStore || b.config.Replicas > 1 {
+		return b.config.Replicas, nil
+	}
+	if stream == nil {
+		if stream, err = b.js.Stream(ctx, b.names.catalogStream()); err != nil {
+			return 0, err
+		}
+	}
+	return stream.CachedInfo().Config.Replicas, nil
+}

@@ -252,6 +252,9 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 		config.MaxConsumers = stream.CachedInfo().Config.MaxConsumers
 	}
 	if stream == nil || s.outdated(stream) || !maps.Equal(next, was) {
+		if config.Replicas, err = s.b.replicasOf(ctx, stream); err != nil {
+			return err
+		}
 		if _, err := s.b.js.CreateOrUpdateStream(ctx, config); err != nil {
 			return err
 		}

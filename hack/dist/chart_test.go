@@ -83,6 +83,12 @@ func at(v any, path ...any) any {
 
 func render(t *testing.T, c *chart.Chart, values string) (objects, error) {
 	t.Helper()
+	return renderOn(t, nil, c, values)
+}
+
+// renderOn renders for a cluster that has some objects.
+func renderOn(t *testing.T, cluster objects, c *chart.Chart, values string) (objects, error) {
+	t.Helper()
 	var v map[string]any
 	if err := yaml.Unmarshal([]byte(values), &v); err != nil {
 		t.Fatal(err)
@@ -91,7 +97,7 @@ func render(t *testing.T, c *chart.Chart, values string) (objects, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, err := engine.Render(c, all)
+	files, err := engine.RenderWithClientProvider(c, all, cluster)
 	if err != nil {
 		return nil, err
 	}

@@ -84,10 +84,11 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 			}
 		}
 		larger := documented("store.md", "helm .*store.size")
-		refused(upgrade+" --set store.replicas=3", "made with 1")
-		sh(kubectl + "delete statefulset sidestep-store")
+		refused(upgrade+" --set store.replicas=3", "--replicas=0")
+		sh(documented("store.md", "kubectl .*--replicas=0"))
+		sh(documented("store.md", "helm .*store.replicas=3"))
 		sh(upgrade + " --set store.replicas=3,store.size=10240Mi") // the API server makes 10Gi of it
-		refused(upgrade+" --set store.replicas=1", "made with 3")
+		refused(upgrade+" --set store.replicas=1", "has 3 members")
 		refused(upgrade+" --set history.storageClass=fast", "history.storageClass is")
 		refused(larger, "--cascade=orphan")
 		sh(documented("store.md", "kubectl .*--cascade=orphan"))

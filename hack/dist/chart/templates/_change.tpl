@@ -34,10 +34,26 @@
 {{- end }}
 {{- if eq $part "store" }}
 {{- $members := contains "--peers=" (join " " (first $is.spec.template.spec.containers).args) | ternary 3 1 }}
-{{- if ne $members (int .spec.replicas) }}
-{{- fail (printf "store.replicas is %d, and the store was made with %d, which cannot change: move logs and payloads to another backend, replace the store, and move back (docs/store.md)" (int .spec.replicas) $members) }}
+{{- if gt $members (int .spec.replicas) }}
+{{- fail "store.replicas is 1, and the store has 3 members, of which one alone cannot work: keep 3, or move logs and payloads to another backend and replace the store (docs/store.md#from-three-pods-to-one)" }}
+{{- else if lt $members (int .spec.replicas) }}
+{{- if gt (int $is.spec.replicas) 0 }}
+{{- fail "store.replicas is 3, and a store of one runs: first stop it with \"kubectl -n knative-eventing scale statefulset sidestep-store --replicas=0\" (docs/store.md#from-one-pod-to-three)" }}
+{{- end }}
+{{- range list "data-sidestep-store-1" "data-sidestep-store-2" }}
+{{- if lookup "v1" "PersistentVolumeClaim" $is.metadata.namespace . }}
+{{- fail (printf "the claim %s is left from an earlier store, whose files could replace those of this one: delete it first (docs/store.md#from-one-pod-to-three)" .) }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Helm would take over an object that an uninstall is still deleting, and the new release would then lack it. */ -}}
+{{- define "sidestep.checkNotDeleted" -}}
+{{- if dig "metadata" "deletionTimestamp" "" (lookup .apiVersion .kind (default "" .metadata.namespace) .metadata.name) }}
+{{- fail (printf "the %s %s is still being deleted: try again when it has gone, or remove its finalizers if no controller runs (docs/installing.md#uninstall)" .kind .metadata.name) }}
 {{- end }}
 {{- end }}
 
@@ -74,6 +90,7 @@
 {{- define "sidestep.change" -}}
 {{- $o := .object }}
 {{- $name := $o.metadata.name }}
+{{- if has $o.kind (list "CustomResourceDefinition" "Deployment" "ClusterRoleBinding") }}{{ include "sidestep.checkNotDeleted" $o }}{{ end }}
 {{- if has $o.kind (list "Deployment" "StatefulSet") }}
 {{- include "sidestep.pods" (dict "object" $o "part" (trimPrefix "sidestep-" $name) "Values" .Values) }}
 {{- else if has $o.kind (list "PodMonitor" "PrometheusRule") }}

@@ -76,3 +76,26 @@ func TestAMemberThatComesBackHasEveryRecord(t *testing.T) {
 		})
 	}
 }
+
+// A member that stops leaves snapshots in place of its Raft logs, so the refills get no marks. No first copy is left in the end.
+func TestEveryVolumeCanBeReplacedUnderLoad(t *testing.T) {
+	long(t)
+	all := processes(t, 3)
+	startAll(t, all...)
+	c := clientOf(t, 3, all...)
+	end := c.load(t)
+	for _, empty := range []bool{false, true} {
+		for _, p := range all {
+			c.awaitCopies(t)
+			if p.stop(t); empty {
+				must(t, os.RemoveAll(p.Dir))
+			}
+			c.fill(t, fmt.Sprint("shop/without-", p.Name, empty))
+			startAll(t, p)
+			c.fill(t, fmt.Sprint("shop/with-", p.Name, empty))
+		}
+	}
+	c.awaitCopies(t)
+	end()
+	c.receiveAll(t)
+}

@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -97,6 +98,9 @@ type inventoryKeeper struct {
 	nextSearch map[string]time.Time // by backend
 	written    inventory.List
 	encoded    []byte // of written
+	// owned are the groups of the channels that had these resource versions.
+	owned    inventory.List
+	versions map[types.UID]string
 }
 
 // keepInventory writes the inventory into sidestep-state, and reports unowned groups, until ctx ends.
@@ -120,16 +124,37 @@ func (k *inventoryKeeper) refresh(ctx context.Context) error {
 	if err := k.Reader.List(ctx, &channels, client.UnsafeDisableDeepCopy); err != nil {
 		return fmt.Errorf("list channels: %w", err)
 	}
-	owned := entriesOf(channels.Items...)
-	next.unowned, next.records = k.countUnowned(ctx, inventory.Sorted(slices.Concat(was.all, found)).Without(owned), was.records)
 	cm, err := k.configMap(ctx, clusterbackends.StateName)
 	if err != nil || cm == nil {
 		return err
 	}
+	changed, unowned := k.follow(channels.Items) || len(found) > 0 || was.taken.IsZero(), slices.Clone(was.unowned)
+	if changed {
+		unowned = inventory.Sorted(slices.Concat(was.all, found)).Without(k.owned)
+	}
+	next.unowned, next.records = k.countUnowned(ctx, unowned, was.records)
 	dropErr := k.dropAsAsked(ctx, cm, &next)
-	next.all, next.incomplete = inventory.Sorted(slices.Concat(owned, next.unowned)), isIncomplete(next.unowned, channels.Items)
+	next.all, next.incomplete = was.all, isIncomplete(next.unowned, channels.Items)
+	if changed || len(next.unowned) != len(was.unowned) {
+		next.all = inventory.Sorted(slices.Concat(k.owned, next.unowned))
+	}
 	k.stock.change(func(is *stock) { next.adopted = is.adopted; *is = next })
 	return errors.Join(searchErr, dropErr, k.write(ctx, cm, &next))
+}
+
+// follow brings owned up to date, and reports whether any channel has changed.
+func (k *inventoryKeeper) follow(channels []v1alpha1.SidestepChannel) (changed bool) {
+	changed = len(channels) != len(k.versions)
+	for i := 0; i < len(channels) && !changed; i++ {
+		changed = k.versions[channels[i].UID] != channels[i].ResourceVersion
+	}
+	if changed {
+		k.owned, k.versions = entriesOf(channels...), make(map[types.UID]string, len(channels))
+		for i := range channels {
+			k.versions[channels[i].UID] = channels[i].ResourceVersion
+		}
+	}
+	return changed
 }
 
 func isIncomplete(unowned inventory.List, channels []v1alpha1.SidestepChannel) bool {
@@ -148,8 +173,9 @@ func (k *inventoryKeeper) write(ctx context.Context, cached *corev1.ConfigMap, i
 		if err != nil {
 			return err
 		}
-		k.written, k.encoded = is.all, encoded
+		k.encoded = encoded
 	}
+	k.written = is.all // the same slice is compared at no cost
 	report := is.report()
 	if bytes.Equal(cached.BinaryData[inventory.Key], k.encoded) && cached.Annotations[unownedAnnotation] == report {
 		return nil

@@ -149,6 +149,8 @@ type answer struct {
 	repeat bool
 	// run is the RunHeader.
 	run string
+	// location is where a redirect leads.
+	location string
 	// exact: no end of line follows the text.
 	exact bool
 	// waiter, if set, makes the response in place of all the above.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/ingress"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
@@ -131,6 +132,16 @@ func TestAChoiceIsReadInAnyScriptOrIsRefused(t *testing.T) {
 	yes := url.QueryEscape("हाँ")
 	f.post("", at(path+"?utm=%&answer="+yes, false)).want(t, http.StatusAccepted, "")
 	if got := next(t, went); got != yes+":order" {
+		t.Errorf("the reply got %q", got)
+	}
+}
+
+func TestARedirectedLinkKeepsItsMethodAndChoice(t *testing.T) {
+	f, link, went := asking(t, "")
+	former := newFixture(t)
+	former.handler.AdmitLink = func() error { return ingress.Redirect(f.url, "not here") }
+	former.serve().post("", at(link()+"?answer=yes", false)).want(t, http.StatusAccepted, "", "the flow goes on")
+	if got := next(t, went); got != "yes:order" {
 		t.Errorf("the reply got %q", got)
 	}
 }

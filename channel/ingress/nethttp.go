@@ -93,6 +93,9 @@ func (a *answer) fields(yield func(name, value string) bool) {
 	if a.run != "" && !yield(RunHeader, a.run) {
 		return
 	}
+	if a.location != "" && !yield("Location", a.location) {
+		return
+	}
 	if a.retryAfter > 0 && !yield("Retry-After", strconv.Itoa(int(a.retryAfter/time.Second))) {
 		return
 	}

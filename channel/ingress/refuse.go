@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
@@ -28,12 +29,19 @@ type refusal struct {
 	retryAfter time.Duration
 	// cut: we have ended the reading of the body.
 	cut bool
+	// origin, if set, serves the request's path and query.
+	origin string
 }
 
 func (r refusal) Error() string { return r.text }
 
 // Refuse returns the error of a Handler.Admit that lets nobody in; text is for the sender.
 func Refuse(status int, text string) error { return refusal{status: status, text: text} }
+
+// Redirect returns the error of a Handler.AdmitLink that has the request repeated at an origin, such as "https://host".
+func Redirect(origin, text string) error {
+	return refusal{status: http.StatusTemporaryRedirect, text: text, origin: origin}
+}
 
 func tooLarge(size, limit int64) refusal {
 	return refusal{
@@ -57,8 +65,12 @@ func (x *exchange) refuse(err error) answer {
 	if x.request.Context().Err() != nil && !r.cut {
 		return answer{status: statusClientGone}
 	}
+	var location string
+	if r.origin != "" {
+		location = r.origin + (&url.URL{Path: x.request.Path(), RawQuery: x.request.Query()}).RequestURI()
+	}
 	return answer{
-		status: r.status, text: r.text, retryAfter: r.retryAfter,
+		status: r.status, text: r.text, retryAfter: r.retryAfter, location: location,
 		// As http.MaxBytesReader does: or else a server waits for more of
 		// the body, to keep the connection, before it answers.
 		closing: r.status == http.StatusRequestEntityTooLarge || x.unread,

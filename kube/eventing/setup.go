@@ -40,6 +40,8 @@ func Add(m ctrl.Manager, direct client.Reader, domain string, features func(cont
 type Options struct {
 	// Upgraded fails unless all dispatchers know webhooks and schedule.after; nil: they do.
 	Upgraded func(context.Context) error
+	// Grants returns by name what would grant the Secrets of a workflow, or "", as far as that is known; nil: they are granted.
+	Grants func(ctx context.Context, workflow client.ObjectKey, names []string) map[string]string
 }
 
 // AddWith is Add with Options.

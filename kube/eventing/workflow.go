@@ -87,7 +87,7 @@ func (w *workflow) reconcile(ctx context.Context) error {
 		}
 		want.Spec.Workflow = &v1alpha1.WorkflowOfChannel{Subscriber: w.subscriber()} // for the address alone
 	} else {
-		manage.MarkTrue(v1alpha1.ConditionReferencesResolved)
+		missing = w.checkGrants(ctx)
 	}
 	if err := w.awaitUpgrade(ctx, c, want); err != nil {
 		manage.MarkFalse(v1alpha1.ConditionChannelReady, "AwaitsUpgrade", "%v%s", err, goesOn)

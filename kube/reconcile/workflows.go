@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
@@ -41,6 +43,19 @@ func (r *Dispatchers) Upgraded(ctx context.Context) error {
 		}
 		if !a.answer.Webhooks {
 			return fmt.Errorf("dispatcher %s %w", a.replica, dispatcherstatus.ErrOlder)
+		}
+	}
+	return nil
+}
+
+// Grants asks one dispatcher after the other about a workflow's Secrets, which the controller may not read. It returns by name
+// what would grant each, or "", and nil if no dispatcher knows.
+func (r *Dispatchers) Grants(ctx context.Context, workflow types.NamespacedName, names []string) map[string]string {
+	replicas, _ := r.replicas(ctx) // none after an error
+	for _, to := range replicas {
+		a, err := r.caller.Call(ctx, to.address, &dispatcherstatus.Call{Channels: []string{workflow.String()}, Secrets: names})
+		if err == nil && len(a.Secrets) > 0 {
+			return a.Secrets
 		}
 	}
 	return nil

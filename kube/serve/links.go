@@ -17,21 +17,23 @@ func (a *access) linkBase(dispatcher string) func() string {
 	}
 }
 
-// links serves links: with "strict" over TLS alone, as events are taken.
-func (a *access) links(payloads http.Handler) http.Handler {
+// links serves links: with "strict" over TLS alone, as events are taken. Older links are redirected.
+func (a *access) links(dispatcher string, payloads http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := a.admitLink(); err != nil && r.TLS == nil {
-			http.Error(w, err.Error(), http.StatusNotFound)
+		if r.TLS == nil && a.features().IsStrictTransportEncryption() {
+			http.Redirect(w, r, "https://"+dispatcher+r.URL.RequestURI(), http.StatusTemporaryRedirect)
 			return
 		}
 		payloads.ServeHTTP(w, r)
 	})
 }
 
-// admitLink refuses a request without TLS for a payload or an answer, if transport-encryption is strict.
-func (a *access) admitLink() error {
-	if a.features().IsStrictTransportEncryption() {
-		return ingress.Refuse(http.StatusNotFound, "transport-encryption is strict: ask for the same path at the https address")
+// admitLink returns the same for the links of answers, on the port without TLS.
+func (a *access) admitLink(dispatcher string) func() error {
+	return func() error {
+		if a.features().IsStrictTransportEncryption() {
+			return ingress.Redirect("https://"+dispatcher, "transport-encryption is strict: ask for the same path at the https address")
+		}
+		return nil
 	}
-	return nil
 }

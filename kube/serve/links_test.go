@@ -14,11 +14,17 @@ func TestLinksGoByTLSAloneWhileTheModeIsStrict(t *testing.T) {
 	var flags feature.Flags
 	g := &access{features: func() feature.Flags { return flags }}
 	base := g.linkBase("dispatcher.svc")
-	payload := g.links(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) }))
+	payload := g.links("dispatcher.svc", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) }))
 	plain, secure := httptest.NewServer(payload), httptest.NewTLSServer(payload)
 	defer plain.Close()
 	defer secure.Close()
 	client := secure.Client()
+	client.CheckRedirect = func(r *http.Request, _ []*http.Request) error {
+		if got := r.URL.String(); got != "https://dispatcher.svc/claims/x" {
+			t.Errorf("redirected to %s", got)
+		}
+		return http.ErrUseLastResponse
+	}
 	defer client.CloseIdleConnections()
 	for _, tt := range []struct {
 		mode, base string
@@ -26,7 +32,7 @@ func TestLinksGoByTLSAloneWhileTheModeIsStrict(t *testing.T) {
 	}{
 		{"disabled", "http://dispatcher.svc", 200},
 		{"permissive", "http://dispatcher.svc", 200},
-		{"strict", "https://dispatcher.svc", 404},
+		{"strict", "https://dispatcher.svc", 307},
 		{"permissive", "http://dispatcher.svc", 200},
 	} {
 		var err error

@@ -98,6 +98,7 @@ type process struct {
 	cache      cache.Cache
 	registry   *prometheus.Registry
 	mirror     *secrets.Mirror
+	granted    *secrets.Granted
 	resources  *resources
 	access     *access
 	history    *runhistory.Keeper
@@ -219,7 +220,7 @@ func (p *process) serve(ctx context.Context) error {
 	r := p.replica
 	status := dispatcherstatus.NewHandler(table{r.Dispatcher})
 	status.Resources, status.Former, status.Load = p.resources, p.former, loadOf(r)
-	status.Circles = r.Dispatcher.Circles
+	status.Circles, status.Grants = r.Dispatcher.Circles, p.grants
 	leads := &lead.Leads{
 		API: p.kube.CoordinationV1(), Namespace: p.Namespace, Identity: cmp.Or(p.Pod, rand.Text()), Changed: p.watcher.Mark, Logger: p.Logger,
 	}
@@ -429,11 +430,12 @@ func (p *process) engine() (replica.Engine, error) {
 	if err != nil {
 		return replica.Engine{}, err
 	}
+	p.granted = &secrets.Granted{Reader: p.mirror.Reader}
 	return replica.Engine{
 		Backend: p.resources.pool.Swap, Key: p.keys[0].Bytes,
-		Claims: payloads, Links: p.access.links(p.resources.stores.Room().Handler()),
+		Claims: payloads, Links: p.access.links(p.Dispatcher, p.resources.stores.Room().Handler()),
 		SlipKey:    slips,
-		Secrets:    (&secrets.Granted{Reader: p.mirror.Reader}).Read,
+		Secrets:    p.granted.Read,
 		Egress:     p.egress(),
 		RunHistory: p.history.Source,
 		Settings:   settings.Of(&p.resources.now().Config),
@@ -441,6 +443,6 @@ func (p *process) engine() (replica.Engine, error) {
 		Entered:    p.eventTypes.entered,
 		HeadStart:  p.headStart,
 		Tracer:     p.tracer.Engine(),
-		Admit:      p.access.admit(false), AdmitTLS: p.access.admit(true), AdmitLink: p.access.admitLink,
+		Admit:      p.access.admit(false), AdmitTLS: p.access.admit(true), AdmitLink: p.access.admitLink(p.Dispatcher),
 	}, nil
 }

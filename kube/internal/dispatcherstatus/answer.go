@@ -23,6 +23,8 @@ type Call struct {
 	Load bool `json:"load,omitempty"`
 	// Waiting asks how many events wait, with Load. All replicas would tell the same.
 	Waiting bool `json:"waiting,omitempty"`
+	// Secrets asks whether these are granted to the workflow of the only channel.
+	Secrets []string `json:"secrets,omitempty"`
 }
 
 // Answer is a replica's report of its state.
@@ -55,6 +57,8 @@ type Answer struct {
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`
 	// Circles are the Triggers that answer each other in a circle just now, by the channel of their Broker.
 	Circles map[string][]string `json:"circles,omitempty"`
+	// Secrets that were asked after: what would grant each, or "". Those of which the replica knows nothing are left out.
+	Secrets map[string]string `json:"secrets,omitempty"`
 	// Load is there if it was asked for. Releases that know nothing of it leave it out.
 	Load *Load `json:"load,omitempty"`
 }

@@ -1,6 +1,7 @@
 package dispatcherstatus
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -48,6 +49,8 @@ type Handler struct {
 	Load func(waiting bool) *Load
 	// Circles is Answer.Circles; may be nil. Set it before the first call.
 	Circles func() map[string][]string
+	// Grants is Answer.Secrets; may be nil. Set it before the first call.
+	Grants func(ctx context.Context, channel string, names []string) map[string]string
 
 	table Table
 
@@ -160,6 +163,10 @@ func (r *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	_, _ = io.Copy(io.Discard, body)
+	a := r.Answer(&c)
+	if r.Grants != nil && len(c.Secrets) > 0 && len(c.Channels) == 1 {
+		a.Secrets = r.Grants(req.Context(), c.Channels[0], c.Secrets)
+	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(r.Answer(&c)) // fails only if the caller has gone
+	_ = json.NewEncoder(w).Encode(a) // fails only if the caller has gone
 }

@@ -1,0 +1,33 @@
+package eventing
+
+import (
+	"context"
+
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/secrets"
+)
+
+const notGranted = "SecretNotGranted"
+
+// checkGrants sets ReferencesResolved of a workflow whose other references are resolved. The definition takes effect either way,
+// as a run may catch the error. Nobody may watch these Secrets, so errUnresolved asks for another look, also at those that are granted.
+func (w *workflow) checkGrants(ctx context.Context) error {
+	manage, names := w.Conditions(), secrets.Declared(w.file.Definition)
+	if len(names) == 0 || w.Grants == nil {
+		manage.MarkTrue(v1alpha1.ConditionReferencesResolved)
+		return nil
+	}
+	remedies := w.Grants(ctx, client.ObjectKeyFromObject(w), names)
+	for _, name := range names {
+		if remedy := remedies[name]; remedy != "" {
+			manage.MarkFalse(v1alpha1.ConditionReferencesResolved, notGranted, "the secret %s is not granted: %s", name, remedy)
+			return errUnresolved
+		}
+	}
+	if len(remedies) > 0 || manage.GetCondition(v1alpha1.ConditionReferencesResolved).GetReason() != notGranted {
+		manage.MarkTrue(v1alpha1.ConditionReferencesResolved)
+	}
+	return errUnresolved
+}

@@ -71,6 +71,7 @@ type Config struct {
 	// a Server it is so anyway.
 	AccountLimits bool
 	// OwnStore: the server is Sidestep's store. Room keeps a part of its AccountLimits for events under way.
+	// New consumers are marked for its replicas, and streams keep the copies that it has added.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool

@@ -108,13 +108,15 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
+	// Any member may copy a store of payloads alone. Its leader may have finished before a bucket with one copy was made.
+	acts := func() bool { return catalog == nil || s.JetStreamIsLeader() }
 	var left []error
 	names := js.StreamNames(ctx)
 	for name := range names.Name() {
 		if name == catalogStream {
 			continue
 		}
-		if err := g.step(ctx, s, js, name); err != nil {
+		if err := g.step(ctx, js, name, acts); err != nil {
 			left = append(left, fmt.Errorf("%s: %w", name, err))
 		}
 	}
@@ -124,7 +126,7 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	if err := names.Err(); err != nil || catalog == nil {
 		return err
 	}
-	return g.step(ctx, s, js, catalogStream)
+	return g.step(ctx, js, catalogStream, acts)
 }
 
 func (g *growth) hasGrown(s jetstream.Stream) bool {
@@ -135,7 +137,7 @@ func (g *growth) hasGrown(s jetstream.Stream) bool {
 var errCopying = errors.New("it is being copied")
 
 // step returns nil if a stream has grown.
-func (g *growth) step(ctx context.Context, s *server.Server, js jetstream.JetStream, name string) error {
+func (g *growth) step(ctx context.Context, js jetstream.JetStream, name string, acts func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*askTimeout)
 	defer cancel()
 	stream, err := js.Stream(ctx, name)
@@ -160,7 +162,7 @@ func (g *growth) step(ctx context.Context, s *server.Server, js jetstream.JetStr
 			config.Retention = jetstream.InterestPolicy
 		}
 	}
-	if s.JetStreamIsLeader() {
+	if acts() {
 		_, err = js.UpdateStream(ctx, config)
 	}
 	return cmp.Or(err, errCopying)

@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
@@ -91,4 +94,20 @@ func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestARefilledMemberServesBesideABucketWithOneCopy(t *testing.T) {
+	long(t)
+	all := processes(t, 3)
+	startAll(t, all...)
+	var js jetstream.JetStream
+	for _, p := range all {
+		js = streams(t, p.Config)
+	}
+	holder := makeStream(t.Context(), t, js, jetstream.StreamConfig{Name: "payloads"}).CachedInfo().Cluster.Leader
+	p := all[slices.IndexFunc(all, func(p *process) bool { return p.Name != holder })]
+	p.kill()
+	must(t, os.RemoveAll(p.Dir))
+	startAll(t, p)
+	(&client{js: streams(t, p.Config)}).awaitCopies(t)
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -204,15 +205,15 @@ func (s *trio) addresses() string {
 }
 
 // secured reports whether members that talked without TLS have made their connections anew
-// since a time, and whether one that does not know it is refused.
-func (s *trio) secured(since time.Time) error {
+// since each was told to, and whether one that does not know it is refused.
+func (s *trio) secured(told [3]time.Time) error {
 	for i := range s.servers {
 		routes, err := s.servers[i].Load().Routez(nil)
 		if err != nil || routes.NumRoutes == 0 {
 			return fmt.Errorf("member %d has %d connections, %v", i, routes.NumRoutes, err)
 		}
 		for _, r := range routes.Routes {
-			if r.Start.Before(since) {
+			if r.Start.Before(told[i]) {
 				return fmt.Errorf("member %d goes on without TLS to %s", i, r.RemoteName)
 			}
 		}
@@ -220,7 +221,7 @@ func (s *trio) secured(since time.Time) error {
 	for i := range s.config {
 		// Each loads its options again, which cuts clients off, but not all at the same time.
 		v, err := s.servers[i].Load().Varz(nil)
-		if err != nil || v.ConfigLoadTime.Before(since.Add(100*s.config[i].pace)) {
+		if err != nil || v.ConfigLoadTime.Before(told[i].Add(200*s.config[i].pace)) {
 			return fmt.Errorf("member %d has yet to go over to TLS alone, %v", i, err)
 		}
 		c, err := net.Dial("tcp", s.config[i].Cluster)
@@ -385,12 +386,13 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 
 	// All are new by now.
 	w.mode = Required
-	for _, f := range folders {
+	var told [3]time.Time
+	for i, f := range folders {
+		told[i] = time.Now()
 		w.mount(f)
 		more.progress()
 	}
-	all := time.Now() // know TLS: new connections have it
-	await.For(t, "members with TLS alone", func() error { return s.secured(all) })
+	await.For(t, "members with TLS alone", func() error { return s.secured(told) })
 	more.progress()
 	if nc, err := dial(s.addresses(), ""); err == nil {
 		nc.Close()
@@ -415,4 +417,14 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 	await.For(t, "member that has caught up", func() error { return current(ctx, js) })
 	more.end(ctx)
 	wantRoom(t, client, &s.config[0])
+
+	// The replicas of such a stream wait until each member has asked the cluster, by its own connection without TLS.
+	makeStream(ctx, t, js, jetstream.StreamConfig{Name: "y", Replicas: 3, Retention: jetstream.InterestPolicy})
+	await.For(t, "a record to be taken", func() error { _, err := js.Publish(t.Context(), "y", nil); return err })
+	for i := range s.servers {
+		await.For(t, "each replica to apply it", func() bool {
+			is, err := s.servers[i].Load().JszAccount(&server.JSzOptions{Account: server.DEFAULT_GLOBAL_ACCOUNT, Streams: true})
+			return err == nil && slices.ContainsFunc(is.Streams, func(d server.StreamDetail) bool { return d.Name == "y" && d.State.LastSeq > 0 })
+		})
+	}
 }

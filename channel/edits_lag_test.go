@@ -1,6 +1,7 @@
 package channel_test
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,13 +10,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 // Another dispatcher has got the edit a moment sooner, and has stored an event for the step that it adds.
 func TestAnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 	for name, arrives := range map[string]bool{"it arrives": true, "it was undone": false} {
 		bubble(t, name, func(t *testing.T) {
-			w := newWorld(t)
+			var log testlog.Buffer
+			w := newWorld(t, func(c *channel.Config) { c.Logger = log.Logger() })
 			defer w.stop()
 			for _, letter := range []string{"a", "x", "b"} {
 				w.step("http://"+letter, passOn(0))
@@ -30,6 +33,9 @@ func TestAnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 				w.apply(steps("axb", egress.Policy{})...)
 			}
 			time.Sleep(time.Minute)
+			if strings.Contains(log.String(), "this process has not read") == arrives {
+				t.Errorf("want a warning only if the edit does not arrive; the log has %q", log.String())
+			}
 			x, b := len(w.called("http://x")), len(w.called("http://b"))
 			if letters := len(w.letters(channel.DeadLetterQuery{})); (x == 1) != arrives || x > 1 || b != 1 || letters > 0 {
 				t.Errorf("the new step has %d calls, the next one %d, and there are %d dead letters", x, b, letters)

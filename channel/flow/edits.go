@@ -123,7 +123,7 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	}
 	switch to, _ := s.StepFor(were, way); {
 	case to != nil && to != s:
-		return to, to.Steps(), way
+		return to, to.Steps(), way.Leaving(s)
 	case to == s, s.inFlow(), s.Part.Parallel, s.row.steps[0] == nil:
 		return s, were, way
 	}

@@ -15,6 +15,18 @@ import (
 // inherit the identity of the first, and skip an event for a key that it has seen. Events under way use IdentityFor.
 func (s *Step) Identity() string { return s.identity }
 
+// Sibling returns the step of the flow of s that has an Identity, or else s.
+func (s *Step) Sibling(identity string) *Step {
+	if s.row != nil && (s.identity != identity || s.Removed()) {
+		for _, other := range s.row.steps {
+			if other != nil && other.identity == identity {
+				return other
+			}
+		}
+	}
+	return s
+}
+
 // Exit returns what narrows the scope of a run whose event leaves its flow as the answer of s; "" if the answer stays in
 // the flow. So two events of one run that reach a step on different ways, or in a circle, have different keys.
 func (s *Step) Exit() string { return s.exit }

@@ -116,10 +116,10 @@ func (r Run) encode() string {
 	b := append(append(append(buf[:0], r.Entry...), ';'), r.Scope...)
 	b = strconv.AppendInt(append(b, ';'), int64(r.Round), 10)
 	b = appendEscaped(append(appendEscaped(append(b, ';'), r.Source), ';'), r.ID)
-	if r.LastWait != "" || r.Way.Began != "" {
+	if r.LastWait != "" || r.Way != (Way{}) {
 		b = append(append(b, ';'), r.LastWait...)
 	}
-	if r.Way.Began != "" {
+	if r.Way != (Way{}) {
 		b = r.Way.appendTo(append(b, ';'))
 	}
 	return string(b)
@@ -140,7 +140,7 @@ func appendEscaped(b []byte, text string) []byte {
 // size returns how many bytes the runHeader takes, at most.
 func (r Run) size() int {
 	const nameAndRound, escaped = 34, 3
-	return nameAndRound + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + escaped*(len(r.Source)+len(r.ID))
+	return nameAndRound + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + len(r.Way.Branch) + escaped*(len(r.Source)+len(r.ID))
 }
 
 // parseRun ignores further fields, which a later release may add.

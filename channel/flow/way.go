@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -27,6 +28,16 @@ type Way struct {
 	Began Steps
 	// Follows is the version whose order it follows, if that is another one.
 	Follows Steps
+	// Branch is the number that its branch of a Parallel had at first. It is "" until an edit moves the event.
+	Branch string
+}
+
+// Leaving returns the Way of an event that an edit moves away from s.
+func (w Way) Leaving(s *Step) Way {
+	if s.Part.Parallel && w.Branch == "" {
+		w.Branch = strconv.Itoa(s.Part.Number)
+	}
+	return w
 }
 
 // Order returns the version whose order the event follows.
@@ -40,18 +51,27 @@ func (w Way) following(order Steps) Way {
 }
 
 func (w Way) appendTo(b []byte) []byte {
-	if b = append(b, w.Began...); w.Follows != "" {
+	if b = append(b, w.Began...); w.Follows != "" || w.Branch != "" {
 		b = append(append(b, '.'), w.Follows...)
+	}
+	if w.Branch != "" {
+		b = append(append(b, '.'), w.Branch...)
 	}
 	return b
 }
 
 func parseWay(text string) Way {
-	began, follows, _ := strings.Cut(text, ".")
-	if w := (Way{parseSteps(began), parseSteps(follows)}); w.Began != "" {
-		return w
+	began, rest, _ := strings.Cut(text, ".")
+	follows, branch, _ := strings.Cut(rest, ".")
+	w := Way{Began: parseSteps(began)}
+	if w.Began != "" {
+		w.Follows = parseSteps(follows)
 	}
-	return Way{}
+	const mostDigits = 3 // of mostSteps
+	if len(branch) <= mostDigits && strings.Trim(branch, "0123456789") == "" {
+		w.Branch = branch
+	}
+	return w
 }
 
 // WayOf returns the Way of an event.

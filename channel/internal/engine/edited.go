@@ -114,7 +114,14 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	if t.in.lease != nil || t.in.view().IsRedriven() || t.view.Knows(s, cmp.Or(t.at.Steps, way.Order())) {
 		return false
 	}
-	return max(time.Since(t.in.rec.Stored), time.Since(t.received)) < editLag
+	if max(time.Since(t.in.rec.Stored), time.Since(t.received)) < editLag {
+		return true
+	}
+	if eng := t.r.eng; !t.view.Knows(s, cmp.Or(way.Began, t.at.Steps)) && eng.MayWarn(s.Namespace+"/"+s.Part.Flow) {
+		eng.Logger.Warn("an event comes from a version of its flow that this process has not read, and goes on without the steps that only that version has: "+
+			"see that all processes have the same flows", "subscription", s.FullName())
+	}
+	return false
 }
 
 // meetsEdit reports whether the answer of s, a step of the table that the task holds, cannot go on as that table says.
@@ -283,6 +290,12 @@ func (rep *reporter) tellHalt(s *flow.Step, why flow.Halt) {
 func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	if to == nil || to.UID == s.UID || to.Part == s.Part && !s.Removed() {
 		return Outcome{}
+	}
+	if at := &t.at; s.Part.Parallel && at.Leg != flow.ToDeadLetter {
+		way := flow.WayOf(at.Event).Leaving(s)
+		if t.setEvent(way.On(at.Event)); s.Part.Filter {
+			at.Reply = way.On(at.Reply) // a filter's answer stays in its branch
+		}
 	}
 	return t.moveTo(to)
 }

@@ -68,6 +68,8 @@ type UnderWay struct {
 	// is due there.
 	Record string
 	Due    time.Time
+
+	identity string // of the step that is called
 }
 
 // attempts lists the attempts under way. The tasks are the elements of the lists: an attempt takes
@@ -174,7 +176,7 @@ func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	u.UnderWay = UnderWay{
 		Leg: h.Leg, Travel: h.Travel, Stores: h.Stores, Channel: h.Channel, Subscription: h.Subscription, Event: h.Event,
 		Dest: h.Dest, Task: h.Task, Began: h.Began, Attempt: h.Attempt, Start: h.Start, Timeout: timeout, Steps: steps,
-		Record: rep.r.uid, Due: rep.in.due,
+		Record: rep.r.uid, Due: rep.in.due, identity: h.Identity,
 	}
 	u.called.Store(0)
 	if h.Stores || steps > 0 {

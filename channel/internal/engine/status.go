@@ -196,7 +196,7 @@ type busyStep struct {
 
 // busy returns each step's attempts under way in this process, by UID.
 func (eng *Engine) busy() map[string]*busyStep {
-	all := make(map[string]*busyStep)
+	all, v := make(map[string]*busyStep), eng.Tables.Current()
 	of := func(uid string) *busyStep {
 		if all[uid] == nil {
 			all[uid] = new(busyStep)
@@ -207,8 +207,12 @@ func (eng *Engine) busy() map[string]*busyStep {
 		if u.Leg != flow.ToStep {
 			return
 		}
-		at, since, due := of(u.Subscription.UID), u.Start, u.Due
-		if u.Record != u.Subscription.UID {
+		uid := u.Subscription.UID
+		if s := v.Step(uid); s != nil {
+			uid = s.Sibling(u.identity).UID // an edit may have moved the step during the call
+		}
+		at, since, due := of(uid), u.Start, u.Due
+		if u.Record != uid {
 			at.arrived++
 			of(u.Record).passed++
 			due = u.Start

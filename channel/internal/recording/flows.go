@@ -187,7 +187,7 @@ func (f *recordedFlow) branchOf(s *flow.Step, e *event.Event) string {
 	case f.kind == kindChannel:
 		return s.Name
 	case f.kind == kindParallel && (s.Part.Filter || !s.IsJoined(e)):
-		return strconv.Itoa(s.Part.Number)
+		return cmp.Or(flow.WayOf(e).Branch, strconv.Itoa(s.Part.Number))
 	}
 	return ""
 }

@@ -291,11 +291,8 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	if to == nil || to.UID == s.UID || to.Part == s.Part && !s.Removed() {
 		return Outcome{}
 	}
-	if at := &t.at; s.Part.Parallel && at.Leg != flow.ToDeadLetter {
-		way := flow.WayOf(at.Event).Leaving(s)
-		if t.setEvent(way.On(at.Event)); s.Part.Filter {
-			at.Reply = way.On(at.Reply) // a filter's answer stays in its branch
-		}
+	if s.Part.Parallel && t.at.Leg != flow.ToDeadLetter {
+		t.keepBranchNumber(s)
 	}
 	return t.moveTo(to)
 }

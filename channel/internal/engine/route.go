@@ -314,6 +314,14 @@ func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 // setEvent replaces the event at hand by the same event with another Context.
 func (t *task) setEvent(e *event.Event) { t.at.Event = e }
 
+// keepBranchNumber notes the number of s in the event at hand, which an edit moves to another position of its Parallel.
+func (t *task) keepBranchNumber(s *flow.Step) {
+	way := flow.WayOf(t.at.Event).Leaving(s)
+	if t.at.Event = way.On(t.at.Event); s.Part.Filter {
+		t.at.Reply = way.On(t.at.Reply) // a filter's answer stays in its branch
+	}
+}
+
 // pause waits for as long as it takes. stays is as in action.
 func (at *LegState) pause(stays bool) action {
 	at.Pauses++

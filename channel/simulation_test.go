@@ -110,7 +110,8 @@ func simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
 		t.Run(fmt.Sprint("every ", workers, " from ", worker), func(t *testing.T) {
 			t.Parallel()
 			for seed := worker; seed < n && !t.Failed(); seed += workers {
-				synctest.Test(t, func(t *testing.T) { history(t, seed) })
+				// As a subtest, a history that never ends is named by -v and by the timeout.
+				bubble(t, fmt.Sprint("seed ", seed), func(t *testing.T) { history(t, seed) })
 			}
 		})
 	}

@@ -1,6 +1,7 @@
 package channel_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -65,5 +66,29 @@ func TestAFlowThatReturnsDuringAnEditDoesNotGetItsOwnAnswer(t *testing.T) {
 		w.sleep(time.Hour)
 		w.wantAt("http://inner", "x[]")
 		w.wantAt("http://z", "inner[]")
+	})
+}
+
+// Another process has the branches in another order. If both moved the event to their own position, neither would call the step.
+func TestABranchIsCalledInPlaceForAnEventOfAnUnknownVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		w.step("http://a", accept)
+		w.step("http://b", accept)
+		table := letteredJoin("ab")
+		for _, c := range table {
+			c.Join = nil
+		}
+		w.apply(table...)
+		r := event.ToRecord(ev("1"))
+		r.Header = flow.StepsAt("http://b", "http://a").AppendTo(r.Header)
+		if err := w.backend.Publish(t.Context(), table[1].LogName(), &r); err != nil {
+			t.Fatal(err)
+		}
+		w.sleep(time.Minute)
+		if a, b := len(w.called("http://a")), len(w.called("http://b")); a != 0 || b != 1 || slices.Contains(w.endings(), channel.SetAside) {
+			t.Errorf("a has %d calls and b %d, and the endings are %v; want one call of b, without a move", a, b, w.endings())
+		}
 	})
 }

@@ -177,10 +177,7 @@ func (t *task) followWay(s *flow.Step) Outcome {
 		return FailedAt(s.Channel.URL, egress.Result{Err: err})
 	case turn.Same:
 		t.setEvent(turn.Way.On(at.Event))
-		if turn.Step.UID != s.UID && !turn.Step.StoppedHere() && !t.view.Knows(s, at.Steps) {
-			return Outcome{Verdict: StepMoved, Step: turn.Step} // a process with the other version would move it back
-		}
-		return t.moveIfOther(s, turn.Step)
+		return t.goToStep(s, turn.Step)
 	}
 	e := at.Reply
 	if at.Leg != flow.ToReply {
@@ -232,7 +229,7 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	to, err := s.StepFor(t.at.Steps, way)
 	switch answered := t.at.Leg == flow.ToReply && s.IsBranch(); {
 	case to != nil:
-		return t.moveIfOther(s, to)
+		return t.goToStep(s, to)
 	case err == nil:
 		return EndAs(flow.Completed) // the branch is newer than the event
 	case answered && s.IsJoined(t.at.Reply):
@@ -286,6 +283,18 @@ func (rep *reporter) tellHalt(s *flow.Step, why flow.Halt) {
 	rep.r.eng.Observer.Hop(h)
 }
 
+// goToStep is moveIfOther, except that an event of an unknown version keeps its record, and the task goes to the other step.
+// A process that has that version would move the event back.
+func (t *task) goToStep(s, to *flow.Step) Outcome {
+	if to.UID == s.UID || to.StoppedHere() || t.view.Knows(s, t.at.Steps) {
+		return t.moveIfOther(s, to)
+	}
+	if s.Part.Parallel {
+		t.keepBranchNumber(s)
+	}
+	return Outcome{Verdict: StepMoved, Step: to}
+}
+
 // moveIfOther is undecided unless to is another step than s.
 func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	if to == nil || to.UID == s.UID || to.Part == s.Part && !s.Removed() {
@@ -297,7 +306,7 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	return t.moveTo(to)
 }
 
-// MoveTo stores the event for another step of its flow.
+// moveTo stores the event for another step of its flow.
 func (t *task) moveTo(to *flow.Step) Outcome {
 	switch {
 	case t.r.keyTasks != nil && t.in.rec.Key != "" && t.r.session.Err() != nil:

@@ -131,6 +131,28 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	return s.row.steps[0], order.from(i), way.following(order)
 }
 
+// PartlyChosen returns the UIDs of all steps of each flow that has both chosen steps and others. After an edit, the logs of any of
+// these steps may have events for a chosen step, or for another.
+func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
+	some, others := make(map[*row]bool), make(map[*row]bool)
+	for _, s := range v.steps {
+		switch {
+		case s.row == nil:
+		case chooses(s):
+			some[s.row] = true
+		default:
+			others[s.row] = true
+		}
+	}
+	uids := make(map[string]bool)
+	for uid, s := range v.steps {
+		if some[s.row] && others[s.row] {
+			uids[uid] = true
+		}
+	}
+	return uids
+}
+
 // NewSince reports whether s has come into its flow since that had the given steps.
 func (s *Step) NewSince(were Steps) bool {
 	now := s.Steps()

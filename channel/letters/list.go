@@ -41,7 +41,8 @@ func (st *Store) DeadLetters(ctx context.Context, q DeadLetterQuery) ([]DeadLett
 			return (q.Channel == "" || q.Channel == log) && (q.Namespace == "" || strings.HasPrefix(log, q.Namespace+"/")) &&
 				(q.Subscription == "" || q.Subscription == s.FullName() || q.Subscription == s.UID)
 		},
-		Limit: cmp.Or(q.Limit, defaultDeadLetterLimit),
+		Stored: true,
+		Limit:  cmp.Or(q.Limit, defaultDeadLetterLimit),
 	})
 	all := make([]DeadLetter, 0, len(letters))
 	for i := range letters {
@@ -75,6 +76,9 @@ type LetterChoice struct {
 	// Of selects subscriptions; channel is "namespace/name". A subscription that is no longer in the
 	// table has only its UID. nil selects all.
 	Of func(channel string, s *flow.Subscription) bool
+	// Stored has Of select the letters that a subscription stores. Otherwise it selects the letters of the subscription's step,
+	// which are elsewhere if an edit has moved the step.
+	Stored bool
 	// Inner selects the channels of inner flows in which the letters of the selected subscriptions' runs count as well.
 	// nil selects none.
 	Inner func(channel string) bool
@@ -130,10 +134,15 @@ type letterLog struct {
 	step          *flow.Step         // nil then
 	// called is set for a step of an inner flow, and reports whether an event has come there from a selected subscription.
 	called func(*event.Event) bool
+	// chooses is set if only some steps of its flow are selected. A letter belongs to its step, wherever an edit has put that.
+	chooses func(*flow.Step) bool
 }
 
 // has reports whether a letter of l is chosen.
 func (l *letterLog) has(c *LetterChoice, letter *Letter) bool {
+	if l.chooses != nil && !l.chooses(cmp.Or(letter.For, l.step)) {
+		return false
+	}
 	return (l.called == nil || letter.Event != nil && l.called(letter.Event)) && (c.Fits == nil || c.Fits(letter))
 }
 
@@ -152,7 +161,13 @@ func (st *Store) letterLogs(ctx context.Context, c *LetterChoice) (logs []letter
 	if c.Inner != nil {
 		inner = v.InnerSteps(chooses)
 	}
-	of := func(log string, s *flow.Subscription) bool { return own(log, s) || inner[s.UID] && c.Inner(log) }
+	var partly map[string]bool
+	if !c.Stored {
+		partly = v.PartlyChosen(chooses)
+	}
+	of := func(log string, s *flow.Subscription) bool {
+		return own(log, s) || partly[s.UID] || inner[s.UID] && c.Inner(log)
+	}
 	if err != nil && names != nil { // one of several brokers is away: that matters only if it has a selected log
 		_, err = st.Sides.ListOf(ctx, groupsIn(v, of))
 	}
@@ -170,6 +185,8 @@ func (st *Store) letterLogs(ctx context.Context, c *LetterChoice) (logs []letter
 		}
 		if inner[uid] {
 			l.called = func(e *event.Event) bool { return v.ReturnsTo(flow.ContextIn(e).Returns, chooses) }
+		} else if partly[uid] {
+			l.chooses = chooses
 		}
 		if of(log, l.sub) {
 			logs = append(logs, l)

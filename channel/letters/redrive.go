@@ -100,7 +100,7 @@ func (st *Store) clear(ctx context.Context, c *clearing) error {
 // to most letters. 0: all.
 func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, most int) (chosen int, _ error) {
 	o := records.Options{AtOnce: lettersAtOnce, Most: count}
-	if c.choice.Fits != nil || l.called != nil || most > 0 {
+	if c.choice.Fits != nil || l.called != nil || l.chooses != nil || most > 0 {
 		o.Only = make(map[backend.Position]bool)
 		looked := int64(0)
 		for rec, err := range records.All(ctx, st.Backend, l.name, backend.Position{}) {

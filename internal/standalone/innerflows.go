@@ -46,8 +46,9 @@ func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) er
 	}
 	logs := logsOf(removals)
 	err := l.dispatcher.Redrive(ctx, channel.LetterChoice{
-		Of:    func(log string, _ *channel.Subscription) bool { return slices.Contains(logs, log) },
-		Inner: func(string) bool { return true },
+		Of:     func(log string, _ *channel.Subscription) bool { return slices.Contains(logs, log) },
+		Stored: true,
+		Inner:  func(string) bool { return true },
 		Fits: func(letter *channel.Letter) bool {
 			if letter.Cause != flows.StepRemoved || letter.Event == nil {
 				return false

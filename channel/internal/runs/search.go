@@ -196,14 +196,16 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 	}
 	var groups []records.Group
 	steps := make(map[sidelog.Group]runLog)
+	q.view = q.room.Tables.Current()
+	q.inner = q.view.InnerSteps(q.chooses)
+	partly := q.view.PartlyChosen(q.chooses)
 	add := func(s *flow.Step, held bool) {
-		if (q.Namespace == "" || s.Channel.Namespace == q.Namespace) && (q.chooses(s) || q.inner[s.UID]) {
+		mayHaveMoved := partly[s.UID] && len(q.view.Versions(s)) > 1
+		if (q.Namespace == "" || s.Channel.Namespace == q.Namespace) && (q.chooses(s) || q.inner[s.UID] || mayHaveMoved) {
 			groups = append(groups, records.Group{Log: s.Channel.LogName(), Name: s.UID, Partitions: s.Channel.Partitions})
 			steps[sidelog.Group{Log: s.Channel.LogName(), UID: s.UID}] = runLog{step: s, held: held}
 		}
 	}
-	q.view = q.room.Tables.Current()
-	q.inner = q.view.InnerSteps(q.chooses)
 	for s := range q.view.Steps() {
 		add(s, false)
 	}
@@ -299,7 +301,11 @@ func (*Room) HasID(s *flow.Step, r *backend.Record, id string) bool {
 
 // takes reports whether r is chosen, and lets go of its event unless that is wanted.
 func (q *runSearch) takes(r *StoredRun) bool {
-	fits := (!q.inner[r.Step.UID] || q.view.ReturnsTo(r.context.Returns, q.chooses)) && (q.Fits == nil || q.Fits(r))
+	chosen := q.chooses(cmp.Or(r.For, r.Step))
+	if q.inner[r.Step.UID] {
+		chosen = q.view.ReturnsTo(r.context.Returns, q.chooses)
+	}
+	fits := chosen && (q.Fits == nil || q.Fits(r))
 	if !q.Events {
 		r.Event = &event.Event{ID: r.Event.ID, Source: r.Event.Source, Type: r.Event.Type}
 	}

@@ -201,6 +201,9 @@ func (a *app) flowRow(step *flowStep, name int) string {
 
 // remarks returns the notes on a step that its numbers do not show.
 func remarks(step *flowStep) (all []string) {
+	if step.Removed {
+		all = append(all, "left over from an edit or a deletion: this row goes when its events have moved on")
+	}
 	if since := step.AttemptSince; since != nil && time.Since(*since) >= hangsFrom {
 		hangs := fmt.Sprintf("has %s since %s", plural(step.Attempts, "event", "events"), terminal.Age(time.Since(*since)))
 		if step.AttemptUntil != nil {

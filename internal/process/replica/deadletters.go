@@ -81,6 +81,43 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 	return all, ctx.Err()
 }
 
+// lettersRecounted bounds the dead letters that one list of flows reads.
+const lettersRecounted = 2000
+
+// countMovedLetters counts dead letters at their step, where an edit has given that another subscription than the one that stores them.
+// Letters that cannot be read just now stay counted where they are stored.
+func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) {
+	v := o.Dispatcher.Hold()
+	byName, edited, room := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
+	for i := range statuses {
+		status := &statuses[i]
+		if status.Subscription == nil {
+			continue
+		}
+		byName[status.Subscription.FullName()] = status
+		if s, n := v.Step(status.Subscription.UID), status.Kept.Records; s != nil && n > 0 && n <= room && len(v.Versions(s)) > 1 {
+			edited[s.UID], room = true, room-n
+		}
+	}
+	if v.Release(); len(edited) == 0 {
+		return
+	}
+	_, _ = o.Dispatcher.Letters(ctx, channel.LetterChoice{
+		Of:     func(_ string, s *channel.Subscription) bool { return edited[s.UID] },
+		Stored: true,
+		Fits: func(l *channel.Letter) bool {
+			if l.For == nil {
+				return false
+			}
+			if from, to := byName[l.Subscription], byName[l.For.FullName()]; from != nil && to != nil && from.Kept.Records > 0 {
+				from.Kept.Records--
+				to.Kept.Records++
+			}
+			return false // they are only counted
+		},
+	})
+}
+
 // stepNames has the name that people call each step.
 type stepNames struct {
 	bySubscription map[string]*channel.Subscription // by its full name

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -157,4 +158,35 @@ func TestWhyTellsOfAnAnswerThatWaitsForAResume(t *testing.T) {
 	o.says("runs --reason pause", "the step to resume: its link was answered")
 	o.says("why o1", "o1 is waiting: approve is paused")
 	o.says("why o1", "sidestep resume")
+}
+
+func TestAStepKeepsItsDeadLettersWhenAnEditMovesIt(t *testing.T) {
+	t.Parallel()
+	o := newEditedOrder(t)
+	o.apply("check ship", false)
+	o.post()
+	o.says("why o1", "dead letter at ship")
+	o.apply("extra check ship", false)
+	op := &operator{Replica: o.Replica}
+	steps, err := op.Flows(t.Context(), adminapi.Choice{Flow: "n/order"})
+	o.must(err)
+	for _, s := range steps {
+		choice, want := adminapi.Choice{Channel: s.Channel, Subscription: s.Subscription}, 0
+		if s.Name == "ship" {
+			want = 1
+		}
+		letters, err := op.DeadLetters(t.Context(), choice, false)
+		o.must(err)
+		runs, err := op.Runs(t.Context(), choice, false)
+		o.must(err)
+		runs = slices.DeleteFunc(runs, func(r adminapi.Run) bool { return r.Reason != string(channel.AsDeadLetter) })
+		if s.DeadLetters != int64(want) || len(letters) != want || len(runs) != want {
+			t.Errorf("%s counts %d dead letters, and lists %d letters and %d runs; want %d", s.Name, s.DeadLetters, len(letters), len(runs), want)
+		}
+		var dropped int64
+		o.must(o.Dispatcher.DropLetters(t.Context(), letterChoice(&choice), func(p channel.LetterProgress) { dropped = p.Done }))
+		if dropped != int64(want) {
+			t.Errorf("%d dead letters of %s are dropped, want %d", dropped, s.Name, want)
+		}
+	}
 }

@@ -46,6 +46,7 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 		}
 		return wanted && !c.NamesOnly
 	})
+	o.countMovedLetters(ctx, statuses)
 	statuses = append(statuses, names...)
 	steps := make([]adminapi.Step, 0, len(statuses))
 	for i := range statuses {

@@ -177,7 +177,7 @@ func (t *task) followWay(s *flow.Step) Outcome {
 		return FailedAt(s.Channel.URL, egress.Result{Err: err})
 	case turn.Same:
 		t.setEvent(turn.Way.On(at.Event))
-		return t.goToStep(s, turn.Step)
+		return t.moveIfOther(s, turn.Step)
 	}
 	e := at.Reply
 	if at.Leg != flow.ToReply {
@@ -221,7 +221,7 @@ func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if end.Step.UID == s.UID {
 		return Outcome{Verdict: StepMoved, Step: s}, true
 	}
-	return t.moveTo(end.Step), true
+	return t.moveOrGo(s, end.Step), true
 }
 
 // followBranch is followWay for a branch of a Parallel, or its filter.
@@ -229,7 +229,7 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	to, err := s.StepFor(t.at.Steps, way)
 	switch answered := t.at.Leg == flow.ToReply && s.IsBranch(); {
 	case to != nil:
-		return t.goToStep(s, to)
+		return t.moveIfOther(s, to)
 	case err == nil:
 		return EndAs(flow.Completed) // the branch is newer than the event
 	case answered && s.IsJoined(t.at.Reply):
@@ -283,18 +283,6 @@ func (rep *reporter) tellHalt(s *flow.Step, why flow.Halt) {
 	rep.r.eng.Observer.Hop(h)
 }
 
-// goToStep is moveIfOther, except that an event of an unknown version keeps its record, and the task goes to the other step.
-// A process that has that version would move the event back.
-func (t *task) goToStep(s, to *flow.Step) Outcome {
-	if to.UID == s.UID || to.StoppedHere() || t.view.Knows(s, t.at.Steps) {
-		return t.moveIfOther(s, to)
-	}
-	if s.Part.Parallel {
-		t.keepBranchNumber(s)
-	}
-	return Outcome{Verdict: StepMoved, Step: to}
-}
-
 // moveIfOther is undecided unless to is another step than s.
 func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	if to == nil || to.UID == s.UID || to.Part == s.Part && !s.Removed() {
@@ -303,7 +291,26 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	if s.Part.Parallel && t.at.Leg != flow.ToDeadLetter {
 		t.keepBranchNumber(s)
 	}
+	return t.moveOrGo(s, to)
+}
+
+// moveOrGo stores the event at s for another step, or has the task go there.
+func (t *task) moveOrGo(s, to *flow.Step) Outcome {
+	if !to.StoppedHere() && t.isOfAnotherTable(s) {
+		return Outcome{Verdict: StepMoved, Step: to} // the record stays where it is, as the other process would move it back
+	}
 	return t.moveTo(to)
+}
+
+// isOfAnotherTable reports whether the event at s was stored by a process that has another version of the flow just now. After an
+// edit was undone both processes know both versions, and only the record's time tells.
+func (t *task) isOfAnotherTable(s *flow.Step) bool {
+	if t.at.Leg != flow.ToDeadLetter && !flow.ContextIn(t.at.Event).Returning && !t.view.Knows(s, t.at.Steps) {
+		return true
+	}
+	in := t.in.view()
+	return in.SideLog && in.Lease == nil && !in.IsRedriven() && in.Steps == t.at.Steps &&
+		!in.Record.Stored.Before(t.r.eng.Edits(s.UID).Last) && !in.Record.Stored.Before(t.r.made)
 }
 
 // moveTo stores the event for another step of its flow.

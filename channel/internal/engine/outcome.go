@@ -42,7 +42,7 @@ const (
 	Delayed                       // the event has a time at which it is due
 	CannotBeStored                // it is too large for its step's log
 	AnswerIsBack                  // a pod could not hand the answer to the next step
-	StepMoved                     // an edit has given the step another subscription, and there are no side logs
+	StepMoved                     // an edit has given the step another subscription, and the record stays where it is
 	InputNotKept                  // the event is needed, and has to be made anew
 	StepGone                      // the step or its join has left the table
 	ChannelMissing                // the channel that the answer is for may come with the next table

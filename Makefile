@@ -178,7 +178,7 @@ bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 
 	$(GO) generate ./internal/ops/capacity
 
 bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and Knative Serving (about 15 minutes); writes hack/bench/RESULTS.md
-	CGO_ENABLED=0 $(GO) -C hack/bench run ./talk -write $(CURDIR)/hack/bench/RESULTS.md
+	CGO_ENABLED=0 $(GO) -C hack/bench run ./talk -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
 
 bench-workflows: ## compare a workflow with the same calls as a Sequence, and let a million runs sleep (about 8 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./workflows -rounds $(ROUNDS) -sleepers 1000000 -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)

@@ -14,8 +14,10 @@ import (
 
 // sample is the way of one event, in ms.
 type sample struct {
-	Hops []float64 `json:"hops"` // each from when a step sends it until the next one has read it
-	Way  float64   `json:"way"`  // from the beginning of the POST until the last step has read it
+	Hops     []float64 `json:"hops"`     // each from when a step sends it until the next one has read it
+	Way      float64   `json:"way"`      // from the beginning of the POST until the last step has read it
+	First    float64   `json:"first"`    // the same until the first step has
+	Accepted float64   `json:"accepted"` // the same until the POST is answered
 }
 
 // outcome is what the client tells of a round.
@@ -110,12 +112,13 @@ func (c *client) send(ctx context.Context, o *order) (sample, error) {
 	if err := post(ctx, o.to, h, &payload{0, o.bytes}, o.bytes); err != nil {
 		return sample{}, err
 	}
+	accepted := time.Since(began)
 	select {
 	case last := <-wait:
 		if n := last.Get(bytesHeader); n != strconv.FormatInt(o.bytes, 10) {
 			return sample{}, fmt.Errorf("%s bytes of %d came to the last step: %s", n, o.bytes, last.Get(shortHeader))
 		}
-		return read(began, last.Get(timesHeader))
+		return read(began, accepted, last.Get(timesHeader))
 	case <-ctx.Done():
 		return sample{}, fmt.Errorf("%w after %v", errLate, o.patience)
 	}
@@ -124,7 +127,7 @@ func (c *client) send(ctx context.Context, o *order) (sample, error) {
 var errLate = errors.New("accepted, and not at the last step")
 
 // read makes a sample of the times that steps have noted.
-func read(began time.Time, times string) (sample, error) {
+func read(began time.Time, accepted time.Duration, times string) (sample, error) {
 	all := strings.Split(strings.TrimPrefix(times, "."), ".")
 	if len(all) != 2*length-1 {
 		return sample{}, fmt.Errorf("an event has the times %q, want %d", times, 2*length-1)
@@ -137,7 +140,7 @@ func read(began time.Time, times string) (sample, error) {
 		}
 		at[i] = float64(n-began.UnixNano()) / float64(time.Millisecond)
 	}
-	s := sample{Way: at[len(at)-1]}
+	s := sample{Way: at[len(at)-1], First: at[0], Accepted: float64(accepted) / float64(time.Millisecond)}
 	for i := 1; i < len(at); i += 2 {
 		s.Hops = append(s.Hops, at[i+1]-at[i])
 	}

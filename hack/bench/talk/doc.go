@@ -1,7 +1,8 @@
 // Command talk compares the ways to run five steps on a cluster: Services that call each other, Knative
 // Services that do, and a Sequence over either, with InMemoryChannel and with Sidestep, for payloads of
 // 1 KiB to 512 MiB. It writes a section of hack/bench/RESULTS.md, and its charts. Where Sidestep is in Istio it
-// measures within the mesh, and writes another section: see mesh.go.
+// measures within the mesh, and writes another section: see mesh.go. It writes a third with
+// config/serving/autoscalers.yaml: see autoscalers.go.
 //
 //	this process --> kubectl: makes the objects, and has the client send a round
 //

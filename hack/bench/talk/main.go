@@ -30,6 +30,7 @@ type options struct {
 	namespace, load, write string
 	keep                   bool
 	mesh                   bool // Sidestep is in Istio
+	autoscalers            bool // dispatchers skip the activator
 	most                   time.Duration
 	part                   part
 }
@@ -42,7 +43,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	f.DurationVar(&o.most, "most", 150*time.Second, "begin no more rounds with payloads of a size after this `TIME`; there are six sizes")
 	f.IntVar(&o.largest, "largest", 512, "leave out payloads of more `MIB`")
 	f.StringVar(&o.namespace, "namespace", "bench-talk", "`NAME` of the namespace that is made, and deleted at the end")
-	f.BoolVar(&o.keep, "keep", false, "do not delete it")
+	f.BoolVar(&o.keep, "keep", false, "do not delete it, and use the pods that an earlier run has kept")
 	f.StringVar(&o.load, "load", "../cluster load", "`PROGRAM` that puts an image into the cluster, given NAME=PROGRAM")
 	f.StringVar(&o.write, "write", "", "also write the tables to this Markdown `FILE`, between its markers, and draw the charts beside it")
 	f.StringVar(&o.part.listen, "listen", "", "be a part of what is measured, at this `ADDRESS` (the program starts itself so in the cluster)")
@@ -68,6 +69,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	name := sectionName
 	if o.mesh = inMesh(ctx, "sidestep-dispatcher"); o.mesh {
 		name, o.largest = meshSection, min(o.largest, meshLargest)
+	} else if o.autoscalers = readsAutoscalers(ctx); o.autoscalers {
+		name = autoscalersSection
 	}
 	if o.write != "" { // an error now, and not after all has been measured
 		document, err := os.ReadFile(o.write)
@@ -87,7 +90,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.write == "" {
 		return nil
 	}
-	if err := section.Write(o.write, name, text); err != nil || o.mesh { // a mesh has no charts
+	if err := section.Write(o.write, name, text); err != nil || name != sectionName { // only the default has charts
 		return err
 	}
 	return charts.Draw(o.write, sectionName)

@@ -59,12 +59,14 @@ type key struct {
 // results has the median of each round, in ms.
 type results struct {
 	options
-	sizes   []size
-	hop     map[key][]float64
-	whole   map[key][]float64
-	refused map[way]refusal // the first size that did not pass
-	failed  map[key]failure // of a size that did
-	made    map[int64]int   // rounds, by size
+	sizes    []size
+	hop      map[key][]float64
+	whole    map[key][]float64
+	first    map[key][]float64
+	accepted map[key][]float64
+	refused  map[way]refusal // the first size that did not pass
+	failed   map[key]failure // of a size that did
+	made     map[int64]int   // rounds, by size
 }
 
 type failure struct {
@@ -93,8 +95,10 @@ func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, e
 			err = gone
 		}
 	}()
-	if err := n.Delete(ctx, true); err != nil { // an earlier run may have left it
-		return nil, err
+	if !o.keep {
+		if err := n.Delete(ctx, true); err != nil { // an earlier run may have left it
+			return nil, err
+		}
 	}
 	fmt.Fprintln(progress, "make the steps, and Sequences over them")
 	ready := []string{"deployment --all --for=condition=Available", "sequence --all --for=condition=Ready"}
@@ -107,7 +111,10 @@ func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, e
 		return nil, err
 	}
 	b := &bench{namespace: n, to: map[way]string{}}
-	r := &results{options: *o, hop: map[key][]float64{}, whole: map[key][]float64{}, refused: map[way]refusal{}, failed: map[key]failure{}, made: map[int64]int{}}
+	r := &results{
+		options: *o, hop: map[key][]float64{}, whole: map[key][]float64{}, first: map[key][]float64{}, accepted: map[key][]float64{},
+		refused: map[way]refusal{}, failed: map[key]failure{}, made: map[int64]int{},
+	}
 	for _, w := range r.ways() {
 		if b.to[w], err = w.entrance(ctx, n); err != nil {
 			return nil, err
@@ -150,9 +157,10 @@ func (r *results) measure(ctx context.Context, b *bench, s size, progress io.Wri
 			if err != nil {
 				return err
 			}
-			var hops, whole []float64
+			var hops, whole, first, accepted []float64
 			for _, one := range out.Samples {
 				hops, whole = append(hops, one.Hops...), append(whole, one.Way)
+				first, accepted = append(first, one.First), append(accepted, one.Accepted)
 			}
 			k := key{w, s.bytes}
 			if f := r.failed[k]; out.Failed > 0 {
@@ -164,6 +172,7 @@ func (r *results) measure(ctx context.Context, b *bench, s size, progress io.Wri
 				continue
 			}
 			r.hop[k], r.whole[k] = append(r.hop[k], median(hops)), append(r.whole[k], median(whole))
+			r.first[k], r.accepted[k] = append(r.first[k], median(first)), append(r.accepted[k], median(accepted))
 		}
 		fmt.Fprintf(progress, "%s: round %d of %d, after %.0f s:", s, round+1, s.rounds(r.rounds), time.Since(began).Seconds())
 		for _, w := range r.ways() {

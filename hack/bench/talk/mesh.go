@@ -16,7 +16,7 @@ import (
 const meshSection = "bench-talk-mesh"
 
 // meshLargest is the largest payload that is measured in a mesh, in MiB.
-const meshLargest = 16
+const meshLargest = 128
 
 const meshMethod = "`make bench-talk` writes this section where Sidestep is in Istio. Do not edit it.\n\n" +
 	`The steps, Sidestep and InMemoryChannel's dispatcher have Istio's sidecar, and the steps take mutual TLS alone. So a direct call passes two
@@ -94,10 +94,4 @@ spec:
       automountServiceAccountToken: false
       containers:%s
 `, namespace, containers.String())
-}
-
-// meshTables has the times in a mesh.
-func (r *results) meshTables(b *strings.Builder) {
-	r.table(b, services, "hop", r.hop)
-	r.table(b, services, "whole way", r.whole)
 }

@@ -13,14 +13,14 @@ const sectionName = "bench-talk"
 const method = "`make bench-talk` writes this section. Do not edit it.\n\n" +
 	`Five steps on the cluster of ` + "`hack/cluster`" + `, called in four ways: as Services that call each other, as Knative Services that do, and by a
 Sequence over either, with Knative's InMemoryChannel and with SidestepChannel, all with default settings and one event at a time. Each step
-is a pod that reads the whole event, and then sends one as large. A *hop* is the time from when a step begins to send until the next one has
-read it all; the *whole way* is that from the beginning of the POST until the last step has. InMemoryChannel keeps nothing; Sidestep has
+is a pod that reads the whole event, and then sends one as large. The *whole way* lasts from the beginning of the POST until the last step has
+read it all; a *hop* from when a step begins to send until the next step has. InMemoryChannel keeps nothing; Sidestep has
 stored the event before it answers 202. One pod of each Knative Service always runs. *All in one*: the steps are containers of one Knative
 Service, beside Sidestep's sidecar.
 
-![a hop, by size of the payload](perf-talk-hop.svg)
-
 ![the whole way, by size of the payload](perf-talk-way.svg)
+
+![a hop, by size of the payload](perf-talk-hop.svg)
 
 `
 
@@ -29,17 +29,16 @@ const confidence = 0.95
 
 func (r *results) report(on string) string {
 	var b strings.Builder
-	if r.mesh {
+	switch {
+	case r.mesh:
 		b.WriteString(meshMethod)
-	} else {
+	case r.autoscalers:
+		b.WriteString(autoscalersMethod)
+	default:
 		b.WriteString(method)
 	}
 	fmt.Fprintf(&b, "**Times in ms, median (min–max) of the rounds; ratios within a round, their mean and its %.0f %% confidence interval**\n\n", 100*confidence)
-	if r.mesh {
-		r.meshTables(&b)
-	} else {
-		r.tables(&b)
-	}
+	r.tables(&b)
 	for _, w := range r.ways() {
 		if no, is := r.refused[w]; is {
 			fmt.Fprintf(&b, "- %s has no value with %s: %s.\n", w, no.size, escape(no.why))
@@ -61,10 +60,31 @@ func (r *results) report(on string) string {
 }
 
 func (r *results) tables(b *strings.Builder) {
-	for _, steps := range []string{services, knative} {
-		r.table(b, steps, "hop", r.hop)
+	for _, steps := range r.kinds() {
 		r.table(b, steps, "whole way", r.whole)
 	}
+	for _, steps := range r.kinds() {
+		r.table(b, steps, "hop", r.hop)
+	}
+	r.entrances(b)
+}
+
+// entrances shows what the hops leave out of the whole way, and how long the sender waits: steps may run before the 202.
+func (r *results) entrances(b *strings.Builder) {
+	b.WriteString("| Sidestep, from the POST |")
+	for _, steps := range r.kinds() {
+		fmt.Fprintf(b, " %[1]s: to the first step | %[1]s: to the 202 |", steps)
+	}
+	fmt.Fprintf(b, "\n|---%s|\n", strings.Repeat("|---:", 2*len(r.kinds())))
+	for _, s := range r.sizes {
+		fmt.Fprintf(b, "| %s |", s)
+		for _, steps := range r.kinds() {
+			k := key{way{steps, sidestep}, s.bytes}
+			fmt.Fprintf(b, " %s | %s |", spread(r.first[k]), spread(r.accepted[k]))
+		}
+		b.WriteByte('\n')
+	}
+	b.WriteByte('\n')
 }
 
 // escape keeps what somebody else has said from being Markdown.

@@ -155,6 +155,36 @@ func TestTheReportComparesWithinARound(t *testing.T) {
 	}
 }
 
+func TestTheReportLeadsWithTheWholeWay(t *testing.T) {
+	t.Parallel()
+	r := measured()
+	k := key{way{knative, sidestep}, kib}
+	r.first, r.accepted = map[key][]float64{k: {2}}, map[key][]float64{k: {3}}
+	rest := r.report("a machine")
+	for _, want := range []string{
+		"| Services: whole way", "| Knative Services: whole way", "| Services: hop", "| Knative Services: hop",
+		"| 1 KiB | – | – | 2.00 (2.00–2.00) | 3.00 (3.00–3.00) |",
+	} {
+		_, after, found := strings.Cut(rest, want)
+		if !found {
+			t.Fatalf("no %q in\n%s", want, rest)
+		}
+		rest = after
+	}
+}
+
+func TestFiguresWithAutoscalersDoNotPassForTheDefault(t *testing.T) {
+	t.Parallel()
+	r := measured()
+	r.autoscalers = true
+	text := r.report("a machine")
+	for part, want := range map[string]bool{"autoscalers.yaml": true, "| Knative Services: whole way": true, "default settings": false, "| Services": false} {
+		if strings.Contains(text, part) != want {
+			t.Errorf("want %q: %t, in\n%s", part, want, text)
+		}
+	}
+}
+
 func TestChartsAreDrawnFromTheReport(t *testing.T) {
 	t.Parallel()
 	document := filepath.Join(t.TempDir(), "results.md")

@@ -31,12 +31,26 @@ func (o *options) ways() (all []way) {
 	if o.mesh {
 		return meshWays()
 	}
-	for _, steps := range []string{services, knative} {
+	for _, steps := range o.kinds() {
 		for _, by := range []string{calls, inMemory, sidestep} {
 			all = append(all, way{steps, by})
 		}
 	}
+	if o.autoscalers {
+		return all
+	}
 	return append(all, way{knative, inOne})
+}
+
+// kinds are the kinds of steps that are measured.
+func (o *options) kinds() []string {
+	switch {
+	case o.mesh:
+		return []string{services}
+	case o.autoscalers:
+		return []string{knative}
+	}
+	return []string{services, knative}
 }
 
 // named are the names of objects, by what tables call it.

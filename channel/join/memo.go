@@ -13,9 +13,6 @@ import (
 const (
 	memoVersion = 1
 	memoEntry   = len(Key{}) + 8 + 8
-	// memoPause is the least time between two memos. It is shorter than Linger, so a memo has a part before its mark
-	// is settled.
-	memoPause   = Linger / 2
 	memoTimeout = 3 * time.Second
 )
 
@@ -47,9 +44,10 @@ func (j *Journal) recall(ctx context.Context) {
 	j.x.forget(time.Now())
 }
 
-// memorize writes the memo if parts have gone on since the last one, and that is old enough. Only Trim calls it.
-func (j *Journal) memorize(ctx context.Context) {
-	if j.Memo == nil || time.Since(j.memo.written) < memoPause {
+// memorize writes the memo if parts have gone on since the last one. Memos are half of linger apart, so a memo has a part before
+// its mark is settled. Only Trim calls it.
+func (j *Journal) memorize(ctx context.Context, linger time.Duration) {
+	if j.Memo == nil || time.Since(j.memo.written) < linger/2 {
 		return
 	}
 	j.mu.Lock()

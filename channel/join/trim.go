@@ -37,7 +37,7 @@ const (
 // Trim settles the records at the front of the journal that are done with. Marks stay for linger. It asks the
 // backend nothing while there can be none. It must not be called again before it has returned.
 func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
-	j.memorize(ctx)
+	j.memorize(ctx, linger)
 	j.mu.Lock()
 	dirty, parts := j.dirty, int64(j.x.used)
 	unmarked := slices.Collect(maps.Keys(j.x.unmarked))

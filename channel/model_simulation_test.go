@@ -54,6 +54,7 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 	if simulate(t, n, history); os.Getenv("SIDESTEP_SEED") == "" {
 		bubble(t, "a part goes on whose write has failed", func(t *testing.T) { history(t, 8798) })
 		bubble(t, "two processes disagree on an edit that was undone", func(t *testing.T) { history(t, 1979) })
+		bubble(t, "a run is cancelled on its way into a wait", func(t *testing.T) { history(t, 8288) })
 	}
 }
 

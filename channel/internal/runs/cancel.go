@@ -241,7 +241,12 @@ func (room *Room) Check(t Task, s *flow.Step) engine.Outcome {
 	if _, joining := t.At().Detour.(engine.Lease); joining || !room.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
-	return engine.Outcome{Verdict: engine.Cancelled}
+	cancelled := engine.Outcome{Verdict: engine.Cancelled}
+	// Cancel misses a run that is on its way into a wait, so history has to hear of it from this task.
+	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
+		return cancelled.At(s, engine.Place{Event: t.At().Event})
+	}
+	return cancelled
 }
 
 // awaitsStore reports whether the task cannot go on before the cancellations are read.

@@ -37,6 +37,7 @@ type Waits interface {
 type Task interface {
 	Fetching() context.Context
 	At() engine.LegState
+	Input() engine.Input
 }
 
 // New returns a Room. Tasks wait until Start has read the cancellations.

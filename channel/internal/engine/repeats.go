@@ -51,7 +51,9 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 		return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
 	}
 	if first == nil {
-		eng.rooms.Recorder.Entered(nil, c, e)
+		if bid == nil || eng.Names.IsDecided(bid) { // else its task may yet find it a repeat
+			eng.rooms.Recorder.Entered(nil, c, e)
+		}
 		return nil, nil
 	}
 	if o, ok := eng.Observer.(flow.RepeatObserver); ok {

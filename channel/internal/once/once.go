@@ -119,6 +119,12 @@ func (n *Names) First(ctx context.Context, c *Bid) (*Bid, error) {
 	return repeated, nil
 }
 
+// IsDecided reports whether the payload store has lately said whether c is a repeat. First lets an Optional bid go on without that.
+func (n *Names) IsDecided(c *Bid) bool {
+	_, known := n.recall(c.Name + c.Entry)
+	return known
+}
+
 func (n *Names) ask(ctx context.Context, c *Bid) (*Bid, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // others may wait for this answer
 	defer cancel()

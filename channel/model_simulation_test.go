@@ -55,6 +55,8 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 		bubble(t, "a part goes on whose write has failed", func(t *testing.T) { history(t, 8798) })
 		bubble(t, "two processes disagree on an edit that was undone", func(t *testing.T) { history(t, 1979) })
 		bubble(t, "a run is cancelled on its way into a wait", func(t *testing.T) { history(t, 8288) })
+		bubble(t, "a held flow returns, and gets a new address", func(t *testing.T) { history(t, 9359) })
+		bubble(t, "a repeat is accepted while the payload store is away", func(t *testing.T) { history(t, 9563) })
 	}
 }
 

@@ -153,6 +153,19 @@ func (v *View) EditedSince(former *View) iter.Seq[*Step] {
 	}
 }
 
+// GoneSince returns a step of each flow that the View before v had, and v lacks. The steps are of that View.
+func (v *View) GoneSince(former *View) (all []*Step) {
+	for key, r := range former.rows {
+		if v.rows[key] != nil || len(r.versions()) == 0 {
+			continue
+		}
+		if i := slices.IndexFunc(r.steps, func(s *Step) bool { return s != nil }); i >= 0 {
+			all = append(all, r.steps[i])
+		}
+	}
+	return all
+}
+
 // Recall adds to the versions of the flow of s the older ones that another process has seen.
 func (v *View) Recall(s *Step, seen []Version) {
 	r, now := v.rows[s.rowKey()], time.Now()

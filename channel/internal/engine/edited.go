@@ -83,13 +83,19 @@ func (t *task) recallVersions(s *flow.Step, way flow.Way) bool {
 
 // noteVersions tells other processes of the edits that have led to v. It is called with eng.mu held.
 func (eng *Engine) noteVersions(former, v *flow.View) {
-	edited := slices.Collect(v.EditedSince(former))
+	eng.writeVersions(eng.Tables.Current, slices.Collect(v.EditedSince(former)))
+	// A deleted flow may return to its held events with other addresses.
+	eng.writeVersions(func() *flow.View { return former }, v.GoneSince(former))
+}
+
+// writeVersions notes, in the background, the versions that a View has of the flows of some steps.
+func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	if eng.Claims == nil || len(edited) == 0 {
 		return
 	}
 	eng.Loop("versions of flows", func(ctx context.Context) {
 		for pauses := (sleep.Backoff{First: time.Second, Max: time.Minute}); len(edited) > 0; {
-			if lineage.Write(ctx, eng.Claims.Room(), eng.Tables.Current(), edited[0]) == nil {
+			if lineage.Write(ctx, eng.Claims.Room(), view(), edited[0]) == nil {
 				edited = edited[1:]
 			} else if !pauses.Wait(ctx) {
 				return

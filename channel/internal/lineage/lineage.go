@@ -3,7 +3,7 @@
 //
 //	an edit is applied --> Write --> the flow's note --> Recall <-- an event from before the edit comes
 //
-// A flow that was never edited has no note, and its events cause no read.
+// A flow that was never edited or deleted has no note, and its events cause no read.
 package lineage
 
 import (

@@ -133,6 +133,10 @@ func (d *Dispatcher) Accept(ctx context.Context, c *Channel, e *event.Event, sen
 	return d.engine.Accept(ctx, c, e, sender)
 }
 
+// BeginsEarly reports whether the first step of c could get the large event e while its data is being stored. Claims.Begin
+// then gains time over Claims.Store.
+func (d *Dispatcher) BeginsEarly(c *Channel, e *event.Event) bool { return d.engine.BeginsEarly(c, e) }
+
 // State returns the state of the subscription uid, or false if it is not in the current table.
 func (d *Dispatcher) State(uid string) (State, bool) { return d.engine.State(uid) }
 

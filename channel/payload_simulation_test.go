@@ -80,7 +80,9 @@ func newSimulatedPayloads(s *simulation) *simulatedPayloads {
 		})
 	}
 	if err == nil {
-		p.claims, err = channel.NewClaims(claimsConfig(p.room, simulatedTTL))
+		c := claimsConfig(p.room, simulatedTTL)
+		c.SpoolDir = s.t.TempDir()
+		p.claims, err = channel.NewClaims(c)
 	}
 	if err != nil {
 		s.t.Fatal(err)
@@ -107,7 +109,7 @@ func (p *simulatedPayloads) heal() {
 
 func (p *simulatedPayloads) configure(c *channel.Config) {
 	if p != nil {
-		c.Claims = p.claims
+		c.Claims, c.Tuning.DiskBudget = p.claims, []int64{0, 64 * threshold, -1}[p.s.seed%3]
 	}
 }
 
@@ -115,11 +117,14 @@ func (p *simulatedPayloads) configure(c *channel.Config) {
 func dataFor(id string) []byte { return bytes.Repeat([]byte(id), 3*threshold) }
 
 // enlarge gives half of the events a payload, as ingress does.
-func (p *simulatedPayloads) enlarge(e *event.Event, r *rand.Rand) (*event.Event, error) {
+func (p *simulatedPayloads) enlarge(e *event.Event, r *rand.Rand) (_ *event.Event, end func(), err error) {
 	if p == nil || r.IntN(2) == 0 {
-		return e, nil
+		return e, func() {}, nil
 	}
-	return p.keep(e, "ns/c0", nil)
+	large, data := *e, dataFor(e.ID)
+	large.Data = nil
+	large.Payload, end, err = p.claims.Begin(context.Background(), event.Incoming{Owner: "ns/c0", Head: data, Length: int64(len(data))})
+	return &large, end, err
 }
 
 func (p *simulatedPayloads) keep(e *event.Event, owner string, same event.Payload) (*event.Event, error) {
@@ -162,12 +167,23 @@ func (p *simulatedPayloads) answer(res egress.Result, q *egress.Request) egress.
 	if p.random.IntN(2) == 0 {
 		same = nil
 	}
-	inMemory := p.random.IntN(3) > 0
+	inMemory, onDisk := p.random.IntN(2) > 0, p.random.IntN(3) > 0
 	p.mu.Unlock()
 	if data := dataFor(res.Reply.ID); inMemory && q.ReplyMemory != nil && q.ReplyMemory.Take(int64(len(data))) {
 		reply := *res.Reply
 		reply.Data = data
 		return egress.Result{Status: res.Status, Reply: &reply}
+	}
+	if spooler, ok := q.ReplyMemory.(egress.Spooler); ok && onDisk {
+		reply := *res.Reply
+		reply.Data, reply.Payload = nil, nil
+		kept, err := spooler.Spool(context.Background(), &reply, event.Incoming{Owner: q.ReplyOwner, Head: dataFor(reply.ID), Length: -1}, 0)
+		if err != nil {
+			return egress.Result{Err: err}
+		}
+		if reply.Payload = kept; kept != nil {
+			return egress.Result{Status: res.Status, Reply: &reply}
+		}
 	}
 	reply, err := p.keep(res.Reply, q.ReplyOwner, same)
 	if err != nil {
@@ -228,6 +244,9 @@ func (p *simulatedPayloads) check() {
 	names, err := p.store.Payloads(context.Background())
 	if err != nil || len(names) > 0 {
 		t.Errorf("seed %d: left in the store are %v, %v", p.s.seed, names, err)
+	}
+	if n := p.claims.Spool().Used(); n != 0 {
+		t.Errorf("seed %d: %d bytes are left in the spool", p.s.seed, n)
 	}
 	if n := len(p.strange); n > 0 {
 		t.Logf("seed %d: %d events came back after their payload had gone", p.s.seed, n)

@@ -31,8 +31,19 @@ func TestNoEventIsLostWhileAnswersAreComing(t *testing.T) {
 	})
 }
 
+// The same with a spool: large events come through ingress, and some steps are behind a proxy.
+func TestNoEventIsLostInTheSpool(t *testing.T) {
+	simulate(t, payloadSeeds(), func(t *testing.T, seed uint64) {
+		s := &relaySimulation{relayWorld: newSpoolWorld(t), proxied: seed, random: rand.New(rand.NewPCG(seed, 12)), ended: map[string]int{}}
+		defer s.close()
+		s.claims.Spool().SetRoom(int64(len(s.data) * (2 + s.upTo(6))))
+		s.run(seed)
+	})
+}
+
 type relaySimulation struct {
 	*relayWorld
+	proxied uint64 // has a bit for each step that cannot read early
 
 	dice    sync.Mutex
 	random  *rand.Rand
@@ -103,6 +114,9 @@ func (s *relaySimulation) end(rw http.ResponseWriter, r *http.Request) {
 func (s *relaySimulation) table(paused int) []*channel.Channel {
 	return sequence(relaySteps, channel.Always, func(i int, step *channel.Subscription) {
 		step.Policy, step.Paused = egress.Policy{Retry: 2, Timeout: 5 * time.Second}, i == paused
+		if s.proxied>>i&1 == 1 {
+			step.Subscriber.Early = egress.EarlyNever
+		}
 		step.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://sink"}}
 	})
 }
@@ -113,6 +127,9 @@ func (s *relaySimulation) run(seed uint64) {
 	}
 	s.serveAt("sink", s.end)
 	s.vault.SetPlan(func(op faultstore.Op, _ string) error {
+		if s.beginsEarly && op == faultstore.Put {
+			s.somePause()()
+		}
 		if s.chance(20) {
 			return fmt.Errorf("%s: %w", op, claimcheck.ErrUnavailable)
 		}
@@ -122,7 +139,12 @@ func (s *relaySimulation) run(seed uint64) {
 	const events = 6
 	died := false
 	for i := range events {
-		s.publish("c0", ev(fmt.Sprint(i)))
+		if !s.beginsEarly {
+			s.publish("c0", ev(fmt.Sprint(i)))
+		}
+		for s.beginsEarly && s.upload(fmt.Sprint(i), s.data, len(s.data)) == http.StatusServiceUnavailable {
+			s.somePause()()
+		}
 		s.somePause()()
 		switch {
 		case s.chance(8):

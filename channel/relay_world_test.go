@@ -40,15 +40,17 @@ type relayWorld struct {
 	server http.Server
 	conns  chan net.Conn
 
+	beginsEarly bool
+
 	seen     sync.Mutex
 	handlers map[string]http.HandlerFunc // by host
 	whole    map[string]int              // requests that a host has read completely
 	cut      map[string]int              // and that broke off
 }
 
-func newRelayWorld(t *testing.T, size answerSize) *relayWorld {
+func newRelayWorld(t *testing.T, size answerSize, edit ...func(*channel.ClaimsConfig)) *relayWorld {
 	w := &relayWorld{
-		payloadWorld: &payloadWorld{memoryPayloads: newMemoryPayloads(t)}, answerSize: size, t: t, conns: make(chan net.Conn),
+		payloadWorld: &payloadWorld{memoryPayloads: newMemoryPayloads(t, edit...)}, answerSize: size, t: t, conns: make(chan net.Conn),
 		handlers: map[string]http.HandlerFunc{}, whole: map[string]int{}, cut: map[string]int{},
 	}
 	w.client = egress.New(egress.Config{Payloads: w.claims, Dial: w.dial})
@@ -60,6 +62,7 @@ func newRelayWorld(t *testing.T, size answerSize) *relayWorld {
 
 func (w *relayWorld) configure(c *channel.Config) {
 	c.Claims, c.Sender, c.Tuning.ByteBudget = w.claims, w.client, w.budget
+	c.HeadStart = func(string) bool { return w.beginsEarly }
 }
 
 func (w *relayWorld) close() {
@@ -67,6 +70,9 @@ func (w *relayWorld) close() {
 	w.client.Close()
 	_ = w.server.Close()
 	time.Sleep(time.Hour) // for steps that take their time
+	if n := w.claims.Spool().Used(); n != 0 {
+		w.t.Errorf("%d bytes are left in the spool", n)
+	}
 }
 
 func (w *relayWorld) dial(context.Context, string, string) (net.Conn, error) {
@@ -235,6 +241,13 @@ func inTurn(steps ...http.HandlerFunc) http.HandlerFunc {
 
 // run takes one event through the steps that are served, with the sink for dead letters.
 func (w *relayWorld) run(retry int, edit ...func(table []*channel.Channel)) {
+	w.connect(retry, edit...)
+	w.publish("c0", ev("1"))
+	w.sleep(time.Hour)
+}
+
+// connect applies the table of run.
+func (w *relayWorld) connect(retry int, edit ...func(table []*channel.Channel)) {
 	table := sequence(len(w.handlers), channel.Always, func(_ int, s *channel.Subscription) {
 		s.Policy = egress.Policy{Retry: retry, Timeout: time.Minute}
 		s.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://sink"}}
@@ -244,8 +257,7 @@ func (w *relayWorld) run(retry int, edit ...func(table []*channel.Channel)) {
 	}
 	w.serveAt("sink", ending(http.StatusAccepted))
 	w.apply(table...)
-	w.publish("c0", ev("1"))
-	w.sleep(time.Hour)
+	w.sleep(0) // until the subscriptions are open
 }
 
 // want compares the requests so far: "s0 1, s1 1 cut 2" for one whole request to each step, and two more to the second that broke off.

@@ -565,7 +565,7 @@ func (s *simulation) post(round, n int) {
 			at := time.Now().Add(time.Duration(s.r.IntN(120)) * time.Second)
 			e = e.With(event.Attribute{Name: "deliverat", Value: at.Format(time.RFC3339Nano)})
 		}
-		e, err := s.payloads.enlarge(e, s.r)
+		e, end, err := s.payloads.enlarge(e, s.r)
 		if err != nil {
 			continue
 		}
@@ -573,6 +573,7 @@ func (s *simulation) post(round, n int) {
 		v := s.d.Hold()
 		err = s.d.Publish(s.t.Context(), v.ByName("ns", "c0"), e)
 		v.Release()
+		end()
 		accepted(err)
 		if err == nil {
 			s.accepted = append(s.accepted, e)

@@ -15,8 +15,8 @@ import (
 //	            '--> cache, which makes room by dropping the least recently used payload
 //	out: the cache if it is there, else the store
 //
-// Cached data has not left the process since it was hashed. A payload is never in the cache alone:
-// there is no claim to it before it is in the store.
+// Cached data has not left the process since it was hashed. A payload is in the cache alone only
+// during an Upload.
 //
 // The bound covers all buffers, in use or free. A payload that does not fit is not cached.
 type cache struct {

@@ -60,6 +60,8 @@ type Checkroom struct {
 	cache  *cache
 	usage  usage
 
+	failing atomic.Bool // the store has refused the last payload
+
 	mu      sync.Mutex     // guards the fields below, and changes of the stores
 	putting map[string]int // payloads on their way, by the id of their store
 }
@@ -238,18 +240,24 @@ func (r *Checkroom) Memory(length int64) int64 {
 	return n
 }
 
-func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) {
+// newClaim returns the claim to a payload that has yet to be read.
+func (r *Checkroom) newClaim(rooms *storeSet, p *Payload) (Claim, error) {
 	if p.Limit > 0 && p.Length > p.Limit {
 		return Claim{}, fmt.Errorf("%w: %d bytes, more than %d", ErrTooLarge, p.Length, p.Limit)
 	}
-	rooms, end := r.begin()
-	defer end()
 	c := Claim{
 		Store: rooms.current, Owner: p.Owner, ContentType: p.ContentType,
 		Expires: wholeSeconds(r.now().Add(r.ttl)),
 	}
 	c.Object = newKey(c.Owner, c.Expires).payload()
-	if err := c.validate(); err != nil {
+	return c, c.validate()
+}
+
+func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) {
+	rooms, end := r.begin()
+	defer end()
+	c, err := r.newClaim(rooms, &p)
+	if err != nil {
 		return Claim{}, err
 	}
 	src := p.reader()
@@ -271,21 +279,33 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	}
 	pr := newPayloadReader(src, p.Limit, p.Length, mac, cached)
 	defer pr.close()
-	// After half the TTL the publisher would have to renew the payload, and a quicker sweeper could
-	// delete it first.
-	pr.late = func() bool { return c.Expires.Sub(r.now()) < r.ttl/2 }
-	return r.put(ctx, rooms.stores[rooms.current], c, pr)
-}
-
-func (r *Checkroom) put(ctx context.Context, s Store, c Claim, pr *payloadReader) (Claim, error) {
+	pr.late = r.lateFor(&c)
 	start := r.now()
-	if err := s.Put(ctx, c.Object, pr); err != nil {
+	if err := r.putObject(ctx, rooms.stores[rooms.current], c.Object, pr); err != nil {
 		return Claim{}, err
 	}
-	c.Size, c.SHA256, c.Blocks = pr.size, pr.whole, pr.blocks
+	c = pr.complete(c)
 	r.macs.add(&c, pr.mac)
 	r.cache.add(&c, pr.cached)
+	r.countStored(&c, start)
+	return c, nil
+}
+
+// lateFor tells when a put has taken too long. After half the TTL the publisher would have to renew the payload, and a
+// quicker sweeper could delete it first.
+func (r *Checkroom) lateFor(c *Claim) func() bool {
+	return func() bool { return c.Expires.Sub(r.now()) < r.ttl/2 }
+}
+
+func (r *Checkroom) putObject(ctx context.Context, s Store, name string, from io.Reader) error {
+	err := s.Put(ctx, name, from)
+	if err == nil || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) {
+		r.failing.Store(err != nil)
+	}
+	return err
+}
+
+func (r *Checkroom) countStored(c *Claim, start time.Time) {
 	r.usage.add(c.Namespace(), c.Size)
 	r.notify.Stored(c.Size, r.now().Sub(start))
-	return c, nil
 }

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"hash"
 	"io"
+
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
 // An object is the payload and its trailer. They are one object, so that neither
@@ -53,6 +55,7 @@ func (d *digester) write(p []byte) {
 func (d *digester) finish() (whole, trailer [sha256.Size]byte) {
 	d.sum.Sum(whole[:0])
 	d.trailer = append(d.trailer, whole[:]...)
+	d.sum.Write(d.trailer) // from here on it is the hash of the object
 	return whole, sha256.Sum256(d.trailer)
 }
 
@@ -148,6 +151,30 @@ func (r *payloadReader) close() {
 	r.mac.free()
 	r.cached.release()
 }
+
+// drain reads up to the trailer.
+func (r *payloadReader) drain() (err error) {
+	defer panics.AsError(&err)
+	for r.trailer == nil && err == nil {
+		_, err = r.more(maxCachedPayload)
+	}
+	return err
+}
+
+// complete returns c with the size and the hashes of the payload, which has ended.
+func (r *payloadReader) complete(c Claim) Claim {
+	c.Size, c.SHA256, c.Blocks = r.size, r.whole, r.blocks
+	return c
+}
+
+// Hashed may be implemented by the reader of a Put. It spares a store that needs a hash a second pass.
+type Hashed interface {
+	// SHA256 returns the hash of all bytes, once the reader has returned io.EOF.
+	SHA256() []byte
+}
+
+// SHA256 implements Hashed.
+func (r *payloadReader) SHA256() []byte { return r.digests.sum.Sum(nil) }
 
 // Errors of a payload on its way in.
 var (

@@ -41,7 +41,7 @@
 // Watch and Sweep run in the caller's goroutine. A stream of a payload that may be longer than 128
 // KiB has a reading and a hashing goroutine (readahead), or only a hashing goroutine if the payload
 // will be cached (parallelHasher). Store awaits them before it returns, and the reader that Open
-// returned does in its Close.
+// returned does in its Close. An Upload has a goroutine for its put, which End awaits.
 //
 // # Decisions
 //
@@ -49,7 +49,7 @@
 //     does so would be a collision.
 //   - The MAC's key is made at the start and never leaves the process, so the MAC shows changes as surely as the
 //     hash. Other processes, links, ranges, processors without AES instructions and strict FIPS 140 use the SHA-256.
-//   - The cache is never the only copy: a claim is made only when the object is in the store.
+//   - A claim leaves the process only when the object is in the store: see Upload.
 //   - Marks are made only when less than half of a payload's time is left, so most payloads cost one put and one
 //     delete. A put may take half of that time at most, or a sweeper could be quicker than the record.
 //   - Claims do not cross namespaces, so an object has readers of one namespace. They are signed by HMAC, as

@@ -80,11 +80,14 @@ spec:
         - {name: signing, mountPath: /etc/sidestep/signing, readOnly: true}
         - {name: store, mountPath: /etc/sidestep/store, readOnly: true}
         - {name: secrets, mountPath: /run/sidestep}
+        - {name: spool, mountPath: /var/spool/sidestep}
         - {name: slip-key, mountPath: /etc/sidestep/slip-key, readOnly: true}
         - {name: history, mountPath: /etc/sidestep/history, readOnly: true}
       volumes:
       - name: secrets                   # those that config-sidestep names
         emptyDir: {medium: Memory, sizeLimit: 4Mi}
+      - name: spool                     # large data on its way to a step; dispatch.diskBudget limits it
+        emptyDir: {}
       - name: signing
         secret: {secretName: sidestep-signing, items: [{key: key, path: key}, {key: keys, path: keys}]}
       - name: store

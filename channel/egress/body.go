@@ -59,6 +59,7 @@ func (c *Client) takeBody(
 	ctx context.Context, r *Request, times clock, header []event.Attribute, body io.Reader, length int64,
 ) (replyBody, error) {
 	head, more, err := readHead(body, length, c.inline())
+	times.worked = time.Since(times.began) - times.sending
 	switch {
 	case err != nil:
 		return replyBody{}, err
@@ -67,7 +68,7 @@ func (c *Client) takeBody(
 	case c.Payloads == nil:
 		return replyBody{tooBig: fmt.Sprintf("larger than %d bytes", c.MaxReplyBytes)}, nil
 	case event.IsStructured(all(header)):
-		return c.takeStructured(ctx, r, header, head, body)
+		return c.takeStructured(ctx, r, times, header, head, body)
 	}
 	reply, err := event.FromFields(header, nil)
 	if err != nil {
@@ -98,7 +99,7 @@ func readHead(body io.Reader, length int64, inline int) (head []byte, more bool,
 // takeStructured reads an event in structured mode, which must be in memory to be parsed. Its
 // data may be too large to stay there.
 func (c *Client) takeStructured(
-	ctx context.Context, r *Request, header []event.Attribute, head []byte, body io.Reader,
+	ctx context.Context, r *Request, times clock, header []event.Attribute, head []byte, body io.Reader,
 ) (replyBody, error) {
 	rest, err := io.ReadAll(io.LimitReader(body, int64(c.MaxReplyBytes)+1-int64(len(head))))
 	if err != nil {
@@ -114,13 +115,23 @@ func (c *Client) takeStructured(
 	}
 	data := reply.Data
 	reply.Data = nil
-	t, err := c.store(ctx, r, reply, event.Incoming{Head: data, Length: int64(len(data))})
+	t, err := c.store(ctx, r, times, reply, event.Incoming{Head: data, Length: int64(len(data))})
 	return t, err
 }
 
-func (c *Client) store(ctx context.Context, r *Request, reply *event.Event, in event.Incoming) (replyBody, error) {
+// keep puts the data of a reply into the spool, or else into the store.
+func (c *Client) keep(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (event.Payload, error) {
+	if s, ok := r.ReplyMemory.(Spooler); ok && in.Length <= c.Payloads.Limit() {
+		if p, err := s.Spool(ctx, reply, in, times.worked); p != nil || err != nil {
+			return p, err
+		}
+	}
+	return c.Payloads.Store(ctx, in)
+}
+
+func (c *Client) store(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	in.Owner, in.ContentType, in.Same = r.ReplyOwner, reply.DataContentType, r.Event.Payload
-	p, err := c.Payloads.Store(ctx, in)
+	p, err := c.keep(ctx, r, times, reply, in)
 	if errors.Is(err, event.ErrPayloadTooLarge) {
 		return replyBody{tooBig: fmt.Sprintf("larger than %d bytes", c.Payloads.Limit())}, nil
 	}

@@ -72,6 +72,13 @@ type ReplyMemory interface {
 	Take(n int64) bool
 }
 
+// Spooler is a ReplyMemory that may have a quicker place than Config.Payloads for a reply beyond memory.
+type Spooler interface {
+	// Spool is like event.PayloadStore.Store. If it returns neither a payload nor an error, it has read nothing.
+	// worked is as in Relay.
+	Spool(ctx context.Context, reply *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error)
+}
+
 // Result is the outcome of an attempt, or of the last of several.
 type Result struct {
 	// Status is the HTTP status, 0 if no complete response came.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
@@ -24,7 +23,7 @@ func (c *Client) takeLarge(ctx context.Context, r *Request, times clock, reply *
 	case r.Relay != nil:
 		return c.passOn(ctx, r, times, reply, in)
 	}
-	return c.store(ctx, r, reply, in)
+	return c.store(ctx, r, times, reply, in)
 }
 
 // takeWhole reads data of a known length into memory. The next step may read it meanwhile, unless it is so little that
@@ -45,11 +44,11 @@ func takeWhole(r *Request, times clock, reply *event.Event, in event.Incoming) (
 }
 
 // passOn has the next step read data that is too large to be kept in memory. If no step does, or it does not keep up,
-// the data is stored.
+// the data is spooled or stored.
 func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	window, giveBack := r.Relay.Lend(streamWindow)
 	if window == 0 {
-		return c.store(ctx, r, reply, in)
+		return c.store(ctx, r, times, reply, in)
 	}
 	var s *Stream
 	if window < in.Length {
@@ -57,7 +56,7 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 	}
 	if s == nil {
 		giveBack()
-		return c.store(ctx, r, reply, in)
+		return c.store(ctx, r, times, reply, in)
 	}
 	s.giveBack = giveBack
 	// To wait for the next step must not use up the timeout of the answering step.
@@ -71,7 +70,7 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 			unread.Same = r.Event.Payload
 		}
 		unread.Owner, unread.ContentType = r.ReplyOwner, reply.DataContentType
-		if reply.Payload, err = c.Payloads.Store(ctx, unread); err != nil {
+		if reply.Payload, err = c.keep(ctx, r, times, reply, unread); err != nil {
 			return replyBody{}, err
 		}
 		s.continueIn(reply.Payload)
@@ -90,7 +89,7 @@ func offer(r *Request, times clock, reply *event.Event, size int64) *Stream {
 	if event.StructuredOnly(&answer) {
 		return nil
 	}
-	r.Relay.Offer(&answer, s, time.Since(times.began)-times.sending)
+	r.Relay.Offer(&answer, s, times.worked)
 	if s.cancel == nil {
 		return nil
 	}

@@ -66,6 +66,7 @@ type clock struct {
 	began   time.Time
 	timeout time.Duration
 	sending time.Duration // in which the request's data moved
+	worked  time.Duration // until the header of a large answer came, without sending
 }
 
 func (c clock) deadline() time.Time { return c.began.Add(c.timeout) }

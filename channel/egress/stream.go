@@ -20,7 +20,7 @@ import (
 // caller may Abort, and step 2 sees a request that breaks off.
 //
 // An answer that fits into Request.ReplyMemory stays there whole. A larger one passes through a window, and is not
-// kept: Passed reports true for its event. If step 2 does not keep up, the answer goes to the payload
+// kept: Passed reports true for its event. If step 2 does not keep up, the answer goes to the spool or the payload
 // store, whole or from where step 2 is, and step 2 reads on from there.
 
 // Relay decides whether the next step reads an answer while it comes.

@@ -10,8 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/spool"
 )
 
 // overhead is about how much memory a request takes beside its body: for its header, the event and
@@ -36,9 +38,14 @@ type body struct {
 	most   int  // bytes that may be in memory
 	stream bool // the rest goes to the store for payloads
 	more   bool // more of the body is still unread
+
+	endStoring func() // see Claims.Begin; nil for most
 }
 
 func (b *body) free() {
+	if b.endStoring != nil {
+		b.endStoring()
+	}
 	b.upload.End()
 	if cap(b.bytes) <= keepBuffer {
 		*b = body{bytes: b.bytes[:0]}
@@ -204,7 +211,7 @@ func (x *exchange) store(e *event.Event, b *body) error {
 			return err
 		}
 	}
-	p, err := x.Payloads.Store(x.request.Context(), in)
+	p, err := x.beginStoring(e, b, in)
 	x.bytes = len(b.bytes) + int(rest.n)
 	switch {
 	case err == nil:
@@ -224,6 +231,16 @@ func (x *exchange) store(e *event.Event, b *body) error {
 		}
 	}
 	return err
+}
+
+// beginStoring returns when the data has been read. If a step can use the time, the store may still be at work.
+func (x *exchange) beginStoring(e *event.Event, b *body, in event.Incoming) (p event.Payload, err error) {
+	claims, ok := x.Payloads.(*channel.Claims)
+	if !ok || x.atLink || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(spool.PartSize) {
+		return x.Payloads.Store(x.request.Context(), in)
+	}
+	p, b.endStoring, err = claims.Begin(x.request.Context(), in)
+	return p, err
 }
 
 // counted remembers the client's read error, as the error that a store returns does not tell

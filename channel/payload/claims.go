@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/spool"
 )
 
 // Defaults of the limits.
@@ -17,6 +18,7 @@ const (
 	DefaultThreshold     = 256 << 10
 	DefaultMaxEventBytes = 5 << 30
 	DefaultLinkTTL       = time.Hour
+	DefaultDiskBudget    = 4 << 30
 )
 
 // ClaimsConfig says where payloads are stored and served. Room is required.
@@ -27,6 +29,8 @@ type ClaimsConfig struct {
 	LinkBase string
 	// LinkAt, if set, is asked for LinkBase with each link, as that may change.
 	LinkAt func() string
+	// SpoolDir is an existing folder for large data on its way to a step. "": such data passes through the store.
+	SpoolDir string
 
 	// Threshold, MaxEventBytes and LinkTTL are used where channel.Config.Tuning has none.
 	//
@@ -42,6 +46,7 @@ type ClaimsConfig struct {
 // ingress and egress. Where no store is configured, a nil *Claims leaves all data in its event.
 type Claims struct {
 	room   *claimcheck.Checkroom
+	spool  *spool.Spool
 	config atomic.Pointer[ClaimsConfig]
 }
 
@@ -56,7 +61,7 @@ func NewClaims(c ClaimsConfig) (*Claims, error) {
 	if c.Room == nil {
 		return nil, errors.New("configure claims: no checkroom")
 	}
-	claims := &Claims{room: c.Room}
+	claims := &Claims{room: c.Room, spool: spool.New(c.SpoolDir)}
 	if err := claims.set(c); err != nil {
 		return nil, err
 	}
@@ -129,15 +134,20 @@ func (c *Claims) StoreAccepted(ctx context.Context, in event.Incoming) (event.Pa
 	return c.store(ctx, in, 0)
 }
 
-func (c *Claims) store(ctx context.Context, in event.Incoming, limit int64) (event.Payload, error) {
+func payloadOf(in event.Incoming, limit int64) claimcheck.Payload {
 	p := claimcheck.Payload{
 		Owner: in.Owner, ContentType: in.ContentType, Head: in.Head, Rest: in.Rest, Length: in.Length, Limit: limit,
 	}
 	if len(p.ContentType) > claimcheck.MaxContentType {
 		p.ContentType = "" // the event has the content type; a link is served without it
 	}
+	return p
+}
+
+func (c *Claims) store(ctx context.Context, in event.Incoming, limit int64) (event.Payload, error) {
+	p := payloadOf(in, limit)
 	same, _ := in.Same.(*claimed)
-	if same != nil {
+	if same != nil && (in.Length < 0 || in.Length == same.Size()) && AwaitStored(ctx, same) == nil {
 		p.Same = &same.claim
 	}
 	claim, err := c.room.Store(ctx, p)
@@ -157,9 +167,9 @@ func (c *Claims) Admit(namespace string, length int64) error {
 	return Error(c.room.Room(namespace, length))
 }
 
-// IsLarge reports whether the data of e is in memory, and too large for a record.
+// IsLarge reports whether the data of e is too large for a record, and only in memory or the spool.
 func (c *Claims) IsLarge(e *event.Event) bool {
-	return c != nil && e.Payload == nil && len(e.Data) > c.Threshold()
+	return c != nil && (e.Payload == nil && len(e.Data) > c.Threshold() || Spooled(e))
 }
 
 // Delete deletes a payload that no record refers to any more. If that fails, the sweeper deletes it later.
@@ -169,10 +179,10 @@ func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	}
 }
 
-// Rehome stores the payload of e for a record of the channel to, if it is in memory alone, or in another
+// Rehome stores the payload of e for a record of the channel to, if it is only in memory or the spool, or in another
 // namespace, with which it cannot be shared. same is a payload that it may be equal to, or nil.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
-	if c.IsLarge(e) {
+	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{
 			Owner: ownerOf(to.LogName()), ContentType: e.DataContentType, Head: e.Data, Length: int64(len(e.Data)), Same: same,
 		})
@@ -181,18 +191,19 @@ func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, s
 		}
 		return With(e, p), nil
 	}
-	p, ok := e.Payload.(*claimed)
-	if !ok || p.claim.Namespace() == to.Namespace {
+	in := event.Incoming{ContentType: e.DataContentType, Length: e.Size(), Same: same}
+	if p, ok := e.Payload.(*claimed); ok && p.claim.Namespace() != to.Namespace {
+		c, in.ContentType, in.Same = p.claims, p.claim.ContentType, nil
+	} else if !Spooled(e) {
 		return e, nil
 	}
-	from, err := p.Open(ctx)
+	from, err := e.Payload.Open(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer from.Close()
-	copied, err := p.claims.StoreAccepted(ctx, event.Incoming{
-		Owner: ownerOf(to.LogName()), ContentType: p.claim.ContentType, Rest: from, Length: p.claim.Size,
-	})
+	in.Owner, in.Rest = ownerOf(to.LogName()), from
+	copied, err := c.StoreAccepted(ctx, in)
 	if err != nil {
 		return nil, err
 	}

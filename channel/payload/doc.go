@@ -5,6 +5,8 @@
 //	                            ^
 //	                            '------link in a call (Claims.ByReference)
 //
+// On its way to a step, data may be on the process's own disk instead: see local.go.
+//
 // # What keeps a payload
 //
 // A payload is deleted in one of these ways.

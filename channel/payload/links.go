@@ -59,6 +59,9 @@ func (p *claimed) refer(ctx context.Context) (*link, error) {
 	if l := p.link.Load(); l != nil && l.base == base && time.Since(l.made) < ttl/linkShare {
 		return l, nil
 	}
+	if err := AwaitStored(ctx, p); err != nil {
+		return nil, err
+	}
 	made := time.Now()
 	path, err := p.claims.room.Link(ctx, p.claim, ttl)
 	if err != nil {

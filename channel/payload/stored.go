@@ -10,6 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/spool"
 )
 
 // claimed is a payload in a store.
@@ -20,6 +21,9 @@ type claimed struct {
 	shared   atomic.Bool          // other records may refer to it
 	retained atomic.Bool          // the record of a delivered event will refer to it, once this record is settled
 	link     atomic.Pointer[link] // the most recent link
+
+	upload  *claimcheck.Upload // nil unless it was handed out before it was stored
+	adopted atomic.Bool        // a Local releases upload
 }
 
 func (p *claimed) Size() int64 { return p.claim.Size }
@@ -30,8 +34,12 @@ func (p *claimed) SHA256() [sha256.Size]byte { return p.claim.SHA256 }
 // Hold implements event.Held.
 func (p *claimed) Hold() (data []byte, release func()) { return p.claims.room.Hold(p.claim) }
 
-func (p *claimed) Open(ctx context.Context) (io.ReadCloser, error) {
-	r, err := p.claims.room.Open(ctx, p.claim)
+func (p *claimed) Open(ctx context.Context) (r io.ReadCloser, err error) {
+	if p.upload != nil {
+		r, err = p.upload.Open(ctx)
+	} else {
+		r, err = p.claims.room.Open(ctx, p.claim)
+	}
 	if err != nil {
 		return nil, Error(err)
 	}
@@ -79,7 +87,7 @@ func Error(err error) error {
 		kind = event.ErrPayloadSlow
 	case errors.Is(err, claimcheck.ErrFull):
 		kind = event.ErrPayloadFull
-	case errors.Is(err, claimcheck.ErrUnavailable):
+	case errors.Is(err, claimcheck.ErrUnavailable), errors.Is(err, spool.ErrUnreadable):
 		kind = event.ErrPayloadUnavailable
 	default:
 		return err

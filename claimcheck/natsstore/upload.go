@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 
 	"github.com/nats-io/nats.go"
@@ -68,7 +68,7 @@ func (s *store) create(ctx context.Context, name string, data []byte) error {
 
 func (s *store) newUploader(ctx context.Context) *uploader {
 	chunk := s.chunkSize()
-	return &uploader{s: s, ctx: ctx, id: nuid.Next(), chunk: chunk, slots: make([]slot, inFlight/chunk), digest: sha256.New()}
+	return &uploader{s: s, ctx: ctx, id: nuid.Next(), chunk: chunk, slots: make([]slot, inFlight/chunk)}
 }
 
 // uploader sends one object's chunks.
@@ -78,7 +78,6 @@ type uploader struct {
 	id     string
 	chunk  int // bytes of each but the last
 	slots  []slot
-	digest hash.Hash
 	size   uint64
 	chunks uint32
 
@@ -93,11 +92,18 @@ type slot struct {
 }
 
 func (u *uploader) run(name string, r io.Reader) error {
+	var digest func() []byte
+	if hashed, ok := r.(claimcheck.Hashed); ok {
+		digest = hashed.SHA256
+	} else {
+		h := sha256.New()
+		r, digest = io.TeeReader(r, h), func() []byte { return h.Sum(nil) }
+	}
 	if err := u.sendAll(r); err != nil {
 		u.undo(name)
 		return err
 	}
-	err := u.complete(name)
+	err := u.complete(name, digest())
 	// After any other error the entry may be there, and need its chunks. If it is not, they are swept.
 	if errors.Is(err, claimcheck.ErrExists) || errors.Is(err, claimcheck.ErrFull) {
 		u.undo(name)
@@ -181,7 +187,6 @@ func (u *uploader) send(slot *slot, n int) (err error) {
 		return err
 	}
 	data := slot.buffer[:n]
-	u.digest.Write(data)
 	u.size += uint64(n)
 	u.chunks++
 	slot.ack, err = u.s.js.PublishAsync(u.s.chunks(u.id), data)
@@ -209,11 +214,11 @@ func (u *uploader) wait(slot *slot) error {
 }
 
 // complete writes the entry that makes the chunks an object.
-func (u *uploader) complete(name string) error {
+func (u *uploader) complete(name string, digest []byte) error {
 	info, err := json.Marshal(&jetstream.ObjectInfo{
 		ObjectMeta: jetstream.ObjectMeta{Name: name, Opts: &jetstream.ObjectMetaOptions{ChunkSize: uint32(u.chunk)}},
 		Bucket:     u.s.bucket, NUID: u.id, Size: u.size, Chunks: u.chunks,
-		Digest: jetstream.GetObjectDigestValue(u.digest),
+		Digest: "SHA-256=" + base64.URLEncoding.EncodeToString(digest),
 	})
 	if err != nil {
 		return err

@@ -81,6 +81,7 @@ func runCluster(ctx context.Context, p cli.Program, args []string) error {
 	f.StringVar(&c.HistoryCertificates, "history-certificates", historyCertificates, historyCertificatesUsage)
 	f.StringVar(&c.SlipKeyFile, "slip-key-file", "/etc/sidestep/slip-key/current",
 		"`FILE` with the key that says what sidecars may run, empty for no chains in pods")
+	f.StringVar(&c.Spool, "spool", "/var/spool/sidestep", "`FOLDER` on a disk for large data on its way to a step")
 	f.StringVar(&c.Secrets, "secrets", "/run/sidestep", "`FOLDER` in memory for the Secrets that config-sidestep names")
 	f.StringVar(&c.Listen, "listen", ":8080", "`ADDRESS` that takes events")
 	f.StringVar(&c.ListenTLS, "listen-tls", ":8443", "`ADDRESS` that takes events over TLS, empty for none")

@@ -77,7 +77,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 		return nil, fmt.Errorf("claim-check: %w", err)
 	}
 	undo.add(p.claims.Close)
-	return channel.NewClaims(channel.ClaimsConfig{Room: p.claims.Room(), LinkBase: p.base()})
+	return channel.NewClaims(channel.ClaimsConfig{Room: p.claims.Room(), LinkBase: p.base(), SpoolDir: p.Data})
 }
 
 // syncsPayloads reports whether payloads in files are to survive a loss of power: they do

@@ -244,8 +244,8 @@ func (s *resources) gauges(reg prometheus.Registerer) {
 }
 
 // payloads returns the engine's Claims. at says where links are served.
-func (s *resources) payloads(at func() string) (*channel.Claims, error) {
-	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at})
+func (s *resources) payloads(at func() string, spool string) (*channel.Claims, error) {
+	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at, SpoolDir: spool})
 }
 
 // close closes the stores and backends. Their users must have ended.

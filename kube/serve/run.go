@@ -77,6 +77,8 @@ type Config struct {
 	KeyFile string
 	// Secrets is a folder in memory for the Secrets that config-sidestep names.
 	Secrets string
+	// Spool is channel.ClaimsConfig.SpoolDir.
+	Spool string
 	// SlipKeyFile holds the key that slips are signed with, in PEM; "": no chain runs in
 	// a pod.
 	SlipKeyFile string
@@ -422,7 +424,7 @@ func refuseLoopback(proxy func(*http.Request) (*url.URL, error)) func(to netip.A
 }
 
 func (p *process) engine() (replica.Engine, error) {
-	payloads, err := p.resources.payloads(p.access.linkBase(p.Dispatcher))
+	payloads, err := p.resources.payloads(p.access.linkBase(p.Dispatcher), p.Spool)
 	if err != nil {
 		return replica.Engine{}, err
 	}

@@ -81,6 +81,8 @@ type Dispatch struct {
 	// ByteBudget bounds the bytes of events in memory; 0: the engine's
 	// default.
 	ByteBudget int64
+	// DiskBudget is as in channel.Tuning.
+	DiskBudget int64
 	// ShortCircuit is the default for channels that set none; channel.Unsaid: there is no such default.
 	ShortCircuit channel.ShortCircuit
 	// Retry is for steps that have no delivery: see Retries. 0: DefaultRetry; negative (0
@@ -177,7 +179,7 @@ func sameServers(a, b []string) bool {
 // Tuning returns the settings that a running Dispatcher applies.
 func (c *Config) Tuning() channel.Tuning {
 	return channel.Tuning{
-		ByteBudget: c.Dispatch.ByteBudget, CheckpointAfter: c.Dispatch.CheckpointAfter,
+		ByteBudget: c.Dispatch.ByteBudget, DiskBudget: c.Dispatch.DiskBudget, CheckpointAfter: c.Dispatch.CheckpointAfter,
 		Threshold: int(c.ClaimCheck.Threshold), MaxEventBytes: c.ClaimCheck.MaxEventBytes, LinkTTL: c.ClaimCheck.LinkTTL,
 		DeadLetters: c.DeadLetters, RetainBytes: c.RetainBytes,
 		LogQuota: c.Quotas.Log, PayloadQuota: c.Quotas.Payloads, AnswerBase: c.Dispatch.AnswerURL,
@@ -306,6 +308,7 @@ func baseURL(v value) string {
 func dispatch(v value, d *Dispatch) {
 	v.object(fields{
 		"maxInFlight": func(v value) { d.MaxInFlight = int(v.integer(1, 65536)) },
+		"diskBudget":  func(v value) { d.DiskBudget = cmp.Or(byteCount(v, 0), -1) },
 		"byteBudget":  func(v value) { d.ByteBudget = byteCount(v, 1<<20) },
 		"routing":     func(v value) { d.Routing = routing(v) },
 		"partitions":  func(v value) { d.Partitions = int(v.integer(1, maxPartitions)) },

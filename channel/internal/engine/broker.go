@@ -306,6 +306,7 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	one := t.r.newTask(input{sub: t.in.sub, rec: t.in.rec, head: t.in.head, repliesAtHead: t.in.repliesAtHead, trigger: s.UID})
 	one.received, ending = t.received, flow.GivenBack
 	defer one.containRest()
+	defer one.sender.local.Release()
 	defer func() {
 		t.r.countStuck(one, false)
 		t.r.eng.Budget.Release(one.sender.replies.Held())

@@ -40,7 +40,9 @@ type answerer struct {
 func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event {
 	var a callers.Answer
 	if reply != nil {
-		reply = flow.WithoutCaller(reply)
+		if reply = flow.WithoutCaller(reply); payload.Spooled(reply) { // an edit has made s the last step
+			reply, _ = an.out.rehome(s.Channel, reply) // after a failure, storeAnswer tries again
+		}
 		switch {
 		case s.PassesOn():
 		case reply.Payload != nil && !an.hasRoom():

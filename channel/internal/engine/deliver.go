@@ -58,6 +58,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 		return waitFor(action{turnAt: s.Subscriber})
 	}
 	t.turn = false
+	t.sender.local.Enters(t.at.Event.Payload)
 	if s.Subscriber.PerKey.By != "" {
 		var o Outcome
 		if t.sender.ticket, o = t.r.eng.rooms.Admit(Task{t}, s); o.Verdict != Undecided {
@@ -223,6 +224,7 @@ type sender struct {
 
 	replies budget.Replies
 	relay   relay
+	local   payload.Local
 	ticket  Ticket // of the attempt at hand; nil for nearly all
 }
 
@@ -320,11 +322,8 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 			req.Queue = snd.r.queue
 		}
 		if !snd.chain.stepwise {
-			snd.relay = relay{
-				Replies: &snd.replies, r: snd.r, step: s, event: snd.at.Event,
-				ran: snd.chain.Ran, repliesLeft: snd.chain.RepliesLeft, risk: snd.hops.hop.Start.Sub(snd.chain.Started),
-			}
-			req.Relay = &snd.relay
+			l := snd.newRelay(s)
+			req.Relay, req.ReplyMemory = l, replyMemory(s, l)
 		}
 	}
 	ref, err := snd.complete(s, leg, &req)
@@ -395,7 +394,7 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 // even read the answer while it comes: see relay.go.
 
 // replyMemory returns the memory in which a large answer of s may be kept, or nil if it must go to the store.
-func replyMemory(s *flow.Step, m *budget.Replies) egress.ReplyMemory {
+func replyMemory(s *flow.Step, m egress.ReplyMemory) egress.ReplyMemory {
 	switch {
 	case s.Shadow != nil:
 		return nil // the shadow's answer is not in memory either, and the two are compared

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/letters"
+	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
 // Where the store syncs each write, that takes longer than several steps do. A chain may have a head
@@ -27,6 +28,9 @@ import (
 // answers that are to be stored or leave for an address outside, dead letters. If the process dies
 // meanwhile, or the task has ended, the record comes as any other one, and its steps run again. If it
 // could not be stored, steps have run although the sender hears 503, and sends again.
+//
+// Large data is written before its record, and the task reads a local copy meanwhile. It begins when all data has come: the
+// Idempotency-Key is made of its hash.
 //
 // Another process may receive the record. It gives it to the process whose task waits, which settles it:
 //
@@ -62,6 +66,7 @@ type headStart struct {
 	received chan *backend.Delivery // capacity 1
 	refused  chan struct{}          // closed if the record was not stored, or nobody knows
 	closed   <-chan struct{}        // with the subscription
+	written  atomic.Bool            // the event's payload, if it has any, is no longer being stored
 }
 
 func (h *headStarts) open(sub backend.Subscription) {
@@ -130,8 +135,32 @@ func (h *headStarts) leave(s *headStart) *backend.Delivery {
 // headStart begins the chain of e, which is about to be stored as r in channel c. It returns nil if the
 // chain is to wait for that.
 func (eng *Engine) headStart(c *flow.Channel, e *event.Event, r *backend.Record) *headStart {
-	if !eng.HeadStart(c.LogName()) || len(c.Subscriptions) != 1 || c.Trigger != nil ||
-		e.Payload != nil || UntilDue(e) > 0 || e.Get(letters.ReplayAttribute) != "" {
+	if e.Payload != nil && !payload.Begun(e.Payload) {
+		return nil
+	}
+	if runner := eng.earlyRunner(c, e, e.Payload != nil); runner != nil {
+		return runner.headStart(r, e.Payload)
+	}
+	return nil
+}
+
+// BeginsEarly reports whether the chain of e, whose data is large, would have a head start in c just now.
+func (eng *Engine) BeginsEarly(c *flow.Channel, e *event.Event) bool {
+	if eng.HeadStart == nil || c.Broker || c.Deduplicates() {
+		return false
+	}
+	r := eng.earlyRunner(c, e, true)
+	if r == nil {
+		return false
+	}
+	r.starts.mu.Lock()
+	defer r.starts.mu.Unlock()
+	return r.headStartAddress() != ""
+}
+
+// earlyRunner returns the runner that may give e a head start in c, or nil.
+func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *runner {
+	if !eng.HeadStart(c.LogName()) || len(c.Subscriptions) != 1 || c.Trigger != nil || UntilDue(e) > 0 || e.Get(letters.ReplayAttribute) != "" {
 		return nil
 	}
 	eng.mu.Lock()
@@ -143,20 +172,28 @@ func (eng *Engine) headStart(c *flow.Channel, e *event.Event, r *backend.Record)
 	if s.Channel.Partitions > 1 {
 		return nil // the runner of another partition may get the record
 	}
-	return runner.headStart(r)
+	if large && (!s.Can(flow.TakeFromMemory) || c.CarriesData()) {
+		return nil // a link needs the store
+	}
+	return runner
 }
 
-// headStart starts a task for r, unless half of the window is in use: records already in the log come first.
-func (r *runner) headStart(rec *backend.Record) *headStart {
+// headStartAddress returns the address to which records are given, or "" if no task may begin early. That is also when half of
+// the window is in use: records already in the log come first. It is called with r.starts.mu held.
+func (r *runner) headStartAddress() string {
+	if g, ok := r.starts.sub.(backend.Giver); ok && len(r.slots) < cap(r.slots)/2 {
+		return g.Address()
+	}
+	return ""
+}
+
+// headStart starts a task for rec, if there is room. data is the record's payload, or nil.
+func (r *runner) headStart(rec *backend.Record, data event.Payload) *headStart {
 	n := int64(rec.Size() + recordOverhead)
 	h := &r.starts
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	g, ok := h.sub.(backend.Giver)
-	if !ok || len(r.slots) >= cap(r.slots)/2 {
-		return nil
-	}
-	address := g.Address()
+	address := r.headStartAddress()
 	if address == "" || !r.eng.Budget.TryAcquire(n) {
 		return nil
 	}
@@ -169,6 +206,7 @@ func (r *runner) headStart(rec *backend.Record) *headStart {
 	s := &headStart{
 		id: r.eng.Nonces.Next() + headStartAt + address, received: make(chan *backend.Delivery, 1), refused: make(chan struct{}), closed: h.closed,
 	}
+	s.written.Store(data == nil)
 	if h.waiting == nil {
 		h.waiting = make(map[string]*headStart)
 	}
@@ -177,7 +215,9 @@ func (r *runner) headStart(rec *backend.Record) *headStart {
 	rec.Header = append(rec.Header, backend.Header{Name: headStartHeader, Value: s.id})
 	// The sender's buffers are used again once it has its answer.
 	own := backend.Record{Key: rec.Key, Header: slices.Clone(rec.Header), Data: bytes.Clone(rec.Data)}
-	r.take(r.newTask(input{sub: h.sub, rec: &backend.Delivery{Record: own}, ahead: s, charged: n}))
+	t := r.newTask(input{sub: h.sub, rec: &backend.Delivery{Record: own}, ahead: s, charged: n})
+	t.sender.local.Adopt(data)
+	r.take(t)
 	return s
 }
 
@@ -198,14 +238,15 @@ func (s *headStart) record(r *runner) *backend.Delivery {
 	}
 	lost := time.NewTimer(recordLost)
 	defer lost.Stop()
-	for {
+	for written := s.written.Load(); ; {
 		select {
 		case rec := <-s.received:
 			return rec
 		case <-s.refused:
 		case <-s.closed:
 		case <-lost.C:
-			if r.isFull() { // it may be next in line
+			if r.isFull() || !written { // it may be next in line, or have waited for its payload
+				written = s.written.Load()
 				lost.Reset(recordLost)
 				continue
 			}

@@ -166,7 +166,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	last := s.Chain.Step(min(n, len(s.Chain.Steps)) - 1)
 	run := PodRun{
 		Chain: s.Chain, Most: n, Event: h.Event, Traced: span != nil, Key: t.in.rec.Key, Budget: t.chain.riskLeft(),
-		AttemptTimeout: eng.AttemptTimeout, ReplyOwner: last.ReplyOwner(), ReplyMemory: replyMemory(last, &t.sender.replies), Spilled: t.at.pod,
+		AttemptTimeout: eng.AttemptTimeout, ReplyOwner: last.ReplyOwner(), ReplyMemory: replyMemory(last, t.sender.newRelay(last)), Spilled: t.at.pod,
 		Scope: flow.RunOf(t.at.Event).Scope, Carry: s.Channel.CarriedInPods(), WantsAnswer: wantsAnswer(t.at.Event) || last.JoinsAnswer(),
 	}
 	if eng.Claims == nil {

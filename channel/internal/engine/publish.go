@@ -76,10 +76,10 @@ func EndPublish(h *flow.Hop, err error) {
 
 func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, bid *once.Bid) (route *flow.Route, err error) {
 	left := PublishHorizon
-	if c.Broker {
-		route, err = eng.acceptForTriggers(ctx, &left, c, e, bid)
-	} else {
+	if !c.Broker {
 		err = eng.acceptIn(ctx, &left, c, e, true, bid.AppendTo(nil)...)
+	} else if err = payload.AwaitStored(ctx, e.Payload); err == nil {
+		route, err = eng.acceptForTriggers(ctx, &left, c, e, bid)
 	}
 	if err == nil && eng.Entered != nil {
 		eng.Entered(c, e)
@@ -119,6 +119,17 @@ func (eng *Engine) acceptIn(
 	if eng.HeadStart != nil && once.Of(&r) == nil && !eng.rooms.Waits.IsHeard(c, &r) { // only a stored record may take a name
 		ahead = eng.headStart(c, e, &r)
 	}
+	if err = payload.AwaitStored(ctx, e.Payload); ahead != nil {
+		ahead.written.Store(true)
+		defer func() {
+			if err != nil {
+				close(ahead.refused)
+			}
+		}()
+	}
+	if err != nil {
+		return err
+	}
 	start := time.Now()
 	ctx, cancel := eng.horizon.limit(ctx, start, *left)
 	defer cancel()
@@ -136,9 +147,6 @@ func (eng *Engine) acceptIn(
 		giveUp()
 	}
 	*left -= time.Since(start)
-	if ahead != nil && err != nil {
-		close(ahead.refused)
-	}
 	return err
 }
 

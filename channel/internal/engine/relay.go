@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,8 @@ import (
 //
 // An answer that is too large for memory is not kept. If it is needed after all, for another attempt or a dead
 // letter, the chain runs once more from its record, and keeps each event: see InputNotKept in route.go.
+//
+// Before a step that cannot read early, such an answer waits in the spool, and is treated like an answer in memory.
 
 // relay is the egress.Relay of one attempt. It has a copy of the task's state, as an early attempt runs in a goroutine
 // of its own, and may be offered an answer there.
@@ -27,6 +30,7 @@ type relay struct {
 	*budget.Replies // of the attempt
 
 	r           *runner
+	local       *payload.Local
 	step        *flow.Step
 	event       *event.Event // entering the step
 	ran         []string     // as in chainState, before the step
@@ -50,11 +54,11 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	eng := l.r.eng
 	answer = Inherit(l.step, l.event, payload.WithoutOriginLink(l.step.Channel, answer))
 	n := l.nextStep(answer)
-	if n == nil || !n.Can(flow.ReadEarly) {
+	if n == nil || !n.Can(flow.ReadEarly) || IsNested(answer) {
 		return
 	}
 	next := relay{
-		Replies: &budget.Replies{Budget: l.Budget}, r: l.r, step: n, event: answer,
+		Replies: &budget.Replies{Budget: l.Budget}, r: l.r, local: l.local, step: n, event: answer,
 		ran: append(slices.Clone(l.ran), l.step.UID), repliesLeft: l.repliesLeft, risk: l.risk + worked,
 	}
 	if !l.r.mayPassNow(n, answer, next.ran, next.risk) || eng.mayRunInPod(n) {
@@ -76,14 +80,34 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	stream.Forward(l.r.work, eng.Sender, &egress.Request{
 		Target: n.Subscriber, Event: e.hop.Event, Namespace: n.Namespace, PreferReply: true,
 		IdempotencyKey: idempotencyKey(n, "", flow.ToStep, n.Subscriber, answer),
-		ReplyOwner:     n.ReplyOwner(), ReplyMemory: replyMemory(n, e.Replies), Relay: &e.relay,
+		ReplyOwner:     n.ReplyOwner(), ReplyMemory: replyMemory(n, &e.relay), Relay: &e.relay,
 	}, eng.Timeout(n))
+}
+
+// Spool implements egress.Spooler. An answer that is to be stored anyway goes straight to the store.
+func (l *relay) Spool(ctx context.Context, answer *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error) {
+	answer = Inherit(l.step, l.event, new(*answer))
+	n := l.nextStep(answer)
+	if l.r.eng.Claims == nil || n == nil || !n.Can(flow.TakeFromMemory) || !n.Can(flow.AnswerEarly) ||
+		!l.r.mayPassNow(n, answer, append(slices.Clone(l.ran), l.step.UID), l.risk+worked) {
+		return nil, nil
+	}
+	return l.local.Keep(ctx, l.r.eng.Claims, in)
+}
+
+// newRelay returns the relay for the answer of s, in the attempt that is about to be made.
+func (snd *sender) newRelay(s *flow.Step) *relay {
+	snd.relay = relay{
+		Replies: &snd.replies, r: snd.r, local: &snd.local, step: s, event: snd.at.Event,
+		ran: snd.chain.Ran, repliesLeft: snd.chain.RepliesLeft, risk: snd.hops.hop.Start.Sub(snd.chain.Started),
+	}
+	return &snd.relay
 }
 
 // nextStep returns the step that handOn will hand the answer to, or nil if there is none or the answer is needed whole.
 func (l *relay) nextStep(answer *event.Event) *flow.Step {
 	s := l.step
-	if !s.Can(flow.AnswerEarly) || IsNested(answer) || s.Last() && hasCaller(answer) || payload.Refers(answer) {
+	if !s.Can(flow.AnswerEarly) || s.Last() && wantsAnswer(answer) || payload.Refers(answer) {
 		return nil
 	}
 	if s.ReplyBroker != nil && l.repliesLeft > 1 {
@@ -116,8 +140,10 @@ func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 
 // needsPassedData reports whether the leg needs data that was not kept.
 func (at *LegState) needsPassedData() bool {
-	return egress.Passed(at.Reply) || at.Leg != flow.ToReply && egress.Passed(at.Event)
+	return notKept(at.Reply) || at.Leg != flow.ToReply && notKept(at.Event)
 }
+
+func notKept(e *event.Event) bool { return egress.Passed(e) || payload.Unreadable(e) }
 
 // traced returns the complete event e with the trace context that the step has got.
 func (a *earlyAttempt) traced(e *event.Event) *event.Event {

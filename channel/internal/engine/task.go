@@ -94,6 +94,7 @@ type chainState struct {
 func (t *task) run() {
 	growStack(0)
 	defer t.r.finish(t)
+	defer t.sender.local.Release()
 	defer t.containRest()
 	if job := t.in.job; job != nil && job.Done != nil {
 		defer job.Done()
@@ -188,6 +189,7 @@ func (t *task) work() flow.Ending {
 			"log", t.r.log, "subscription", t.r.uid, "offset", t.in.rec.Offset, "error", err)
 		return flow.Poisoned
 	}
+	t.sender.local.Attach(t.in.head.Payload)
 	if ending, ended := t.endRepeat(); ended {
 		return ending
 	}

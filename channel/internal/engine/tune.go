@@ -17,6 +17,8 @@ import (
 type Tuning struct {
 	// ByteBudget bounds the bytes of events in memory. 0: 256 MiB.
 	ByteBudget int64
+	// DiskBudget bounds the bytes in the SpoolDir of Config.Claims. 0: 4 GiB; negative: none.
+	DiskBudget int64
 	// CheckpointAfter bounds the work at risk: once a chain has run for so
 	// long, its next hop is stored. 0: 1 s; negative: every hop is.
 	CheckpointAfter time.Duration
@@ -49,6 +51,7 @@ func (eng *Engine) Tune(t Tuning) error {
 		if err := eng.Claims.Tune(t.Threshold, t.MaxEventBytes, t.LinkTTL); err != nil {
 			return err
 		}
+		eng.Claims.Spool().SetRoom(cmp.Or(t.DiskBudget, payload.DefaultDiskBudget))
 	}
 	eng.Budget.SetTotal(cmp.Or(t.ByteBudget, DefaultBudget))
 	eng.checkpointAfter.Store(int64(cmp.Or(t.CheckpointAfter, DefaultCheckpointAfter)))

@@ -7,6 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/spool"
 )
 
 // Gauges registers the metrics that are read at each scrape: of the process, the dispatcher and its
@@ -43,6 +44,13 @@ func Gauges(reg prometheus.Registerer, d *channel.Dispatcher, b *budget.Budget) 
 		func() float64 { return float64(b.Used()) })
 	gauge("sidestep_budget_bytes", "The byte budget.",
 		func() float64 { return float64(b.Total()) })
+	disk := spool.New("")
+	if d.Claims != nil {
+		disk = d.Claims.Spool()
+	}
+	gauge("sidestep_spool_used_bytes", "Bytes of large data on the dispatcher's own disk.", func() float64 { return float64(disk.Used()) })
+	gauge("sidestep_spool_bytes", "The disk budget.", func() float64 { return float64(disk.Room()) })
+	counter(reg, "sidestep_spool_misses_total", "Times that large data took the slower way through the payload store, as the disk budget or the disk was full or missing.", disk.Misses)
 	gauge("sidestep_backend_full", "1 while a backend takes no events from outside for one channel or more.",
 		oneIf(func() bool { return d.Full() > 0 }))
 	reg.MustRegister(NewInternalErrors())

@@ -1,0 +1,167 @@
+package payload
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"sync"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/spool"
+)
+
+// A step need not wait for the store if the process has its data:
+//
+//	request --Claims.Begin--> spool --> first step     answer --Local.Keep--> spool --> next step
+//	                            '-----> store                                   '-- only for a record: Claims.Rehome --> store
+
+// Spool returns the room on the process's own disk.
+func (c *Claims) Spool() *spool.Spool { return c.spool }
+
+// Begin is Store, but may return while the payload is still being stored. No record may be published with it before
+// AwaitStored. The caller calls end when it has published the record, or has given up.
+func (c *Claims) Begin(ctx context.Context, in event.Incoming) (_ event.Payload, end func(), _ error) {
+	claim, upload, err := c.room.Begin(ctx, payloadOf(in, c.Limit()), c.spool)
+	if err != nil {
+		return nil, nil, Error(err)
+	}
+	p := &claimed{claims: c, claim: claim, upload: upload}
+	return p, func() {
+		if upload == nil {
+			return
+		}
+		if upload.End(); !p.adopted.Load() {
+			upload.Release()
+		}
+	}, nil
+}
+
+func uploadOf(p event.Payload) *claimcheck.Upload {
+	if c, ok := p.(*claimed); ok {
+		return c.upload
+	}
+	return nil
+}
+
+// Begun reports whether Begin has returned p before it was stored.
+func Begun(p event.Payload) bool { return uploadOf(p) != nil }
+
+// AwaitStored waits for the store if p is Begun.
+func AwaitStored(ctx context.Context, p event.Payload) error {
+	if u := uploadOf(p); u != nil {
+		return Error(u.Wait(ctx))
+	}
+	return nil
+}
+
+// Local has the local copies of the work on one record. The zero value has none. Any goroutine may call Keep.
+type Local struct {
+	upload *claimcheck.Upload // of the record's own payload
+	input  event.Payload      // of the last step
+
+	mu    sync.Mutex
+	files []*spool.File
+}
+
+// Adopt takes over the local copy of p, if p is Begun.
+func (l *Local) Adopt(p event.Payload) {
+	if c, ok := p.(*claimed); ok {
+		l.upload = c.upload
+		c.adopted.Store(true)
+	}
+}
+
+// Attach has the payload that was decoded from the record read the adopted copy.
+func (l *Local) Attach(own event.Payload) {
+	if c, ok := own.(*claimed); ok {
+		c.upload = l.upload
+	}
+}
+
+// Keep is Claims.Store, but prefers the spool.
+func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.Payload, error) {
+	f := c.spool.Create(in.Length, 1)
+	if f == nil {
+		return c.Store(ctx, in)
+	}
+	kept := false
+	defer func() {
+		if !kept {
+			f.Release()
+		}
+	}()
+	var src io.Reader = bytes.NewReader(in.Head)
+	if in.Rest != nil {
+		src = io.MultiReader(src, in.Rest)
+	}
+	switch err := f.Fill(io.LimitReader(src, max(c.Limit(), c.Limit()+1))); {
+	case errors.Is(err, spool.ErrOverflow):
+		all, _ := spooled{f}.Open(ctx) // a new file opens
+		defer all.Close()
+		in.Head, in.Rest = nil, all
+		return c.Store(ctx, in)
+	case err != nil:
+		return nil, err
+	case f.Size() > c.Limit():
+		return nil, event.ErrPayloadTooLarge
+	case in.Length >= 0 && f.Size() != in.Length:
+		return nil, event.ErrPayloadLength
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.files, kept = append(l.files, f), true
+	return spooled{f}, nil
+}
+
+// Enters says that a step is about to get p, which may be nil. The input of the step before is no longer needed.
+func (l *Local) Enters(p event.Payload) {
+	switch before := l.input.(type) {
+	case spooled:
+		if p != l.input {
+			before.file.Release()
+		}
+	case *claimed:
+		if p != l.input && before.upload != nil {
+			before.upload.Release()
+		}
+	}
+	l.input = p
+}
+
+// Release frees all copies.
+func (l *Local) Release() {
+	if l.upload != nil {
+		l.upload.Release()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, f := range l.files {
+		f.Release()
+	}
+}
+
+// spooled is an answer that is only in the spool.
+type spooled struct{ file *spool.File }
+
+// Spooled reports whether the data of e is only in the spool.
+func Spooled(e *event.Event) bool {
+	_, is := e.Payload.(spooled)
+	return is
+}
+
+// Unreadable reports whether the spool has lost the data of e, which may be nil. Its step has to answer again.
+func Unreadable(e *event.Event) bool {
+	return e != nil && Spooled(e) && e.Payload.(spooled).file.Unreadable()
+}
+
+func (p spooled) Size() int64 { return p.file.Size() }
+
+func (p spooled) Open(context.Context) (io.ReadCloser, error) {
+	r, err := p.file.Open()
+	if err != nil {
+		return nil, Error(err)
+	}
+	return &opened{r}, nil
+}

@@ -1,0 +1,193 @@
+package claimcheck
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/spool"
+)
+
+// A sender is mostly quicker than the store. With a local copy between the two, the claim is known, and this process can
+// read the payload, before the store has it:
+//
+//	sender --> hash --> cache or spool --> Store.Put
+//	                          '----------> Checkroom.Open, Upload.Open
+
+// Upload is a payload that has come whole, and is still being stored. Its claim must not leave the process before Wait
+// has returned nil.
+type Upload struct {
+	room   *Checkroom
+	claim  Claim
+	file   *spool.File // nil if the payload is cached
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error // is set before done is closed
+}
+
+// uploadShare leaves half of a spool to other users, as senders may be slow.
+const uploadShare = 2
+
+// Begin is Store, but may return as soon as the payload has been read. Then the Upload is not nil, and the caller ends and
+// releases it. p.Same is ignored.
+//
+// After a failed put Begin waits like Store, until a put succeeds: else each repeat of a refused event would be worked on.
+func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *spool.Spool) (Claim, *Upload, error) {
+	p.Same = nil
+	u := &Upload{room: r, done: make(chan struct{})}
+	var cached *cachedPayload
+	if !r.failing.Load() {
+		if cached = r.cache.begin(p.Length); cached == nil {
+			u.file = disk.Create(p.Length, uploadShare)
+		}
+	}
+	if cached == nil && u.file == nil {
+		c, err := r.Store(ctx, p)
+		return c, nil, err
+	}
+	ctx, u.cancel = context.WithCancel(ctx)
+	if u.receive(ctx, &p, cached) {
+		return u.claim, u, nil
+	}
+	defer u.Release()
+	if <-u.done; u.err != nil {
+		return Claim{}, nil, u.err
+	}
+	return u.claim, nil, nil
+}
+
+// receive reads the payload and begins its put. It reports whether the local copy is whole.
+func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload) bool {
+	r := u.room
+	rooms, end := r.begin()
+	c, err := r.newClaim(rooms, p)
+	if err != nil {
+		cached.release()
+		end()
+		u.finish(p.Owner, err)
+		return false
+	}
+	pr := newPayloadReader(p.reader(), p.Limit, p.Length, nil, cached)
+	pr.late = r.lateFor(&c)
+	start, received, whole := r.now(), make(chan struct{}), false
+	defer close(received)
+	put := func(from io.ReadCloser, err error) {
+		defer func() { u.finish(p.Owner, err) }()
+		defer end()
+		defer panics.AsError(&err)
+		defer from.Close()
+		if err == nil {
+			err = r.putObject(ctx, rooms.stores[rooms.current], c.Object, hashed{from, pr})
+		}
+		u.cancel() // the sender need not go on after a failure
+		<-received
+		if pr.close(); err == nil && pr.late() {
+			err = ErrSlow
+		}
+		if err != nil {
+			r.cache.delete(c.Store, c.Object)
+			return
+		}
+		if !whole {
+			u.claim = pr.complete(c)
+		}
+		r.countStored(&u.claim, start)
+	}
+	if cached == nil {
+		from, _ := u.file.Open() // a new file opens
+		go put(spooled{from, from}, nil)
+		if whole = u.file.Fill(untilDone{ctx, pr}) == nil; whole {
+			u.claim = pr.complete(c)
+		}
+		return whole
+	}
+	if err = pr.drain(); err != nil {
+		go put(io.NopCloser(nil), err)
+		return false
+	}
+	u.claim, whole = pr.complete(c), true
+	r.cache.add(&u.claim, cached)
+	go put(io.NopCloser(io.MultiReader(bytes.NewReader(cached.data), pr.trailer)), nil)
+	return true
+}
+
+func (u *Upload) finish(owner string, err error) {
+	defer close(u.done)
+	if u.cancel(); err != nil {
+		u.err = fmt.Errorf("store payload of %s: %w", owner, err)
+		u.room.notify.Failed(OpStore, err)
+	}
+}
+
+// Wait returns when the payload is stored, or with an error as that of Checkroom.Store.
+func (u *Upload) Wait(ctx context.Context) error {
+	select {
+	case <-u.done:
+		return u.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// End gives up the put unless it is over, and waits for it.
+func (u *Upload) End() {
+	u.cancel()
+	<-u.done
+}
+
+// Release frees the local copy once the put and all readers are done with it. It may be called again.
+func (u *Upload) Release() {
+	if u.file != nil {
+		u.file.Release()
+	}
+}
+
+// Open reads the local copy, or else waits for the store.
+func (u *Upload) Open(ctx context.Context) (io.ReadCloser, error) {
+	if u.file != nil {
+		if from, err := u.file.Open(); err == nil {
+			u.room.notify.Fetched(u.claim.Size, true)
+			return spooled{io.LimitReader(from, u.claim.Size), from}, nil
+		}
+		if err := u.Wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return u.room.Open(ctx, u.claim)
+}
+
+// spooled reads a file of the spool. A disk that fails counts as a store that is away.
+type spooled struct {
+	from io.Reader
+	io.Closer
+}
+
+func (s spooled) Read(p []byte) (int, error) {
+	n, err := s.from.Read(p)
+	if errors.Is(err, spool.ErrUnreadable) {
+		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
+	}
+	return n, err
+}
+
+// hashed is the copy of an object that has passed a payloadReader.
+type hashed struct {
+	io.Reader
+	Hashed
+}
+
+// untilDone is a reader that ends with a context.
+type untilDone struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+func (r untilDone) Read(p []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, context.Cause(r.ctx)
+	}
+	return r.from.Read(p)
+}

@@ -87,8 +87,10 @@ func TestRunsAreMigratedInEveryKindOfWait(t *testing.T) {
 	const migrate = "migrate order --task ask1=ask2,listen1=listen2,inner1=inner2 --task retry1=retry2 --task poll1=poll2"
 	i.wantCommand(t, "migrate order --task ask1", 2, "want OLD=NEW")
 	i.wantCommand(t, "migrate order --task ask2=ask1", 1, `no task "ask1"`)
+	i.wantCommand(t, migrate+" --task sty1=stay2", 1, "no run is moved", `the task "sty1"`)
 	i.wantCommand(t, migrate+" --dry-run", 1, "5 would move, 1 would stay", "--task stay1=NEW")
 	i.wantCommand(t, migrate+" --id ask", 0, "1 moved, 0 not moved")
+	i.wantCommand(t, migrate+" --id ask", 0, "0 moved, 0 not moved, 1 had the newest")
 	i.wantCommand(t, migrate, 1, "4 moved, 1 not moved, 1 had the newest")
 	i.wantCommand(t, "runs order", 0, "task retry2", "task ask2", "task stay1")
 	edit("3")

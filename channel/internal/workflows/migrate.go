@@ -39,7 +39,7 @@ type MigratedRun struct {
 	Stays error
 }
 
-// ErrRenames says that the new name of a task is not in the newest definition.
+// ErrRenames says that the new name of a task is not in the newest definition, or the old name in no run's definition.
 var ErrRenames = errors.New("no run is moved")
 
 const (
@@ -70,6 +70,8 @@ type trial struct {
 	mailbox string            // "": it waits elsewhere
 	paths   map[string]string // see runs.Migration
 	awaits  []*runs.Migration
+	// hasOldName says which keys of Renames its definition has; nil unless that is an older definition.
+	hasOldName map[string]bool
 }
 
 // Migrate has the waiting runs of the workflow s go on by its present definition, and tells of each. After an error some may
@@ -90,6 +92,9 @@ func (room *Room) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, t
 		MigrateOptions: o, room: room, step: s, newest: newest, tell: tell, seen: map[string]bool{}, awaited: map[*runs.Migration]bool{},
 		decision: runs.Migration{Definition: definitionName(s, s.Workflow.Definition), Time: at, Until: at.Add(migrationLasts), Renames: o.Renames},
 	}
+	if err := m.checkOldNames(ctx); err != nil {
+		return err
+	}
 	for range 2 { // a run may move to a log that was read already
 		for after, more := "", true; more; more = after != "" {
 			if after, err = m.page(ctx, after); err != nil {
@@ -103,21 +108,50 @@ func (room *Room) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, t
 	return nil
 }
 
-// page decides on the next runs behind a cursor, and returns the cursor of the last; "": there are no more.
-func (m *migrator) page(ctx context.Context, after string) (next string, _ error) {
-	var trials sync.Map // by cursor, also of records that turn out to have gone on
-	found, err := m.room.runs.Runs(ctx, runs.RunChoice{
-		Namespace: m.step.Channel.Namespace, ID: m.ID, Events: true, Limit: migratePage, After: after,
+// checkOldNames refuses a rename of a task that no run's definition has. It passes if all runs have the newest definition, so
+// that the command can be repeated.
+func (m *migrator) checkOldNames(ctx context.Context) error {
+	if len(m.Renames) == 0 {
+		return nil
+	}
+	var mu sync.Mutex
+	unknown, outdated := slices.Sorted(maps.Keys(m.Renames)), false
+	_, err := m.find(ctx, "", 1, func(r *runs.StoredRun) (allKnown bool) {
+		t := m.try(ctx, r)
+		mu.Lock()
+		defer mu.Unlock()
+		unknown = slices.DeleteFunc(unknown, func(name string) bool { return t.hasOldName[name] })
+		outdated = outdated || t.hasOldName != nil
+		return len(unknown) == 0
+	})
+	if err == nil && outdated && len(unknown) > 0 {
+		return fmt.Errorf("%w: no older definition of a waiting run has the task %.120q: correct that --task, or leave it out", ErrRenames, unknown[0])
+	}
+	return err
+}
+
+// find returns the stored runs behind a cursor that have yet to be decided on, and that fit.
+func (m *migrator) find(ctx context.Context, after string, limit int, fits func(*runs.StoredRun) bool) ([]runs.StoredRun, error) {
+	return m.room.runs.Runs(ctx, runs.RunChoice{
+		Namespace: m.step.Channel.Namespace, ID: m.ID, Events: true, Limit: limit, After: after,
 		Of: func(_ *flow.Channel, s *flow.Subscription) bool { return s.UID == m.step.UID },
 		Fits: func(r *runs.StoredRun) bool {
 			if r.Step.UID != m.step.UID || r.Event.Type != flow.StoredRunType || r.Waits == runs.AsDeadLetter || r.Waits == runs.ForParts ||
-				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] {
+				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] || !fits(r) {
 				return false
 			}
-			trials.Store(r.Cursor, m.try(ctx, r))
 			r.Event, r.Key = nil, "" // the list needs neither the data nor the deadlines of links
 			return true
 		},
+	})
+}
+
+// page decides on the next runs behind a cursor, and returns the cursor of the last; "": there are no more.
+func (m *migrator) page(ctx context.Context, after string) (next string, _ error) {
+	var trials sync.Map // by cursor, also of records that turn out to have gone on
+	found, err := m.find(ctx, after, migratePage, func(r *runs.StoredRun) bool {
+		trials.Store(r.Cursor, m.try(ctx, r))
+		return true
 	})
 	if err != nil {
 		return "", err
@@ -180,6 +214,10 @@ func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
 	former, how := run.Program(), moveOf(&m.decision)
 	if t.Version = former.Version(); former.Text == m.newest.Text {
 		return t
+	}
+	t.hasOldName = map[string]bool{}
+	for name := range m.Renames {
+		t.hasOldName[name] = former.HasTask(name)
 	}
 	c.compute(func() { t.Stays, t.paths = run.MoveTo(m.newest, how), former.RenamedPaths(m.newest, how) })
 	maps.DeleteFunc(t.paths, func(path, _ string) bool { return !slices.Contains(t.Tasks, path) })

@@ -49,14 +49,20 @@ func (p *Program) Version() string {
 	return version
 }
 
+// HasTask reports whether a task has that name or path.
+func (p *Program) HasTask(name string) bool {
+	for _, t := range p.tasks {
+		if name == t.name || name == cmp.Or(t.path, t.name) {
+			return true
+		}
+	}
+	return false
+}
+
 // CheckRenames returns an error if the Renames of a Move to p have a new name that no task has.
 func (p *Program) CheckRenames(renames map[string]string) error {
-	var known []string
-	for _, t := range p.tasks {
-		known = append(known, t.name, cmp.Or(t.path, t.name))
-	}
 	for _, name := range slices.Sorted(maps.Values(renames)) {
-		if !slices.Contains(known, name) {
+		if !p.HasTask(name) {
 			return fmt.Errorf("the newest definition has no task %.120q: --task takes OLD=NEW", name)
 		}
 	}

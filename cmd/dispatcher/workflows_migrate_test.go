@@ -149,3 +149,32 @@ func TestARunIsMigratedByAnyProcess(t *testing.T) {
 		i.wantOutput(t, name, "[1]")
 	}
 }
+
+func TestARunThatMakesACallIsNotCountedAsMoved(t *testing.T) {
+	t.Parallel()
+	a, answer := startApprover(t), make(chan struct{})
+	defer close(answer)
+	var calls atomic.Int64
+	s := startPlainServer(t, func(http.ResponseWriter, *http.Request, int) bool {
+		calls.Add(1)
+		<-answer
+		return true
+	})
+	files := func(last string) string {
+		return workflowYAML("order", "", "do: [ask: {"+a.asks("ask", "1h")+"}, "+last+": {"+s.post("ship", ".")+"}]")
+	}
+	i := install(t, files("ship"), "")
+	i.start(t)
+	i.startRun(t, "order", "asked", "1")
+	i.awaitRunAt(t, "asked", "ask", adminapi.ForAnswer)
+	wantLinkStatus(t, a.link(t, "ask"), "1", http.StatusAccepted)
+	await.For(t, "the call", func() bool { return calls.Load() > 0 })
+	i.configure(t, files("send"))
+	await.For(t, "the edit", func() bool {
+		all, _ := (&adminapi.Client{URL: "http://" + i.admin}).Workflows(t.Context(), adminapi.Choice{NamesOnly: true})
+		return len(all) == 1 && all[0].Tasks[1].Name == "send"
+	})
+	for range 2 { // the stored decision changes nothing until the run has applied it
+		i.wantCommand(t, "migrate order --task ship=send --id asked", 0, "0 moved, 0 not moved, 0 had the newest", "1 busy")
+	}
+}

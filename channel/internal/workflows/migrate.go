@@ -27,6 +27,8 @@ type MigrateOptions struct {
 	Renames map[string]string
 	// DryRun changes nothing.
 	DryRun bool
+	// Calling has the entries of the runs that are known to make a call now; may be nil.
+	Calling map[string]bool
 }
 
 // MigratedRun is what Migrate has decided for one run. Unless it Moves or Stays it has the newest definition already.
@@ -37,6 +39,9 @@ type MigratedRun struct {
 	Moves       bool
 	// Stays says why the run does not fit into the newest definition.
 	Stays error
+	// Busy: the run has yet to take the newest definition, and its wait is over. It may have gone on from Tasks, and may end, or
+	// reach a task that does not fit, before it looks for migrations.
+	Busy bool
 }
 
 // ErrRenames says that the new name of a task is not in the newest definition, or the old name in no run's definition.
@@ -212,7 +217,9 @@ func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
 		}
 	}
 	former, how := run.Program(), moveOf(&m.decision)
+	awake := m.Calling[r.Run.Entry] || r.Waits == runs.ForTurn || r.Waits == runs.ForRetry && time.Now().After(r.Until)
 	if t.Version = former.Version(); former.Text == m.newest.Text {
+		t.Busy = awake && len(t.awaits) > 0
 		return t
 	}
 	t.hasOldName = map[string]bool{}
@@ -222,6 +229,7 @@ func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
 	c.compute(func() { t.Stays, t.paths = run.MoveTo(m.newest, how), former.RenamedPaths(m.newest, how) })
 	maps.DeleteFunc(t.paths, func(path, _ string) bool { return !slices.Contains(t.Tasks, path) })
 	t.Moves = t.Stays == nil
+	t.Busy = awake && t.Moves
 	return t
 }
 

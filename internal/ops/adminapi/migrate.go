@@ -24,6 +24,8 @@ type Migration struct {
 	Moved   int `json:"moved"`
 	Stay    int `json:"stay"`
 	Current int `json:"current"`
+	// Busy runs are at work, or due. They get the newest definition after their calls, if they still fit.
+	Busy int `json:"busy,omitempty"`
 	// Groups have the runs that move or stay: up to MostGroups of each.
 	Groups []MigratedRuns `json:"groups,omitempty"`
 }

@@ -41,7 +41,7 @@ func (a *app) migrateCommand() *cobra.Command {
 			m, err := a.migrate(c.Context(), f, choice, dryRun)
 			switch {
 			case err != nil:
-			case choice.ID != "" && m.Moved+m.Stay+m.Current == 0:
+			case choice.ID != "" && m.Moved+m.Stay+m.Current+m.Busy == 0:
 				return fmt.Errorf("no waiting run has the id %q; a dead letter is moved by \"%s\"", choice.ID, a.next("dead redrive --newest --id "+words(choice.ID)))
 			case a.asJSON():
 				err = printJSON(a, m)
@@ -103,7 +103,7 @@ func (a *app) printMigration(m *adminapi.Migration) {
 	if m.DryRun {
 		moved, stay = "would move", "would stay"
 	}
-	if len(m.Groups) == 0 && m.Current == 0 {
+	if len(m.Groups) == 0 && m.Current+m.Busy == 0 {
 		s.Printf("Found no waiting run.\n")
 		return
 	}
@@ -120,6 +120,9 @@ func (a *app) printMigration(m *adminapi.Migration) {
 			s.Pad(terminal.Text(g.ID), id), terminal.Text(strings.Join(g.Tasks, ", ")), why)
 	}
 	s.Printf("%d %s, %d %s, %d had the newest definition already.\n", m.Moved, moved, m.Stay, stay, m.Current)
+	if m.Busy > 0 {
+		s.Printf("%d busy: a run at work moves after its calls, if it still fits. Migrate again to see.\n", m.Busy)
+	}
 }
 
 // Migrate implements adminapi.Migrator.

@@ -21,9 +21,17 @@ func (o *operator) Migrate(ctx context.Context, c adminapi.Choice, dryRun bool) 
 		return m, err
 	}
 	renames, _ := c.Renames.Parse() // the route has checked them
+	options := channel.MigrateOptions{ID: c.ID, Renames: renames, DryRun: dryRun, Calling: map[string]bool{}}
+	for _, a := range o.attempts(adminapi.Choice{Namespace: s.Channel.Namespace}) {
+		if a.Subscription == s.FullName() {
+			options.Calling[a.Entry] = true
+		}
+	}
 	var moved, stay []adminapi.MigratedRuns
-	err = o.Dispatcher.Migrate(ctx, s, channel.MigrateOptions{ID: c.ID, Renames: renames, DryRun: dryRun}, func(r channel.MigratedRun) {
+	err = o.Dispatcher.Migrate(ctx, s, options, func(r channel.MigratedRun) {
 		switch {
+		case r.Busy:
+			m.Busy++
 		case r.Moves:
 			m.Moved, moved = m.Moved+1, groupWith(moved, &r, "")
 		case r.Stays != nil:

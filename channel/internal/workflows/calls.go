@@ -29,6 +29,7 @@ type call struct {
 	step    *flow.Step
 	effect  *workflow.Effect
 	key     string
+	hosts   []string     // that a request may go to
 	event   *event.Event // for a target
 	replies int          // see engine.Chain.RepliesLeft
 	memory  reservation
@@ -143,7 +144,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 	var dest, method string
 	switch to, known := w.step.Workflow.Targets[e.Target]; {
 	case e.Request != nil:
-		method = e.Request.Method
+		method, c.hosts = e.Request.Method, w.hosts()
 		if dest, err = w.destinationOf(e.Request); err != nil {
 			return nil, err
 		}

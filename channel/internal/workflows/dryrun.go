@@ -87,6 +87,7 @@ func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt
 	w, server := d.stint, &dryServer{run: d, effect: e}
 	c := &call{computer: &w.computer, room: w.room, step: w.step, effect: e, key: d.Key(e), memory: reservation{of: w.memory}, attempt: server}
 	if e.Request != nil {
+		c.hosts = w.hosts()
 		_, err = w.destinationOf(e.Request)
 	} else {
 		c.event, err = parseEvent(e)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -18,7 +19,15 @@ func (w *stint) destinationOf(r *workflow.Request) (string, error) {
 	if r.HostIsSecret() { // sendWith checks it
 		return withoutQuery(r.URL), nil
 	}
-	return withoutQuery(r.URL), checkHost(w.step.Workflow.Hosts, r.URL)
+	return withoutQuery(r.URL), checkHost(w.hosts(), r.URL)
+}
+
+// hosts returns the hosts that the run may call. A run from before an edit also keeps the hosts that its own tasks name.
+func (w *stint) hosts() []string {
+	if own := w.run.Program(); own.Text != w.step.Workflow.Definition {
+		return slices.Concat(w.step.Workflow.Hosts, own.Hosts)
+	}
+	return w.step.Workflow.Hosts
 }
 
 func checkHost(allowed []string, u *url.URL) error {
@@ -56,7 +65,7 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 		}
 		r, err := access.Apply(open)
 		if err == nil && open.HostIsSecret() {
-			err = access.Mask.InError(checkHost(c.step.Workflow.Hosts, r.URL))
+			err = access.Mask.InError(checkHost(c.hosts, r.URL))
 		}
 		if err != nil {
 			c.failBefore(err)
@@ -171,7 +180,7 @@ func (c *call) fetchDocument(ctx context.Context, access *workflow.Access, fetch
 		}
 		c.memory.release()
 		var err error
-		if fetch, err = workflow.Redirect(c.step.Workflow.Hosts, fetch, &c.outcome, redirects); err != nil {
+		if fetch, err = workflow.Redirect(c.hosts, fetch, &c.outcome, redirects); err != nil {
 			c.refuse(err)
 			return
 		}
@@ -183,7 +192,7 @@ func (c *call) fetchDocument(ctx context.Context, access *workflow.Access, fetch
 
 // checkServer is checkHost for the request of an operation.
 func (c *call) checkServer(r *workflow.Request) error {
-	listed, err := workflow.CheckServer(c.step.Workflow.Hosts, c.effect.Request, r)
+	listed, err := workflow.CheckServer(c.hosts, c.effect.Request, r)
 	if err == nil && !listed {
 		c.logTrap(trap.UnlistedServer, trap.UnlistedServerText(c.effect.Task, r.URL.Host))
 	}

@@ -162,7 +162,7 @@ const maxAuthorityAnswer = 64 << 10
 
 // askAuthority makes a request on the way to a token, under the rules of any call.
 func (c *call) askAuthority(ctx context.Context, access *workflow.Access, r *workflow.Request) (*workflow.Outcome, error) {
-	if err := checkHost(c.step.Workflow.Hosts, r.URL); err != nil {
+	if err := checkHost(c.hosts, r.URL); err != nil {
 		return nil, err
 	}
 	response, res := c.exchange(ctx, r, &egress.Call{MaxAnswer: maxAuthorityAnswer, Lane: c.step.UID + " token"})

@@ -75,8 +75,9 @@ func (b *Backend) showRecords(ctx context.Context, l *logEntry, g *groupEntry, a
 
 // showRange calls show with the records of a partition between two offsets, until show returns false.
 func (b *Backend) showRange(ctx context.Context, p transport.Partition, from, end int64, show func(*transport.Record) bool) error {
+	level := transport.ReadCommitted
 	for from < end {
-		f, err := b.cluster.Fetch(ctx, p, from, browseBytes)
+		f, err := b.cluster.Fetch(ctx, p, from, browseBytes, level)
 		if err != nil {
 			return err
 		}
@@ -88,12 +89,17 @@ func (b *Backend) showRange(ctx context.Context, p transport.Partition, from, en
 			from = start[0]
 			continue
 		}
+		if level == transport.ReadCommitted && len(f.Records) == 0 && from >= f.Stable {
+			level = transport.ReadUncommitted // accepted events that wait behind an open transaction have to be found too
+			continue
+		}
 		next := from
-		r := transport.ReadBatches(f.Records)
+		r := f.Batches()
 		for r.Next() {
+			hidden := r.Control || r.Aborted || r.Transactional && level == transport.ReadUncommitted
 			var w transport.Record
 			for r.Record(&w) {
-				if w.Offset >= from && !r.Control && !show(&w) {
+				if w.Offset >= from && !hidden && !show(&w) {
 					return nil
 				}
 			}

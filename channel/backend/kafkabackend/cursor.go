@@ -165,7 +165,7 @@ func (c *cursor) take(f *transport.Fetched, offset int64) {
 		c.endAtStart = f.End
 	}
 	c.expire(f.Start)
-	c.read(f.Records)
+	c.read(f)
 	c.assigner.dispatch()
 	c.assigner.update()
 }
@@ -232,9 +232,9 @@ func (c *cursor) expire(start int64) {
 	}
 }
 
-func (c *cursor) read(records []byte) {
+func (c *cursor) read(f *transport.Fetched) {
 	g := c.assigner.group
-	r := transport.ReadBatches(records)
+	r := f.Batches()
 	for r.Next() {
 		var w transport.Record
 		from := max(c.next, r.First)
@@ -244,7 +244,7 @@ func (c *cursor) read(records []byte) {
 			}
 			c.settleGap(from, w.Offset)
 			from = w.Offset + 1
-			if r.Control {
+			if r.Control || r.Aborted {
 				c.settleGap(w.Offset, from)
 				continue
 			}

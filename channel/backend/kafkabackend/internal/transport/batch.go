@@ -29,6 +29,7 @@ const (
 
 	attrCompression = 7
 	attrAppendTime  = 1 << 3
+	attrTransaction = 1 << 4
 	attrControl     = 1 << 5
 )
 
@@ -90,7 +91,10 @@ type BatchReader struct {
 	// of the batch that next found
 	First, Last int64 // offsets
 	Control     bool
+	// Aborted is set only by the reader that Fetched.Batches returns.
+	Transactional, Aborted bool
 
+	aborts             aborts
 	attributes         int16
 	firstTime, maxTime int64
 	records            []byte
@@ -124,6 +128,8 @@ func (r *BatchReader) Next() bool {
 	r.Last = r.First + int64(int32(binary.BigEndian.Uint32(b[batchLastAt:])))
 	r.attributes = int16(binary.BigEndian.Uint16(b[batchAttrAt:]))
 	r.Control = r.attributes&attrControl != 0
+	r.Transactional = r.attributes&attrTransaction != 0
+	r.Aborted = r.Transactional && r.aborts.covers(int64(binary.BigEndian.Uint64(b[batchProducerAt:])), r.Last, r.Control)
 	r.firstTime = int64(binary.BigEndian.Uint64(b[batchFirstTime:]))
 	r.maxTime = int64(binary.BigEndian.Uint64(b[batchMaxTime:]))
 	r.left = int(int32(binary.BigEndian.Uint32(b[batchCountAt:])))

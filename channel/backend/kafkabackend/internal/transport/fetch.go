@@ -1,9 +1,11 @@
 package transport
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/segmentio/kafka-go/protocol/fetch"
 )
@@ -20,7 +22,10 @@ type Fetched struct {
 	Code    int16
 	End     int64 // the high watermark
 	Start   int64 // of the log
+	Stable  int64 // the first offset of an open transaction, or End
 	Records []byte
+
+	aborted []abortedTransaction
 }
 
 type fetchAnswer struct {
@@ -88,10 +93,12 @@ func parseFetch(b []byte, into *fetchAnswer) error {
 		topic := string(r.take(int(r.int16())))
 		for range r.count(30) {
 			f := Fetched{Partition: Partition{topic, r.int32()}, Code: r.int16(), End: r.int64()}
-			r.int64() // last stable offset
-			f.Start = r.int64()
-			r.take(16 * r.count(16)) // aborted transactions
-			r.int32()                // preferred replica
+			f.Stable, f.Start = r.int64(), r.int64()
+			for range r.count(16) {
+				f.aborted = append(f.aborted, abortedTransaction{producer: r.int64(), first: r.int64()})
+			}
+			slices.SortFunc(f.aborted, func(a, b abortedTransaction) int { return cmp.Compare(a.first, b.first) })
+			r.int32() // preferred replica
 			if n := int(r.int32()); n > 0 {
 				f.Records = r.take(n)
 			}

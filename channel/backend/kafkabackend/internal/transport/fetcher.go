@@ -257,7 +257,7 @@ func (l *lane) poll(life context.Context, requests []fetchTarget) error {
 	}
 	r := &fetch.Request{
 		ReplicaID: -1, MaxWaitTime: int32(wait.Milliseconds()), MinBytes: 1, MaxBytes: fetchBytes,
-		SessionID: l.session, SessionEpoch: l.epoch,
+		SessionID: l.session, SessionEpoch: l.epoch, IsolationLevel: int8(ReadCommitted),
 	}
 	l.addChanges(r, requests)
 	b, err := l.link.raw(ctx, r)

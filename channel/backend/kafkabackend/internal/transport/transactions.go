@@ -1,0 +1,40 @@
+package transport
+
+// Sidestep writes no transactions, but other programs may write them to its topics.
+
+// Isolation is the isolation level of a fetch.
+type Isolation int8
+
+const (
+	// ReadUncommitted gets all records, and does not tell which were aborted.
+	ReadUncommitted Isolation = iota
+	// ReadCommitted ends before the first open transaction. The broker still sends aborted records, and lists their transactions.
+	ReadCommitted
+)
+
+type abortedTransaction struct{ producer, first int64 }
+
+// aborts follows the aborted transactions through the batches of one fetch.
+type aborts struct {
+	ahead []abortedTransaction // sorted by first
+	begun map[int64]bool       // by producer
+}
+
+// covers reports whether a transactional batch was aborted. A control batch ends its producer's transaction.
+func (a *aborts) covers(producer, last int64, control bool) bool {
+	for ; len(a.ahead) > 0 && a.ahead[0].first <= last; a.ahead = a.ahead[1:] {
+		if a.begun == nil {
+			a.begun = make(map[int64]bool)
+		}
+		a.begun[a.ahead[0].producer] = true
+	}
+	if control {
+		delete(a.begun, producer)
+	}
+	return a.begun[producer]
+}
+
+// Batches returns a reader of the records that knows which batches were aborted.
+func (f *Fetched) Batches() BatchReader {
+	return BatchReader{unread: f.Records, aborts: aborts{ahead: f.aborted}}
+}

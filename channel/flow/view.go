@@ -20,7 +20,8 @@ type View struct {
 	rows    rows
 	retains bool // some channel retains delivered events
 
-	heldView func() *View
+	behindApproval map[*Channel]bool
+	heldView       func() *View
 
 	holders Holders
 	held    []*Step // the steps that may have holders, once the View was replaced; guarded by Tables.mu
@@ -82,6 +83,7 @@ func newView(epoch uint64, t *Table, full map[string]error, former rows) (*View,
 		}
 	}
 	v.addIdentities()
+	v.findApprovals()
 	for _, b := range v.brokers {
 		b.addFollowers()
 	}

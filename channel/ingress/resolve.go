@@ -19,7 +19,7 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 				text:   "host " + host + " is a channel's: want the path /, not " + path,
 			}
 		}
-		return c, nil
+		return unlessBehindApproval(v, c)
 	}
 	if path == "/" || path == "" {
 		return nil, refusal{
@@ -36,12 +36,24 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 		}
 	}
 	if c := v.ByName(namespace, name); c != nil {
-		return c, nil
+		return unlessBehindApproval(v, c)
 	}
 	return nil, refusal{
 		status: http.StatusNotFound,
 		text:   "there is no channel " + namespace + "/" + name + h.flowOf(v, namespace, name),
 	}
+}
+
+// unlessBehindApproval refuses with 404, as for any channel that is closed to senders. A dispatcher whose table is a moment older
+// tries again after that status.
+func unlessBehindApproval(v *channel.View, c *channel.Channel) (*channel.Channel, error) {
+	if v.BehindApproval(c) {
+		return nil, refusal{
+			status: http.StatusNotFound,
+			text:   "channel " + c.LogName() + " takes no events from outside, as they would skip a step that answers late: post to the flow's own address",
+		}
+	}
+	return c, nil
 }
 
 // flowOf names the address of the flow that has the name for which there is no channel: the first

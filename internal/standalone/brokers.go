@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -69,10 +70,13 @@ type brokers struct {
 	pinned atomic.Bool
 	// held is how many logs stay where they are, as nobody works from them.
 	held atomic.Int64
+	// sealed is since when each log has had a former backend: see awaitsOthers.
+	sealed       map[string]time.Time
+	followWithin time.Duration
 }
 
 func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *slog.Logger) *brokers {
-	b := &brokers{state: s, logger: logger, wake: make(chan struct{}, 1)}
+	b := &brokers{state: s, logger: logger, wake: make(chan struct{}, 1), sealed: map[string]time.Time{}, followWithin: followWithin}
 	b.swap = swapbackend.New(swapbackend.Config{
 		Home: func(log string) string { return b.homes.Load().OfLog(log) }, Logger: logger, Copying: channel.KeepPayloads(b.payloads.Load),
 		Refused: func(log string) {
@@ -322,7 +326,9 @@ type move struct {
 func (b *brokers) round(ctx context.Context) bool {
 	moves := b.moves()
 	if len(moves) == 0 {
-		b.closeUnused(ctx)
+		if len(b.sealed) == 0 {
+			b.closeUnused(ctx)
+		}
 		return false
 	}
 	var g errgroup.Group
@@ -355,16 +361,18 @@ func (b *brokers) moves() []*move {
 	defer b.reconciler.mu.Unlock()
 	var moves []*move
 	var held int64
+	maps.DeleteFunc(b.sealed, func(log string, _ time.Time) bool { return len(b.state.Places[log].Former) == 0 })
 	for _, c := range b.state.Table.Channels {
 		l := c.Log()
 		p, to := b.state.Places[l.Name], homes.Of(c.Namespace)
-		if p.Home == "" || p.Home == to && !p.Moving() {
+		if b.awaitsOthers(l.Name, p) || p.Home == "" || p.Home == to && !p.Moving() {
 			continue
 		}
 		if b.state.isHeld(l.Name) {
 			held++ // nobody empties it: it moves once it is named again
 			continue
 		}
+		l.Groups = b.state.groupsToMake(c) // a step makes the log again if another process has moved it away
 		m := &move{log: l, to: to}
 		for _, s := range c.Subscriptions {
 			m.groups = append(m.groups, s.UID)

@@ -166,16 +166,22 @@ func isQuiet(c *channel.Channel) bool {
 // ensureTries is how often a log is made that other processes remove meanwhile. Each of them does so once.
 const ensureTries = 10
 
+// groupsToMake returns the groups that a channel's log must have before it takes a record.
+func (s *state) groupsToMake(c *channel.Channel) *backend.Groups {
+	var groups backend.Groups
+	_, leftovers := leftoversFrom(c)
+	for _, sub := range c.Subscriptions {
+		if leftovers || !s.isHeld(sub.UID) {
+			groups = append(groups, backend.Group{Name: sub.UID})
+		}
+	}
+	return &groups
+}
+
 // ensureChannel makes a log together with its groups: another process may publish to it as soon as it exists.
 func (l *reconciler) ensureChannel(ctx context.Context, c *channel.Channel) error {
 	log := c.Log()
-	log.Quiet, log.Groups = isQuiet(c), new(backend.Groups)
-	_, leftovers := leftoversFrom(c)
-	for _, s := range c.Subscriptions {
-		if leftovers || !l.state.isHeld(s.UID) {
-			*log.Groups = append(*log.Groups, backend.Group{Name: s.UID})
-		}
-	}
+	log.Quiet, log.Groups = isQuiet(c), l.state.groupsToMake(c)
 	pauses := sleep.Backoff{First: 20 * time.Millisecond, Max: time.Second}
 	for try := 1; ; try++ {
 		_, err := l.backend.EnsureLog(ctx, log)

@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
@@ -66,8 +65,8 @@ type brokers struct {
 	// absent are the IDs of former backends that the start could not open. Only open and run use it.
 	absent                  []string
 	unreachable, formerAway atomic.Bool
-	// pinned: a backend's server has payloads too; it stays open.
-	pinned atomic.Bool
+	// pinned is the ID of the backend whose server has payloads too, or nil. It stays open.
+	pinned atomic.Pointer[string]
 	// held is how many logs stay where they are, as nobody works from them.
 	held atomic.Int64
 	// sealed is since when each log has had a former backend: see awaitsOthers.
@@ -117,7 +116,7 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 		}
 	}
 	b.formerAway.Store(len(b.absent) > 0)
-	return nil
+	return b.openPayloadServer(ctx, c)
 }
 
 var errNoAddress = errors.New("the state file lacks its address")
@@ -179,17 +178,6 @@ func (b *brokers) openWanted(ctx context.Context) (err error) {
 	b.homes.Store(&homes)
 	b.active.Store(c)
 	return nil
-}
-
-// dial makes one more connection to a JetStream server that is a backend now.
-func (b *brokers) dial(name string) (*nats.Conn, error) {
-	for _, kind := range []string{b.active.Load().Backend, manifest.BackendNATS, manifest.BackendEmbedded} {
-		if c, ok, err := b.pool.Dial(backends.SpecOf(b.active.Load(), kind).ID(), name); ok {
-			b.pinned.Store(true)
-			return c, err
-		}
-	}
-	return nil, errors.New("a nats:// store needs the parameter url, as the backend is no JetStream")
 }
 
 // use begins to move logs to the backends that the files name. An error says that they stay where
@@ -405,6 +393,7 @@ func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 		case !old.Equal(m.next):
 			m.next.Partitions, m.next.Growing = old.Partitions, old.Growing // which may have changed meanwhile
 			b.state.Places[m.log.Name] = m.next
+			b.notePayloadServer(old, m.next)
 			changed = append(changed, m)
 		}
 	}
@@ -428,7 +417,7 @@ func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 func (b *brokers) closeUnused(ctx context.Context) {
 	b.opening.Lock()
 	defer b.opening.Unlock()
-	if b.wanted.Load() != b.active.Load() || b.pinned.Load() {
+	if b.wanted.Load() != b.active.Load() || b.pinned.Load() != nil {
 		return
 	}
 	ids := b.homes.Load().IDs()

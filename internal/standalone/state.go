@@ -52,6 +52,8 @@ type state struct {
 	// OwnClaims is the URL that the payloads' folder under --data had at first. Stored events name that store by it, wherever
 	// the folder is now.
 	OwnClaims string `json:"ownClaims,omitempty"`
+	// PayloadServer has the nats:// stores that name no server. It is nil until a log has left that backend.
+	PayloadServer *backends.Spec `json:"payloadServer,omitempty"`
 	// Places of the channels' logs, by "namespace/name", and how the backends that
 	// these name are reached.
 	Places  map[string]swapbackend.Place `json:"places,omitempty"`

@@ -1,0 +1,67 @@
+package standalone
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
+)
+
+// A nats:// store without a url is on the server that was the backend when the store was first used. Payloads do not move with
+// the logs, so the state remembers that server.
+
+// dial makes one more connection to the JetStream server for payloads.
+func (b *brokers) dial(name string) (*nats.Conn, error) {
+	var ids []string
+	if id := b.pinned.Load(); id != nil {
+		ids = append(ids, *id)
+	}
+	for _, kind := range []string{b.active.Load().Backend, manifest.BackendNATS, manifest.BackendEmbedded} {
+		ids = append(ids, backends.SpecOf(b.active.Load(), kind).ID())
+	}
+	for _, id := range ids {
+		if c, ok, err := b.pool.Dial(id, name); ok {
+			b.pinned.Store(&id)
+			return c, err
+		}
+	}
+	return nil, errors.New("a nats:// store needs the parameter url, as the backend is no JetStream")
+}
+
+// notePayloadServer is called for each step of a move, with the reconciler's lock held, and before the state is saved.
+func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
+	switch id := b.pinned.Load(); {
+	case id == nil || from.Home != *id || from.Moving():
+	case !to.Moving(): // the same server has a new address
+		b.pinned.Store(&to.Home)
+		if spec := b.spec(to.Home); b.state.PayloadServer != nil {
+			b.state.PayloadServer = &spec
+		}
+	case b.state.PayloadServer == nil:
+		spec := b.spec(*id)
+		b.state.PayloadServer = &spec
+		b.logger.Warn("payloads stay on the backend that logs are leaving: keep it running, and name another claim-check.store before you add a process", "backend", *id)
+	}
+}
+
+// openPayloadServer opens the remembered server at a start, or forgets it if no store is left there.
+func (b *brokers) openPayloadServer(ctx context.Context, c *manifest.Config) error {
+	spec := b.state.PayloadServer
+	if spec == nil || !slices.ContainsFunc(b.state.ClaimStores, payloadurl.NeedsNATS) {
+		b.state.PayloadServer = nil
+		return nil
+	}
+	if err := b.pool.Add(ctx, *spec, c.ClaimCheck.Threshold); err != nil {
+		return fmt.Errorf("payloads are still on an earlier backend: %w", err)
+	}
+	id := spec.ID()
+	b.pinned.Store(&id)
+	return nil
+}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -130,6 +131,9 @@ func (u *uploader) sendAll(r io.Reader) error {
 		if err := u.wait(&u.slots[i]); err != nil {
 			return err
 		}
+		if done := u.slots[i].buffer; len(done) == largeChunk {
+			largeBuffers.Put((*[largeChunk]byte)(done))
+		}
 	}
 	return context.Cause(u.ctx)
 }
@@ -168,8 +172,17 @@ func (u *uploader) fill(s *slot, r io.Reader) (n int, more bool, err error) {
 	return n, true, nil
 }
 
+// largeBuffers have had chunks that are acknowledged. After a failure the client may still use a buffer.
+var largeBuffers sync.Pool
+
 // grow makes the buffer larger, up to most bytes: many objects are smaller than a large chunk.
 func (s *slot) grow(most int) {
+	if s.buffer == nil && most == largeChunk {
+		if used, ok := largeBuffers.Get().(*[largeChunk]byte); ok {
+			s.buffer = used[:]
+			return
+		}
+	}
 	size := max(2*len(s.buffer), smallChunk)
 	if 2*size > most {
 		size = most

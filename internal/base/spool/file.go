@@ -63,7 +63,7 @@ func (f *File) Fill(src io.Reader) error {
 	part, _ := parts.Get().(*[PartSize]byte)
 	defer parts.Put(part)
 	for {
-		n, err := src.Read(part[:])
+		n, err := readPart(src, part[:])
 		if !f.write(part[:n]) {
 			if err != nil {
 				src = ending{err}
@@ -80,6 +80,14 @@ func (f *File) Fill(src io.Reader) error {
 		}
 		return err
 	}
+}
+
+// readPart fills p, as large, aligned writes cost the file system least. io.ReadFull would not tell an end from a break.
+func readPart(src io.Reader, p []byte) (n int, err error) {
+	for k := 0; n < len(p) && err == nil; n += k {
+		k, err = src.Read(p[n:])
+	}
+	return n, err
 }
 
 func (f *File) write(p []byte) bool {
@@ -123,7 +131,7 @@ func (f *File) leave() {
 	defer f.mu.Unlock()
 	if f.users--; f.users == 0 {
 		f.spool.used.Add(-f.reserved)
-		go f.file.Close() // freeing the pages takes a tenth of a second for each GiB
+		go f.file.Close() // the next step need not wait until the pages are freed
 	}
 }
 

@@ -51,6 +51,7 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 	d.recording = recording.New(&core.Parts, core, c.RunHistory)
 	d.recording.OwnerOf, d.recording.Vanished, d.runs.Record = c.OwnerOf, d.runs.Vanished, d.recording.Cancelled
 	d.workflows = workflows.New(&core.Parts, core, d.runs, c.Secrets)
+	d.runs.DiscardFiles = d.workflows.DiscardFiles
 	d.waits.Limits = limits.New(&core.Tables, core.Window, workflows.DeclaredLimits)
 	d.workflows.Limits = workflows.Limits{Room: d.waits.Limits, Leads: d.waits.Leads}
 	core.Start(rooms(d))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -145,15 +146,63 @@ func TestFilesLiveAsLongAsTheirRun(t *testing.T) {
 		wantData(t, w.shown, w.film, w.film)
 		w.wantNoFiles()
 	})
-	bubble(t, "until it is cancelled", func(t *testing.T) {
-		w := newFilmWorld(t, cutTask+", rest: {wait: PT5M}, "+showTasks)
-		defer w.stop()
-		w.begin()
-		w.cancelRun("1")
-		w.sleep(10 * time.Minute)
-		wantData(t, w.shown)
-		w.wantNoFiles()
-	})
+	for name, task := range map[string]string{
+		"in a short sleep": "wait: PT90S", "in a long sleep": "wait: P3D",
+		"in its mailbox": "listen: {to: {one: {with: {type: t}, correlate: {it: {from: .id, expect: x}}}}}",
+	} {
+		bubble(t, "until it is cancelled "+name, func(t *testing.T) {
+			w := newFilmWorld(t, cutTask+", rest: {"+task+"}, "+showTasks)
+			defer w.stop()
+			w.begin(broker(t, channel.Always)...)
+			w.cancelRun("1")
+			w.sleep(10 * time.Minute)
+			wantData(t, w.shown)
+			w.wantNoFiles()
+		})
+	}
+}
+
+// smallStore says how much of its size is free, and fails the test when it has too much.
+type smallStore struct {
+	claimcheck.Store
+	t    *testing.T
+	size int64
+}
+
+func (s smallStore) Space(ctx context.Context) (used, free int64, _ error) {
+	for o := range s.List(ctx, "payload/") {
+		used += o.Size
+	}
+	if used > s.size {
+		s.t.Errorf("the store has %d bytes, and room for %d", used, s.size)
+	}
+	return used, s.size - used, nil
+}
+
+func TestABacklogOfRunsDoesNotFillThePayloadStore(t *testing.T) {
+	const runs, film = 8, 1 << 20
+	for name, free := range map[string]int64{"some at a time": 7 * film / 2, "each alone": film} {
+		bubble(t, name, func(t *testing.T) {
+			w := newFilmWorld(t, cutTask+", a: {call: event, with: {target: show, event: {type: t}}}")
+			defer w.stop()
+			if err := w.room.Use(map[string]claimcheck.Store{"main": smallStore{w.vault, t, runs*film + free}}, "main"); err != nil {
+				t.Fatal(err)
+			}
+			w.apply(w.c)
+			var backlog []*event.Event
+			for i := range runs {
+				backlog = append(backlog, w.large(strconv.Itoa(i), make([]byte, film)))
+			}
+			w.sleep(time.Minute)
+			for _, e := range backlog {
+				w.publish("c0", e)
+			}
+			if w.sleep(20 * time.Minute); len(w.shown) != runs {
+				t.Errorf("%d of %d runs have ended", len(w.shown), runs)
+			}
+			w.wantObjects(0, "in the end")
+		})
+	}
 }
 
 func TestAnOldDeadLetterKeepsItsPayloadsOnAnotherBackend(t *testing.T) {

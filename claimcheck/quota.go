@@ -101,6 +101,17 @@ func (r *Checkroom) RoomForAnswers(namespace string) error {
 	return nil
 }
 
+// Free returns about how many bytes the current store has left; math.MaxInt64 if that is not known.
+func (r *Checkroom) Free() int64 {
+	u := &r.usage
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.listed.IsZero() || u.free == math.MaxInt64 {
+		return math.MaxInt64
+	}
+	return u.free - u.stored
+}
+
 // Exceeded returns the namespaces that have used up their quota.
 func (r *Checkroom) Exceeded() (all []*QuotaError) {
 	u := &r.usage
@@ -162,15 +173,15 @@ func (r *Checkroom) look(ctx context.Context, alone func() bool) error {
 	u.mu.Lock()
 	limit := u.quota
 	u.mu.Unlock()
-	free := int64(math.MaxInt64)
-	if limit == 0 {
-		var used int64
-		if s, ok := store.(Spacious); ok {
-			var err error
-			if used, free, err = s.Space(ctx); err != nil {
-				return err
-			}
+	used, free := int64(0), int64(math.MaxInt64)
+	if s, ok := store.(Spacious); ok {
+		if taken, left, err := s.Space(ctx); err == nil {
+			used, free = taken, left
+		} else if limit == 0 {
+			return err
 		}
+	}
+	if limit == 0 {
 		if limit = free; used <= free || alone() {
 			limit = -1
 		}

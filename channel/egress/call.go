@@ -350,6 +350,9 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 			return x.Reserve(bytes)
 		})
 	}
+	if x.TakeAnswer != nil && x.status >= http.StatusBadRequest && errors.Is(err, ErrAnswerTooLarge) {
+		x.Response.Body, err = nil, nil // the status says what has gone wrong
+	}
 	// When we hang up, a server may still end its body properly, and that body is not whole.
 	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 		return err

@@ -150,3 +150,20 @@ func TestCallsThatHangLeaveAPlaceForOtherLanes(t *testing.T) {
 		t.Errorf("got %d, %v", res.Status, res.Err)
 	}
 }
+
+func TestAHugeErrorKeepsItsStatusWhereAnswersOfAnySizeAreTaken(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusInternalServerError)
+		_, _ = w.Write(make([]byte, 1<<20))
+	}))
+	defer server.Close()
+	client := clientOf(server)
+	defer client.Close()
+	u, _ := url.Parse(server.URL)
+	onlySuccesses := func(int, map[string]string, io.Reader, int64) (bool, error) { return false, nil }
+	_, res := client.Call(t.Context(), &Call{Method: http.MethodGet, URL: u, MaxAnswer: 100 << 10, TakeAnswer: onlySuccesses}, time.Minute)
+	if res.Status != http.StatusInternalServerError || !errors.Is(res.Err, ErrStatus) {
+		t.Errorf("got %d, %v", res.Status, res.Err)
+	}
+}

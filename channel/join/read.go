@@ -53,6 +53,16 @@ func (j *Journal) PartHeaders(ctx context.Context, k Key) ([]*backend.Record, er
 	return j.partsAs(ctx, k, WithoutData)
 }
 
+// PartHeadersAndRun is PartHeaders, but a workflow's run keeps its data.
+func (j *Journal) PartHeadersAndRun(ctx context.Context, k Key) ([]*backend.Record, error) {
+	return j.partsAs(ctx, k, func(r *backend.Record) *backend.Record {
+		if p, _ := PartOf(r); p.Role == RunRole {
+			return r
+		}
+		return WithoutData(r)
+	})
+}
+
 // WithoutData returns a record with the headers of r. They are copies: a backend may have cut them and the data
 // from one buffer.
 func WithoutData(r *backend.Record) *backend.Record {

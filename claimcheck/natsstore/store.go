@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/diskspace"
 )
 
 // Config says where the objects are and, if there is no such bucket yet, how to
@@ -30,6 +31,8 @@ type Config struct {
 	// AccountLimits: the account says how much it may keep, and its user may ask for that
 	// ($JS.API.INFO).
 	AccountLimits bool
+	// Dir is a folder on the disk of a server in this process, or "". It tells how much room there is.
+	Dir string
 	// Timeout of one request to the server; 5 s if zero. An upload or a download
 	// takes as long as it must.
 	Timeout time.Duration
@@ -87,6 +90,9 @@ func (s *store) Space(ctx context.Context) (used, free int64, err error) {
 	if most := info.Config.MaxBytes; most > 0 {
 		used = int64(info.State.Bytes)
 		return used, most - used, nil
+	}
+	if s.config.Dir != "" {
+		return diskspace.Of(s.config.Dir)
 	}
 	if !s.limited {
 		return 0, math.MaxInt64, nil

@@ -62,10 +62,14 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	if err != nil {
 		return nil, err
 	}
+	var natsDir string
+	if p.set.Config.Backend == manifest.BackendEmbedded {
+		natsDir = p.Data
+	}
 	p.claims, err = payloadstores.Open(ctx, p.claimURL(c.Store), payloadstores.Config{
 		Ledger: newClaimLedger(p.state, &p.reconciler.mu), Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
 		Dial: func() (*nats.Conn, error) { return p.brokers.dial("sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
-		Buckets: p.Clients.Buckets, MayBeAway: true,
+		Buckets: p.Clients.Buckets, MayBeAway: true, NATSDir: natsDir,
 		Complete: func(_ context.Context, url string) (string, error) {
 			if url == p.state.OwnClaims {
 				return here, nil

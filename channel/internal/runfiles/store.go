@@ -85,13 +85,31 @@ func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 		return nil, err
 	}
 	defer s.Memory.Grown(-buffers)
-	p, err := s.Claims.Store(ctx, event.Incoming{Owner: s.Channel.LogName(), ContentType: d.ContentType, Rest: d.Reader, Length: d.Length})
+	src := source{Reader: d.Reader}
+	p, err := s.Claims.Store(ctx, event.Incoming{Owner: s.Channel.LogName(), ContentType: d.ContentType, Rest: &src, Length: d.Length})
 	if errors.Is(err, event.ErrPayloadTooLarge) {
 		return nil, workflow.LimitError("the data is larger than %d bytes: raise claim-check.maxEventBytes", s.Claims.Limit())
+	} else if src.err != nil && errors.Is(err, src.err) {
+		return nil, fmt.Errorf("the data is cut off or damaged after %d bytes: %w", src.n, src.err)
 	} else if err != nil {
 		return nil, err
 	}
 	return s.fileOf(p, d.ContentType)
+}
+
+// source remembers its failure, for which the store is not to blame.
+type source struct {
+	io.Reader
+	n   int64
+	err error
+}
+
+func (s *source) Read(p []byte) (int, error) {
+	n, err := s.Reader.Read(p)
+	if s.n += int64(n); err != io.EOF { // not errors.Is: a wrapped io.EOF is a failure
+		s.err = err
+	}
+	return n, err
 }
 
 // Take returns the data of an event as a file. If that is stored already, it is not copied: the caller then has to keep the event's

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -54,6 +55,13 @@ func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error)
 		return Cancellation{}, errors.New("cancel a run: want its id or its entry")
 	}
 	q := &runSearch{room: room, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
+	var asleep atomic.Pointer[StoredRun] // with its data, which the search lets go of
+	q.Fits = func(r *StoredRun) bool {
+		if r.Waits == ForDelay && engine.UntilDue(r.Event) > time.Minute {
+			asleep.Store(new(*r))
+		}
+		return true
+	}
 	places, err := q.find(ctx)
 	if err != nil {
 		return Cancellation{}, err
@@ -72,6 +80,10 @@ func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error)
 	}
 	later, err := q.round(ctx)
 	places = append(places, later...)
+	if r := asleep.Load(); r != nil && err == nil && room.DiscardFiles != nil &&
+		!slices.ContainsFunc(places, func(o StoredRun) bool { return o.Cursor != r.Cursor }) {
+		room.DiscardFiles(ctx, r.Step, r.Event) // its only record may not be read for days
+	}
 	for i := range places {
 		if r := &places[i]; room.Record != nil && !slices.ContainsFunc(places[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
 			err = errors.Join(err, room.Record(ctx, r.Step, r.context.On(r.Event)))
@@ -207,12 +219,14 @@ func (room *Room) endWaits(ctx context.Context, all []CancelledWait) (err error)
 	return err
 }
 
-// TellCancelled tells the links and callers of those parts of a wait that are of cancelled runs.
+// TellCancelled tells the links and callers of those parts of a wait that are of cancelled runs, and deletes their files.
 func (room *Room) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
 	var places []StoredRun
 	for _, part := range parts {
 		if r, ok := room.storedRun(&runLog{step: host}, &backend.Delivery{Record: *part}); ok && room.IsCancelled(host, r.Event) {
-			places = append(places, r)
+			if places = append(places, r); room.DiscardFiles != nil {
+				room.DiscardFiles(ctx, host, r.Event)
+			}
 		}
 	}
 	return room.tellCancelled(ctx, places)

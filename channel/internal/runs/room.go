@@ -13,6 +13,8 @@ type Room struct {
 	*engine.Parts
 	// Record, unless nil, is told of each stored event whose run is cancelled.
 	Record func(context.Context, *flow.Step, *event.Event) error
+	// DiscardFiles, unless nil, is told of a run that is cancelled in its sleep, or in its mailbox.
+	DiscardFiles func(context.Context, *flow.Step, *event.Event)
 
 	engine Engine
 	waits  Waits

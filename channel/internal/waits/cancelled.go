@@ -74,7 +74,7 @@ func (room *Room) WithdrawCancelled(ctx context.Context, uid, wait string) error
 	if !ok || j == nil || host == nil {
 		return nil
 	}
-	recs, err := j.PartHeaders(ctx, key)
+	recs, err := j.PartHeadersAndRun(ctx, key)
 	if err != nil || len(recs) == 0 {
 		return err
 	}

@@ -46,6 +46,11 @@ func (room *Room) Cancellations(all engine.Cancellations) engine.Cancellations {
 	return cancellations{all, room.storedRuns()}
 }
 
+// DiscardFiles deletes the files of a stored run that is cancelled, and cannot be at work.
+func (room *Room) DiscardFiles(ctx context.Context, s *flow.Step, e *event.Event) {
+	room.storedRuns().Cancelled(ctx, s.Channel, e)
+}
+
 type cancellations struct {
 	engine.Cancellations
 	files runfiles.StoredRuns
@@ -62,6 +67,32 @@ func (w *stint) keepsInput() bool {
 		return w.step.Channel.KeepsInput
 	}
 	return workflow.KeepsInput(w.definition)
+}
+
+// reserveFiles reports false if a new run has to wait for room in the payload store. Each answer is expected to be as large as the
+// input. A run that may have made calls never waits: another record would not find its call log.
+func (w *stint) reserveFiles() bool {
+	e := w.At().Event
+	if w.room.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil ||
+		!w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter).IsZero() {
+		return true
+	}
+	w.fileRoom = e.Size() * int64(max(0, workflow.CountKeeps(w.definition)-1))
+	if w.room.starts.Begin(w.fileRoom, w.room.Claims.Room().Free()) {
+		return true
+	}
+	w.room.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)
+	return false
+}
+
+// reserveFilesAgain counts the answers that a run has yet to get, if it began before this stint.
+func (w *stint) reserveFilesAgain() {
+	if w.fileRoom > 0 || w.run == nil || len(w.run.Files()) == 0 {
+		return
+	}
+	files := w.run.Files()
+	w.fileRoom = files[len(files)-1].Size * int64(max(0, workflow.CountKeeps(w.definition)-len(files)))
+	w.room.starts.Resume(w.fileRoom)
 }
 
 // takenInput is the file that a task has made of an event. The task may begin its run several times.

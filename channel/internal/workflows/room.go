@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/internal/runfiles"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/channel/payload"
@@ -44,6 +45,7 @@ type Room struct {
 	documents cache[documentName, workflow.Document]
 	tokens    tokens
 	naps      naps
+	starts    runfiles.Starts
 	callLogs  callLogs
 	// moving is held while an operator's command has a run in memory. The budget does not count its memory, so runs take turns.
 	moving sync.Mutex

@@ -65,6 +65,7 @@ type stint struct {
 	waitsTold bool            // by a replay
 
 	definition string // for a run that begins
+	fileRoom   int64  // see runfiles.Starts
 
 	leave  turns.Leave // the turn in which the run computes
 	cutOff bool        // the end of the task has interrupted that turn
@@ -110,6 +111,10 @@ func (w *stint) work() (o engine.Outcome) {
 	if !w.unsaved {
 		t.Chain().Started, memory.bytes = time.Now(), 0
 	}
+	if !w.reserveFiles() {
+		return engine.Outcome{Verdict: engine.StoreAway}
+	}
+	defer func() { room.starts.Leave(w.fileRoom) }()
 	defer w.noteFailure(&o)
 	if memory.forRun == nil {
 		c, err := t.computerFor(toRun, s, at.Event)
@@ -123,6 +128,7 @@ func (w *stint) work() (o engine.Outcome) {
 	defer w.endCalls()
 	defer w.lineUp(nil, false)
 	o = w.open()
+	w.reserveFilesAgain()
 	for o.Verdict == engine.Undecided {
 		o = w.turn()
 	}

@@ -28,6 +28,8 @@ type Options struct {
 	// NATS is the connection for nats:// URLs without a url parameter. The caller
 	// closes it, after the store.
 	NATS *nats.Conn
+	// NATSDir is natsstore.Config.Dir for that connection.
+	NATSDir string
 	// Existing has a folder or bucket that is missing be an error,
 	// claimcheck.ErrUnavailable, instead of being made.
 	Existing bool
@@ -204,6 +206,7 @@ func openNATS(ctx context.Context, u *url.URL, o Options) (claimcheck.Store, err
 	if o.NATS == nil {
 		return nil, fmt.Errorf("%w: there is no NATS connection: give the parameter url", ErrURL)
 	}
+	c.Dir = o.NATSDir
 	return natsstore.Open(ctx, o.NATS, c)
 }
 

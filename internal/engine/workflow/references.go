@@ -63,6 +63,9 @@ type Insert struct {
 // HasKeep reports whether a Program.Text has a KeepKey.
 func HasKeep(text string) bool { return strings.Contains(text, `"`+KeepKey+`":`) }
 
+// CountKeeps returns how often a Program.Text has a KeepKey.
+func CountKeeps(text string) int { return strings.Count(text, `"`+KeepKey+`":`) }
+
 // KeepsInput reports whether the document of a Program.Text has a KeepKey. It compiles nothing.
 func KeepsInput(text string) bool {
 	if !HasKeep(text) {

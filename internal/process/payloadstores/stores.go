@@ -58,6 +58,8 @@ type Config struct {
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
 	// Dial connects to the JetStream server of nats:// URLs that name none.
 	Dial func() (*nats.Conn, error)
+	// NATSDir is payloadurl.Options.NATSDir.
+	NATSDir string
 	// Complete, if set, adds to a URL how its store is reached from here: files with
 	// credentials, say. The place must remain the same.
 	Complete func(ctx context.Context, url string) (string, error)
@@ -172,7 +174,7 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 			return "", err
 		}
 	}
-	store, err := payloadurl.Open(ctx, complete, payloadurl.Options{NATS: s.nats, Existing: known, Sync: s.Sync, Buckets: s.Buckets})
+	store, err := payloadurl.Open(ctx, complete, payloadurl.Options{NATS: s.nats, NATSDir: s.NATSDir, Existing: known, Sync: s.Sync, Buckets: s.Buckets})
 	switch {
 	case err != nil && known:
 		return "", fmt.Errorf("%w (it had payloads in it: it is not made anew)", err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -55,6 +56,17 @@ func openEmbedded(life context.Context, data string, p *progress) backends.Open 
 		}
 		return e, nil
 	}
+}
+
+// lacksEmbeddedFiles reports whether the state has a log in the embedded server, and the server's folder is gone.
+func (s *state) lacksEmbeddedFiles() bool {
+	for _, place := range s.Places {
+		if s.Brokers[place.Home].Kind == manifest.BackendEmbedded {
+			_, err := os.Stat(filepath.Dir(s.copyPath()))
+			return errors.Is(err, os.ErrNotExist)
+		}
+	}
+	return false
 }
 
 // lockStore waits until no other server has the files under a data folder. The former server may still be closing

@@ -225,6 +225,9 @@ func (r removal) reason() string {
 // flow returns the name under which the files declared the object that r is about.
 func (r removal) flow() string {
 	kind, name := adminapi.FlowOfRemoved(r.channel.Name)
+	if slices.ContainsFunc(r.channel.Subscriptions, func(s *channel.Subscription) bool { return s.Workflow != nil }) {
+		kind, name = "workflow", r.channel.Name
+	}
 	if name == "" || r.reason() == subscriptionRemoved {
 		return r.String()
 	}

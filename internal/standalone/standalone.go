@@ -217,6 +217,10 @@ func (p *process) openData(undo *closers) (err error) {
 	if p.state.restored {
 		p.Logger.Warn("the state file was missing; going on from its copy beside the log", "file", p.state.path, "copy", p.state.copyPath())
 	}
+	if p.state.lacksEmbeddedFiles() {
+		p.Logger.Error("the data folder lacks its logs, so waiting events and runs are lost; to get them back, stop and restore the whole folder",
+			"data", p.Data, "missing", storeFolder)
+	}
 	if p.Key != "" {
 		p.state.shared, err = sharedKeys(p.Key)
 	}

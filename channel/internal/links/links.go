@@ -51,6 +51,7 @@ var (
 	ErrLinkAnswered  = errors.New("this was answered already; the first answer counts")
 	ErrLinkOver      = errors.New("the flow no longer waits for this answer")
 	ErrLinkCancelled = fmt.Errorf("this was cancelled: %w", ErrLinkOver)
+	ErrLinkLost      = fmt.Errorf("the run was lost or dropped: %w", ErrLinkOver)
 	ErrNoDeadline    = errors.New("this link cannot be given more time: its step has not said 202 yet, or an older release has made it")
 )
 

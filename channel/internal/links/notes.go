@@ -44,6 +44,9 @@ type Wait struct {
 	Until   time.Time `json:"until,omitzero"`
 	Choices []string  `json:"choices,omitempty"`
 	Text    string    `json:"text,omitempty"`
+	// Entry is the run's, and Promised is the time of the 202. Older releases write neither.
+	Entry    string    `json:"entry,omitempty"`
+	Promised time.Time `json:"promised,omitzero"`
 	// Mailbox is the key of the mailbox, if a workflow's run waits.
 	Mailbox string `json:"mailbox,omitempty"`
 	// Task and Within are the name and the AnswersWithin of the task or step, which an edit may remove.

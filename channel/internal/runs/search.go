@@ -96,6 +96,12 @@ func (room *Room) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
 	return all, err
 }
 
+// IsStored reports whether a log of a namespace has a record of a run.
+func (room *Room) IsStored(ctx context.Context, namespace, entry string) (bool, error) {
+	all, err := (&runSearch{room: room, RunChoice: RunChoice{Namespace: namespace, Entry: entry, Limit: 1}}).find(ctx)
+	return len(all) > 0, err
+}
+
 // Vanished returns the entries whose runs have no records in the logs, or only dead letters.
 func (room *Room) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex

@@ -53,7 +53,14 @@ func (room *Room) OpenLink(ctx context.Context, path string) (*Link, error) {
 	if err != nil || len(token) < keyLength {
 		return nil, links.ErrNoLink
 	}
-	return room.linkOf(ctx, token)
+	l, err := room.linkOf(ctx, token)
+	if err == nil && l.State == links.LinkOpen {
+		err = room.checkRun(ctx, l)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return l, nil
 }
 
 // keyLength is the length of the key with which a link's token begins. The UID of a subscription follows.

@@ -21,6 +21,7 @@
 //	parts.go       the memory and the data of a joined event
 //	events.go      a Broker's events for the runs that listen; overdue.go: for those that are dead letters
 //	inboxindex.go  the first answer of a link, while no leader says so
+//	lostruns.go    links whose runs the backend has lost
 //	edits.go       parts that an edit moves; unjoined.go: those of a removed join; dropnotice.go: those of a dropped flow
 //	cancelled.go   parts of cancelled runs; copies.go: of an event that was posted twice
 //	limited.go     events that wait for a limit by key; grants.go: how they, and runs, wake in their turn

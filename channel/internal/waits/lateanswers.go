@@ -130,6 +130,7 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	// The part has the choices too: an answer may come before the note, or to an older release.
 	part.Reason, l.Wait.Until = strings.Join(l.Wait.Choices, ","), part.Deadline
 	if !l.Settled {
+		l.Wait.Entry, l.Wait.Promised = flow.RunOf(t.At().Event).Entry, part.Since
 		_ = links.In(t.room.Claims).PutWait(t.Context(), l.Key, &l.Wait, within) // without the note the join still checks the answer, only later
 	}
 	run := t.room.TakenBy(s, t.At().Event)

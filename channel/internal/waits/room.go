@@ -22,6 +22,7 @@ type Room struct {
 
 	terms   terms
 	inboxes inboxIndexes
+	ages    journalAges
 }
 
 // Engine has the inboxes read.
@@ -33,6 +34,7 @@ type Engine interface {
 // Runs knows the names of runs, and which are cancelled.
 type Runs interface {
 	HasID(s *flow.Step, r *backend.Record, id string) bool
+	IsStored(ctx context.Context, namespace, entry string) (bool, error)
 	IsCancelled(*flow.Step, *event.Event) bool
 	// CancelledWaits returns the keys of the waits of cancelled runs. Nobody changes the result.
 	CancelledWaits() map[string]bool

@@ -75,6 +75,7 @@ func (c *call) makeWithLink(ctx context.Context) {
 		l.Wait.Until = time.Now().Add(within)
 	}
 	if !l.Settled {
+		l.Wait.Entry, l.Wait.Promised = c.entry, time.Now()
 		_ = links.In(c.room.Claims).PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
 	}
 	c.promise = &promise{l.Wait.Until, l.Wait.Choices}

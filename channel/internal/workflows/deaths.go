@@ -25,7 +25,8 @@ func (t visit) computerFor(purpose string, s *flow.Step, e *event.Event) (c comp
 	room, in := t.room, t.Input()
 	from := in.Origin()
 	origin := deaths.Origin{Log: in.Log, Window: in.Window, Due: from.Due, Again: from.Again}
-	if c = room.computerOf(s); room.deaths == nil || in.Ahead || !room.deaths.Suspects(origin) {
+	c = room.computerOf(s)
+	if c.entry = flow.RunOf(e).Entry; room.deaths == nil || in.Ahead || !room.deaths.Suspects(origin) {
 		return c, nil
 	}
 	names := append(in.Position(), in.Log)

@@ -35,6 +35,7 @@ func (room *Room) RunsHeldUp() (forTurn, forMemory int) {
 type computer struct {
 	turns   *turns.Queue
 	owner   turns.Owner
+	entry   string          // of the run; "" outside a task
 	suspect *deaths.Suspect // nil unless a process may have died with the run
 }
 

@@ -1,0 +1,154 @@
+package waits
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+)
+
+// The notes of a link outlive its run if the backend loses its files and the payload store does not. A search for the run reads
+// the logs of a namespace, so cheaper evidence comes first:
+//
+//	the leader has the wait? --no--> the journal is as old as the promise? --no--> a log has the run? --no--> lost
+//
+// A loss is not stored: the link works again if the backend is restored. In doubt a link stays open, as the sender of a
+// refused answer may never repeat it.
+const (
+	// promiseGrace is the time that a run gets to reach the journal.
+	promiseGrace = 2 * time.Second
+	// journalAgeTTL is how long the age of a journal is trusted without a read.
+	journalAgeTTL = time.Second
+	// lossCheckLimit bounds the delay of a request. After a search that took longer, a host gets none for searchPause.
+	lossCheckLimit = 3 * time.Second
+	searchPause    = time.Minute
+	// journalAgeIdle is how long a journalAge outlasts its last request.
+	journalAgeIdle = 10 * time.Minute
+)
+
+// journalAge is the evidence about one host's journal.
+type journalAge struct {
+	idle      *time.Timer
+	searching chan struct{} // one search at a time
+
+	mu          sync.Mutex
+	incarnation backend.Incarnation // "" for an empty journal
+	read        time.Time
+	intactSince time.Time // zero: unknown
+	pausedUntil time.Time
+	hasLost     bool // a search has missed a run
+}
+
+type journalAges struct {
+	mu    sync.Mutex
+	byLog map[string]*journalAge
+}
+
+func (all *journalAges) of(log string) *journalAge {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if a := all.byLog[log]; a != nil {
+		a.idle.Reset(journalAgeIdle)
+		return a
+	}
+	if all.byLog == nil {
+		all.byLog = make(map[string]*journalAge)
+	}
+	all.byLog[log] = &journalAge{searching: make(chan struct{}, 1), idle: time.AfterFunc(journalAgeIdle, func() {
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		delete(all.byLog, log)
+	})}
+	return all.byLog[log]
+}
+
+// checkRun returns ErrLinkLost if the run of an open link is in no log, and ErrUnavailable if that is likely but unknown.
+func (room *Room) checkRun(ctx context.Context, l *Link) error {
+	browser, can := room.Backend.(backend.Browser)
+	if !can || l.wait == nil || l.wait.Entry == "" || time.Since(l.wait.Promised) < promiseGrace {
+		return nil
+	}
+	mailbox, _ := join.ParseKey(l.wait.Mailbox)
+	if j := room.terms.led(l.host.UID); j != nil && (j.Waits(l.key) || j.Waits(mailbox)) {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, lossCheckLimit)
+	defer cancel()
+	log := sidelog.Name(l.host, sidelog.JoinJournal)
+	age := room.ages.of(log)
+	if age.refresh(limited, browser, log) != nil || !age.needsSearch(l.wait.Promised) {
+		return nil
+	}
+	found, err := false, context.DeadlineExceeded
+	select {
+	case age.searching <- struct{}{}:
+		defer func() { <-age.searching }()
+		if !age.needsSearch(l.wait.Promised) {
+			return nil
+		}
+		found, err = room.Runs.IsStored(limited, l.Channel.Namespace, l.wait.Entry)
+	case <-limited.Done():
+	}
+	if err == nil && !found { // another answer may have ended the run meanwhile
+		if now, err := room.linkOf(ctx, l.token); err != nil || now.State != links.LinkOpen {
+			return err
+		}
+	}
+	age.mu.Lock()
+	defer age.mu.Unlock()
+	switch {
+	case found:
+		age.extend(l.wait.Promised)
+	case err == nil:
+		age.hasLost = true
+		return links.ErrLinkLost
+	case age.hasLost:
+		return errors.Join(err, backend.ErrUnavailable)
+	case limited.Err() != nil && ctx.Err() == nil:
+		age.pausedUntil = time.Now().Add(searchPause)
+	}
+	return nil
+}
+
+// refresh reads the journal's first record, unless that was done a moment ago.
+func (a *journalAge) refresh(ctx context.Context, b backend.Browser, log string) error {
+	a.mu.Lock()
+	fresh := time.Since(a.read) < journalAgeTTL
+	a.mu.Unlock()
+	if fresh {
+		return nil
+	}
+	first := new(backend.Delivery)
+	err := b.Browse(ctx, log, backend.Position{}, func(d *backend.Delivery) bool { first = d; return false })
+	if backend.IgnoreNotFound(err) != nil {
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if first.Incarnation == "" || first.Incarnation != a.incarnation {
+		a.incarnation, a.intactSince = first.Incarnation, first.Stored
+	}
+	if p, ok := join.PartOf(&first.Record); ok { // a part keeps its time when it is renewed, or moved to another backend
+		a.extend(p.Since)
+	}
+	a.read = time.Now()
+	return nil
+}
+
+// extend notes that a record of some time has survived. The caller holds mu.
+func (a *journalAge) extend(to time.Time) {
+	if a.intactSince.IsZero() || to.Before(a.intactSince) {
+		a.intactSince = to
+	}
+}
+
+func (a *journalAge) needsSearch(promised time.Time) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return (a.intactSince.IsZero() || a.intactSince.After(promised.Add(promiseGrace))) && time.Now().After(a.pausedUntil)
+}

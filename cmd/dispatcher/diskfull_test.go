@@ -118,6 +118,7 @@ func TestFullDiskStopsIngressAndNotDelivery(t *testing.T) {
 
 		b.leave(t, 7<<20) // a tenth of 96 MiB is kept free of events from outside
 		await.For(t, "the dispatcher to see it", func() bool { return r.metric(t, "sidestep_backend_full") == "1" })
+		r.wantCommand(t, "flows", 0, "get 503", "free")
 		later := send(t, r.url, backlog, more, clients)
 		await.For(t, "ingress to refuse an event", func() bool { return later.refused.Load() > 0 })
 		g.lift()

@@ -97,6 +97,8 @@ type Step struct {
 	EditedBefore time.Time `json:"editedBefore,omitzero"`
 	// Circle names the Triggers that answer each other in a circle just now, if this is one of them.
 	Circle string `json:"circle,omitempty"`
+	// Full is why the channel has no room for new events: a disk or a quota.
+	Full string `json:"full,omitempty"`
 	// Problem is why nothing can be received just now, or why Lag is not known.
 	Problem string `json:"problem,omitempty"`
 }

@@ -152,6 +152,13 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 			s.Printf("\n%s\n", s.Red(terminal.Text("Triggers answer each other in a circle: "+circle)))
 			s.Printf("Have a step answer with another type, or narrow a filter.\n")
 		}
+		if flow := flowName(&all[i].Step); all[i].Full != "" && !told[all[i].Full] {
+			told[all[i].Full] = true
+			if slices.ContainsFunc(all, func(o flowStep) bool { return o.Full == all[i].Full && flowName(&o.Step) != flow }) {
+				flow += " and others"
+			}
+			s.Printf("\n%s\n", s.Red(terminal.Text("senders to "+f.short(flow)+" get 503: "+all[i].Full)))
+		}
 	}
 	if shared != "" {
 		s.Printf("\n%s\n", s.Red(terminal.Text("problem of all steps: "+shared)))

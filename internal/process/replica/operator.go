@@ -3,12 +3,14 @@ package replica
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
 )
@@ -61,6 +63,11 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 		}
 		if s := statuses[i].Subscription; s != nil && s.Subscriber != nil && !c.NamesOnly {
 			step.RoundTrip = o.sender.RoundTrip(s.Subscriber)
+		}
+		if !c.NamesOnly {
+			if err := o.Dispatcher.Room(statuses[i].Channel); errors.Is(err, backend.ErrFull) {
+				step.Full = err.Error()
+			}
 		}
 		steps = append(steps, step)
 	}

@@ -22,7 +22,7 @@ TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-upgrade e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench-history bench generate release clean
+.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-upgrade test-store e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -90,6 +90,9 @@ test-limits: ## measure limits by key with two dispatchers, kills, 100,000 waiti
 
 e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstall (as root; about 90 minutes; EVENTING=v0.51.0 SERVING=v0.51.0: other releases of Knative)
 	hack/e2e
+
+test-store: ## on a real cluster with 2,000 orders: a restore into a new cluster, a full disk, and growth to three pods (as root; Helm 4)
+	hack/test-store
 
 test-upgrade: ## upgrade a cluster from the first release and take it back, under load (KUBECONFIG; as root; about 10 minutes)
 	hack/upgrade

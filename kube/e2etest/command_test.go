@@ -21,6 +21,9 @@ import (
 // plugin builds kubectl-sidestep.
 func plugin(t *testing.T) string {
 	t.Helper()
+	if built := os.Getenv("KUBECTL_SIDESTEP"); built != "" {
+		return built
+	}
 	program := filepath.Join(t.TempDir(), "kubectl-sidestep")
 	if out, err := exec.Command("go", "build", "-o", program, "../../cmd/sidestep").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

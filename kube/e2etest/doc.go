@@ -12,4 +12,6 @@
 //
 // All parts of a flow run as pods of one program, actor, so that nothing has to reach
 // the machine on which the tests run. Where Sidestep is in Istio, so are these pods, under STRICT.
+//
+// The tests of hack/test-store are the exception: they destroy their cluster, so their services run in the test (site_test.go).
 package e2etest

@@ -52,12 +52,12 @@ type scene struct {
 	kube kubernetes.Interface
 	conf *rest.Config
 
-	meshed bool // Sidestep and the namespace are in Istio
+	meshed     bool // Sidestep and the namespace are in Istio
+	disposable bool // the cluster may be gone before the test ends
 }
 
-// newScene makes a namespace which is deleted with the test. The test is skipped
-// without a cluster.
-func newScene(t *testing.T) *scene {
+// connect returns a scene without a namespace. The test is skipped without a cluster.
+func connect(t *testing.T) *scene {
 	t.Helper()
 	if os.Getenv("SIDESTEP_E2E") == "" {
 		t.Skip(`needs a cluster with Sidestep installed: run "make e2e", or set SIDESTEP_E2E=1 and KUBECONFIG`)
@@ -78,9 +78,15 @@ func newScene(t *testing.T) *scene {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
-	s := &scene{t: t, ctx: ctx, api: api, kube: kube, conf: conf}
+	return &scene{t: t, ctx: ctx, api: api, kube: kube, conf: conf}
+}
+
+// newScene makes a namespace which is deleted with the test.
+func newScene(t *testing.T) *scene {
+	t.Helper()
+	s := connect(t)
 	s.findMesh()
-	ns, err := kube.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
+	ns, err := s.kube.CoreV1().Namespaces().Create(s.ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		GenerateName: "e2e-", Labels: s.namespaceLabels(),
 	}}, metav1.CreateOptions{})
 	if err != nil {
@@ -93,7 +99,7 @@ func newScene(t *testing.T) *scene {
 		if t.Failed() {
 			s.tell(ctx)
 		}
-		if err := kube.CoreV1().Namespaces().Delete(ctx, s.ns, metav1.DeleteOptions{}); err != nil {
+		if err := s.kube.CoreV1().Namespaces().Delete(ctx, s.ns, metav1.DeleteOptions{}); err != nil {
 			t.Error(err)
 		}
 	})

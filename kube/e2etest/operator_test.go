@@ -41,7 +41,7 @@ func (s *scene) operator() *operator {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(func() {
-		if err := bindings.Delete(s.ctx, bound.Name, metav1.DeleteOptions{}); err != nil {
+		if err := bindings.Delete(s.ctx, bound.Name, metav1.DeleteOptions{}); err != nil && !s.disposable {
 			s.t.Error(err)
 		}
 	})

@@ -1,0 +1,178 @@
+package e2etest
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
+
+// hack/cluster has no snapshots: its volumes are folders.
+const (
+	copyVolumes = `kubectl get pv -o 'jsonpath={range .items[?(@.spec.claimRef)]}{.spec.claimRef.name} {.spec.local.path}{"\n"}{end}' |
+while read -r claim path; do cp -a "$path" "$claim"; done`
+	restoreVolumes = `n=0
+for claim in data-*; do
+  n=$((n + 1))
+  cp -a "$claim/." "$(kubectl get pv local-$n -o 'jsonpath={.spec.local.path}')"
+  echo "apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: $claim, namespace: knative-eventing}
+spec: {volumeName: local-$n, accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}" | kubectl create -f -
+done`
+	installFile = `"$REPO"/hack/release registry.local/sidestep dev | kubectl apply -f -` + "\n" + awaitRollout
+)
+
+// At the backup, a tenth of the orders waits to repeat a charge that the bank has seen. Half are being decided, and are in inner flows,
+// timers, mailboxes and calls. The others wait for their links, and listen.
+func TestOrdersOutliveTheirCluster(t *testing.T) {
+	c := newSite(t)
+	orders := c.shop.Orders
+	var restored atomic.Bool
+	c.mux.HandleFunc("/charge/{n}", func(w http.ResponseWriter, r *http.Request) {
+		c.shop.ServeHTTP(w, r)
+		if n, _ := strconv.Atoi(r.PathValue("n")); n%10 == 5 && !restored.Load() {
+			w.Header().Set("Retry-After", "60")
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	var links sync.Map
+	c.mux.HandleFunc("/ask/{n}", func(w http.ResponseWriter, r *http.Request) {
+		link := r.Header.Get("Sidestep-Answer-Link")
+		if old, _ := links.LoadOrStore(r.PathValue("n"), link); old != link {
+			t.Errorf("order %s has got a second link", r.PathValue("n"))
+		}
+		c.shop.ServeHTTP(w, r)
+	})
+	others := newOtherWaits(c, &restored)
+
+	c.sh(installFile)
+	s := c.applyShop()
+	others.apply(s)
+	o := s.operator()
+	c.buy(s)
+	c.reaches(orders*9/10, 0)
+	others.begin(o)
+	c.decide(orders / 2)
+	c.reaches(0, orders/20)
+
+	c.sh(c.documented("backup.md", "--replicas=0"))
+	c.dispatchers.Store("")
+	c.sh(copyVolumes)
+	c.sh(c.documented("backup.md", "> sidestep-state.yaml"))
+	c.say("backed up, when", c.shop.Report().Ended, "orders had ended")
+	c.sh("$RENEW")
+	c.shop.Client.CloseIdleConnections()
+	restored.Store(true)
+	c.say("the new cluster is up")
+
+	c.sh(restoreVolumes)
+	c.sh(c.documented("backup.md", "create -f sidestep-state"))
+	c.sh(installFile)
+	s = c.applyShop()
+	others.apply(s)
+	c.say("restored")
+
+	close(c.decisions)
+	c.reaches(orders, orders)
+	res, text := c.post(c.shop.Workflow, `{"n": "0"}`, http.Header{"Idempotency-Key": {"0"}, "Content-Type": {"application/json"}})
+	if res.Header.Get("Sidestep-Repeat") == "" {
+		t.Errorf("an order from before the backup has lost its name: %s %s", res.Status, text)
+	}
+	c.prints(c.documented("backup.md", "/unowned"), "^$")
+	o = s.operator()
+	others.end(o)
+	o.findsEachEndedOnce("order", orders)
+}
+
+// otherWaits are the waits that orders lack: a pause with a payload and a cancelled run, a dead letter, a limit, and a join.
+type otherWaits struct {
+	*site
+	branches, joined, redriven atomic.Int32
+	limited                    sync.Map // by the key of the call
+}
+
+const largePayload, limitedCalls = 3 << 20, 3
+
+func newOtherWaits(c *site, restored *atomic.Bool) *otherWaits {
+	x := &otherWaits{site: c}
+	c.mux.HandleFunc("/branch/{pace}", func(w http.ResponseWriter, r *http.Request) {
+		if r.PathValue("pace") == "slow" && !restored.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		x.branches.Add(1)
+		for _, name := range []string{"Ce-Specversion", "Ce-Id", "Ce-Source", "Ce-Type"} {
+			w.Header()[name] = r.Header[name]
+		}
+	})
+	c.mux.HandleFunc("/joined", func(http.ResponseWriter, *http.Request) { x.joined.Add(1) })
+	c.mux.HandleFunc("/limited", func(_ http.ResponseWriter, r *http.Request) { x.limited.Store(r.Header.Get("Idempotency-Key"), true) })
+	c.mux.HandleFunc("/broken", func(w http.ResponseWriter, _ *http.Request) {
+		if restored.Load() {
+			x.redriven.Add(1)
+		} else {
+			w.WriteHeader(http.StatusBadRequest)
+		}
+	})
+	return x
+}
+
+func (x *otherWaits) apply(s *scene) {
+	s.apply(fmt.Sprintf(`
+apiVersion: flows.knative.dev/v1
+kind: Parallel
+metadata: {name: both}
+spec:
+  channelTemplate: {apiVersion: %[2]s, kind: SidestepChannel, spec: {join: {within: 1h}}}
+  reply: {uri: "%[1]s/joined"}
+  branches:
+  - {subscriber: {uri: "%[1]s/branch/fast"}}
+  - {subscriber: {uri: "%[1]s/branch/slow"}, delivery: {retry: 100, backoffPolicy: linear, backoffDelay: PT5S}}
+`, x.url, ourVersion))
+	for name, metadata := range map[string]string{"broken": "", "limited": "sidestep.dev/limit: {name: slow, rate: 1/m}"} {
+		s.workflow(name, fmt.Sprintf(`document: {dsl: '1.0.3', namespace: shop, name: %s, version: '1'}
+do: [call: {metadata: {%s}, call: http, with: {method: post, endpoint: '%s/%[1]s'}}]`, name, metadata, x.url))
+	}
+	s.ready("flows.knative.dev/v1", "Parallel", "both")
+}
+
+func (x *otherWaits) begin(o *operator) {
+	o.must("pause plain")
+	x.mustSend(o.plainURL(), "cancelled", 1)
+	x.mustSend(o.plainURL(), "large", largePayload)
+	o.must("cancel cancelled --yes")
+	x.mustSend(o.status("flows.knative.dev/v1", "Parallel", "both", "address", "url"), "both", 1)
+	x.mustSend(o.status(ourVersion, "SidestepWorkflow", "broken", "address", "url"), "dead", 1)
+	await.For(x.t, "the dead letter", func() error { _, err := o.types("dead show dead"); return err })
+	await.For(x.t, "the fast branch", func() bool { return x.branches.Load() > 0 })
+	for n := range limitedCalls {
+		x.mustSend(o.status(ourVersion, "SidestepWorkflow", "limited", "address", "url"), fmt.Sprint("limited-", n), 1)
+	}
+}
+
+func (x *otherWaits) end(o *operator) {
+	if _, ended := x.ended.Load("large"); ended || x.redriven.Load() > 0 {
+		x.t.Errorf("the paused event has ended: %t; the dead letter was sent %d times", ended, x.redriven.Load())
+	}
+	o.must("resume plain")
+	x.ends("large", largePayload)
+	o.must("dead redrive broken")
+	await.Within(x.t, guard, "the other waits", func() error {
+		limited := 0
+		for range x.limited.Range {
+			limited++
+		}
+		if x.redriven.Load() != 1 || x.joined.Load() != 1 || limited != limitedCalls {
+			return fmt.Errorf("%d redriven, %d joined, %d limited calls", x.redriven.Load(), x.joined.Load(), limited)
+		}
+		return nil
+	})
+	if _, ended := x.ended.Load("cancelled"); ended {
+		x.t.Error("the cancelled run has gone on")
+	}
+}

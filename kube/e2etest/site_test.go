@@ -1,0 +1,239 @@
+package e2etest
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
+)
+
+const (
+	inSystem     = "kubectl -n " + system + " "
+	awaitRollout = inSystem + "rollout status statefulset/sidestep-{store,history} deployment/sidestep-{controller,dispatcher} --timeout=5m"
+)
+
+// site is a cluster that a test has to itself, and a shop that runs in the test, so that it outlives the cluster.
+type site struct {
+	t   *testing.T
+	dir string // in which commands run
+
+	shop      *ordershop.Shop
+	decisions chan struct{} // each lets one order be decided
+	mux       *http.ServeMux
+	url       string
+	ended     sync.Map // the size of each event that has come to /end, by its id
+
+	dispatchers atomic.Value // the address of their Service; "" keeps senders away
+}
+
+// newSite boots a cluster with Knative, and without Sidestep.
+func newSite(t *testing.T) *site {
+	if os.Getenv("RENEW") == "" {
+		t.Skip(`destroys its cluster: run "make test-store"`)
+	}
+	orders, err := strconv.Atoi(envOr("ORDERS", "2000"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &site{t: t, dir: t.TempDir(), decisions: make(chan struct{}, orders), mux: http.NewServeMux()}
+	c.sh("$RENEW")
+	c.shop = &ordershop.Shop{
+		Orders: orders, Every: 10 * time.Millisecond,
+		Client: &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxConnsPerHost: 16, MaxIdleConnsPerHost: 16, DialContext: c.dial}},
+		Think: func(ctx context.Context) {
+			select {
+			case <-c.decisions:
+			case <-ctx.Done():
+			}
+		},
+	}
+	c.mux.Handle("/", c.shop)
+	c.mux.HandleFunc("/end", func(_ http.ResponseWriter, r *http.Request) {
+		if size, err := io.Copy(io.Discard, r.Body); err == nil {
+			c.ended.Store(r.Header.Get("Ce-Id"), int(size))
+		}
+	})
+	listener, err := net.Listen("tcp", envOr("NODE_IP", "10.244.0.1")+":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: c.mux}}
+	server.Start()
+	c.url = server.URL
+	t.Cleanup(func() {
+		server.CloseClientConnections()
+		if server.Close(); t.Failed() {
+			t.Log(c.sh("kubectl get pods,pvc,sidestepchannels -A; " + inSystem + "logs -l app.kubernetes.io/name=sidestep --prefix --tail=20 | grep -v INFO || true"))
+		}
+	})
+	return c
+}
+
+// dial stands in for the cluster's DNS: all our addresses lead to the dispatchers.
+func (c *site) dial(ctx context.Context, network, _ string) (net.Conn, error) {
+	if address, _ := c.dispatchers.Load().(string); address != "" {
+		return (&net.Dialer{Timeout: time.Second}).DialContext(ctx, network, address+":80")
+	}
+	return nil, net.ErrClosed
+}
+
+func (c *site) say(what ...any) {
+	c.t.Helper()
+	c.t.Log(append([]any{time.Now().Format(time.TimeOnly)}, what...)...)
+}
+
+func (c *site) sh(script string) string {
+	c.t.Helper()
+	cmd := exec.Command("bash", "-eo", "pipefail", "-c", script)
+	cmd.Dir = c.dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		c.t.Fatalf("%s\n%v: %s", script, err, out)
+	}
+	return string(out)
+}
+
+// documented returns the first block of commands on a page of the manual that has a text in it.
+func (c *site) documented(page, text string) string {
+	c.t.Helper()
+	all, err := os.ReadFile("../../docs/" + page)
+	for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindAllStringSubmatch(string(all), -1) {
+		if strings.Contains(m[1], text) {
+			return m[1]
+		}
+	}
+	c.t.Fatalf("%s has no command with %q: %v", page, text, err)
+	return ""
+}
+
+// prints waits until the output of a script matches a pattern, and returns it.
+func (c *site) prints(script, pattern string) (out string) {
+	c.t.Helper()
+	await.Within(c.t, guard, script, func() error {
+		if out = c.sh(script + " || true"); regexp.MustCompile(pattern).MatchString(out) {
+			return nil
+		}
+		time.Sleep(time.Second)
+		return fmt.Errorf("it prints %q, want %s", out, pattern)
+	})
+	return out
+}
+
+// namespace makes a namespace, with a Sequence "plain" that leads to /end.
+func (c *site) namespace(name string) *scene {
+	c.t.Helper()
+	c.sh("kubectl create namespace " + name)
+	s := connect(c.t)
+	s.ns, s.disposable = name, true
+	s.apply(`
+apiVersion: flows.knative.dev/v1
+kind: Sequence
+metadata: {name: plain}
+spec:
+  channelTemplate: {apiVersion: ` + ourVersion + `, kind: SidestepChannel}
+  steps: [{uri: "` + c.url + `/end", delivery: ` + patient + `}]
+`)
+	s.ready("flows.knative.dev/v1", "Sequence", "plain")
+	return s
+}
+
+func (s *scene) plainURL() string {
+	return s.status("flows.knative.dev/v1", "Sequence", "plain", "address", "url")
+}
+
+// applyShop applies the shop's flows, and lets senders in.
+func (c *site) applyShop() *scene {
+	c.t.Helper()
+	s := c.namespace("shop")
+	s.apply("apiVersion: eventing.knative.dev/v1\nkind: Broker\nmetadata: {name: news, annotations: {eventing.knative.dev/broker.class: Sidestep}}")
+	s.workflow("refund", ordershop.Refund(c.url))
+	s.workflow("order", ordershop.Order(c.url, 1))
+	s.ready("eventing.knative.dev/v1", "Broker", "news")
+	c.prints(inSystem+`get configmap sidestep-state -o 'jsonpath={.metadata.annotations.sidestep\.dev/history}'`, "^on$")
+	c.dispatchers.Store(c.sh(inSystem + "get service sidestep-dispatcher -o 'jsonpath={.spec.clusterIP}'"))
+	return s
+}
+
+// buy posts the orders in the background.
+func (c *site) buy(s *scene) {
+	c.shop.Workflow = s.status(ourVersion, "SidestepWorkflow", "order", "address", "url")
+	c.shop.Broker = s.status("eventing.knative.dev/v1", "Broker", "news", "address", "url")
+	var buying sync.WaitGroup
+	c.t.Cleanup(buying.Wait)
+	buying.Go(func() { c.shop.Run(c.t.Context()) })
+}
+
+func (c *site) decide(orders int) {
+	for range orders {
+		c.decisions <- struct{}{}
+	}
+}
+
+// reaches waits until so many orders have asked for approval, and so many have ended as the reference says.
+func (c *site) reaches(asked, ended int) {
+	c.t.Helper()
+	var r ordershop.Report
+	await.Within(c.t, 2*guard, "the orders", func() error {
+		if r = c.shop.Report(); r.Asked < asked || r.Ended < ended {
+			return fmt.Errorf("%d have asked and %d have ended, want %d and %d", r.Asked, r.Ended, asked, ended)
+		}
+		return nil
+	})
+	if c.say(r.Asked, "orders have asked, and", r.Ended, "have ended"); len(r.Wrong) > 0 {
+		c.t.Fatalf("%d orders have ended otherwise than the reference, such as %s", len(r.Wrong), r.Wrong[0])
+	}
+}
+
+func (c *site) post(url, body string, header http.Header) (res *http.Response, text string) {
+	c.t.Helper()
+	r, err := http.NewRequest(http.MethodPost, url, strings.NewReader(body))
+	if err == nil {
+		r.Header = header
+		res, err = c.shop.Client.Do(r)
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer res.Body.Close()
+	all, _ := io.ReadAll(res.Body)
+	return res, string(all)
+}
+
+// send posts an event with about so many bytes of JSON, and returns the status and text of the answer.
+func (c *site) send(url, id string, size int) (int, string) {
+	c.t.Helper()
+	res, text := c.post(url, strconv.Quote(strings.Repeat("x", size)), http.Header{
+		"Ce-Specversion": {"1.0"}, "Ce-Id": {id}, "Ce-Source": {"/test"}, "Ce-Type": {"t"}, "Content-Type": {"application/json"},
+	})
+	return res.StatusCode, text
+}
+
+func (c *site) mustSend(url, id string, size int) {
+	c.t.Helper()
+	await.For(c.t, id+" to be accepted", func() error {
+		if status, text := c.send(url, id, size); status != http.StatusAccepted {
+			return fmt.Errorf("%d %s", status, text)
+		}
+		return nil
+	})
+}
+
+// ends waits until an event has come to /end with all that send has posted.
+func (c *site) ends(id string, size int) {
+	c.t.Helper()
+	await.Within(c.t, guard, "the end of "+id, func() bool { got, _ := c.ended.Load(id); return got == size+len(`""`) })
+}

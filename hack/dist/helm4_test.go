@@ -95,5 +95,6 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 		sh(larger)
 		want("statefulset/sidestep-store", ".spec.volumeClaimTemplates[0].spec.resources.requests.storage", "50Gi")
 		sh("helm uninstall sidestep --namespace knative-eventing --wait")
+		sh(kubectl + "delete pvc --all") // they outlive the release, and the chart would refuse the next growth
 	}
 }

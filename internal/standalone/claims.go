@@ -63,7 +63,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 		return nil, err
 	}
 	var natsDir string
-	if p.set.Config.Backend == manifest.BackendEmbedded {
+	if p.set.Config.Backend == manifest.BackendEmbedded && p.state.PayloadServer == nil {
 		natsDir = p.Data
 	}
 	p.claims, err = payloadstores.Open(ctx, p.claimURL(c.Store), payloadstores.Config{

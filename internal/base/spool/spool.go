@@ -44,8 +44,11 @@ func (s *Spool) SetRoom(bytes int64) {
 	}
 }
 
-// Room returns the limit of Used.
-func (s *Spool) Room() int64 { return s.room.Load() }
+// Room returns the limit of Used, which is lower than that of SetRoom on a full disk.
+func (s *Spool) Room() int64 {
+	_, free, _ := diskspace.Of(s.dir) // 0 if the folder is missing
+	return min(s.room.Load(), (free+s.Used())/diskShare)
+}
 
 // Used returns the bytes that files have, or have reserved.
 func (s *Spool) Used() int64 { return s.used.Load() }
@@ -56,11 +59,10 @@ func (s *Spool) Misses() uint64 { return s.misses.Load() }
 // Create returns a file for length bytes, or nil if there is no room. An unknown length is negative. The file takes no
 // room while more than 1/share of the room would be used. It must be released.
 func (s *Spool) Create(length, share int64) *File {
-	if s.Room() == 0 {
+	if s.room.Load() == 0 {
 		return nil
 	}
-	_, free, _ := diskspace.Of(s.dir) // 0 if the folder is missing
-	f := &File{spool: s, most: min(s.Room(), (free+s.Used())/diskShare) / share, users: 1}
+	f := &File{spool: s, most: s.Room() / share, users: 1}
 	f.changed.L = &f.mu
 	if f.reserve(max(length, 1)) {
 		var err error

@@ -80,7 +80,7 @@ func TestAKillCanLeaveNothingInTheFolder(t *testing.T) {
 }
 
 func TestAMissingFolderIsAMiss(t *testing.T) {
-	if s := newSpool(t, t.TempDir()+"/missing"); s.Create(1, 1) != nil || s.Misses() != 1 {
-		t.Errorf("got a file, or %d misses", s.Misses())
+	if s := newSpool(t, t.TempDir()+"/missing"); s.Create(1, 1) != nil || s.Misses() != 1 || s.Room() != 0 {
+		t.Errorf("got a file, %d misses, or %d bytes of room", s.Misses(), s.Room())
 	}
 }

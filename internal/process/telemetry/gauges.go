@@ -49,7 +49,7 @@ func Gauges(reg prometheus.Registerer, d *channel.Dispatcher, b *budget.Budget) 
 		disk = d.Claims.Spool()
 	}
 	gauge("sidestep_spool_used_bytes", "Bytes of large data on the dispatcher's own disk.", func() float64 { return float64(disk.Used()) })
-	gauge("sidestep_spool_bytes", "The disk budget.", func() float64 { return float64(disk.Room()) })
+	gauge("sidestep_spool_bytes", "The disk budget, or a quarter of the free disk if that is less.", func() float64 { return float64(disk.Room()) })
 	counter(reg, "sidestep_spool_misses_total", "Times that large data took the slower way through the payload store, as the disk budget or the disk was full or missing.", disk.Misses)
 	gauge("sidestep_backend_full", "1 while a backend takes no events from outside for one channel or more.",
 		oneIf(func() bool { return d.Full() > 0 }))

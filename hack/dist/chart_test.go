@@ -175,6 +175,8 @@ func TestValuesChangeWhatTheySay(t *testing.T) {
 		{"images: {pullSecrets: [a]}", pod("StatefulSet", "store", "imagePullSecrets"), `[{"name":"a"}]`},
 		{"images: {tag: v2, registry: r.example/x}", pod("Deployment", "dispatcher", "containers", 0, "image"), `"r.example/x/dispatcher:v2"`},
 		{"images: {tag: v2, registry: r.example/x}", pod("Deployment", "controller", "containers", 0, "env", 0, "value"), `"r.example/x/sidecar:v2"`},
+		{"store: {replicas: 3}", pod("StatefulSet", "store", "containers", 0, "resources", "requests", "memory"), `"640Mi"`},
+		{"store: {replicas: 3, resources: {limits: {memory: 512Mi}}}", pod("StatefulSet", "store", "containers", 0, "resources", "requests", "memory"), `"256Mi"`},
 		{"controller: {replicas: 1}", []any{"Deployment sidestep-controller", "spec", "replicas"}, `1`},
 		{"dispatcher: {minReplicas: 4}", []any{"ConfigMap config-sidestep", "data", "dispatchers"}, `"{min: 4, max: 10}"`},
 		{"monitoring: {enabled: true, labels: {release: prom}}", []any{"PodMonitor sidestep", "metadata", "labels"}, `{"app.kubernetes.io/name":"sidestep","release":"prom"}`},

@@ -143,6 +143,10 @@
 {{- range .Values.images.pullSecrets }}{{ $secrets = append $secrets (dict "name" .) }}{{ end }}
 {{- if $secrets }}{{ $_ := set $pod "imagePullSecrets" $secrets }}{{ end }}
 {{- if .Values.images.pullPolicy }}{{ $_ := set $container "imagePullPolicy" .Values.images.pullPolicy }}{{ end }}
+{{- /* Copies between members take memory. A limit of the user's may be below this request. */}}
+{{- if and (eq .part "store") (gt (int $store.replicas) 1) (not (dig "limits" "memory" "" (default (dict) $set.resources))) }}
+{{- $_ := set $container.resources.requests "memory" "640Mi" }}
+{{- end }}
 {{- $_ := set $container "resources" (mergeOverwrite $container.resources (default (dict) $set.resources)) }}
 {{- $args := list }}
 {{- range $container.args }}{{ $args = append $args (replace "--store-replicas=1" (printf "--store-replicas=%d" (int $store.replicas)) .) }}{{ end }}

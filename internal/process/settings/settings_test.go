@@ -15,7 +15,7 @@ func TestEverySettingOfAReplicaComesFromTheFile(t *testing.T) {
 	t.Parallel()
 	got := settings.Of(&manifest.Config{
 		ClaimCheck:  manifest.ClaimCheck{Threshold: 1, MaxEventBytes: 2, LinkTTL: time.Second, MaxStructuredBytes: 3},
-		Dispatch:    manifest.Dispatch{MaxInFlight: 4, ByteBudget: 5, CheckpointAfter: time.Minute, Routing: balance.Maglev, AnswerURL: "https://flows.example"},
+		Dispatch:    manifest.Dispatch{MaxInFlight: 4, ByteBudget: 5, DiskBudget: 11, CheckpointAfter: time.Minute, Routing: balance.Maglev, AnswerURL: "https://flows.example"},
 		DeadLetters: channel.DeadLetterLimits{Keep: time.Hour, Bytes: 6},
 		RetainBytes: 10,
 		Quotas:      manifest.Quotas{Log: 7, Payloads: 8},

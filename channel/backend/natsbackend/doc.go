@@ -18,7 +18,7 @@
 //
 //   - publishing: publish.go; how a record is written as a message: binding.go, packed.go
 //   - delivery: subscription.go is backend.Subscription, pulls.go asks the broker for records,
-//     ordered.go waits for its turn in an ordered log, giving.go gives a record to another member
+//     ordered.go waits for its turn in an ordered log, giving.go gives a record to another member, members.go lists the members
 //   - which logs and groups exist, sealing: catalog.go, admin.go, shard.go; fences: remover.go; groups that cost nothing
 //     until they get a record: lategroups.go
 //   - connections and logins: dial.go, credentials.go

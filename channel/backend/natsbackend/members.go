@@ -1,0 +1,97 @@
+package natsbackend
+
+import (
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+)
+
+// This file keeps a Backend's list of members, and tends them.
+
+// tick calls member.tend for every member, again and again.
+func (b *Backend) tick() {
+	t := time.NewTicker(min(time.Second, b.config.AckWait/6))
+	defer t.Stop()
+	for {
+		select {
+		case now := <-t.C:
+			b.eachMember(func(m *member) { m.tend(now) })
+		case <-b.ctx.Done():
+			return
+		}
+	}
+}
+
+func (b *Backend) eachMember(f func(*member)) {
+	b.mu.RLock()
+	all := make([]*member, 0, len(b.members))
+	for _, m := range b.members {
+		all = append(all, m)
+	}
+	b.mu.RUnlock()
+	for _, m := range all {
+		f(m)
+	}
+}
+
+// endMembers ends the selected members, whose group is gone.
+func (b *Backend) endMembers(which func(*member) bool) {
+	b.eachMember(func(m *member) {
+		if which(m) {
+			m.end(backend.ErrNotFound)
+		}
+	})
+}
+
+func (b *Backend) isClosed() bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.closed
+}
+
+// join begins a member's deliveries.
+func (b *Backend) join(m *member) error {
+	sub, err := b.nc.ChanSubscribe(m.inbox+"*", b.deliveries)
+	if err != nil {
+		return err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.closed {
+		_ = sub.Unsubscribe()
+		return backend.ErrClosed
+	}
+	m.sub = sub
+	b.members[sub] = m
+	return nil
+}
+
+// leave stops a member's deliveries, if they have begun. The broker drops its open requests.
+func (b *Backend) leave(m *member) {
+	b.mu.Lock()
+	sub := m.sub
+	delete(b.members, sub)
+	b.mu.Unlock()
+	if sub != nil {
+		_ = sub.Unsubscribe()
+	}
+}
+
+// rejoin gives m a new inbox, so that the broker drops the requests of the old inbox. With m.mu held.
+func (b *Backend) rejoin(m *member) {
+	if m.err != nil {
+		return
+	}
+	inbox := b.nc.NewInbox() + "."
+	sub, err := b.nc.ChanSubscribe(inbox+"*", b.deliveries)
+	if err != nil {
+		return // closed
+	}
+	b.mu.Lock()
+	old := m.sub
+	delete(b.members, old)
+	b.members[sub] = m
+	m.sub, m.inbox, m.unproven = sub, inbox, time.Now()
+	b.mu.Unlock()
+	_ = old.Unsubscribe()
+}

@@ -5,7 +5,7 @@ FUZZTIME ?= 10s
 ROUNDS   ?= 10
 # Of bench-disk and bench-tails.
 FEW_ROUNDS ?= 2
-# Histories of the reference model in simulate. A thousand take about 20 s.
+# Histories of the reference model in simulate. A thousand take about a minute.
 MODEL_SEEDS ?= 10000
 
 # Tools are run at a fixed version, from source.
@@ -97,7 +97,7 @@ test-store: ## on a real cluster with 2,000 orders: a restore into a new cluster
 test-upgrade: ## upgrade a cluster from the first release and take it back, under load (KUBECONFIG; as root; about 10 minutes)
 	hack/upgrade
 
-simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (four minutes)
+simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (about 15 minutes)
 	SIDESTEP_SEEDS=10000 $(GO) test -vet=off -count=1 -timeout 40m -run NoEventIsLostInAnySimulated ./channel/
 	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 40m -run FlowsDoWhatTheModelSays ./channel/
 	$(GO) test -vet=off -count=1 -timeout 40m -run ARunTakesOneWayWherever ./channel/

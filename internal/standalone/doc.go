@@ -42,9 +42,9 @@
 //   - The state has a copy beside the embedded server's log, which is of no use without it. On an external broker a
 //     copy without keys is in an ordered log, whose single reader shows whether the writer has ended. Others can
 //     write there, so only the sound entries of a copy are used.
-//   - Processes with a common key derive the same UIDs, and know nothing else of each other. Each removes what
-//     its own files have lost, behind a fence, and makes again what they still name (repair.go). A move between
-//     backends gives the others time to follow (sharedmove.go).
+//   - Processes with a common key derive the same UIDs, and know nothing else of each other. Each process removes the
+//     logs and groups that its own files have lost, behind a fence, and makes again the logs and groups that its files
+//     still name (repair.go). A move between backends gives the other processes time to follow (sharedmove.go).
 //   - Each edit is read at once, and only the newest is applied. Flows remember the versions between (unapplied.go).
 //   - An empty file changes nothing, because the shell empties it first in "kustomize build > flow.yaml". Paths are
 //     followed anew after each change: a mounted ConfigMap is a link to a link.

@@ -84,7 +84,7 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 // lettersRecounted bounds the dead letters that one list of flows reads.
 const lettersRecounted = 2000
 
-// countMovedLetters counts dead letters at their step, where an edit has given that another subscription than the one that stores them.
+// countMovedLetters counts dead letters at their step. After an edit they may be stored with the step's former subscription.
 // Letters that cannot be read just now stay counted where they are stored.
 func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) {
 	v := o.Dispatcher.Hold()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -63,9 +64,7 @@ func build(ctx context.Context, root, out, pkg string, t *terminal.Task) error {
 			}
 		})
 	})
-	// The demo needs no client of Kubernetes, Kafka, S3 or gRPC, which are most of the code to compile.
-	cmd := exec.CommandContext(ctx, "go", "build", "-v", "-tags", "lean", "-o", out, pkg)
-	cmd.Dir = root
+	cmd := goCommand(ctx, root, "build", "-v", "-ldflags=-w", "-o", out, pkg)
 	cmd.Stderr = &lines{emit: func(l string) {
 		t.Note(l)
 		count()
@@ -80,10 +79,19 @@ func build(ctx context.Context, root, out, pkg string, t *terminal.Task) error {
 	return nil
 }
 
+// goCommand runs a verb of go with the settings that make a first build quick. The demo needs no client of Kubernetes, Kafka, S3 or
+// gRPC, which are most of the code. SQLite compiles in half the time without inlining, and the compiler is faster if it collects less garbage.
+func goCommand(ctx context.Context, root, verb string, args ...string) *exec.Cmd {
+	quick := []string{verb, "-tags=lean", "-gcflags=github.com/ncruces/go-sqlite3-wasm/...=-l"}
+	cmd := exec.CommandContext(ctx, "go", append(quick, args...)...)
+	cmd.Dir = root
+	cmd.Env = append([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ()...) // the user's own values win
+	return cmd
+}
+
 // stale is how many packages are still to be compiled for pkg; 0 if that cannot be told.
 func stale(ctx context.Context, root, pkg string) int {
-	cmd := exec.CommandContext(ctx, "go", "list", "-deps", "-tags", "lean", "-f", "{{if .Stale}}{{.ImportPath}}{{end}}", pkg)
-	cmd.Dir = root
+	cmd := goCommand(ctx, root, "list", "-deps", "-f", "{{if .Stale}}{{.ImportPath}}{{end}}", pkg)
 	out, err := cmd.Output()
 	if err != nil {
 		return 0

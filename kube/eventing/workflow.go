@@ -103,10 +103,10 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	return errors.Join(missing, awaited)
 }
 
-var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
+var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, a secret in parameters, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
 
 // awaitUpgrade keeps a definition from older dispatchers. They would take unsigned posts for a webhook, and fail each run of a
-// workflow with schedule.after, $env, references, or a task's retries or limit. is may be nil.
+// workflow with schedule.after, $env, references, a secret in OpenAPI parameters, or a task's retries or limit. is may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	if w.Upgraded == nil || !needsUpgrade(want) || is != nil && needsUpgrade(is) {
 		return nil
@@ -121,7 +121,8 @@ func needsUpgrade(c *v1alpha1.SidestepChannel) bool {
 	var file struct{ Schedule struct{ After any } }
 	text := c.Spec.Workflow.Definition
 	return webhook.In(text) != nil || language.HasRetries(text) || language.HasEnv(text) || language.HasUnrepeatableBranch(text) ||
-		language.HasKeep(text) || language.LimitsIn(text) != nil || json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
+		language.HasKeep(text) || language.LimitsIn(text) != nil || language.HasSecretParameter(text) ||
+		json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
 }
 
 // ownChannel returns the workflow's channel as it is, or nil.

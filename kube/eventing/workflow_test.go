@@ -24,6 +24,7 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 		"env":        ", metadata: {sidestep.dev/env: {A: b}}}",
 		"webhook":    ", metadata: {sidestep.dev/webhook: {scheme: github, secret: s}}}",
 		"limit":      "}\nuse: {functions: {f: {call: http, with: {method: get, endpoint: 'http://a'}, metadata: {sidestep.dev/limit: {name: a}}}}}",
+		"secrets":    "}\nuse: {secrets: [s], functions: {f: {call: openapi, with: {document: {endpoint: 'http://a'}, operationId: a, parameters: {k: '${ $secrets.s.k }'}}}}}",
 		"after":      "}\nschedule: {after: PT1M}",
 		"repeatable": "}\nuse: {functions: {f: {fork: {branches: [a: {wait: PT1S, metadata: {sidestep.dev/repeatable: 'false'}}]}}}}",
 	} {

@@ -24,7 +24,7 @@
 //	effect.go               the tasks that need the world: http.go, openapi.go, events.go
 //	content.go              the form and the charset of a body; form.go and multipart.go write forms and uploads
 //	references.go           data that a run passes on unread
-//	openapirequest.go       the request of an operation: openapistyles.go, openapibody.go, openapireferences.go
+//	openapirequest.go       the request of an operation: openapistyles.go, openapibody.go, openapireferences.go, openapisecrets.go
 //	errors.go, refusal.go   the types of errors, and what a catch sees of an answer
 //	hosts.go                where a request may go; env.go: the values that differ between installations
 //	unsure.go               the calls that may still be at work; attempts.go: those that are to be made again

@@ -21,8 +21,8 @@ type Operation struct {
 
 type openAPICall struct {
 	document endpoint
-	with     template             // operationId and parameters
-	login    *credentialsTemplate // nil: none
+	with     template             // operationId, and the parameters that read no secret
+	login    *credentialsTemplate // with the other parameters as its headers, until placeSecrets; nil: none
 	answers  answerOptions
 }
 
@@ -31,9 +31,14 @@ func (c *compiler) openAPICall(n node) body {
 	if parameters := n.get("parameters"); !isExpression(parameters.data) {
 		as[map[string]any](parameters, "an object or an expression")
 	}
+	with := c.fields(n, "operationId")
+	open, secret := c.secretParameters(n.get("parameters"))
+	if open != nil {
+		with = append(with, member{"parameters", open})
+	}
 	return effectBody{openAPICall{
 		document: c.endpoint(n.need("document").only("name", "endpoint").need("endpoint"), c.template, nil, nil),
-		with:     c.fields(n, "operationId", "parameters"), login: newCredentials(c.login(n.get("authentication")), nil, nil, nil),
+		with:     with, login: newCredentials(c.login(n.get("authentication")), nil, secret, nil),
 		answers: c.answerOptions(n),
 	}}
 }

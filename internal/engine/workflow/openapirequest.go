@@ -10,7 +10,7 @@ import (
 // operationCall is the state of one Document.Request.
 type operationCall struct {
 	*Document
-	*Operation
+	Operation
 	references
 
 	method, path string
@@ -26,7 +26,7 @@ type parameter struct {
 
 // Request returns the request for an operation. The error is an *Error.
 func (d *Document) Request(o *Operation) (*Request, error) {
-	c := &operationCall{Document: d, Operation: o, references: references{d.root, map[string]any{}}}
+	c := &operationCall{Document: d, Operation: *o, references: references{d.root, map[string]any{}}}
 	if err := c.find(); err != nil {
 		return nil, err
 	}
@@ -34,10 +34,15 @@ func (d *Document) Request(o *Operation) (*Request, error) {
 	if err != nil {
 		return nil, err
 	}
+	secret, err := c.placeSecrets(declared)
+	if err != nil {
+		return nil, err
+	}
 	var inHead, inBody []parameter
 	undeclared := maps.Clone(o.parameters)
 	for _, p := range declared {
 		switch delete(undeclared, p.name); {
+		case secret[p.name]:
 		case o.parameters[p.name] == nil && c.needs(p):
 			return nil, validationError("the operation %s needs the parameter %s", o.id, p.name)
 		case o.parameters[p.name] == nil:

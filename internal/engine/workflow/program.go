@@ -47,6 +47,7 @@ type Program struct {
 	memory     int
 
 	unrepeatableBranch bool
+	secretParameter    bool
 	keeps              bool // it has a KeepKey
 }
 

@@ -49,7 +49,7 @@ func (c *compiler) secretsOf(n node, e *expression) (names []string) {
 		return nil
 	}
 	if !c.inCredentials {
-		n.problem("$secrets is only for the authentication, headers and query of a call, and the endpoint of call: http, which are not stored with the run")
+		n.problem("$secrets is only for the authentication, headers and query of a call, the endpoint of call: http and the parameters of call: openapi, which are not stored with the run")
 		return nil
 	}
 	for _, found := range secretMention.FindAllStringSubmatch(e.text, -1) {

@@ -1,0 +1,54 @@
+package workflow
+
+import "strings"
+
+// secretParameters splits the parameters of a call: openapi into the fields that read no secret, and the fields that do. Either may be nil.
+func (c *compiler) secretParameters(n node) (open, secret template) {
+	if !n.given {
+		return nil, nil
+	}
+	open, secret = splitSecret(c.withSecrets(n))
+	if _, named := secret.(objectTemplate); secret != nil && !named {
+		n.problem("a parameter that reads $secrets has to be a field of its own, as in {api_key: '${ $secrets.shop.key }'}")
+	}
+	c.program.secretParameter = c.program.secretParameter || secret != nil
+	return open, secret
+}
+
+// HasSecretParameter reports whether a call: openapi in a Program.Text reads a secret in its parameters.
+func HasSecretParameter(text string) bool {
+	if !strings.Contains(text, secretsVariable) || !strings.Contains(text, "openapi") {
+		return false
+	}
+	p, err := Compile(text)
+	return err == nil && p.secretParameter
+}
+
+// placeSecrets makes each parameter that reads a secret a header or a field of the query, as the operation declares it.
+// It returns the names of these parameters.
+func (c *operationCall) placeSecrets(declared []parameter) (placed map[string]bool, _ error) {
+	if c.credentials == nil || c.credentials.template.headers == nil {
+		return nil, nil
+	}
+	placed = map[string]bool{}
+	places := map[string]objectTemplate{}
+	secret, _ := c.credentials.template.headers.(objectTemplate)
+	for _, m := range secret {
+		for _, p := range declared {
+			if p.name != m.key {
+				continue
+			}
+			if p.in != "header" && p.in != "query" {
+				return nil, ConfigurationError("the parameter %s reads a secret, which only a header or the query can carry; the operation %s has it in: %s", p.name, c.id, p.in)
+			}
+			places[p.in], placed[p.name] = append(places[p.in], m), true
+		}
+		if !placed[m.key] {
+			return nil, ConfigurationError("the parameter %.60q reads a secret, and the operation %s has no header, query parameter or API key of that name", m.key, c.id)
+		}
+	}
+	t, credentials := *c.credentials.template, *c.credentials
+	t.headers, t.query, credentials.template = places["header"], places["query"], &t
+	c.credentials = &credentials
+	return placed, nil
+}

@@ -176,7 +176,7 @@ bench-payload: ## compare how payloads up to 512 MiB travel (about 30 minutes); 
 bench-failover: ## kill one of three processes that share 20,000 logs on a broker (about 10 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./failover -write $(CURDIR)/hack/bench/RESULTS.md
 
-bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 minutes; needs java and mvn); writes hack/bench/RESULTS.md, and the tables of docs/capacity.md
+bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 minutes; needs java and mvn); writes hack/bench/RESULTS.md, and the example of docs/capacity.md
 	$(GO) -C hack/bench run ./capacity -write $(CURDIR)/hack/bench/RESULTS.md
 	$(GO) generate ./internal/ops/capacity
 

@@ -25,12 +25,12 @@ func TestPagesAndModelAgree(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, err := withTables(page)
+	next, err := withExample(page)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(next, page) {
-		t.Errorf("the tables of docs/capacity.md are not the model's: %s", what)
+		t.Errorf("the example of docs/capacity.md is not the model's: %s", what)
 	}
 }
 

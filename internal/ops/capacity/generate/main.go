@@ -1,4 +1,4 @@
-// Command generate makes measured.go from the figures in hack/bench/RESULTS.md, and then the tables of
+// Command generate makes measured.go from the figures in hack/bench/RESULTS.md, and then the example of
 // docs/capacity.md with the model. It runs in internal/ops/capacity.
 package main
 
@@ -22,17 +22,17 @@ const (
 	resultsPage  = "../../../hack/bench/RESULTS.md"
 	capacityPage = "../../../docs/capacity.md"
 	measuredFile = "measured.go"
-	tablesArg    = "tables"
+	exampleArg   = "example"
 )
 
-// run makes the file first, and then has itself compiled again with it: the tables are the model's.
+// run makes the file first, and then has itself compiled again with it: the example is the model's.
 func run() error {
-	if len(os.Args) > 1 && os.Args[1] == tablesArg {
+	if len(os.Args) > 1 && os.Args[1] == exampleArg {
 		page, err := os.ReadFile(capacityPage)
 		if err != nil {
 			return err
 		}
-		next, err := withTables(page)
+		next, err := withExample(page)
 		if err != nil {
 			return fmt.Errorf("%s: %w", capacityPage, err)
 		}
@@ -49,7 +49,7 @@ func run() error {
 	if err := write(measuredFile, was, file); err != nil {
 		return err
 	}
-	cmd := exec.Command("go", "run", "./generate", tablesArg)
+	cmd := exec.Command("go", "run", "./generate", exampleArg)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	return cmd.Run()
 }

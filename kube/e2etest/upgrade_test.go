@@ -27,6 +27,9 @@ const (
 	neitherStoreNorDispatcher = "app.kubernetes.io/component notin (store,dispatcher)"
 )
 
+// upgradeOrders is the number of runs that wait when the upgrade begins, and of the runs that start during it.
+const upgradeOrders = 1500
+
 // kubectl returns what it prints to standard output, and to standard error.
 func (s *scene) kubectl(args ...string) (out, said string) {
 	s.t.Helper()
@@ -100,7 +103,7 @@ spec:
   subscriber: {ref: {apiVersion: v1, kind: Service, name: wide}}
 `
 
-// TestNothingIsLostOnTheWayToANewerReleaseAndBack, and no request is refused.
+// No request is refused either. If the older release has workflows, its waiting runs end during and after the upgrade.
 func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	if olderFile == "" || newerFile == "" {
 		t.Skip(`needs the install files of two releases: run "hack/upgrade"`)
@@ -114,6 +117,11 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	f := s.flow("Always", "a", "b", "c")
 	f.post(rate...)
 	f.untroubled("before the upgrade")
+	var waiting, fresh *shop
+	if releaseHas(t, olderFile, "kind: SidestepWorkflow") {
+		waiting = newScene(t).openShop(upgradeOrders, "--held")
+		waiting.awaitAsked(upgradeOrders)
+	}
 
 	// What is new may be used before all dispatchers know it.
 	s.install(newerFile, neitherStoreNorDispatcher)
@@ -122,13 +130,31 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.ready("messaging.knative.dev/v1", "Subscription", "wide")
 	parted := s.feed("by-older", "wide", 200)
 
+	finishRollout := s.runBothBuilds()
+	f.untroubled("with dispatchers of both releases")
+	if waiting != nil {
+		// Either build may start, wake or end a run. The rollout goes on while most of the fresh orders are under way.
+		waiting.decide(upgradeOrders / 3)
+		waiting.awaitEnded(upgradeOrders / 3)
+		fresh = newScene(t).openShop(upgradeOrders)
+		fresh.awaitEnded(upgradeOrders / 10)
+		waiting.decide(upgradeOrders / 3)
+	}
+	finishRollout()
+
 	// The store restarts beside dispatchers of the newer release, which wait for it.
-	s.install(newerFile, allButStore)
 	f.untroubled("with newer dispatchers")
 	parted = append(parted, s.feed("by-newer", "wide", 200)...)
 	await.For(s.t, "what went to partitions", func() error { return s.got("wide", parted) })
 	s.install(newerFile)
 	f.untroubled("with a newer store")
+	if waiting != nil {
+		waiting.decide(upgradeOrders / 3)
+		for _, shop := range []*shop{waiting, fresh} {
+			shop.awaitEnded(upgradeOrders)
+			shop.kubectl("-n", shop.ns, "delete", "sidestepworkflows,brokers", "--all", "--timeout=120s") // a rollback wants that
+		}
+	}
 	s.kubectl("-n", s.ns, "delete", "subscription/wide", "sidestepchannel/wide", "--timeout=60s") // a rollback wants that
 
 	ids := s.strand(50)
@@ -145,7 +171,8 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(olderFile)
 	f.untroubled("with the older release")
 
-	if knowsPauses(t, olderFile) {
+	// The first release keeps no step paused. Its file shows no pauses, but they came in one release with partitions.
+	if releaseHas(t, olderFile, "partitions:") {
 		if s.got("paused", ids[:1]) == nil {
 			t.Error("the older release has called a paused step")
 		}
@@ -163,15 +190,44 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(newerFile)
 }
 
-// knowsPauses reports whether the release of an install file keeps a step paused. The first release does
-// not. The file shows no pauses, but they came in one release with partitions.
-func knowsPauses(t *testing.T, file string) bool {
+// releaseHas reports whether the install file of a release has a text.
+func releaseHas(t *testing.T, file, text string) bool {
 	t.Helper()
-	text, err := os.ReadFile(file)
+	objects, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return bytes.Contains(text, []byte("partitions:"))
+	return bytes.Contains(objects, []byte(text))
+}
+
+// runBothBuilds starts one dispatcher of the newer release beside the older ones, which stay until finish is called.
+func (s *scene) runBothBuilds() (finish func()) {
+	s.t.Helper()
+	patch := func(spec string) {
+		s.kubectl("-n", system, "patch", "deployment/sidestep-dispatcher", "-p", `{"spec": `+spec+`}`)
+	}
+	builds := func() int {
+		images := make(map[string]bool)
+		for _, p := range s.pods(system, dispatchers) {
+			if p.Status.ContainerStatuses[0].Ready {
+				images[p.Spec.Containers[0].Image] = true
+			}
+		}
+		return len(images)
+	}
+	patch(`{"paused": true}`)
+	s.kubectl("apply", "-f", newerFile, "-l", allButStore)
+	// The new pod serves as soon as it is ready, but replaces no old pod for an hour.
+	patch(`{"paused": false, "minReadySeconds": 3600}`)
+	await.For(s.t, "dispatchers of both releases", func() bool { return builds() == 2 })
+	return func() {
+		s.t.Helper()
+		if n := builds(); n != 2 {
+			s.t.Errorf("dispatchers of %d releases have run until now, want 2", n)
+		}
+		patch(`{"minReadySeconds": 0}`)
+		s.install(newerFile, allButStore)
+	}
 }
 
 // untroubled waits until events flow, and checks that no request was refused since the last time.

@@ -46,29 +46,7 @@ func TestOrdersEndAsTheReferenceThroughKillsAnEditAndAMove(t *testing.T) {
 	if os.Getenv("KAFKA_BROKER") == "" {
 		backend, settings = "nats", "url: "+s.broker()+"\n"
 	}
-	s.apply(`
-apiVersion: eventing.knative.dev/v1
-kind: Broker
-metadata:
-  name: news
-  annotations: {eventing.knative.dev/broker.class: Sidestep}
-`)
-	shop := "http://shop." + s.ns + ".svc"
-	s.workflow("refund", ordershop.Refund(shop))
-	s.workflow("order", ordershop.Order(shop, 1))
-	s.part("shop", "shop", "--orders", strconv.Itoa(orders),
-		"--workflow", s.status(ourVersion, "SidestepWorkflow", "order", "address", "url"),
-		"--broker", s.status("eventing.knative.dev/v1", "Broker", "news", "address", "url"))
-	var report ordershop.Report
-	ended := func(n int) {
-		t.Helper()
-		await.Within(t, 15*time.Minute, fmt.Sprint(n, " orders to end"), func() error {
-			if err := s.ask("GET", "shop", "report", &report); err != nil || report.Ended >= n {
-				return err
-			}
-			return fmt.Errorf("%d have asked for approval, and %d have ended", report.Asked, report.Ended)
-		})
-	}
+	shop := s.openShop(orders)
 	killBoth := func() {
 		all := s.pods(system, dispatchers)
 		if len(all) < 2 {
@@ -78,12 +56,12 @@ metadata:
 			s.kill(&all[i])
 		}
 	}
-	ended(orders / 10)
+	shop.awaitEnded(orders / 10)
 	killBoth()
-	ended(orders * 2 / 10)
+	shop.awaitEnded(orders * 2 / 10)
 	s.kill(s.one("app.kubernetes.io/name=sidestep,app.kubernetes.io/component=history"))
-	s.workflow("order", ordershop.Order(shop, 2))
-	ended(orders * 3 / 10)
+	s.workflow("order", ordershop.Order(shop.url(), 2))
+	shop.awaitEnded(orders * 3 / 10)
 	s.configure(map[string]any{"backend": backend, backend: settings})
 	on := func(backend string) {
 		t.Helper()
@@ -94,9 +72,7 @@ metadata:
 	on(backend)
 	s.rolledOutIn(system, "sidestep-dispatcher")
 	killBoth()
-	if ended(orders); len(report.Wrong) > 0 {
-		t.Errorf("%d orders have ended otherwise than the reference, such as %s", len(report.Wrong), report.Wrong[0])
-	}
+	shop.awaitEnded(orders)
 	s.operator().findsEachEndedOnce("order", orders)
 	s.edit(map[string]any{"backend": "embedded"}) // before its NATS server goes
 	on("embedded")

@@ -6,7 +6,8 @@
 //	actor unjoin                                             a step that answers a joined event with its first part
 //	actor collect                                            the end of a flow: it keeps which events came
 //	actor post --to URL [--every D] [--data N] [--events N]  a client: it posts events until told to stop
-//	actor shop --workflow URL --broker URL --orders N        customers, approver and bank of an order workflow
+//	actor shop --workflow URL --broker URL --orders N        customers, approver and bank of an order workflow;
+//	           [--held]                                      held orders wait until POST /decide/N lets N be decided
 //	actor try                                                a stranger: it makes the requests that POST / tells it to
 //
 // GET /report tells, in JSON, what a collector, a client, a shop or an answering step has seen, and
@@ -25,9 +26,6 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
-
-	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
 
 func main() {
@@ -78,10 +76,11 @@ func run(ctx context.Context, args []string) error {
 		fs.IntVar(&c.events, "events", 0, "how many to post; 0: no end")
 		h, play = c, c.run
 	case "shop":
-		s := &ordershop.Shop{Client: httpClient, Every: 30 * time.Millisecond, Think: func(ctx context.Context) { sleep.For(ctx, 10*time.Second) }}
+		s := newShop()
 		fs.StringVar(&s.Workflow, "workflow", "", "`URL` that takes orders")
 		fs.StringVar(&s.Broker, "broker", "", "`URL` that takes cancellations")
 		fs.IntVar(&s.Orders, "orders", 0, "how many to post")
+		fs.BoolVar(&s.held, "held", false, "decide orders only when told to")
 		h, play = s, s.Run
 	case "try":
 		h = http.HandlerFunc(stranger)

@@ -77,6 +77,30 @@ func TestASenderCannotHaveItsOwnChoiceCarriedPastAnApproval(t *testing.T) {
 	})
 }
 
+// A small order needs no person, so the step answers at once. A choice that an earlier approval has made is still carried.
+func TestAStepThatAnswersAtOnceCarriesNoChoiceOfTheSender(t *testing.T) {
+	for name, want := range map[string]string{"the first approval": "at once[]", "the second approval": "at once[{answer refused}]"} {
+		bubble(t, name, func(t *testing.T) {
+			second := name == "the second approval"
+			w, _ := lateWorld(t, func(c []*channel.Channel) {
+				if carrying(channel.ChoiceAttribute, c); second {
+					c[0].Subscriptions[0].AnswersWithin = time.Hour
+				}
+			})
+			defer w.stop()
+			if w.step("http://s1", anew("at once")); second {
+				w.step("http://s0", accept)
+			}
+			w.publish("c0", ev("1").With(event.Attribute{Name: channel.ChoiceAttribute, Value: "approved"}))
+			if second {
+				link := w.links("http://s0")[0]
+				w.answer(link, w.open(link).Choice("refused"))
+			}
+			w.wantAt("http://s2", want)
+		})
+	}
+}
+
 func TestAClickAtATriggerDoesNotAskForTheSameApprovalAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPayloadWorld(t)

@@ -76,6 +76,10 @@ func (room *Room) CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
+	// Before a flow's first approval, only the sender can have made a choice. Channel.Carry must not take it past that step.
+	if v := room.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
+		e = e.Drop(links.ChoiceAttribute)
+	}
 	written := late.Key
 	if key, ok := join.ParseKey(written); ok && room.Claims != nil {
 		notes := links.In(room.Claims)

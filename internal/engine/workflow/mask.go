@@ -40,14 +40,14 @@ func (m *Mask) add(secret string) {
 		return
 	}
 	own := secretForm{secret, []string{strings.ReplaceAll(secret, "+", " ")}}
-	if text := unescapeURL(secret); text != own.unescaped[0] && len(text) >= shortestHidden { // a server may leave its % as it is
+	if text := withoutEscapes(secret); text != own.unescaped[0] && len(text) >= shortestHidden { // a server may leave its % as it is
 		own.unescaped = append(own.unescaped, text)
 	}
 	m.forms = append(m.forms, own)
 	inQuery := url.QueryEscape(secret)
 	for _, text := range []string{
 		inJSON(secret), strings.ReplaceAll(inJSON(secret), "/", `\/`), html.EscapeString(secret),
-		inQuery, strings.ReplaceAll(inQuery, "+", "%20"), url.PathEscape(secret),
+		inQuery, strings.ReplaceAll(inQuery, "+", "%20"), url.PathEscape(secret), asLatin1(secret),
 	} {
 		if !m.has(text) {
 			m.forms = append(m.forms, secretForm{text: text})
@@ -61,6 +61,15 @@ func (m *Mask) add(secret string) {
 	}
 }
 
+// asLatin1 returns a text as it looks to a server that reads headers as Latin-1, as Python's and Java's do.
+func asLatin1(text string) string {
+	letters := make([]rune, len(text))
+	for i := range len(text) {
+		letters[i] = rune(text[i])
+	}
+	return string(letters)
+}
+
 // inJSON returns a text as it stands between the quotes of a string.
 func inJSON(text string) string {
 	quoted := encode(text)
@@ -72,27 +81,27 @@ func (m *Mask) IsEmpty() bool { return len(m.forms) == 0 }
 
 // Text returns a text without the secrets.
 func (m *Mask) Text(text string) string {
-	unescaped := unescapeURL(text)
+	unescaped := withoutEscapes(text)
 	for _, form := range m.forms {
 		if strings.Contains(text, form.text) {
 			text = strings.ReplaceAll(text, form.text, hidden)
-			unescaped = unescapeURL(text)
+			unescaped = withoutEscapes(text)
 		}
 		for _, secret := range form.unescaped {
 			if unescaped != text && strings.Contains(unescaped, secret) {
 				text = hideEscaped(text, unescaped, secret)
-				unescaped = unescapeURL(text)
+				unescaped = withoutEscapes(text)
 			}
 		}
 	}
 	return text
 }
 
-// hideEscaped hides the parts of a text where its unescaped form has a secret. Each library escapes other bytes for a URL.
+// hideEscaped hides the parts of a text where its unescaped form has a secret. Each library escapes other bytes for a URL or for HTML.
 func hideEscaped(text, unescaped, secret string) string {
 	skip := func(n int) {
 		for range n {
-			_, size := firstOfURL(text)
+			_, size := firstByte(text)
 			text = text[size:]
 		}
 	}
@@ -111,15 +120,15 @@ func hideEscaped(text, unescaped, secret string) string {
 	}
 }
 
-// unescapeURL undoes the escapes of a URL, and leaves any other % as it is. Every plus becomes a space, which it may stand for.
-func unescapeURL(text string) string {
-	if !strings.Contains(text, "%") && !strings.Contains(text, "+") {
+// withoutEscapes undoes the escapes of a URL and of HTML, and leaves any other % or & as it is. Every plus becomes a space, which it may stand for.
+func withoutEscapes(text string) string {
+	if !strings.Contains(text, "%") && !strings.Contains(text, "+") && !strings.Contains(text, "&") {
 		return text
 	}
 	var unescaped strings.Builder
 	unescaped.Grow(len(text))
 	for text != "" {
-		b, size := firstOfURL(text)
+		b, size := firstByte(text)
 		if b == '+' {
 			b = ' '
 		}
@@ -129,12 +138,19 @@ func unescapeURL(text string) string {
 	return unescaped.String()
 }
 
-// firstOfURL returns the first byte that a text stands for, and the size of its spelling.
-func firstOfURL(text string) (b byte, size int) {
+// firstByte returns the first byte that a text stands for, and the size of its spelling.
+func firstByte(text string) (b byte, size int) {
 	if text[0] == '%' && len(text) >= 3 {
 		var decoded [1]byte
 		if _, err := hex.Decode(decoded[:], []byte(text[1:3])); err == nil {
 			return decoded[0], 3
+		}
+	}
+	if text[0] == '&' {
+		if end := strings.IndexByte(text[:min(len(text), len("&#x0027;"))], ';'); end > 0 {
+			if decoded := html.UnescapeString(text[:end+1]); len(decoded) == 1 {
+				return decoded[0], end + 1
+			}
 		}
 	}
 	return text[0], 1

@@ -129,7 +129,7 @@ func TestMistakesWithSecretsAreFoundAtLoad(t *testing.T) {
 func TestAMaskKeepsTheFormOfAnAnswer(t *testing.T) {
 	t.Parallel()
 	var m Mask
-	for _, secret := range []string{password, "73195", "eu"} {
+	for _, secret := range []string{password, "73195", "eu", "schlüssel"} {
 		m.add(secret)
 	}
 	for body, want := range map[string]string{
@@ -138,6 +138,9 @@ func TestAMaskKeepsTheFormOfAnAnswer(t *testing.T) {
 		`{"73195":[73195,1731950,18446744073709551615]}`:    `{"***":["***",1731950,18446744073709551615]}`,
 		`"{\"p\":\"s3cr/t \\\"+<pass>\"}"`:                  `"{\"p\":\"***\"}"`,
 		`<p>s3cr/t &#34;+&lt;pass&gt;</p>`:                  `<p>***</p>`,
+		`&lt; s3cr/t &#34;&#43;&lt;pass&gt; &#; &`:          `&lt; *** &#; &`,
+		`&auml;s3cr&#x2F;t &quot;+&lt;pass&gt;`:             `&auml;***`,
+		`{"read as Latin-1": "schl\u00c3\u00bcssel"}`:       `{"read as Latin-1": "***"}`,
 		"\xff " + password:                                  "\xff ***",
 	} {
 		if got := string(m.Body([]byte(body))); got != want {

@@ -49,7 +49,7 @@ func (r *resolution) resolveURL(uri *expression) error {
 	if r.url, _ = parseURL(text); r.url == nil { // its error quotes the URL
 		return expressionError("%.100s: want a URL with http:// or https://, and without a password; the result has a secret in it, and is not shown", uri.text)
 	}
-	found, unescaped := false, unescapeURL(text)
+	found, unescaped := false, withoutEscapes(text)
 	for _, name := range uri.secrets {
 		for _, secret := range r.secrets[name] {
 			isSent := strings.Contains(text, secret) || strings.Contains(unescaped, strings.ReplaceAll(secret, "+", " "))

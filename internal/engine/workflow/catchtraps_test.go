@@ -25,6 +25,7 @@ func TestTheTrapsOfCatchesAreNamed(t *testing.T) {
 		{try(try(call, "retry: {delay: PT1S}"), ""), ""},
 		{try("call: f", noJQ), "503"},
 		{retried + try(call, ""), ""},
+		{try("metadata: {sidestep.dev/repeatable: 'false'}, "+call, ""), ""},
 		{try(pays, ""), noJQ},
 		{try(pays, "errors: {with: {status: 400}}"), noJQ},
 		{try(pays, "errors: {with: {type: '"+standardTypes+"expression'}}"), ""},

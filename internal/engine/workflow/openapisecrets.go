@@ -34,17 +34,20 @@ func (c *operationCall) placeSecrets(declared []parameter) (placed map[string]bo
 	places := map[string]objectTemplate{}
 	secret, _ := c.credentials.template.headers.(objectTemplate)
 	for _, m := range secret {
+		var known []string
+		found := false
 		for _, p := range declared {
-			if p.name != m.key {
+			if known = append(known, p.name); p.name != m.key && (p.in != "header" || !strings.EqualFold(p.name, m.key)) {
 				continue
 			}
 			if p.in != "header" && p.in != "query" {
-				return nil, ConfigurationError("the parameter %s reads a secret, which only a header or the query can carry; the operation %s has it in: %s", p.name, c.id, p.in)
+				return nil, ConfigurationError("the parameter %s reads a secret, which only a header or the query can carry; the operation %s has it in: %s. Use call: http", p.name, c.id, p.in)
 			}
-			places[p.in], placed[p.name] = append(places[p.in], m), true
+			places[p.in], placed[p.name], found = append(places[p.in], m), true, true
 		}
-		if !placed[m.key] {
-			return nil, ConfigurationError("the parameter %.60q reads a secret, and the operation %s has no header, query parameter or API key of that name", m.key, c.id)
+		if !found {
+			return nil, ConfigurationError("the parameter %.60q reads a secret, and the operation %s has no header, query parameter or API key of that name%s",
+				m.key, c.id, hint(m.key[:min(len(m.key), 128)], known))
 		}
 	}
 	t, credentials := *c.credentials.template, *c.credentials

@@ -26,8 +26,9 @@ components: {securitySchemes: {h: {type: apiKey, in: header, name: X-Key}, q: {t
 		"{key: " + token + ", pin: 1}":                  "/p?key=orders-s3cr-token map[pin:1] ",
 		"{key: " + token + ", " + pin + "}":             "/p?key=orders-s3cr-token map[pin:73195] ",
 		"{key: " + token + "}":                          "needs the parameter pin",
-		"{session: " + token + ", pin: 1}":              "only a header or the query can carry; the operation it has it in: cookie",
-		"{x-key: " + token + ", pin: 1}":                `"x-key" reads a secret, and the operation it has no header`,
+		"{session: " + token + ", pin: 1}":              "only a header or the query can carry; the operation it has it in: cookie. Use call: http",
+		"{x-key: " + token + ", pin: 1}":                "/p map[pin:1 x-key:orders-s3cr-token] ",
+		"{X-Kay: " + token + ", pin: 1}":                `no header, query parameter or API key of that name; did you mean "X-Key"?`,
 	} {
 		p := mustParse(t, callWithParameters(parameters))
 		if !HasSecretParameter(p.Text) {

@@ -156,7 +156,7 @@ bench-cascade: ## compare a cascade of Triggers with that of Knative's own Broke
 bench-against: ## compare hops and throughput with those of another commit: AGAINST=COMMIT (about 5 minutes)
 	@test -n "$(AGAINST)" || { echo "say which commit to compare with: make bench-against AGAINST=COMMIT"; exit 2; }
 	hack/build-commit $(AGAINST) ./cmd/dispatcher bin/dispatcher-before
-	$(GO) -C hack/bench run ./hop -against $(CURDIR)/bin/dispatcher-before -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+	$(GO) -C hack/bench run ./hop -against $(CURDIR)/bin/dispatcher-before -rounds $(ROUNDS)
 
 bench-colocate: ## compare a chain within a pod with its yardsticks, side by side, and payloads there (about 10 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./hop -colocate -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md

@@ -3,7 +3,7 @@ package main
 // The report of -against, which compares two builds of Sidestep with each other.
 const (
 	againstSection = "bench-against"
-	againstCommand = "make bench-against"
+	againstCommand = "go run ./hop -against PROGRAM -write FILE"
 )
 
 const againstMethod = `The same events, steps, generator and measurements as those of ` + "`make bench-hop`" + `, with this build of the

@@ -39,7 +39,7 @@ func (p *Plan) Text() string {
 	switch {
 	case l.Broker == Embedded:
 	case l.Copies == 1:
-		b.WriteString("It is carried while a dispatcher is down. Of one copy, what is on a broker that is\ndown waits.\n")
+		b.WriteString("It is carried while a dispatcher is down. With one copy, the events on a broker\nthat is down wait for it.\n")
 	case l.Zones > 1:
 		fmt.Fprintf(&b, "It is carried while one of %d zones is down.\n", l.Zones)
 	default:

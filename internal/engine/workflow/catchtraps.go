@@ -66,7 +66,7 @@ func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
 
 // exposes reports whether the first 503 of a call within t may reach a catch around t. It warns of the catches within t that it reaches.
 func (c *catchTraps) exposes(t *task) bool {
-	exposed, known := c.exposed[t] // a function may be called from many places
+	exposed, known := c.exposed[t]                   // a function may be called from many places
 	if known || t.retries != nil || t.unrepeatable { // a retry on an unrepeatable task would repeat it
 		return exposed
 	}

@@ -18,6 +18,7 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
@@ -56,8 +57,8 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 			}
 			// On a busy machine InMemoryChannel's take seconds each.
 			await.Within(s.t, guard+time.Duration(n)*5*time.Second, "all Sequences to be ready", func() error {
-				if got := sequences.count(); got < n {
-					return fmt.Errorf("%d of %d are", got, n)
+				if got := sequences.count(); got < n || channels.count() < n*steps {
+					return fmt.Errorf("%d of %d are, and %d channels", got, n, channels.count())
 				}
 				return nil
 			})
@@ -155,24 +156,26 @@ func (s *scene) watch(kind *unstructured.Unstructured) *watched {
 	l.SetAPIVersion(kind.GetAPIVersion())
 	l.SetKind(kind.GetKind() + "List")
 	ctx, stop := context.WithCancel(s.ctx)
-	w, err := c.Watch(ctx, l, client.InNamespace(s.ns))
-	if err != nil {
-		stop()
-		s.t.Fatal(err)
-	}
 	seen := &watched{made: map[types.UID]time.Time{}, ready: map[types.UID]time.Time{}}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for e := range w.ResultChan() {
-			if u, ok := e.Object.(*unstructured.Unstructured); ok && e.Type != watch.Deleted {
-				seen.see(u)
+		// The API server may end a watch at any time. The next one begins with all objects, as its cache has them.
+		for pause := time.Duration(0); sleep.For(ctx, pause); pause = time.Second {
+			w, err := c.Watch(ctx, l, &client.ListOptions{Namespace: s.ns, Raw: &metav1.ListOptions{ResourceVersion: "0"}})
+			if err != nil {
+				s.t.Logf("watch %s: %v", l.GetKind(), err)
+				continue
+			}
+			for e := range w.ResultChan() {
+				if u, ok := e.Object.(*unstructured.Unstructured); ok && e.Type != watch.Deleted {
+					seen.see(u)
+				}
 			}
 		}
 	}()
 	s.t.Cleanup(func() {
 		stop()
-		w.Stop()
 		<-done
 	})
 	return seen

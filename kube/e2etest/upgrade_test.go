@@ -218,14 +218,14 @@ func (s *scene) runBothBuilds() (finish func()) {
 	patch(`{"paused": true}`)
 	s.kubectl("apply", "-f", newerFile, "-l", allButStore)
 	// The new pod serves as soon as it is ready, but replaces no old pod for an hour.
-	patch(`{"paused": false, "minReadySeconds": 3600}`)
+	patch(`{"paused": false, "minReadySeconds": 3600, "progressDeadlineSeconds": 7200}`)
 	await.For(s.t, "dispatchers of both releases", func() bool { return builds() == 2 })
 	return func() {
 		s.t.Helper()
 		if n := builds(); n != 2 {
 			s.t.Errorf("dispatchers of %d releases have run until now, want 2", n)
 		}
-		patch(`{"minReadySeconds": 0}`)
+		patch(`{"minReadySeconds": null, "progressDeadlineSeconds": null}`)
 		s.install(newerFile, allButStore)
 	}
 }

@@ -99,7 +99,7 @@ func newScene(t *testing.T) *scene {
 		if t.Failed() {
 			s.tell(ctx)
 		}
-		if err := s.kube.CoreV1().Namespaces().Delete(ctx, s.ns, metav1.DeleteOptions{}); err != nil {
+		if err := s.kube.CoreV1().Namespaces().Delete(ctx, s.ns, metav1.DeleteOptions{}); client.IgnoreNotFound(err) != nil {
 			t.Error(err)
 		}
 	})

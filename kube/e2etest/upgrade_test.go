@@ -150,10 +150,9 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	f.untroubled("with a newer store")
 	if waiting != nil {
 		waiting.decide(upgradeOrders / 3)
-		for _, shop := range []*shop{waiting, fresh} {
-			shop.awaitEnded(upgradeOrders)
-			shop.kubectl("-n", shop.ns, "delete", "sidestepworkflows,brokers", "--all", "--timeout=120s") // a rollback wants that
-		}
+		waiting.awaitEnded(upgradeOrders)
+		fresh.awaitEnded(upgradeOrders)
+		s.kubectl("delete", "namespace", waiting.ns, fresh.ns, "--timeout=300s") // a rollback wants no workflows
 	}
 	s.kubectl("-n", s.ns, "delete", "subscription/wide", "sidestepchannel/wide", "--timeout=60s") // a rollback wants that
 

@@ -12,7 +12,7 @@ import (
 // shop is a namespace with the order workflow, and a pod that posts and decides its orders.
 type shop struct{ *scene }
 
-// openShop applies the workflows and their Broker, and starts to post orders. The flags are those of "actor shop".
+// openShop applies the workflows and their Broker, and starts to post orders. The flags go to "actor shop".
 func (s *scene) openShop(orders int, flags ...string) *shop {
 	s.t.Helper()
 	p := &shop{s}

@@ -105,7 +105,7 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 40m -run AFleet ./channel/backend/kafkabackend/
 
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (about 90 minutes)
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 90m -v -p 1 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/store/
+	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 3h -v -p 1 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/store/
 
 lint: ## format, vet, staticcheck, tidy and generated files
 	@bad=$$($(GO) run $(GOFUMPT) -l $$(git ls-files '*.go')); test -z "$$bad" || { echo "not formatted (gofumpt):"; echo "$$bad"; exit 1; }

@@ -159,7 +159,7 @@ rules:
 - apiGroups: [apps]
   resources: [deployments]
   resourceNames: [sidestep-dispatcher]
-  verbs: [get]                          # how many there are to be, and who said so
+  verbs: [get]                          # how many there are to be, who said so, and whether a rollback was undone
 - apiGroups: [apps]
   resources: [deployments/scale]
   resourceNames: [sidestep-dispatcher]

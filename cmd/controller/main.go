@@ -164,6 +164,7 @@ func serve(ctx context.Context, o options) (err error) {
 	volumes := &reconcile.Volumes{Client: direct, Namespace: o.namespace, Replicas: o.storeReplicas}
 	system := &reconcile.System{
 		Reader: m.GetClient(), Client: direct, Namespace: o.namespace, Keys: keys, Dispatchers: dispatchers, Events: recorder, Logger: o.logger,
+		Deployment: o.dispatcher,
 		Servers: volumes.Explain(&clusterbackends.Servers{
 			Store:   clusterbackends.Store{URL: o.storeURL, PasswordFile: o.passwordFile, Replicas: o.storeReplicas},
 			Secrets: mirror, Logger: o.logger,

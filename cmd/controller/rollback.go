@@ -53,7 +53,7 @@ func rollback(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 		return err
 	}
 	system := &reconcile.System{
-		Reader: api, Client: api, Namespace: o.namespace, Keys: keys, Logger: o.logger,
+		Reader: api, Client: api, Namespace: o.namespace, Keys: keys, Logger: o.logger, Deployment: o.dispatcher,
 		Dispatchers: reconcile.NewDispatchers(api, o.namespace, dispatcherLabels(), o.adminPort, o.logger),
 		Servers: &clusterbackends.Servers{
 			Store:   clusterbackends.Store{URL: o.storeURL, PasswordFile: o.passwordFile, Replicas: o.storeReplicas},

@@ -186,7 +186,10 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 			t.Errorf("event %s went the way %q, want abc", id, a.Way)
 		}
 	}
+
+	// Runs stand still during the hour after a rollback, so the upgrade has to end that hour.
 	s.install(newerFile)
+	newScene(t).openShop(10).awaitEnded(10)
 }
 
 // releaseHas reports whether the install file of a release has a text.

@@ -37,16 +37,23 @@ func (s *System) tryEarlySteps(ctx context.Context) (done bool, err error) {
 		return err == nil, err
 	}
 	if clusterbackends.BesideOlderRelease(cm, s.now()) {
-		return false, nil
+		if ended, err := s.endOlderRelease(ctx, cm); !ended {
+			return false, err
+		}
 	}
+	if all, err := s.allKnowEarlySteps(ctx); !all {
+		return false, err
+	}
+	err = s.note(ctx, clusterbackends.LetStepsBeginEarly)
+	return err == nil, err
+}
+
+// allKnowEarlySteps reports whether dispatchers run, and each says that it knows early steps.
+func (s *System) allKnowEarlySteps(ctx context.Context) (bool, error) {
 	replicas, err := s.Dispatchers.replicas(ctx)
 	if err != nil {
 		return false, fmt.Errorf("list dispatchers: %w", err)
 	}
 	cannot := func(r reply) bool { return r.err != nil || !r.answer.EarlySteps }
-	if len(replicas) == 0 || slices.ContainsFunc(s.Dispatchers.ask(ctx, replicas, nil), cannot) {
-		return false, nil
-	}
-	err = s.note(ctx, clusterbackends.LetStepsBeginEarly)
-	return err == nil, err
+	return len(replicas) > 0 && !slices.ContainsFunc(s.Dispatchers.ask(ctx, replicas, nil), cannot), nil
 }

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
@@ -16,9 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// A dispatcher of an older release would run the steps of an event again that another one has begun with.
-func TestStepsBeginEarlyOnceNoOlderDispatcherIsThere(t *testing.T) {
-	var knows atomic.Bool
+// oneDispatcher returns a System, and the pod of a dispatcher that is not yet made. It knows early steps once knows is set.
+func oneDispatcher(t *testing.T) (s *System, pod *corev1.Pod, knows *atomic.Bool) {
+	t.Helper()
+	knows = new(atomic.Bool)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -34,7 +37,7 @@ func TestStepsBeginEarlyOnceNoOlderDispatcherIsThere(t *testing.T) {
 	t.Cleanup(func() { dispatcher.Close() })
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	state := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "sys", Name: clusterbackends.StateName}}
-	pod := &corev1.Pod{
+	pod = &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "sys", Name: "a"},
 		Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "127.0.0.1", ContainerStatuses: []corev1.ContainerStatus{{
 			State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
@@ -42,12 +45,20 @@ func TestStepsBeginEarlyOnceNoOlderDispatcherIsThere(t *testing.T) {
 	}
 	api := fake.NewClientBuilder().WithObjects(state).Build()
 	logger := slog.New(slog.DiscardHandler)
-	now := time.Unix(1e9, 0)
-	s := &System{
-		Client: api, Reader: api, Namespace: "sys", Logger: logger, Now: func() time.Time { return now },
+	s = &System{
+		Client: api, Reader: api, Namespace: "sys", Logger: logger,
 		Dispatchers: NewDispatchers(api, "sys", nil, port, logger),
 	}
 	t.Cleanup(s.Dispatchers.caller.Client.CloseIdleConnections)
+	return s, pod, knows
+}
+
+// A dispatcher of an older release would run the steps of an event again that another one has begun with.
+func TestStepsBeginEarlyOnceNoOlderDispatcherIsThere(t *testing.T) {
+	s, pod, knows := oneDispatcher(t)
+	api := s.Client
+	now := time.Unix(1e9, 0)
+	s.Now = func() time.Time { return now }
 	want := func(begin bool, when string) {
 		t.Helper()
 		done, err := s.tryEarlySteps(t.Context())
@@ -78,4 +89,39 @@ func TestStepsBeginEarlyOnceNoOlderDispatcherIsThere(t *testing.T) {
 	want(false, "before an older release")
 	now = now.Add(2 * time.Hour)
 	want(true, "when none came")
+}
+
+func TestAnUpgradeEndsTheHourAfterARollback(t *testing.T) {
+	s, pod, knows := oneDispatcher(t)
+	s.Deployment = "sidestep-dispatcher"
+	deployment := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "sys", Name: s.Deployment}}
+	if err := errors.Join(s.Client.Create(t.Context(), pod), s.Client.Create(t.Context(), deployment)); err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []struct {
+		after, revision        string
+		newer, rollback, lasts bool
+	}{
+		{after: "the command", revision: "3", newer: true, rollback: true, lasts: true},
+		{after: "the rollout of the older release has begun", revision: "4", newer: true, lasts: true},
+		{after: "a restart of the older release", revision: "5", lasts: true},
+		{after: "the upgrade", revision: "6", newer: true},
+		{after: "a second rollback", revision: "6", newer: true, rollback: true, lasts: true},
+		{after: "the second upgrade", revision: "8", newer: true},
+	} {
+		deployment.Annotations = map[string]string{"deployment.kubernetes.io/revision": step.revision}
+		knows.Store(step.newer)
+		err := s.Client.Update(t.Context(), deployment)
+		if step.rollback {
+			err = errors.Join(err, s.announceOlderRelease(t.Context()))
+		}
+		_, tryErr := s.tryEarlySteps(t.Context())
+		state, readErr := s.stateMap(t.Context())
+		if err := errors.Join(err, tryErr, readErr); err != nil {
+			t.Fatal(err)
+		}
+		if lasts := clusterbackends.BesideOlderRelease(state, s.now()); lasts != step.lasts {
+			t.Errorf("after %s the hour lasts: %t, want %t", step.after, lasts, step.lasts)
+		}
+	}
 }

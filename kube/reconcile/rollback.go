@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
@@ -128,8 +127,7 @@ func (rb *Rollback) refuseNew(ctx context.Context) error {
 // announce has dispatchers and controllers know that an older release is to come.
 func (rb *Rollback) announce(ctx context.Context) error {
 	s := rb.System
-	err := s.note(ctx, func(cm *corev1.ConfigMap) { clusterbackends.AnnounceOlderRelease(cm, s.now().Add(olderReleaseStays)) })
-	if err != nil {
+	if err := s.announceOlderRelease(ctx); err != nil {
 		return err
 	}
 	return renewSecrets(ctx, s.Client, s.Namespace, s.now(), nil)

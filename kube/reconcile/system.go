@@ -74,6 +74,8 @@ type System struct {
 	// Keys of claims.
 	Keys        *claimcheck.Keys
 	Dispatchers *Dispatchers
+	// Deployment names the dispatchers' Deployment. Without it an upgrade does not end the hour after a rollback.
+	Deployment string
 	// Roll is used where Dispatchers is nil.
 	//
 	// Deprecated: use Dispatchers.

@@ -1,0 +1,57 @@
+package reconcile
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
+)
+
+// announceOlderRelease begins the hour in which programs of an older release may run.
+func (s *System) announceOlderRelease(ctx context.Context) error {
+	revision, err := s.dispatchersRevision(ctx)
+	if err != nil {
+		return err
+	}
+	return s.note(ctx, func(state *corev1.ConfigMap) {
+		clusterbackends.AnnounceOlderRelease(state, s.now().Add(olderReleaseStays))
+		clusterbackends.NoteRollbackRevision(state, revision)
+	})
+}
+
+// endOlderRelease ends that hour once the older release has come and gone. Otherwise late answers, joins and
+// workflows would stand still for the rest of the hour, as they wait in side logs.
+func (s *System) endOlderRelease(ctx context.Context, state *corev1.ConfigMap) (ended bool, err error) {
+	revision, err := s.dispatchersRevision(ctx)
+	if err != nil || !clusterbackends.EndOlderRelease(state.DeepCopy(), revision) {
+		return false, err
+	}
+	// The second rollout may be under way, or be a restart of the older release.
+	if all, err := s.allKnowEarlySteps(ctx); !all {
+		return false, err
+	}
+	// The state is read again, as another rollback may have begun meanwhile.
+	if err := s.note(ctx, func(state *corev1.ConfigMap) { ended = clusterbackends.EndOlderRelease(state, revision) }); err != nil {
+		return false, err
+	}
+	return ended, nil
+}
+
+// dispatchersRevision returns the number by which Kubernetes counts the rollouts of the dispatchers, or 0 if there is none.
+func (s *System) dispatchersRevision(ctx context.Context) (int, error) {
+	if s.Deployment == "" {
+		return 0, nil
+	}
+	d := new(appsv1.Deployment)
+	if err := s.Client.Get(ctx, types.NamespacedName{Namespace: s.Namespace, Name: s.Deployment}, d); client.IgnoreNotFound(err) != nil {
+		return 0, fmt.Errorf("read the dispatchers' Deployment: %w", err)
+	}
+	revision, _ := strconv.Atoi(d.Annotations["deployment.kubernetes.io/revision"])
+	return revision, nil
+}

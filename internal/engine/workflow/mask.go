@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
 )
 
 // Mask hides secrets in a server's answer, which may repeat the request. The zero value hides nothing.
@@ -39,16 +41,19 @@ func (m *Mask) add(secret string) {
 	if len(secret) < shortestHidden || m.has(secret) {
 		return
 	}
-	own := secretForm{secret, []string{strings.ReplaceAll(secret, "+", " ")}}
+	own, recoded := secretForm{secret, []string{strings.ReplaceAll(secret, "+", " ")}}, inOtherCharsets(secret)
 	if text := withoutEscapes(secret); text != own.unescaped[0] && len(text) >= shortestHidden { // a server may leave its % as it is
 		own.unescaped = append(own.unescaped, text)
 	}
+	for _, text := range recoded {
+		own.unescaped = append(own.unescaped, strings.ReplaceAll(text, "+", " "))
+	}
 	m.forms = append(m.forms, own)
 	inQuery := url.QueryEscape(secret)
-	for _, text := range []string{
+	for _, text := range append(recoded,
 		inJSON(secret), strings.ReplaceAll(inJSON(secret), "/", `\/`), html.EscapeString(secret),
-		inQuery, strings.ReplaceAll(inQuery, "+", "%20"), url.PathEscape(secret), asLatin1(secret),
-	} {
+		inQuery, strings.ReplaceAll(inQuery, "+", "%20"), url.PathEscape(secret),
+	) {
 		if !m.has(text) {
 			m.forms = append(m.forms, secretForm{text: text})
 		}
@@ -61,13 +66,17 @@ func (m *Mask) add(secret string) {
 	}
 }
 
-// asLatin1 returns a text as it looks to a server that reads headers as Latin-1, as Python's and Java's do.
-func asLatin1(text string) string {
-	letters := make([]rune, len(text))
-	for i := range len(text) {
-		letters[i] = rune(text[i])
+// inOtherCharsets returns how a secret that is not ASCII looks once a server has read or written it as Latin-1, or as its
+// Windows variant. Python's and Java's servers do that with headers.
+func inOtherCharsets(secret string) (texts []string) {
+	for _, charset := range []*charmap.Charmap{charmap.ISO8859_1, charmap.Windows1252} {
+		for _, recode := range []func(string) (string, error){charset.NewDecoder().String, charset.NewEncoder().String} {
+			if text, err := recode(secret); err == nil && text != secret && len(text) >= shortestHidden && !slices.Contains(texts, text) {
+				texts = append(texts, text)
+			}
+		}
 	}
-	return string(letters)
+	return texts
 }
 
 // inJSON returns a text as it stands between the quotes of a string.
@@ -99,24 +108,24 @@ func (m *Mask) Text(text string) string {
 
 // hideEscaped hides the parts of a text where its unescaped form has a secret. Each library escapes other bytes for a URL or for HTML.
 func hideEscaped(text, unescaped, secret string) string {
-	skip := func(n int) {
-		for range n {
-			_, size := firstByte(text)
-			text = text[size:]
+	read := 0 // bytes of unescaped
+	skipTo := func(end int) {
+		for read < end {
+			letter, size := firstLetter(text)
+			read, text = read+len(letter), text[size:]
 		}
 	}
 	var masked strings.Builder
 	for {
-		before, after, found := strings.Cut(unescaped, secret)
-		if !found {
+		i := strings.Index(unescaped[read:], secret)
+		if i < 0 {
 			return masked.String() + text
 		}
-		from := text
-		skip(len(before))
+		from, start := text, read+i
+		skipTo(start)
 		masked.WriteString(from[:len(from)-len(text)])
 		masked.WriteString(hidden)
-		skip(len(secret))
-		unescaped = after
+		skipTo(start + len(secret))
 	}
 }
 
@@ -128,32 +137,32 @@ func withoutEscapes(text string) string {
 	var unescaped strings.Builder
 	unescaped.Grow(len(text))
 	for text != "" {
-		b, size := firstByte(text)
-		if b == '+' {
-			b = ' '
+		letter, size := firstLetter(text)
+		if letter == "+" {
+			letter = " "
 		}
-		unescaped.WriteByte(b)
+		unescaped.WriteString(letter)
 		text = text[size:]
 	}
 	return unescaped.String()
 }
 
-// firstByte returns the first byte that a text stands for, and the size of its spelling.
-func firstByte(text string) (b byte, size int) {
+// firstLetter returns the first byte of a text or, if it begins with an escape, the escaped byte or letter. size is that of its spelling.
+func firstLetter(text string) (letter string, size int) {
 	if text[0] == '%' && len(text) >= 3 {
 		var decoded [1]byte
 		if _, err := hex.Decode(decoded[:], []byte(text[1:3])); err == nil {
-			return decoded[0], 3
+			return string(decoded[:]), 3
 		}
 	}
 	if text[0] == '&' {
-		if end := strings.IndexByte(text[:min(len(text), len("&#x0027;"))], ';'); end > 0 {
-			if decoded := html.UnescapeString(text[:end+1]); len(decoded) == 1 {
-				return decoded[0], end + 1
+		if end := strings.IndexByte(text[:min(len(text), len("&#x0001F511;"))], ';'); end > 0 {
+			if decoded := html.UnescapeString(text[:end+1]); utf8.RuneCountInString(decoded) == 1 {
+				return decoded, end + 1
 			}
 		}
 	}
-	return text[0], 1
+	return text[:1], 1
 }
 
 // Answer takes the secrets out of an answer, in any charset. An answer without secrets stays as it is.

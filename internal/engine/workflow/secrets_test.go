@@ -167,6 +167,27 @@ func TestASecretIsHiddenWhicheverOfItsBytesAreEscaped(t *testing.T) {
 	}
 }
 
+func TestASecretIsHiddenInEachSpellingOfItsLetters(t *testing.T) {
+	t.Parallel()
+	var m Mask
+	for _, secret := range []string{"süß&sauer", "©2026", "key🔑"} {
+		m.add(secret)
+	}
+	for _, spelling := range []string{
+		"s&uuml;&szlig;&amp;sauer", "s&#252;&#xDF;&#38;sauer", "key&#128273;", // HTML
+		"s\xfc\xdf&sauer", "s\xfc\xdf&amp;sauer", "s%FC%DF%26sauer", // written as Latin-1
+		"sÃ¼Ã\u009f&amp;sauer", "s&Atilde;&frac14;&#195;&#159;&amp;sauer", "sÃ¼ÃŸ&sauer", // read as Latin-1
+	} {
+		if got, want := m.Text("&eacute; "+spelling+" &euro;"+spelling), "&eacute; *** &euro;***"; got != want {
+			t.Errorf("%q: got %q, want %q", spelling, got, want)
+		}
+	}
+	// The second byte of é is © in Latin-1.
+	if got, want := m.Text("&eacute;2026 &copy;2026."), "&eacute;*** ***."; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestTokensAreAskedForAsTheLoginSays(t *testing.T) {
 	t.Parallel()
 	const (

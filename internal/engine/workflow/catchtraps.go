@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,7 +12,7 @@ import (
 type catchTraps struct {
 	program *Program
 	trial   *Run // computes the conditions of catches for made-up errors
-	exposed map[*task]bool
+	exposed map[*task]*task
 }
 
 // findCatchTraps fills CatchTraps.
@@ -19,8 +20,8 @@ func (p *Program) findCatchTraps() {
 	if !slices.ContainsFunc(p.tasks, func(t *task) bool { _, is := t.body.(tryTask); return is }) {
 		return
 	}
-	c := catchTraps{program: p, trial: trialOf(p), exposed: map[*task]bool{}}
-	c.exposes(p.root)
+	c := catchTraps{program: p, trial: trialOf(p), exposed: map[*task]*task{}}
+	c.exposedCall(p.root)
 	origins := originsOfFields(p)
 	for _, t := range p.tasks {
 		if try, is := t.body.(tryTask); is {
@@ -64,28 +65,32 @@ func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
 	return try.filter.matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
 }
 
-// exposes reports whether the first 503 of a call within t may reach a catch around t. It warns of the catches within t that it reaches.
-func (c *catchTraps) exposes(t *task) bool {
+// exposedCall returns a call within t whose first 503 may reach a catch around t, or nil. It warns of the catches within t that such a 503 reaches.
+func (c *catchTraps) exposedCall(t *task) *task {
 	exposed, known := c.exposed[t]                   // a function may be called from many places
 	if known || t.retries != nil || t.unrepeatable { // a retry on an unrepeatable task would repeat it
 		return exposed
 	}
 	visit := func(lists ...list) {
 		for _, inner := range slices.Concat(lists...) {
-			exposed = c.exposes(inner) || exposed
+			exposed = cmp.Or(exposed, c.exposedCall(inner))
 		}
 	}
 	switch b := t.body.(type) {
 	case effectBody:
-		exposed = object(t.definition)["call"] != nil
+		if object(t.definition)["call"] != nil {
+			exposed = t
+		}
 	case forkTask:
 		visit(b.branches...)
 	case tryTask:
 		passing := (&Outcome{Status: 503}).fault()
-		if visit(b.tasks); exposed && c.takes(t, b, passing) {
-			if exposed = false; b.retry == nil || !c.meets(t, b, b.retry.condition, passing) {
-				c.warn(b, "would take a passing 503 with no retry before it: give the task or the document metadata: {%s: {retry: 5}}", RetryKey)
+		if visit(b.tasks); exposed != nil && c.takes(t, b, passing) {
+			if b.retry == nil || !c.meets(t, b, b.retry.condition, passing) {
+				c.warn(b, "would take a passing 503 of the task %.40s with no retry before it: give that task or the document metadata: {%s: {retry: 5}}",
+					exposed.name, RetryKey)
 			}
+			exposed = nil
 		}
 		visit(b.handlers)
 	default:

@@ -26,6 +26,7 @@ func TestTheTrapsOfCatchesAreNamed(t *testing.T) {
 		{try("call: f", noJQ), "503"},
 		{retried + try(call, ""), ""},
 		{try("metadata: {sidestep.dev/repeatable: 'false'}, "+call, ""), ""},
+		{try("do: [charge: {metadata: {sidestep.dev/repeatable: 'false'}, "+call+"}, ship: {"+call+"}]", ""), "503 of the task ship"},
 		{try(pays, ""), noJQ},
 		{try(pays, "errors: {with: {status: 400}}"), noJQ},
 		{try(pays, "errors: {with: {type: '"+standardTypes+"expression'}}"), ""},

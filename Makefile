@@ -104,8 +104,9 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 	$(GO) test -vet=off -count=1 -timeout 40m -run BetterOfStaying ./colocate/balance/
 	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 40m -run AFleet ./channel/backend/kafkabackend/
 
-test-long: ## the tests that kill processes, with larger counts, and those of a cluster (about 90 minutes)
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 3h -v -p 1 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/store/
+# The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
+test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; about two hours)
+	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 3h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/store/
 
 lint: ## format, vet, staticcheck, tidy and generated files
 	@bad=$$($(GO) run $(GOFUMPT) -l $$(git ls-files '*.go')); test -z "$$bad" || { echo "not formatted (gofumpt):"; echo "$$bad"; exit 1; }

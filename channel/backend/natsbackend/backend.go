@@ -285,7 +285,8 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 }
 
 func (b *Backend) newLease(what string, ttl time.Duration) *lease {
-	return &lease{c: b.catalog, subject: b.names.lease(what), holder: b.holder, ttl: ttl}
+	subject := b.names.lease(what)
+	return &lease{c: b.catalog, subject: subject, holder: b.holder, ttl: ttl, other: b.catalog.watched.take(subject)}
 }
 
 // Limits implements backend.Backend.

@@ -30,6 +30,7 @@ type catalog struct {
 	// forgets: the server minds the TTL of messages, as far as we know (see versions.go).
 	forgets atomic.Bool
 	fresh   atomic.Bool // there were no logs when this process started, or when it made the catalog anew
+	watched watchedLeases
 
 	renewing sync.Mutex   // guards created and missing
 	created  time.Time    // when the catalog's stream was created
@@ -374,9 +375,10 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether the lease is surely ours still.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives the lease back. If it was lost meanwhile nothing happens.
+// release gives the lease back. If another holds it, it stays theirs.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
+		l.c.watched.leave(l.subject, l.other)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.c.limit)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -76,4 +77,25 @@ func (o *overdue) look(ctx context.Context, c *catalog, subject string) uint64 {
 	}
 	o.revision, o.until = m.Sequence, time.Now().Add(ttl+leaseSlack)
 	return 0
+}
+
+// watchedLeases remembers the leases that this process has waited for in vain. A member that trims or moves a log stays for less
+// than a lease lasts, so only its successors can find that the lease is overdue.
+type watchedLeases struct{ bySubject sync.Map }
+
+// watchedFor is how long a lease is remembered if nobody asks for it again.
+const watchedFor = 10 * time.Minute
+
+func (w *watchedLeases) leave(subject string, seen overdue) {
+	if seen.revision != 0 {
+		w.bySubject.Store(subject, &seen)
+		time.AfterFunc(watchedFor, func() { w.bySubject.CompareAndDelete(subject, &seen) })
+	}
+}
+
+func (w *watchedLeases) take(subject string) overdue {
+	if seen, known := w.bySubject.LoadAndDelete(subject); known {
+		return *seen.(*overdue)
+	}
+	return overdue{}
 }

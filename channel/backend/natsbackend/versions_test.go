@@ -1,6 +1,7 @@
 package natsbackend
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -142,6 +143,31 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 			}
 			ackAll(t, sub, d)
 		}
+		if early := time.Until(dead.until); early > 0 {
+			t.Errorf("the lease was taken over %v before its end", early)
+		}
+	})
+	// So are the members that trim a call log. A newer server keeps a lease too, if it brings it back after a kill.
+	t.Run("delivers it also to members that each stay for less than a lease", func(t *testing.T) {
+		t.Parallel()
+		log := perKeyLog(t, b, "g")
+		publish(t, b, log, "1")
+		e, err := b.catalog.read(ctxOf(t), log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dead := b.newLease(consumer(e.Incarnation, "g"), testAckWait+leaseSlack)
+		if err := dead.acquire(ctxOf(t)); err != nil {
+			t.Fatal(err)
+		}
+		await.For(t, "the record", func() error {
+			sub := subscribe(t, b, log, "g", backend.Options{})
+			defer sub.Close()
+			soon, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, err := sub.Receive(soon)
+			return err
+		})
 		if early := time.Until(dead.until); early > 0 {
 			t.Errorf("the lease was taken over %v before its end", early)
 		}

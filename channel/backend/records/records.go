@@ -2,6 +2,7 @@
 //
 //	All      shows the records of a side log, the oldest first, and leaves them where they are
 //	Carry    hands out the records of any log; a record is settled once it is stored elsewhere
+//	Carrier  does so in several turns
 //
 // A program that ends meanwhile, or a broker that fails, loses nothing: a record that was stored elsewhere and
 // not settled is carried again. Dedup lets the other log drop it then.
@@ -93,7 +94,7 @@ type Options struct {
 	AtOnce int
 	// ByKey carries records with a Key one after the other, whatever AtOnce is: the log is Ordered.
 	ByKey bool
-	// Time limits for how long records are received. 0: until all have come.
+	// Time limits for how long records are received; those that were received are still carried. 0: until all have come.
 	Time time.Duration
 }
 
@@ -120,7 +121,38 @@ const (
 // once, so that none of them keeps waiting.
 func Carry(
 	ctx context.Context, b backend.Backend, log, group string, o Options, store func(context.Context, *backend.Delivery) error,
+) error {
+	var c Carrier
+	return errors.Join(c.Carry(ctx, b, log, group, o, store), c.Close())
+}
+
+// Carrier carries the records of one group in turns that Options.Time limits. It stays a member of the group between
+// them, as a broker may need longer than a turn to give a new member its first record. The zero value is ready for use.
+type Carrier struct{ member backend.Subscription }
+
+// IsOpen reports whether the last turn has ended because its time was up. Then another turn or Close has to follow.
+func (c *Carrier) IsOpen() bool { return c.member != nil }
+
+// Close gives the records back to the group that were not carried.
+func (c *Carrier) Close() error {
+	if c.member == nil {
+		return nil
+	}
+	member := c.member
+	c.member = nil
+	return member.Close()
+}
+
+// Carry is the function Carry for one turn.
+func (c *Carrier) Carry(
+	ctx context.Context, b backend.Backend, log, group string, o Options, store func(context.Context, *backend.Delivery) error,
 ) (err error) {
+	goesOn := false
+	defer func() {
+		if !goesOn {
+			err = errors.Join(err, c.Close())
+		}
+	}()
 	lag, err := b.Lag(ctx, log, group)
 	left := lag.Records
 	switch {
@@ -133,12 +165,15 @@ func Carry(
 		return ignoreGone(err)
 	}
 	atOnce := max(1, o.AtOnce)
-	// Records that stay are held until the end, so that they do not come again.
-	s, err := b.Subscribe(ctx, log, group, backend.Options{Window: atOnce + int(lag.Records)})
-	if err != nil {
-		return ignoreGone(err)
+	if c.member == nil {
+		// Records that stay are held until the end, so that they do not come again.
+		member, err := b.Subscribe(ctx, log, group, backend.Options{Window: atOnce + int(lag.Records)})
+		if err != nil {
+			return ignoreGone(err)
+		}
+		c.member = member
 	}
-	defer func() { err = errors.Join(err, s.Close()) }()
+	s := c.member
 
 	carried, ending := errgroup.WithContext(ctx)
 	carried.SetLimit(atOnce)
@@ -158,7 +193,7 @@ func Carry(
 		}
 		left--
 		carry := func() error {
-			if receiving.Err() != nil {
+			if ending.Err() != nil {
 				return nil // it ended while the record waited for its turn
 			}
 			err := store(ending, d)
@@ -184,6 +219,7 @@ func Carry(
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case timeIsUp:
+		goesOn = true
 		return nil
 	}
 	return err

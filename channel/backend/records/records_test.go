@@ -193,7 +193,7 @@ func TestHowCarryEnds(t *testing.T) {
 		left    int
 	}{
 		"all are carried":           {store: slow, left: 0},
-		"its time is up":            {store: slow, options: records.Options{Time: 4500 * time.Millisecond}, left: 5},
+		"its time is up":            {store: slow, options: records.Options{Time: 4500 * time.Millisecond}, left: 4},
 		"its context ends":          {store: slow, timeout: 4500 * time.Millisecond, want: context.DeadlineExceeded, left: 5},
 		"another member has some":   {store: slow, held: 3, want: records.ErrHeld, left: 3},
 		"a record cannot be stored": {store: func(context.Context, *backend.Delivery) error { return broken }, want: broken, left: 10},

@@ -34,6 +34,8 @@ type Backend struct {
 	copying func(context.Context, string, *backend.Record) error
 	logger  *slog.Logger
 
+	carriers idleCarriers
+
 	mu      sync.RWMutex
 	members map[string]backend.Backend
 	places  map[string]*placed
@@ -332,6 +334,7 @@ func (b *Backend) Close(ctx context.Context) error {
 		subs = slices.AppendSeq(subs, maps.Keys(of))
 	}
 	b.mu.Unlock()
+	b.carriers.close()
 	var errs []error
 	for _, s := range subs {
 		errs = append(errs, s.Close())

@@ -3,6 +3,7 @@ package swapbackend_test
 import (
 	"context"
 	"errors"
+	"os"
 	"sync"
 	"testing"
 
@@ -12,9 +13,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	if brokertest.IsBroker() {
+		os.Exit(brokertest.Serve())
+	}
+	goleak.VerifyTestMain(m)
+}
 
 // Wherever a log is in the course of a move, it is a log.
 func TestConformance(t *testing.T) {

@@ -142,7 +142,7 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 				return false, err
 			}
 		}
-		left, err := b.carryOne(ctx, m, side, side, group)
+		left, err := b.carryOne(ctx, m, source{member, side, group}, side)
 		if err != nil {
 			return false, err
 		}
@@ -168,7 +168,7 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 	m, err := b.open(p.Former[0])
 	for _, log := range p.partitions(l.Name) {
 		if err == nil {
-			_, err = b.carryOne(ctx, m, log, backend.SideLog(l.Name, group, purpose), group)
+			_, err = b.carryOne(ctx, m, source{p.Former[0], log, group}, backend.SideLog(l.Name, group, purpose))
 		}
 	}
 	return err
@@ -176,19 +176,27 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 
 // carryOne carries the records that a group has in a log on a member into a side log, for a while, and returns
 // how many are left.
-func (b *Backend) carryOne(ctx context.Context, m backend.Backend, log, side, group string) (left int64, err error) {
+func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, side string) (left int64, err error) {
 	o := records.Options{Time: carryTime}
 	// An ordered side log needs order by key alone. In the others the first record is the oldest, or the first to be due.
 	if strings.HasSuffix(side, backend.OrderedSuffix) {
 		o.AtOnce, o.ByKey = records.MoveAtOnce, true
 	}
-	err = records.Carry(ctx, m, log, group, o, func(_ context.Context, d *backend.Delivery) error {
+	carrier := b.carriers.take(from)
+	defer func() {
+		if left > 0 && carrier.IsOpen() {
+			b.carriers.leave(from, carrier)
+		} else {
+			err = errors.Join(err, carrier.Close())
+		}
+	}()
+	err = carrier.Carry(ctx, m, from.log, from.group, o, func(_ context.Context, d *backend.Delivery) error {
 		return b.store(ctx, side, d)
 	})
 	if err != nil {
 		return 0, err
 	}
-	lag, err := m.Lag(ctx, log, group)
+	lag, err := m.Lag(ctx, from.log, from.group)
 	if errors.Is(err, backend.ErrNotFound) {
 		return 0, nil
 	}

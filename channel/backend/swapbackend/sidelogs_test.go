@@ -12,7 +12,11 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
 // What is in side logs may wait for days: a move carries it over, whether somebody reads
@@ -156,6 +160,57 @@ func TestASideLogThatMovesAwayWhileItIsBrowsedIsShownWhole(t *testing.T) {
 	}
 }
 
+// The first record of an ordered log comes after three round trips, which here take longer than a Step copies.
+func TestASideLogLeavesABrokerThatIsFarAway(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long: each request to the broker takes 0.3 s")
+	}
+	const records = 20
+	way := brokertest.StartProxy(t, brokertest.Start(t).Address)
+	tn := newFixtureOn(t, false, 1, func(member string) backend.Backend {
+		if member == "b" {
+			return startNATS(t)
+		}
+		far, err := natsbackend.Connect(t.Context(), natsbackend.Config{URL: "nats://" + way.Address()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return far
+	})
+	p, ctx := tn.processes[0], t.Context()
+	side := backend.SideLog(tn.log.Name, "g1", backend.CallLog)
+	if err := backend.EnsureSideLog(ctx, p, side); err != nil {
+		t.Fatal(err)
+	}
+	var want, got []string
+	for i := range records {
+		want = append(want, fmt.Sprint(i))
+		if err := p.Publish(ctx, side, &backend.Record{Key: "k", Data: []byte(want[i])}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	way.Poison("latency", map[string]int64{"latency": 150})
+	await.For(t, "the side log to have moved", func() error {
+		next, err := p.Step(ctx, tn.log, tn.groups, "b")
+		if err = errors.Join(err, p.Set(tn.log.Name, next)); err != nil {
+			return err
+		}
+		if lag, err := p.Member("b").Lag(ctx, side, "g1"); lag.Records < records {
+			return errors.Join(fmt.Errorf("%d records have come", lag.Records), err)
+		}
+		return nil
+	})
+	way.Clear()
+	moveTo(t, tn, "b")
+	err := p.Browse(ctx, side, backend.Position{}, func(d *backend.Delivery) bool {
+		got = append(got, string(d.Data))
+		return true
+	})
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("the side log has %q, %v; want %q", got, err, want)
+	}
+}
+
 // startNATS starts an embedded server, and connects to it.
 func startNATS(t *testing.T) backend.Backend {
 	t.Helper()
@@ -266,6 +321,48 @@ func TestAMoveCarriesWhatIsHeldForAPausedGroup(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The step is resumed while its records are carried, so that nobody asks for the rest.
+func TestRecordsThatAreNoLongerCarriedGoBackToTheirGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const records = 5
+		slow := func(context.Context, string, *backend.Record) error {
+			time.Sleep(time.Second)
+			return nil
+		}
+		p, ctx := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }, Copying: slow}), t.Context()
+		defer p.Close(ctx)
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		l := backend.Log{Name: "ns/log", Groups: &backend.Groups{{Name: "g"}}}
+		for _, name := range []string{"a", "b"} {
+			must(p.Add(name, membackend.New(membackend.Options{})))
+			_, err := p.Member(name).EnsureLog(ctx, l)
+			must(err)
+		}
+		for range records {
+			must(p.Publish(ctx, l.Name, &backend.Record{}))
+		}
+		must(p.Set(l.Name, swapbackend.Place{Home: "b", Former: []string{"a"}}))
+		must(p.CarryHeld(ctx, l, "g", "retry-held"))
+		left, err := p.Member("a").Lag(ctx, l.Name, "g")
+		if must(err); left.Records == 0 || left.Records == records {
+			t.Fatalf("%d of %d records are left after one turn", left.Records, records)
+		}
+		s, err := p.Subscribe(ctx, l.Name, "g", backend.Options{})
+		must(err)
+		soon, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		for range left.Records {
+			_, err := s.Receive(soon)
+			must(err)
+		}
+	})
 }
 
 // A side log is made in two calls, and its log may begin to move between them.

@@ -30,10 +30,7 @@ func BesideOlderRelease(state *corev1.ConfigMap, now time.Time) bool {
 
 // AnnounceOlderRelease notes in the state that such programs may run until a time.
 func AnnounceOlderRelease(state *corev1.ConfigMap, until time.Time) {
-	if state.Annotations == nil {
-		state.Annotations = make(map[string]string)
-	}
-	state.Annotations[olderReleaseUntil] = until.UTC().Format(time.RFC3339)
+	metav1.SetMetaDataAnnotation(&state.ObjectMeta, olderReleaseUntil, until.UTC().Format(time.RFC3339))
 	delete(state.Annotations, stepsBeginEarly)
 	delete(state.Annotations, rollbackRevision)
 }

@@ -69,6 +69,9 @@ func (m *Mask) add(secret string) {
 // inOtherCharsets returns how a secret that is not ASCII looks once a server has read or written it as Latin-1, or as its
 // Windows variant. Python's and Java's servers do that with headers.
 func inOtherCharsets(secret string) (texts []string) {
+	if !strings.ContainsFunc(secret, func(r rune) bool { return r >= utf8.RuneSelf }) {
+		return nil
+	}
 	for _, charset := range []*charmap.Charmap{charmap.ISO8859_1, charmap.Windows1252} {
 		for _, recode := range []func(string) (string, error){charset.NewDecoder().String, charset.NewEncoder().String} {
 			if text, err := recode(secret); err == nil && text != secret && len(text) >= shortestHidden && !slices.Contains(texts, text) {

@@ -108,9 +108,9 @@ func (l *Load) disks() (n float64) {
 func (l *Load) neededDisk() string {
 	all := l.allDisks(l.slowestSync())
 	if syncs := all.Syncs / Busy; l.Disk.Syncs > 0 && syncs > l.Disk.Syncs {
-		return fmt.Sprintf("%s syncs a second, not %s", Count(math.Ceil(syncs)), Count(l.Disk.Syncs))
+		return fmt.Sprintf("%s syncs a second, not %s", inDigits(math.Ceil(syncs)), inDigits(l.Disk.Syncs))
 	}
-	return fmt.Sprintf("%s a second, not %s", Bytes(all.Bytes/Busy), Bytes(float64(l.Disk.Bytes)))
+	return fmt.Sprintf("%s a second, not %s", inBytes(all.Bytes/Busy), inBytes(float64(l.Disk.Bytes)))
 }
 
 // diskText returns the lines about the disks.
@@ -126,7 +126,7 @@ func (p *Plan) diskText() string {
 		return " of " + text
 	}
 	text := fmt.Sprintf("Each disk does %s%s syncs/s, and takes %s%s a second. An event waits %s ms for syncs.",
-		About(math.Ceil(u.Syncs)), of(d.Syncs, Count(d.Syncs)), Bytes(u.Bytes), of(float64(d.Bytes), Bytes(float64(d.Bytes))), About(u.Wait.Seconds()*1e3))
+		rounded(math.Ceil(u.Syncs)), of(d.Syncs, inDigits(d.Syncs)), inBytes(u.Bytes), of(float64(d.Bytes), inBytes(float64(d.Bytes))), rounded(u.Wait.Seconds()*1e3))
 	if p.DiskBound {
 		text += " The disks decide the number of brokers: with faster ones, fewer do."
 	}

@@ -154,8 +154,8 @@ func TestAPlanSaysWhatWasNotMeasured(t *testing.T) {
 func TestNumbersAreShort(t *testing.T) {
 	t.Parallel()
 	for got, want := range map[string]string{
-		Count(1234567): "1,234,567", Count(0.5): "0.5", About(15_625): "16,000", About(7.26): "7.3", About(999): "1,000",
-		Bytes(512): "512 B", Bytes(4096): "4 KiB", Bytes(1.5 * (1 << 30)): "1.5 GiB",
+		inDigits(1234567): "1,234,567", inDigits(0.5): "0.5", rounded(15_625): "16,000", rounded(7.26): "7.3", rounded(999): "1,000",
+		inBytes(512): "512 B", inBytes(4096): "4 KiB", inBytes(1.5 * (1 << 30)): "1.5 GiB",
 	} {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)

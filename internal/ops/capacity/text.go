@@ -12,14 +12,14 @@ func (p *Plan) Text() string {
 	var b strings.Builder
 	l := &p.Load
 	fmt.Fprintf(&b, "%s events/s of %s, %s, %s, %s on %s\n\n",
-		Count(l.Events), Bytes(float64(l.Size)), plural(l.Steps, "step"), plural(l.Channels, "channel"), l.Mode, l.Broker)
+		inDigits(l.Events), inBytes(float64(l.Size)), plural(l.Steps, "step"), plural(l.Channels, "channel"), l.Mode, l.Broker)
 	fmt.Fprintf(&b, "%-14s%-9s%-20s%-16s%s\n", "", "number", "each", "busy together", "one busy core carries")
 	group := func(name string, g *Group) {
 		each := plural(g.Cores, "core")
 		if g.Memory > 0 {
-			each += ", " + Bytes(float64(g.Memory))
+			each += ", " + inBytes(float64(g.Memory))
 		}
-		fmt.Fprintf(&b, "%-14s%-9d%-20s%-16s%s events/s\n", name, g.Number, each, cores(g.Busy), About(g.PerCore))
+		fmt.Fprintf(&b, "%-14s%-9d%-20s%-16s%s events/s\n", name, g.Number, each, cores(g.Busy), rounded(g.PerCore))
 	}
 	group("dispatchers", &p.Dispatchers)
 	if p.Brokers.Number > 0 {
@@ -29,7 +29,7 @@ func (p *Plan) Text() string {
 	if l.Size > inLog {
 		where = "The payload store"
 	}
-	fmt.Fprintf(&b, "\n%s gets %s/s.\n", where, Bytes(p.Written))
+	fmt.Fprintf(&b, "\n%s gets %s/s.\n", where, inBytes(p.Written))
 	if l.Broker != Kafka {
 		b.WriteString(p.diskText())
 	}
@@ -82,7 +82,7 @@ func cores(n float64) string {
 		return "1 core"
 	}
 	if n >= 100 {
-		return About(n) + " cores"
+		return rounded(n) + " cores"
 	}
 	return strconv.FormatFloat(n, 'f', 1, 64) + " cores"
 }
@@ -91,11 +91,11 @@ func plural(n int, what string) string {
 	if n != 1 {
 		what += "s"
 	}
-	return Count(float64(n)) + " " + what
+	return inDigits(float64(n)) + " " + what
 }
 
-// Count formats a number without rounding it to a unit, with commas.
-func Count(n float64) string {
+// inDigits formats a number without rounding it to a unit, with commas.
+func inDigits(n float64) string {
 	if n != math.Trunc(n) && n < 100 {
 		return strconv.FormatFloat(n, 'g', 2, 64)
 	}
@@ -106,17 +106,17 @@ func Count(n float64) string {
 	return text
 }
 
-// About formats a number with two significant digits, as the measurements are no more exact.
-func About(n float64) string {
+// rounded formats a number with two significant digits, as the measurements are no more exact.
+func rounded(n float64) string {
 	if n < 10 {
 		return strconv.FormatFloat(n, 'g', 2, 64)
 	}
 	unit := math.Pow(10, math.Floor(math.Log10(n))-1)
-	return Count(math.Round(n/unit) * unit)
+	return inDigits(math.Round(n/unit) * unit)
 }
 
-// Bytes formats a number of bytes in the largest unit that fits.
-func Bytes(n float64) string {
+// inBytes formats a number of bytes in the largest unit that fits.
+func inBytes(n float64) string {
 	unit := "B"
 	for _, next := range []string{"KiB", "MiB", "GiB", "TiB"} {
 		if n < 1024 {

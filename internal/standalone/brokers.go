@@ -417,16 +417,22 @@ func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 func (b *brokers) closeUnused(ctx context.Context) {
 	b.opening.Lock()
 	defer b.opening.Unlock()
-	if b.wanted.Load() != b.active.Load() || b.pinned.Load() != nil {
+	if b.wanted.Load() != b.active.Load() || b.pinned.Load() != nil || b.moving() > 0 {
 		return
 	}
 	ids := b.homes.Load().IDs()
 	b.pool.Keep(ctx, func(id string) bool { return slices.Contains(ids, id) })
 }
 
+// moving returns how many logs have yet to reach the backends that the files name, also while these cannot be opened.
+func (b *brokers) moving() int {
+	wanted := backends.HomesOf(b.wanted.Load())
+	return max(0, b.swap.MovingTo(wanted.OfLog)-int(b.held.Load()))
+}
+
 // gauges registers the metrics that are read at each scrape.
 func (b *brokers) gauges(reg prometheus.Registerer) {
-	telemetry.Backends(reg, func() int { return max(0, b.swap.Moving()-int(b.held.Load())) }, func() bool {
+	telemetry.Backends(reg, b.moving, func() bool {
 		return b.unreachable.Load() || b.formerAway.Load() || b.pool.AnyAway()
 	})
 	telemetry.Expiry(reg, b.swap.Expiring, b.swap.Expired, b.swap.Growing)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
@@ -121,6 +122,42 @@ func TestAStartGoesOnWhileAFormerBackendIsAway(t *testing.T) {
 	broker.Restart(t)
 	s.wantDelivered("one", "before")
 	await.For(t, "the move to end", func() bool { return r.settled() && r.metric("sidestep_backend_unreachable 0") })
+}
+
+// People stop their old servers once the metric is 0.
+func TestLogsCountAsMovingWhileTheirNewBackendIsAway(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.write("flow.yaml", sequenceYAML("flow", "Never", s.step("one")))
+	r := s.start()
+	s.write("config.yaml", configDataYAML("  backend: nats\n  nats: 'url: nats://"+brokertest.FreeAddress(t)+"'\n"))
+	await.For(t, "the backend to be unreachable", func() bool { return r.metric("sidestep_backend_unreachable 1") })
+	if !r.metric("sidestep_logs_moving 1") {
+		t.Error("the log does not count as moving")
+	}
+	s.write("config.yaml", configDataYAML("  backend: embedded\n"))
+	await.For(t, "the change to be taken back", r.settled)
+}
+
+// A round has found no log to move, and then waits while the new backend is opened.
+func TestABackendIsNotClosedBeforeItsLogsHaveBegunToMove(t *testing.T) {
+	t.Parallel()
+	var warnings strings.Builder
+	ctx, quiet := t.Context(), slog.New(slog.DiscardHandler)
+	st, err := openState(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	st.Places = map[string]swapbackend.Place{flowLog: {Home: manifest.BackendEmbedded}}
+	logger := slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	b := newBrokers(st, openEmbedded(ctx, t.TempDir(), newProgress(quiet)), nil, logger)
+	next := &manifest.Config{Backend: manifest.BackendNATS, NATS: manifest.NATS{URL: startServer(t, server.Options{}).ClientURL()}}
+	if err = errors.Join(b.open(ctx, &manifest.Config{Backend: manifest.BackendEmbedded}), b.use(ctx, next)); err == nil {
+		b.closeUnused(ctx)
+	}
+	if err = errors.Join(err, b.swap.Close(ctx)); err != nil || strings.Contains(warnings.String(), "no longer used") {
+		t.Errorf("error: %v; warnings: %s", err, &warnings)
+	}
 }
 
 // A server goes on closing its files when the time for Close is over.

@@ -130,7 +130,7 @@ func (s *successor) run(ctx context.Context) {
 	for sleep.For(ctx, turnPoll) {
 		err := s.look(ctx)
 		if err != nil && !s.failed && ctx.Err() == nil {
-			s.logger.Warn("the broker has no copy of the state: without the data folder, nobody would get what is stored there; trying again", "error", err)
+			s.logger.Warn("cannot copy the state to the broker; trying again. Keep the data folder meanwhile: a process with a new folder needs that copy", "error", err)
 		}
 		s.failed = err != nil
 	}

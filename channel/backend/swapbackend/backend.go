@@ -169,7 +169,10 @@ func (b *Backend) place(log string) Place {
 }
 
 // Moving returns how many logs are moving from one member to another, or still have to.
-func (b *Backend) Moving() (n int) {
+func (b *Backend) Moving() int { return b.MovingTo(b.home) }
+
+// MovingTo is Moving for other homes than those of Config.Home.
+func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	b.mu.RLock()
 	places := make(map[string]Place, len(b.places))
 	for log, p := range b.places {
@@ -177,7 +180,7 @@ func (b *Backend) Moving() (n int) {
 	}
 	b.mu.RUnlock()
 	for log, p := range places {
-		if p.named && (p.Moving() || p.Home != b.home(log)) {
+		if p.named && (p.Moving() || p.Home != home(log)) {
 			n++
 		}
 	}

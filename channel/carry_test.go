@@ -82,7 +82,7 @@ func TestCarriedAttributesReachEveryStepAndAStepsOwnWins(t *testing.T) {
 
 // The payload outlives its record, and several times its own time to live.
 func TestTheLinkToTheOriginIsValidAfterARedriveAndInAReplay(t *testing.T) {
-	if raceEnabled {
+	if raceEnabled || testing.Short() {
 		t.Skip(daysOfTicks)
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestALargePartKeepsItsPayloadWhileItWaitsOrIsNamedAsLost(t *testing.T) {
-	if raceEnabled {
+	if raceEnabled || testing.Short() {
 		t.Skip(daysOfTicks)
 	}
 	data := randomBytes(1, 100*threshold)

@@ -18,7 +18,7 @@ func at(id string, later time.Duration) *event.Event {
 }
 
 func TestEventsAreDeliveredWhenTheyAreToBe(t *testing.T) {
-	if raceEnabled {
+	if raceEnabled || testing.Short() {
 		t.Skip(daysOfTicks)
 	}
 	bubble(t, "", func(t *testing.T) {

@@ -367,7 +367,7 @@ func TestPayloadHandedOverByReferenceIsSweptAfterItsLinkAndNotBefore(t *testing.
 
 // A record that waits for days is renewed when it moves on, and kept until then.
 func TestPayloadOutlivesItsTimeWhileARecordRefersToIt(t *testing.T) {
-	if raceEnabled {
+	if raceEnabled || testing.Short() {
 		t.Skip(daysOfTicks)
 	}
 	synctest.Test(t, func(t *testing.T) {

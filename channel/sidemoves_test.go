@@ -215,11 +215,11 @@ func (m *movingDispatchers) want(round string, rounds int) {
 // the side log makes it anew, and the other dispatcher's events must get there as well.
 func TestEventsAreSetAsideByAllDispatchersAfterAMove(t *testing.T) {
 	t.Parallel()
-	m, places := newMovingDispatchers(t, 6), []string{"a", "b", "a"}
 	if testing.Short() {
-		places = places[:2] // without the move back
+		t.Skip("takes long: it has six dispatchers")
 	}
-	for i, to := range places {
+	m := newMovingDispatchers(t, 6)
+	for i, to := range []string{"a", "b", "a"} {
 		round := fmt.Sprint("round", i)
 		m.move(to)
 		m.fail(round)

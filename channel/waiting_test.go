@@ -214,7 +214,7 @@ func TestEventsOfAKeyWaitBehindOneThatWaits(t *testing.T) {
 
 // What is stored for an event that waits lives as long as it does.
 func TestAPayloadLivesAsLongAsItsEventWaits(t *testing.T) {
-	if raceEnabled {
+	if raceEnabled || testing.Short() {
 		t.Skip(daysOfTicks)
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -102,14 +102,15 @@ func (f *faults) Hop(h *channel.Hop) {
 
 func TestAWorkflowThatStartsItselfTwiceComesToAnEnd(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes long: it has ten thousand runs")
+	}
 	for name, start := range map[string]string{
 		"run":  "{run: {await: false, workflow: {namespace: ns, name: w, version: 1.0.0}}}",
 		"emit": "{emit: {event: {with: {type: again}}}}",
 	} {
 		t.Run(name, func(t *testing.T) {
-			if t.Parallel(); testing.Short() && name != "run" {
-				t.Skip("takes long: it has ten thousand runs")
-			}
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var seen faults
 				w := newPayloadWorld(t, func(c *channel.Config) { c.Observer, seen.world = &seen, c.Observer.(*world) }).world

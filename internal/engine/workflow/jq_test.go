@@ -64,6 +64,9 @@ func TestAllBuiltinsExist(t *testing.T) {
 
 func TestDearExpressionsFaultTheirRun(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes long: each expression runs until its limit")
+	}
 	const doubled, long = `(reduce range(60) as $i (1; [., .]))`, `("1," * 30000 | split(","))`
 	for _, expression := range []string{
 		`"x" * 1e9`, `reduce range(40) as $i ("x"; . + .)`, `reduce range(40) as $i ("x"; "\(.)\(.)")`, `reduce range(40) as $i ([1]; [., .] | add)`,

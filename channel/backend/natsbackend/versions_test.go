@@ -147,7 +147,7 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 			t.Errorf("the lease was taken over %v before its end", early)
 		}
 	})
-	// So are the members that trim a call log. A newer server keeps a lease too, if it brings it back after a kill.
+	// The members that trim a call log stay that briefly. A newer server also keeps a lease, if it brings it back after a kill.
 	t.Run("delivers it also to members that each stay for less than a lease", func(t *testing.T) {
 		t.Parallel()
 		log := perKeyLog(t, b, "g")

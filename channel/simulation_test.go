@@ -32,7 +32,7 @@ const (
 	seedsShort = 300
 )
 
-// daysOfTicks is why a test is left out of short runs, and of those with the race detector.
+// daysOfTicks is why a test is skipped with -short or -race.
 const daysOfTicks = "its simulated days are millions of ticks: hack/test-without-race runs it"
 
 // TestNoEventIsLostInAnySimulatedHistory runs seeded histories in simulated

@@ -375,7 +375,7 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether the lease is surely ours still.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives the lease back. If another holds it, it stays theirs.
+// release gives the lease back. If another member holds the lease, release only remembers how long it has been watched.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)

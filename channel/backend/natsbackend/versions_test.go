@@ -88,6 +88,20 @@ func perKeyLog(t *testing.T, b *Backend, group string) string {
 	return e.Name
 }
 
+// abandonedLease takes the lease of a group and never renews it, like a leader that has died.
+func abandonedLease(t *testing.T, b *Backend, log, group string) *lease {
+	t.Helper()
+	e, err := b.catalog.read(ctxOf(t), log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := b.newLease(consumer(e.Incarnation, group), testAckWait+leaseSlack)
+	if err := l.acquire(ctxOf(t)); err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
 func TestAServerThatForgetsNothing(t *testing.T) {
 	t.Parallel()
 	address := brokertest.FreeAddress(t)
@@ -127,14 +141,7 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 		t.Parallel()
 		log := perKeyLog(t, b, "g")
 		publish(t, b, log, "1", "2")
-		e, err := b.catalog.read(ctxOf(t), log)
-		if err != nil {
-			t.Fatal(err)
-		}
-		dead := b.newLease(consumer(e.Incarnation, "g"), testAckWait+leaseSlack)
-		if err := dead.acquire(ctxOf(t)); err != nil {
-			t.Fatal(err)
-		}
+		dead := abandonedLease(t, b, log, "g")
 		sub := subscribe(t, b, log, "g", backend.Options{})
 		for _, want := range []string{"1", "2"} {
 			d := receive(t, sub)
@@ -152,14 +159,7 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 		t.Parallel()
 		log := perKeyLog(t, b, "g")
 		publish(t, b, log, "1")
-		e, err := b.catalog.read(ctxOf(t), log)
-		if err != nil {
-			t.Fatal(err)
-		}
-		dead := b.newLease(consumer(e.Incarnation, "g"), testAckWait+leaseSlack)
-		if err := dead.acquire(ctxOf(t)); err != nil {
-			t.Fatal(err)
-		}
+		dead := abandonedLease(t, b, log, "g")
 		await.For(t, "the record", func() error {
 			sub := subscribe(t, b, log, "g", backend.Options{})
 			defer sub.Close()

@@ -94,7 +94,7 @@ type Options struct {
 	AtOnce int
 	// ByKey carries records with a Key one after the other, whatever AtOnce is: the log is Ordered.
 	ByKey bool
-	// Time limits for how long records are received; those that were received are still carried. 0: until all have come.
+	// Time limits for how long records are received. A record that has been received is still carried. 0: until all records have come.
 	Time time.Duration
 }
 

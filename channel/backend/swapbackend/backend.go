@@ -171,7 +171,7 @@ func (b *Backend) place(log string) Place {
 // Moving returns how many logs are moving from one member to another, or still have to.
 func (b *Backend) Moving() int { return b.MovingTo(b.home) }
 
-// MovingTo is Moving for other homes than those of Config.Home.
+// MovingTo is like Moving, but asks home instead of Config.Home which member a log belongs on.
 func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	b.mu.RLock()
 	places := make(map[string]Place, len(b.places))

@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// idleLimit is how long a carrier waits for the next Step. Then it gives its records back: the step may have been resumed,
-// or its channel deleted.
+// idleLimit is how long a carrier waits for the next Step. Then it gives its records back: a paused group may have been
+// resumed, or the channel deleted.
 const idleLimit = 30 * time.Second
 
 // source is where a carrier takes its records from.

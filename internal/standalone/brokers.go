@@ -157,6 +157,9 @@ func (b *brokers) instance(id string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
+// addressKeys are the settings that name the servers of external backends. Errors give the key, as an address may have a password.
+var addressKeys = map[string]string{manifest.BackendNATS: "nats.url", manifest.BackendKafka: "kafka.brokers"}
+
 // openWanted opens the backends of the wanted configuration that are not open yet, and makes it the active one.
 func (b *brokers) openWanted(ctx context.Context) (err error) {
 	b.opening.Lock()
@@ -165,6 +168,9 @@ func (b *brokers) openWanted(ctx context.Context) (err error) {
 	c := b.wanted.Load()
 	for _, kind := range c.Backends() {
 		if err := b.pool.Add(ctx, backends.SpecOf(c, kind), c.ClaimCheck.Threshold); err != nil {
+			if key := addressKeys[kind]; key != "" {
+				return fmt.Errorf("cannot use the servers of %s in config-sidestep: %w", key, err)
+			}
 			return err
 		}
 	}

@@ -126,7 +126,7 @@ func (p *process) follow(ctx context.Context) {
 			return
 		case <-again:
 		case err := <-p.invalid:
-			p.notApplied(err)
+			p.notApplied("the files were changed, but not applied; going on as before", err)
 			continue
 		case last = <-p.edited:
 			p.warnRestart(last)
@@ -140,14 +140,19 @@ func (p *process) follow(ctx context.Context) {
 	}
 }
 
-// applyEdit applies valid files, and reports whether that is to be tried again.
+// applyEdit applies valid files, and reports whether that is to be tried again. Storage and flows are applied
+// separately, so the log says which of them has failed.
 func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool) {
-	err := errors.Join(p.useBackends(ctx, set), p.useStore(ctx, set), p.reload(ctx, set))
-	if err == nil {
-		err = p.announce()
+	storageErr := errors.Join(p.useBackends(ctx, set), p.useStore(ctx, set))
+	flowsErr := p.reload(ctx, set)
+	if flowsErr == nil {
+		flowsErr = p.announce()
 	}
-	if err != nil {
-		return p.notApplied(err)
+	if flowsErr != nil {
+		return p.notApplied("the changed flows were not applied; going on with the former flows", errors.Join(storageErr, flowsErr))
+	}
+	if storageErr != nil {
+		return p.notApplied("the flows were applied, but the new storage was not applied; going on with the former storage", storageErr)
 	}
 	p.Logger.Info("applied the changed files", "content", set.String())
 	p.reloads.WithLabelValues(reloadApplied).Inc()
@@ -155,8 +160,7 @@ func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool)
 }
 
 // notApplied logs and counts a failed edit, and reports whether it is to be tried again.
-func (p *process) notApplied(err error) (again bool) {
-	text := "the files were changed, but not applied; going on as before"
+func (p *process) notApplied(text string, err error) (again bool) {
 	if again = errors.As(err, new(passingError)); again {
 		text += ", and trying again"
 	}

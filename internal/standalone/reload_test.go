@@ -3,6 +3,7 @@ package standalone
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
@@ -56,5 +57,52 @@ func TestAnEditIsAppliedOnceItsPayloadStoreCanBeOpened(t *testing.T) {
 	r.applied(1)
 	if _, err := os.Stat(store); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAFlowThatIsAppliedWithoutItsNewStorageIsAnnounced(t *testing.T) {
+	t.Parallel()
+	obstacle := filepath.Join(t.TempDir(), "mount")
+	if err := os.WriteFile(obstacle, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for setting, data := range map[string]string{
+		"nats.url":    "  backend: nats\n  nats: 'url: nats://" + brokertest.FreeAddress(t) + "'\n",
+		"claim-check": "  claim-check: 'store: " + payloadurl.FolderURL(filepath.Join(obstacle, "payloads")) + "'\n",
+	} {
+		t.Run(setting, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			s.write("flow.yaml", sequenceYAML("flow", "Never", s.step("one")))
+			r := s.start()
+			s.write("more.yaml", sequenceYAML("added", "Never", s.step("two"))+"---\n"+configDataYAML(data))
+			r.awaitLog("not applied")
+			r.accept("/default/added-kn-sequence-0", "e")
+			s.wantDelivered("two", "e")
+			if line := r.logs.find("not applied"); !strings.Contains(line, "the flows were applied") || !strings.Contains(line, setting) {
+				t.Errorf("want the log to say that the flows were applied, and to name %s: %s", setting, line)
+			}
+			if !strings.Contains(r.stdout.String(), "/default/added-kn-sequence-0") {
+				t.Errorf("the new flow's address was not printed:\n%s", r.stdout)
+			}
+		})
+	}
+}
+
+func TestAStartWithoutItsBackendNamesTheSetting(t *testing.T) {
+	t.Parallel()
+	nobody := brokertest.FreeAddress(t)
+	for setting, data := range map[string]string{
+		"nats.url":      "  backend: nats\n  nats: 'url: nats://" + nobody + "'\n",
+		"kafka.brokers": "  backend: kafka\n  kafka: 'brokers: [\"" + nobody + "\"]'\n",
+	} {
+		t.Run(setting, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			s.write("flow.yaml", channelYAML+"---\n"+configDataYAML(data))
+			if err := s.begin().end(); err == nil || !strings.Contains(err.Error(), setting+" in config-sidestep") {
+				t.Errorf("the start ended with: %v", err)
+			}
+		})
 	}
 }

@@ -43,7 +43,9 @@ PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
 PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/engine/workflow ./internal/standalone/workflowtest
 
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
+# With more memory the compiler, the linker and the simulations need less processor time.
 TESTFLAGS ?= -short
+test: export GOGC ?= 400
 test: ## what to run after a change: every package, without what takes long
 	$(GO) test $(TESTFLAGS) -vet=off -shuffle=on -timeout 40m $(PACKAGES)
 

@@ -68,9 +68,6 @@ func forgetful(text func(r *http.Request) string) http.Handler {
 // meanwhile. A caller whose request breaks asks for its token, and posts again only if that is not known.
 func TestEachCallerWithATokenFindsItsAnswerWhateverIsKilled(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {
 		t.Fatal(err)

@@ -32,9 +32,6 @@ spec:
 // events.
 func TestWithNothingConfiguredNoAcceptedEventIsLost(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	const events, clients = 10_000, 32
 	nats := startNATS(t)
 	r := newTrial(t)

@@ -44,9 +44,12 @@ var built struct {
 	err  error
 }
 
-// dispatcherBinary builds the program once for all tests.
+// dispatcherBinary builds the program once for all tests. With -short it skips the test.
 func dispatcherBinary(t testing.TB) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("builds the dispatcher and starts it: run it without -short")
+	}
 	built.once.Do(func() {
 		if built.dir, built.err = os.MkdirTemp("", "dispatcher-test"); built.err != nil {
 			return

@@ -37,9 +37,6 @@ func seed(t testing.TB) uint64 {
 // eachMode runs a test once with hops that skip the store, and once without.
 func eachMode(t *testing.T, f func(t *testing.T, shortCircuit string)) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	for _, mode := range []string{"Always", "Never"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()

@@ -168,9 +168,6 @@ func partsIn(t *testing.T, data []byte) []partOfJoined {
 // Keys wait through kill -9 and through a move to another backend, and parts come while the process is killed.
 func TestJoinsFireOnceThroughKillsAndMoves(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	for name, start := range map[string]func(testing.TB) outside{"nats": startNATS, "kafka": startKafka} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

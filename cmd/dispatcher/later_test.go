@@ -11,9 +11,6 @@ import (
 // The command of the page is run as it stands there, but for the address.
 func TestDocumentedReminderComesWhenItIsTime(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it waits for five seconds")
-	}
 	arrived := make(chan string, 1)
 	step := startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		arrived <- r.Header.Get("Ce-Type")

@@ -193,9 +193,6 @@ func onJetStream(t *testing.T) string {
 }
 
 func TestTwoDispatchersKeepToALimitByKeyThroughKills(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	t.Parallel()
 	r := startLimitTrial(t, "task", onJetStream(t))
 	r.small("small", 3)

@@ -23,9 +23,6 @@ const modelPatience = 8 * time.Minute
 // The histories of the reference model, with a real dispatcher and a real broker that are killed.
 func TestProcessesDoWhatTheModelSays(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	// A start of Kafka takes more processor time than twenty histories, so these share their processes.
 	atOnce, batches := uint64(scaled(2, 20)), uint64(scaled(1, 5))
 	var both sync.WaitGroup

@@ -56,9 +56,6 @@ func (c *cashier) served() int {
 // only the key knows a call that a kill repeats.
 func TestOrdersThatArePostedTwiceThroughKillsAreChargedOnce(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	const senders = 16
 	orders, kills := scaled(600, 100_000), scaled(3, 30)
 	var cashiers [3]*cashier

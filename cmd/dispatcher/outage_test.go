@@ -92,9 +92,6 @@ func (r *trial) strike(t *testing.T, b outside, i int) {
 // comes, from whichever log it is in.
 func TestKillingTheDispatcherWhileItsLogsMoveLosesNoAcceptedEvent(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	const clients = 16
 	nats, kafka := startNATS(t), startKafka(t)
 	way := []struct{ name, config string }{

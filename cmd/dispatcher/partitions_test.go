@@ -26,9 +26,6 @@ import (
 // events flow, and while the step refuses some keys for a while. No event is lost, and the first
 // deliveries of each key are in the order in which its events were accepted.
 func TestFourDispatchersThatAreKilledShareOneChannel(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	t.Run("JetStream", func(t *testing.T) {
 		t.Parallel()
 		killSharers(t, "  backend: nats\n  nats: |\n    url: nats://"+brokertest.Start(t).Address+"\n")

@@ -23,9 +23,6 @@ func storeYAML(folder string) string {
 // delivered all the same.
 func TestStoreWithoutRoomRefusesLargeEventsAndNoSmallOnes(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes")
-	}
 	for name, trouble := range map[string]func(t *testing.T, dir string) (end func()){
 		"full": func(t *testing.T, dir string) func() {
 			b := newBallast(t, dir)
@@ -88,9 +85,6 @@ func remount(t *testing.T, dir string, flags uintptr) {
 // nothing is left while large and small events flow.
 func TestDiskFullToTheLastByteLosesNoLargeEvent(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes")
-	}
 	const events, clients = 400, 4
 	// Payloads of records that are delivered again stay until their time is over.
 	dir := mountSmallDisk(t, fmt.Sprintf("size=%dm", scaled(96, 256)))

@@ -289,9 +289,6 @@ func TestKillingTheDispatcherLosesNoLargeEvent(t *testing.T) {
 // was killed: a sweep must leave what they refer to.
 func TestSweepLeavesThePayloadsOfRecordsThatAreStuck(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	const events, clients = 40, 4
 	r := newTrial(t)
 	r.steps[2].close()

@@ -15,9 +15,6 @@ import (
 // that has refused it before, or is still kept and is sent the next time.
 func TestKillingTheDispatcherLosesNoDeadLetterThatIsSentAgain(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	events := scaled(10_000, 100_000)
 	arrived, calls := newLedger(), newPulse()
 	var well atomic.Bool

@@ -23,9 +23,6 @@ import (
 // all can be sent again: what was in flight comes back, and is kept then.
 func TestWhatWasDeliveredCanBeSentAgainAfterKills(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	events := scaled(10_000, 100_000)
 	first, again, calls := newLedger(), newLedger(), newPulse()
 	delivers, replays := collect(t, calls, first), collect(t, calls, again)

@@ -12,9 +12,6 @@ import (
 // Nothing was killed: so no event is lost or comes twice, and the others go on.
 func TestDispatchersThatAreScaledAwayLoseAndRepeatNothing(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts several processes and a broker")
-	}
 	for name, start := range map[string]func(testing.TB) outside{"nats": startNATS, "kafka": startKafka} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

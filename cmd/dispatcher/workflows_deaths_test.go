@@ -112,9 +112,7 @@ func TestOnlyKillsWhileARunComputesMakeADeadLetter(t *testing.T) {
 			t.Parallel()
 			dispatchers, killsInCalls := 1, 5
 			if name != "embedded" {
-				if dispatchers, killsInCalls = 2, scaled(1, 5); testing.Short() {
-					t.Skip("takes long: a broker needs seconds to notice a death")
-				}
+				dispatchers, killsInCalls = 2, scaled(1, 5) // a broker needs seconds to notice a death
 			}
 			r := startDeathTrial(t, start(t), dispatchers)
 			first := r.all[0]

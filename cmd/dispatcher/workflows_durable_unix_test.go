@@ -84,9 +84,6 @@ type ordeal struct {
 
 // newOrdeal installs the processes, and starts none.
 func newOrdeal(t *testing.T, durability, config string, processes int) *ordeal {
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	o := &ordeal{
 		witness: newWitness(t.Context()), t: t, random: rand.New(rand.NewPCG(seed(t), 0)),
 		client: &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 16}}, // a frozen process never answers

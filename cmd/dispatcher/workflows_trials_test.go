@@ -216,9 +216,6 @@ var workflowDisturbances = []workflowDisturbance{
 
 func TestRandomWorkflowsEndAsTheyDoUndisturbed(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	embedded := func(testing.TB) outside { return outside{} }
 	for name, start := range map[string]func(testing.TB) outside{"embedded": embedded, "nats": startNATS, "kafka": startKafka} {
 		t.Run(name, func(t *testing.T) {

@@ -258,9 +258,6 @@ func (i *installation) awaitNoRunOfItsOwn(t *testing.T) {
 // a workflow that takes its time.
 func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: it starts processes and kills them")
-	}
 	embedded := func(testing.TB) outside { return outside{config: embeddedConfig} }
 	for name, start := range map[string]func(testing.TB) outside{"embedded": embedded, "nats": startNATS, "kafka": startKafka} {
 		t.Run(name, func(t *testing.T) {

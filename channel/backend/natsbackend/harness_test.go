@@ -17,7 +17,12 @@ const testAckWait = 2 * time.Second
 func TestEmbedded(t *testing.T) { backendtest.Run(t, embedded(false)) }
 
 // TestLateGroups is that with groups that are made with their first record.
-func TestLateGroups(t *testing.T) { backendtest.Run(t, embedded(true)) }
+func TestLateGroups(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs the whole suite once more")
+	}
+	backendtest.Run(t, embedded(true))
+}
 
 // TestQuietLogs is that with logs whose subjects come with the first record.
 func TestQuietLogs(t *testing.T) {

@@ -28,9 +28,12 @@ type Server struct {
 	schemas           atomic.Int32
 }
 
-// New starts a server, or skips the test if PostgreSQL is not installed.
+// New starts a server. It skips the test with -short, or if PostgreSQL is not installed.
 func New(t testing.TB) *Server {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("needs PostgreSQL: run it without -short")
+	}
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if path, err := exec.LookPath("initdb"); err == nil {
 		found = append(found, path)

@@ -46,6 +46,7 @@ PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/engine/workflow ./internal/s
 # With more memory the compiler, the linker and the simulations need less processor time.
 TESTFLAGS ?= -short
 test: export GOGC ?= 400
+test: export SIDESTEP_FEW_SEEDS ?= 1
 test: ## what to run after a change: every package, without what takes long
 	$(GO) test $(TESTFLAGS) -vet=off -shuffle=on -timeout 40m $(PACKAGES)
 
@@ -90,7 +91,7 @@ test-bounds: ## feed a dispatcher generated workflows and inputs under a cap of 
 test-limits: ## measure limits by key with two dispatchers, kills, 100,000 waiting calls and a million keys (a quiet machine; 15 minutes)
 	SIDESTEP_LIMITS=1 $(GO) test -vet=off -count=1 -timeout 1h -v -p 1 -run 'Keys?AtFullSize' ./channel/internal/limits/ ./cmd/dispatcher/
 
-e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstall (as root; about 90 minutes; EVENTING=v0.51.0 SERVING=v0.51.0: other releases of Knative)
+e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstall (as root; about two hours; EVENTING=v0.51.0 SERVING=v0.51.0: other releases of Knative)
 	hack/e2e
 
 test-store: ## on a real cluster with 2,000 orders: a restore into a new cluster, a full disk, and growth to three pods (as root; Helm 4)

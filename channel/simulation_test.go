@@ -100,8 +100,8 @@ func simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
 		synctest.Test(t, func(t *testing.T) { history(t, seed) })
 		return
 	}
-	if raceEnabled {
-		// A history takes twenty times as long, and hack/test-without-race runs the rest.
+	if raceEnabled || os.Getenv("SIDESTEP_FEW_SEEDS") != "" {
+		// The race detector makes a history twenty times as slow, and "make test" has to be quick. hack/test-without-race runs the rest.
 		n = max(n/5, min(n, 8))
 	}
 	n = number("SIDESTEP_SEEDS", n)

@@ -15,6 +15,9 @@ import (
 // In a cluster servers tell of a consumer before they have chosen where it starts. Who finds that another
 // process has just made a group, and publishes at once, loses nothing.
 func TestWhatIsPublishedWhileAGroupIsMadeIsKept(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long: it provokes a race over a hundred times")
+	}
 	t.Parallel()
 	config := Config{URL: "nats://" + strings.Join(brokertest.StartCluster(t).Addresses(), ",nats://")}
 	maker, finder := connectTo(t, config), connectTo(t, config)

@@ -14,7 +14,12 @@ import (
 const testAckWait = 2 * time.Second
 
 // TestEmbedded is the way of the standalone process: the server is in it.
-func TestEmbedded(t *testing.T) { backendtest.Run(t, embedded(false)) }
+func TestEmbedded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("TestExternal runs the same suite")
+	}
+	backendtest.Run(t, embedded(false))
+}
 
 // TestLateGroups is that with groups that are made with their first record.
 func TestLateGroups(t *testing.T) {

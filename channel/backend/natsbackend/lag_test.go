@@ -9,6 +9,9 @@ import (
 // Who removes a log asks whether anything is left in it. The server counts a record for its groups
 // a moment after it has confirmed it: that must not look like nothing.
 func TestARecordThatWasJustPublishedIsLeft(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long: it provokes a race over a hundred times")
+	}
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
 	var all sync.WaitGroup

@@ -74,6 +74,9 @@ func TestACatalogThatIsGoneIsNotMadeAgain(t *testing.T) {
 // Those who start at once make the same streams: one that was made between another's
 // two looks, at the stream and then at its note, was never gone.
 func TestAStreamThatIsBeingMadeIsNotTakenForGone(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long: it provokes a race over a hundred times")
+	}
 	t.Parallel()
 	c := Config{URL: "nats://" + brokertest.Start(t).Address}
 	for _, c.Prefix = range []string{"one", "two"} {

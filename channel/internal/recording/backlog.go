@@ -40,7 +40,7 @@ type bundle struct {
 
 // queue has an entry written. The channel, unless nil, is closed when the entry's task need wait no longer.
 func (room *Room) queue(f *recordedFlow, e *history.Entry, definition string) <-chan struct{} {
-	if room.queued.Load() > mostQueued {
+	if !room.queued.Admits(f.namespace, mostQueued) {
 		room.lose(f, 1, e.Began, errBackendSlow)
 		return nil
 	}
@@ -78,7 +78,7 @@ func (o *outbox) add(f *recordedFlow, put func(*coder)) *bundle {
 	b := o.bundles[len(o.bundles)-1]
 	before := len(b.data)
 	put(&b.coder)
-	o.room.queued.Add(int64(len(b.data) - before))
+	o.room.queued.Add(o.namespace, int64(len(b.data)-before))
 	return b
 }
 
@@ -106,7 +106,7 @@ func (o *outbox) next() (b *bundle) {
 
 // write stores a bundle in the backend. If that refuses, the bundle goes straight to the database, for which no task waits.
 func (o *outbox) write(ctx context.Context, b *bundle) error {
-	defer o.room.queued.Add(-int64(len(b.data)))
+	defer o.room.queued.Add(o.namespace, -int64(len(b.data)))
 	defer o.release(b)
 	err := o.admit()
 	if err == nil {

@@ -63,12 +63,10 @@ func (o *outbox) feedOnce(ctx context.Context, records []*backend.Delivery) erro
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastWrites)
 		defer cancel()
 	}
-	select {
-	case room.feeding <- struct{}{}:
-		defer func() { <-room.feeding }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if err := room.feeding.Acquire(ctx, o.namespace, batchBytes); err != nil {
+		return err
 	}
+	defer room.feeding.Release(batchBytes)
 	var batch history.Batch
 	for _, rec := range records {
 		if err := decode(rec.Data, o.namespace, &batch); err != nil {

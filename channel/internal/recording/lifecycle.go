@@ -30,6 +30,9 @@ const (
 	lifecycleLife = 24 * time.Hour
 	// lanes is how many events a process sends to one sink at once. Those of one run share a lane.
 	lanes = 16
+	// mostSending bounds the memory of events that wait for their sinks. Each takes sendOverhead for its goroutine.
+	mostSending  = 32 << 20
+	sendOverhead = 4 << 10
 )
 
 func (p *Page) tellStarted() {
@@ -105,6 +108,9 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 	defer cancel()
 	var last [lanes]chan struct{}
 	for {
+		if !o.room.sending.Admits(o.namespace, mostSending) {
+			sending.Wait() // The workflow goes on with one event at a time.
+		}
 		rec, err := sub.Receive(ctx)
 		if err != nil {
 			return err
@@ -119,7 +125,10 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 		lane := &last[crc32.ChecksumIEEE([]byte(e.Get("subject")))%lanes]
 		earlier, sent := *lane, make(chan struct{})
 		*lane = sent
+		memory := int64(rec.Size() + sendOverhead)
+		o.room.sending.Add(o.namespace, memory)
 		sending.Go(func() {
+			defer o.room.sending.Add(o.namespace, -memory)
 			defer close(sent)
 			if earlier != nil {
 				<-earlier

@@ -14,15 +14,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 const (
 	// MaxBacklog is how many bytes of entries may wait in the backend, and how many of lifecycle events. Each gets no more than
-	// one part in storeShare of a store whose size is known.
+	// one part in storeShare of a store whose size is known. Package fair adds a reserve for the namespaces that have little.
 	MaxBacklog = 256 << 20
 	storeShare = 8
-	// ownRoom is what an outbox may have beyond that limit: a sink that is down must not cost other workflows their events.
+	// ownRoom is what an outbox may have beyond that limit: a sink that is down must not cost the other workflows of its
+	// namespace their events.
 	ownRoom = 64 << 10
 	// measureEvery is how often the backend is asked how much the outboxes have.
 	measureEvery = 5 * time.Second
@@ -40,8 +42,9 @@ var (
 
 // usage is that of all outboxes with one purpose.
 type usage struct {
-	bytes, limit atomic.Int64
-	lost         atomic.Uint64
+	bytes fair.Usage
+	limit atomic.Int64
+	lost  atomic.Uint64
 }
 
 // outbox is a side log that every process fills and empties.
@@ -89,12 +92,17 @@ func (room *Room) Found(names []string) {
 	}
 }
 
+// hasRoom reports whether the outbox is within the share of its namespace, or within its ownRoom.
+func (o *outbox) hasRoom() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	limit := o.usage.limit.Load()
+	return o.usage.bytes.Admits(o.namespace, limit) || o.bytes <= ownRoom && o.usage.bytes.Total() < limit+limit/2
+}
+
 // admit returns why the outbox takes no record now, or nil. It leaves the last room of a backend to events.
 func (o *outbox) admit() error {
-	o.mu.Lock()
-	own := o.bytes
-	o.mu.Unlock()
-	if own > ownRoom && o.usage.bytes.Load() >= o.usage.limit.Load() {
+	if !o.hasRoom() {
 		return errBacklogFull
 	}
 	err := o.room.Backend.Room(backend.MainLog(o.name))
@@ -134,7 +142,7 @@ func (o *outbox) resize(records, bytes int64) {
 	if records <= 0 || bytes <= 0 {
 		records, bytes = 0, 0
 	}
-	o.usage.bytes.Add(bytes - o.bytes)
+	o.usage.bytes.Add(o.namespace, bytes-o.bytes)
 	o.records, o.bytes = records, bytes
 }
 
@@ -151,8 +159,15 @@ func (room *Room) measure(ctx context.Context) {
 			largest, most = o.name, size
 		}
 	}
-	if sizer, knows := room.Backend.(backend.StoreSizer); knows && most > 0 {
-		if size, err := sizer.StoreSize(ctx, backend.MainLog(largest)); err == nil && size > 0 {
+	if most > 0 {
+		room.fitLimits(ctx, largest)
+	}
+}
+
+// fitLimits sets the limits by the size of the store that has an outbox.
+func (room *Room) fitLimits(ctx context.Context, outbox string) {
+	if sizer, knows := room.Backend.(backend.StoreSizer); knows {
+		if size, err := sizer.StoreSize(ctx, backend.MainLog(outbox)); err == nil && size > 0 {
 			room.entries.limit.Store(min(MaxBacklog, size/storeShare))
 			room.events.limit.Store(min(MaxBacklog, size/storeShare))
 		}
@@ -182,6 +197,9 @@ func (o *outbox) measure(ctx context.Context) (bytes int64) {
 
 func (o *outbox) startReading() {
 	if !o.reading.Swap(true) {
+		o.room.firstFit.Do(func() { // A burst could fill a small store before the first measure.
+			o.room.spawn("size of the store", func(ctx context.Context) { o.room.fitLimits(ctx, o.name) })
+		})
 		o.room.spawn("reader of "+o.purpose, o.read)
 	}
 }

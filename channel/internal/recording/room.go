@@ -9,6 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
@@ -29,10 +31,12 @@ type Room struct {
 	arrivals arrivals
 	removed  removedFlows
 	gaps     gaps
-	feeding  chan struct{} // a place for each batch that is being written to a Store
+	feeding  *budget.Budget // of the batches that are being written to a Store; namespaces take turns
 
 	entries, events usage
-	queued          atomic.Int64 // bytes of entries that wait to be written
+	queued          fair.Usage // bytes of entries that wait to be written
+	sending         fair.Usage // bytes of lifecycle events that were read, and wait for their sinks
+	firstFit        sync.Once
 	writeErrors     atomic.Uint64
 
 	life    context.Context
@@ -60,7 +64,7 @@ type Task interface {
 
 // New returns a Room. Without a source it only sends lifecycle events.
 func New(parts *engine.Parts, e Engine, source history.Source) *Room {
-	room := &Room{Parts: parts, engine: e, source: source, outboxes: map[string]*outbox{}, feeding: make(chan struct{}, feedsAtOnce)}
+	room := &Room{Parts: parts, engine: e, source: source, outboxes: map[string]*outbox{}, feeding: budget.New(feedsAtOnce * batchBytes)}
 	room.life, room.end = context.WithCancel(context.Background())
 	room.flows.Store(new(map[string]*recordedFlow))
 	room.removed.since = map[*recordedFlow]time.Time{}
@@ -77,7 +81,7 @@ func (room *Room) Stop() {
 	ctx, cancel := context.WithTimeout(room.life, lastWrites)
 	defer cancel()
 	room.writeArrivals(time.Now())
-	for room.queued.Load() > 0 && ctx.Err() == nil {
+	for room.queued.Total() > 0 && ctx.Err() == nil {
 		sleep.For(ctx, time.Millisecond)
 	}
 	room.writeGaps(ctx)
@@ -136,7 +140,7 @@ type Counts struct {
 // Counts returns the present numbers.
 func (room *Room) Counts() Counts {
 	return Counts{
-		Backlog: room.entries.bytes.Load(), BacklogLimit: room.entries.limit.Load(), EntriesLost: room.entries.lost.Load(),
+		Backlog: room.entries.bytes.Total(), BacklogLimit: room.entries.limit.Load(), EntriesLost: room.entries.lost.Load(),
 		WriteErrors: room.writeErrors.Load(), LifecycleEventsLost: room.events.lost.Load(),
 	}
 }

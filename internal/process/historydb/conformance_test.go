@@ -24,6 +24,7 @@ var properties = map[string]func(fixture){
 	"a forgotten run stays forgotten":      forgets,
 	"runs expire with all that is theirs":  expires,
 	"the cap takes from the largest flow":  holdsTheCap,
+	"definitions count for their flow":     chargesDefinitions,
 	"gaps are told to whom they concern":   tellsGaps,
 	"the schema migrates":                  migrates,
 	"a wrong query is refused":             refusesWrongQueries,
@@ -207,6 +208,25 @@ func holdsTheCap(f fixture) {
 	if x = f.extent(history.Query{Flow: "refund"}); x.Bytes > limit/2 || !x.Trimmed.IsZero() || !x.Oldest.Equal(rare.Began) {
 		f.Errorf("the quiet flow, under half the cap: %+v", x)
 	}
+}
+
+func chargesDefinitions(f fixture) {
+	const limit = 1 << 20
+	f.db.SetMaxBytes(limit)
+	f.write(orders(0, 50, 0)...)
+	for i := range 24 {
+		e := order(100 + i)
+		e.Namespace, e.Flow, e.Definition = "noisy", e.ID[:2], e.ID // three flows with several definitions each
+		d := history.Definition{Namespace: e.Namespace, Flow: e.Flow, Digest: e.Definition, Text: strings.Repeat("x", 200_000)}
+		f.must(f.db.Write(f.Context(), &history.Batch{Entries: []history.Entry{e}[:i%2], Definitions: []history.Definition{d}}))
+		var texts int64
+		f.must(f.db.pool.Load().QueryRow("SELECT coalesce(sum(length(text)), 0) FROM sidestep_definitions").Scan(&texts))
+		if x := f.extent(history.Query{}); x.Bytes > limit || x.Bytes < texts {
+			f.Fatalf("history counts %d of %d bytes, and its definitions have %d", x.Bytes, limit, texts)
+		}
+	}
+	f.sweepAfter(0)
+	f.same("runs of the other namespace", f.total(history.Query{Namespaces: []string{"shop"}}), 50)
 }
 
 func tellsGaps(f fixture) {

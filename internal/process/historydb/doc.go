@@ -5,7 +5,8 @@
 //	schema.go   tables and migrations                row.go      a run as a row
 //	writer.go   transactions                         write.go    entries into rows
 //	query.go    lists and counts                     run.go      one run, and the extent
-//	plan.go     which index answers a query          sweep.go    keep, the cap, and forgetting
+//	plan.go     which index answers a query          sweep.go    keep, and forgetting
+//	trim.go     the cap
 //
 // Writers take turns, also those of several processes: each transaction begins by locking the one row of sidestep_schema.
 // So a run's summary is computed in Go, by history.Summary.Add, and no two transactions can deadlock.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"path/filepath"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
@@ -121,58 +120,4 @@ func (t *tx) tidy(now time.Time) error {
 		return err
 	}
 	return t.exec("DELETE FROM sidestep_forgotten WHERE expires < ?", now.UnixMicro())
-}
-
-// trim deletes runs while the history exceeds its cap, but not much more than so many bytes. It takes the oldest runs of the
-// largest flow of the largest namespace, so that a busy flow does not push out the history of a quiet one.
-func (db *DB) trim(t *tx, budget int64) (more bool, err error) {
-	for budget > 0 {
-		if err := t.writeTotals(); err != nil {
-			return false, err
-		}
-		size, limit, err := db.size(&t.reader)
-		if err != nil || size <= limit {
-			return false, err
-		}
-		var largest flowName
-		err = t.one(`SELECT namespace, flow FROM sidestep_flows
-			ORDER BY sum(bytes) OVER (PARTITION BY namespace) DESC, bytes DESC LIMIT 1`, nil, &largest.namespace, &largest.flow)
-		if err != nil {
-			return false, err
-		}
-		oldest, err := t.runs(selectRuns+t.runsBy("flow")+" WHERE namespace = ? AND flow = ? ORDER BY started LIMIT ?", largest.namespace, largest.flow, sweepRuns)
-		if err != nil {
-			return false, err
-		}
-		if len(oldest) == 0 { // there are no runs, or somebody has deleted this flow's by hand
-			return false, t.exec("UPDATE sidestep_flows SET bytes = 0 WHERE namespace = ? AND flow = ?", largest.namespace, largest.flow)
-		}
-		oldest, bytes := upTo(oldest, min(limit/64, sweepBytes))
-		if err := t.remove(oldest); err != nil {
-			return false, err
-		}
-		last := oldest[len(oldest)-1].Started.UnixMicro()
-		err = t.exec("UPDATE sidestep_flows SET trimmed = ? WHERE namespace = ? AND flow = ? AND coalesce(trimmed, 0) < ?", last, largest.namespace, largest.flow, last)
-		if err != nil {
-			return false, err
-		}
-		budget -= bytes
-	}
-	return true, nil
-}
-
-// size returns the bytes that are in use, and how many may be.
-func (db *DB) size(r *reader) (size, limit int64, err error) {
-	limit = db.maxBytes.Load()
-	if db.file == "" { // PostgreSQL's files do not shrink when rows are deleted, so their size cannot tell when to stop
-		err = r.one("SELECT CAST(coalesce(sum(bytes), 0) AS BIGINT) FROM sidestep_flows", nil, &size)
-		return size, limit, err
-	}
-	var file int64
-	err = r.one(`SELECT page_count * page_size, (page_count - freelist_count) * page_size
-		FROM pragma_page_count, pragma_freelist_count, pragma_page_size`, nil, &file, &size)
-	if _, free, err := db.space(filepath.Dir(db.file)); err == nil && free < diskReserve {
-		limit = min(limit, max(leastFile, file-file/16)) // new runs then fit into the pages of deleted ones
-	}
-	return size, limit, err
 }

@@ -48,6 +48,9 @@ func (db *DB) Write(ctx context.Context, b *history.Batch) error {
 		if err != nil {
 			return err
 		}
+		for i := range b.Definitions {
+			added += int64(len(b.Definitions[i].Text))
+		}
 		// Each write makes room for itself, so no rate of writes outruns the cap. Sweep does the rest when the cap is lowered.
 		_, err = db.trim(t, 2*added)
 		return err

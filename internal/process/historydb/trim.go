@@ -1,0 +1,82 @@
+package historydb
+
+import (
+	"path/filepath"
+	"time"
+)
+
+// flowSizes has a row for the runs of each flow, and one for each definition with 200 bytes for its key. Definitions are not
+// counted in sidestep_flows, because older releases add and delete them without counting. Neither database reads a text for its length.
+const flowSizes = `(SELECT namespace, flow, bytes FROM sidestep_flows
+	UNION ALL SELECT namespace, flow, octet_length(text) + 200 FROM sidestep_definitions) AS sizes`
+
+// graceAtCap takes the place of history.DefinitionGrace for a flow that is trimmed. A definition in use is written every minute.
+const graceAtCap = 10 * time.Minute
+
+// trim deletes runs and their definitions while the history exceeds its cap, but not much more than so many bytes. It takes the
+// oldest of the largest flow of the largest namespace, so that a busy flow does not push out the history of a quiet one.
+func (db *DB) trim(t *tx, budget int64) (more bool, err error) {
+	for budget > 0 {
+		if err := t.writeTotals(); err != nil {
+			return false, err
+		}
+		size, limit, err := db.size(&t.reader)
+		if err != nil || size <= limit {
+			return false, err
+		}
+		var largest flowName
+		var bytes int64
+		err = t.one(`SELECT namespace, flow, CAST(sum(bytes) AS BIGINT) FROM `+flowSizes+` GROUP BY namespace, flow
+			ORDER BY sum(sum(bytes)) OVER (PARTITION BY namespace) DESC, sum(bytes) DESC LIMIT 1`, nil, &largest.namespace, &largest.flow, &bytes)
+		if err != nil || bytes <= 0 {
+			return false, err
+		}
+		freed, err := t.trimRuns(largest, min(limit/64, sweepBytes))
+		if err != nil {
+			return false, err
+		}
+		err = t.exec(`DELETE FROM sidestep_definitions AS d WHERE namespace = ? AND flow = ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
+			WHERE r.namespace = d.namespace AND r.flow = d.flow AND r.started < d.written + ?)`, largest.namespace, largest.flow, graceAtCap.Microseconds())
+		if err != nil {
+			return false, err
+		}
+		if freed == 0 { // The flow had nothing but definitions.
+			freed = bytes
+		}
+		budget -= freed
+	}
+	return true, nil
+}
+
+// trimRuns deletes about so many bytes of a flow's oldest runs.
+func (t *tx) trimRuns(f flowName, bytes int64) (freed int64, _ error) {
+	oldest, err := t.runs(selectRuns+t.runsBy("flow")+" WHERE namespace = ? AND flow = ? ORDER BY started LIMIT ?", f.namespace, f.flow, sweepRuns)
+	if err != nil {
+		return 0, err
+	}
+	if len(oldest) == 0 { // Somebody may have deleted the runs by hand.
+		return 0, t.exec("UPDATE sidestep_flows SET bytes = 0 WHERE namespace = ? AND flow = ?", f.namespace, f.flow)
+	}
+	oldest, freed = upTo(oldest, bytes)
+	if err := t.remove(oldest); err != nil {
+		return 0, err
+	}
+	last := oldest[len(oldest)-1].Started.UnixMicro()
+	return freed, t.exec("UPDATE sidestep_flows SET trimmed = ? WHERE namespace = ? AND flow = ? AND coalesce(trimmed, 0) < ?", last, f.namespace, f.flow, last)
+}
+
+// size returns the bytes that are in use, and how many may be.
+func (db *DB) size(r *reader) (size, limit int64, err error) {
+	limit = db.maxBytes.Load()
+	if db.file == "" { // PostgreSQL's files do not shrink when rows are deleted, so their size cannot tell when to stop
+		err = r.one("SELECT CAST(coalesce(sum(bytes), 0) AS BIGINT) FROM "+flowSizes, nil, &size)
+		return size, limit, err
+	}
+	var file int64
+	err = r.one(`SELECT page_count * page_size, (page_count - freelist_count) * page_size
+		FROM pragma_page_count, pragma_freelist_count, pragma_page_size`, nil, &file, &size)
+	if _, free, err := db.space(filepath.Dir(db.file)); err == nil && free < diskReserve {
+		limit = min(limit, max(leastFile, file-file/16)) // new runs then fit into the pages of deleted ones
+	}
+	return size, limit, err
+}

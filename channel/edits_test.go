@@ -131,7 +131,7 @@ func TestAnEventKeepsItsWay(t *testing.T) {
 				w.edit(versions[1:]...)
 				w.heal("b")
 				time.Sleep(time.Second)
-				w.redrive(channel.LetterChoice{}, 0)
+				w.redrive(channel.LetterChoice{SkipRemoved: true}, 0)
 				if got := w.ways(); got != tt.want {
 					t.Errorf("%s: the event has gone %q, want %q", tt.versions, got, tt.want)
 				}
@@ -191,7 +191,7 @@ func TestACallThatOutlastsAnEditGoesOnByTheNewVersion(t *testing.T) {
 	}{
 		"the next step is removed":             {200, "abd", "abd"},
 		"its step is removed":                  {200, "acd", "abcd"},
-		"its step is removed, and refuses":     {400, "acd", "acd"},
+		"its step is removed, and refuses":     {400, "acd", ""},
 		"its step is the last one now":         {200, "acdb", "abcd"},
 		"all steps behind it are removed":      {200, "a", "ab"},
 		"its position is gone, its step stays": {200, "b", "ab"},

@@ -410,7 +410,7 @@ func (s *modelSystem) Cancel(source, id string) bool {
 }
 
 func (s *modelSystem) Redrive() {
-	s.must(s.processes[0].Redrive(s.t.Context(), channel.LetterChoice{}, 0, func(channel.LetterProgress) {}))
+	s.must(s.processes[0].Redrive(s.t.Context(), channel.LetterChoice{SkipRemoved: true}, 0, func(channel.LetterProgress) {}))
 }
 
 func (s *modelSystem) Runs() (all []flowmodel.Stay) {

@@ -93,6 +93,8 @@ type LetterChoice struct {
 	Newest bool
 	// Renames are for Newest: the new names of tasks, by their former names or paths.
 	Renames map[string]string
+	// SkipRemoved has Redrive send on the events that have failed at a step which their flow no longer has. Without it they stay.
+	SkipRemoved bool
 }
 
 // Letters lists dead letters as DeadLetters does. ErrCursor: After is no Cursor.

@@ -207,6 +207,9 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	if engine, ok := st.Engine.(canceller); ok && engine.IsCancelled(l.step, letter.Event) {
 		return fmt.Errorf("%w, as its run is cancelled: it can only be dropped", errStays)
 	}
+	if !c.SkipRemoved && letter.wouldSkipStep() {
+		return fmt.Errorf("%w, as the step at which it failed was removed: --skip-removed sends it on without that step", errStays)
+	}
 	if engine, ok := st.Engine.(renewer); ok && c.Newest && !letter.Answered {
 		if letter.Event, err = engine.WithNewest(st.Working, l.step, letter.Event, c.Renames); err != nil {
 			return fmt.Errorf("%w: %w", errStays, err)
@@ -226,6 +229,12 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 		undo()
 	}
 	return err
+}
+
+// wouldSkipStep reports whether a redrive would send the event past the step at which it has failed. After an unclear edit it is
+// not the step that has failed the event.
+func (l *Letter) wouldSkipStep() bool {
+	return l.For == nil && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
 }
 
 // For how long, and how often, a record is published again while the broker restarts. After 10 s a backend would

@@ -172,7 +172,7 @@ func (s *modelInstallation) Cancel(source, id string) (cancelled bool) {
 func (s *modelInstallation) Redrive() {
 	for _, namespace := range s.namespaces {
 		s.insist("the redrive", func() error {
-			_, err := s.api.Redrive(s.t.Context(), adminapi.Choice{Namespace: namespace}, 0, func(adminapi.Progress) {})
+			_, err := s.api.Redrive(s.t.Context(), adminapi.Choice{Namespace: namespace, SkipRemoved: true}, 0, func(adminapi.Progress) {})
 			return err
 		})
 	}

@@ -36,13 +36,10 @@ func (t *task) toStep(s *flow.Step) Outcome {
 	return t.r.eng.rooms.Kinds[s.Kind](Task{t}, s)
 }
 
-// afterStep returns the outcome of an attempt, unless its run was cancelled or its step removed meanwhile.
+// afterStep returns the outcome of an attempt, unless its run was cancelled meanwhile.
 func (t *task) afterStep(s *flow.Step, o Outcome) Outcome {
-	switch {
-	case o.Verdict != Acted && t.r.eng.rooms.Cancellations.IsCancelled(s, t.at.Event):
+	if o.Verdict != Acted && t.r.eng.rooms.Cancellations.IsCancelled(s, t.at.Event) {
 		return Outcome{Verdict: Cancelled} // the answer goes nowhere
-	case o.Verdict == Failed && o.Place.Event == nil && t.isRemovedSince(s):
-		return Outcome{Verdict: OthersAway} // the next table leaves the step out
 	}
 	return o
 }

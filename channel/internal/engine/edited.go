@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -151,13 +152,13 @@ func (t *task) isEditedSince(s *flow.Step) bool {
 	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s) // see call
 }
 
-// isRemovedSince reports whether an edit has removed s while it was called.
+// isRemovedSince reports whether an edit has removed s, or may have, while it was called.
 func (t *task) isRemovedSince(s *flow.Step) bool {
 	if !t.isEditedSince(s) {
 		return false
 	}
 	turn, err := t.r.eng.Tables.Current().Turn(flow.Place{Step: s, Steps: s.Steps(), Way: flow.WayOf(t.at.Event), Standing: flow.Called})
-	return err == nil && !turn.Same
+	return err != nil || !turn.Same
 }
 
 // followWay sends the event at s, or the answer to it, to its step in the table that the task holds.
@@ -179,6 +180,8 @@ func (t *task) followWay(s *flow.Step) Outcome {
 	switch {
 	case errors.Is(err, flow.ErrHalfEdited):
 		return Outcome{Verdict: OthersAway}
+	case !turn.Same && at.isRefused():
+		return at.refusedByRemovedStep(s)
 	case err != nil:
 		return FailedAt(s.Channel.URL, egress.Result{Err: err})
 	case turn.Same:
@@ -247,9 +250,23 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 		return FailedAt(s.Channel.URL, egress.Result{Err: errReplyRemoved})
 	case s.Removed() && time.Since(t.r.eng.Edits(s.UID).Last) < editLag:
 		return Outcome{Verdict: OthersAway} // on a cluster a whole Parallel is deleted branch by branch, too
+	case t.at.isRefused():
+		return t.at.refusedByRemovedStep(s)
 	}
 	t.hops.tellLeftOut(s, 1)
 	return t.r.eng.rooms.Waits.BranchLeftOut(t.r.work, s, t.at.Event)
+}
+
+// isRefused reports whether the step has answered the event with a status that no policy retries.
+func (at *LegState) isRefused() bool {
+	return at.legInSideLog() == flow.ToStep && at.Tried.Last.Status >= http.StatusMultipleChoices && !egress.Retryable(at.Tried.Last)
+}
+
+// refusedByRemovedStep makes a dead letter of an event that was stored with a refusal. s has the position of the step that refused.
+func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
+	refusal := at.Tried.Last
+	refusal.Err = fmt.Errorf("%w (%w)", refusal.Err, flow.ErrStepRemoved)
+	return FailedAt(s.Channel.URL, refusal)
 }
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)

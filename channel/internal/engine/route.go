@@ -53,6 +53,9 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		}
 		return t.afterAnswer(s, o.Answer, o.Earlier)
 	case AttemptFailed:
+		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) { // the next table cannot tell that this attempt was the last
+			return t.route(s, at.BeforeAttempt(s))
+		}
 		if midChain { // only the first step of a chain is retried by this task
 			at.Leg, t.hops.spilled = flow.ToSpill, cmp.Or(t.hops.spilled, o.Retry.reason)
 		}

@@ -184,6 +184,8 @@ func TestMistakesAreAnsweredWithWhatToDo(t *testing.T) {
 		{"GET", FlowsPath, "data-bytes=1", "want one of"},
 		{"POST", RedrivePath, "all=true&rate=0", "events a second"},
 		{"POST", RedrivePath, "newest=true", "nothing is chosen"},
+		{"POST", RedrivePath, "skip-removed=true", "nothing is chosen"},
+		{"POST", RedrivePath, "all=true&skip-removed=maybe", "want true or false"},
 		{"POST", DropPath, "all=true&newest=true", "there is no parameter"},
 		{"POST", RedrivePath, "all=true&rate=NaN", "events a second"},
 		{"POST", RedrivePath, "all=true&after=x", "want one of"},

@@ -47,6 +47,8 @@ type Choice struct {
 	NewestDefinition bool
 	// Renames are for such a redrive, and for a migration.
 	Renames Renames
+	// SkipRemoved has a redrive send on the events whose step was removed, without that step. All else refuses it.
+	SkipRemoved bool
 
 	// NamesOnly has flows listed at once, without the numbers that the broker has to be asked for:
 	// waiting events and dead letters.
@@ -72,6 +74,8 @@ const (
 	dataBytes = "data-bytes"
 	after     = "after"
 	newest    = "newest"
+
+	skipRemoved = "skip-removed"
 )
 
 // Rates of a redrive, in events a second.
@@ -110,6 +114,9 @@ func (c Choice) Query() url.Values {
 	}
 	if c.NewestDefinition {
 		q.Set(newest, "true")
+	}
+	if c.SkipRemoved {
+		q.Set(skipRemoved, "true")
 	}
 	if c.Renames != "" {
 		q.Set(renameParameter, string(c.Renames))
@@ -169,6 +176,10 @@ func parseChoice(q url.Values, also ...string) (Choice, error) {
 			if c.NewestDefinition, err = strconv.ParseBool(value); err != nil {
 				return c, bad("newest is %.32q: want true or false", value)
 			}
+		case slices.Contains(also, name) && name == skipRemoved:
+			if c.SkipRemoved, err = strconv.ParseBool(value); err != nil {
+				return c, bad("skip-removed is %.32q: want true or false", value)
+			}
 		case slices.Contains(also, name) && name == renameParameter:
 			c.Renames = Renames(value)
 			if _, err := c.Renames.Parse(); err != nil {
@@ -223,7 +234,7 @@ func (c *Choice) settle() error {
 
 // narrow reports whether something is chosen, rather than all.
 func (c Choice) narrow() bool {
-	c.All, c.NewestDefinition, c.Renames, c.Limit = false, false, "", 0
+	c.All, c.NewestDefinition, c.SkipRemoved, c.Renames, c.Limit = false, false, false, "", 0
 	return c != Choice{}
 }
 

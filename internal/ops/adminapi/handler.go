@@ -48,7 +48,7 @@ func Handler(o Operator, guard Guard) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+FlowsPath, h.read(h.flows, namesOnly))
 	mux.HandleFunc("GET "+DeadLettersPath, h.read(h.deadLetters, "data", dataBytes, after, "names"))
-	mux.HandleFunc("POST "+RedrivePath, h.act(h.redrive, "rate", newest, renameParameter))
+	mux.HandleFunc("POST "+RedrivePath, h.act(h.redrive, "rate", newest, skipRemoved, renameParameter))
 	mux.HandleFunc("POST "+DropPath, h.act(h.drop))
 	mux.HandleFunc("POST "+PausePath, h.act(h.pause(true)))
 	mux.HandleFunc("POST "+ResumePath, h.act(h.pause(false)))

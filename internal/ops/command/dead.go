@@ -63,7 +63,7 @@ func (l *letters) command(a *app, c *cobra.Command, do func(ctx context.Context,
 // narrow reports whether something is chosen, rather than all.
 func (l *letters) narrow() bool {
 	c := l.Choice
-	c.Namespace, c.All, c.NewestDefinition, c.Renames, c.Limit = "", false, false, "", 0
+	c.Namespace, c.All, c.NewestDefinition, c.SkipRemoved, c.Renames, c.Limit = "", false, false, false, "", 0
 	return c != adminapi.Choice{}
 }
 
@@ -277,6 +277,7 @@ func (a *app) redriveCommand() *cobra.Command {
 	})
 	c.Flags().BoolVar(&l.All, "all", false, "all dead letters")
 	c.Flags().BoolVar(&l.NewestDefinition, "newest", false, "runs of workflows go on by the newest definition, at the task of the same name")
+	c.Flags().BoolVar(&l.SkipRemoved, "skip-removed", false, "events that failed at a step which was removed go on without that step")
 	renamesFlag(c, &l.Renames)
 	c.Flags().StringVar(&rate, "rate", rate, "how many a second at most, or unlimited")
 	return c

@@ -28,6 +28,7 @@ func letterChoice(c *adminapi.Choice) channel.LetterChoice {
 		}
 		return c.Has(flow, log, subscription)
 	}}
+	out.SkipRemoved = c.SkipRemoved
 	out.Renames, _ = c.Renames.Parse() // the route has checked them
 
 	if c.Flow != "" { // the caller has been admitted to one namespace only

@@ -125,7 +125,7 @@ func TestADeadLetterIsNotSaidToBeAtTheStepThatHasItsNumberNow(t *testing.T) {
 func TestARedrivenDeadLetterIsSaidToLeaveItsRemovedStepOut(t *testing.T) {
 	withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *simulation) {
 		h.editTo("a", "c", "d")
-		h.must(h.Redrive(t.Context(), adminapi.Choice{}, 0, func(adminapi.Progress) {}))
+		h.must(h.Redrive(t.Context(), adminapi.Choice{SkipRemoved: true}, 0, func(adminapi.Progress) {}))
 		time.Sleep(time.Minute)
 		if _, now := h.onlyPlace(); now.State != adminapi.Done || len(now.LeftOut) != 1 || !slices.Equal(now.Seen, []string{"a", "c", "d"}) {
 			t.Errorf("it is %+v", now)

@@ -270,7 +270,7 @@ func (h *simulation) something() {
 		h.apply()
 	case op == 2:
 		h.note("redrive")
-		h.must(h.Redrive(h.t.Context(), adminapi.Choice{}, 0, func(adminapi.Progress) {}))
+		h.must(h.Redrive(h.t.Context(), adminapi.Choice{SkipRemoved: true}, 0, func(adminapi.Progress) {}))
 	case op == 3:
 		h.note("drop")
 		h.must(h.Dispatcher.DropLetters(h.t.Context(), channel.LetterChoice{Fits: func(l *channel.Letter) bool {

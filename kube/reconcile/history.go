@@ -30,6 +30,9 @@ const (
 	// give up. It tries again every volumeRetry, as many volumes are made only for a pod that waits.
 	volumePatience = 3 * time.Minute
 	volumeRetry    = time.Hour
+	// historyStartedAnnotation is on the state from when the controller has started the pod until it stops it. If the
+	// StatefulSet has 0 replicas meanwhile, an operator has stopped it, and may be copying its volume.
+	historyStartedAnnotation = "sidestep.dev/history-pod-started"
 )
 
 // keepHistory turns the history of runs on where it can work, and says why where it cannot.
@@ -63,7 +66,7 @@ func (s *System) decideHistory(ctx context.Context, pod *historyPod) error {
 	if state.Empty() { // a new installation: the decision is to be there before the first run
 		state.Config, _ = watch.Config(settings) // followConfig reports what is wrong with it
 	}
-	off, err := pod.provide(ctx, &state.Config.RunHistory)
+	off, err := s.provideHistoryPod(ctx, pod, cm, &state.Config.RunHistory)
 	if err != nil {
 		return err
 	}
@@ -104,7 +107,7 @@ func (s *System) whyNoHistory(ctx context.Context, h *manifest.RunHistory) (stri
 	return "", err
 }
 
-// historyPod scales the pod of history to 0 while it is not needed or has no volume. A pod that stays pending would
+// historyPod is the pod of history, which is scaled to 0 while it is not needed or has no volume. A pod that stays pending would
 // fail each upgrade that waits for its pods.
 type historyPod struct {
 	client    client.Client
@@ -114,8 +117,8 @@ type historyPod struct {
 	unbound time.Time
 }
 
-// provide scales the pod, and returns why history has to be off for lack of it, or "".
-func (p *historyPod) provide(ctx context.Context, h *manifest.RunHistory) (off string, err error) {
+// provideHistoryPod scales the pod, and returns why history has to be off for lack of it, or "".
+func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *corev1.ConfigMap, h *manifest.RunHistory) (off string, err error) {
 	const otherwise = "; or set run-history.postgres in config-sidestep"
 	run := h.MaxBytes >= 0 && h.Postgres.URL == ""
 	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: p.namespace, Name: historyName}}
@@ -134,15 +137,32 @@ func (p *historyPod) provide(ctx context.Context, h *manifest.RunHistory) (off s
 	if off != "" {
 		off = "its pod has no volume: PersistentVolumeClaim " + historyClaim + " " + off + otherwise
 	}
-	var replicas int32
-	if run {
-		replicas = 1
+	scaleTo := func(replicas int32) error {
+		if scale.Spec.Replicas == replicas {
+			return nil
+		}
+		scale.Spec.Replicas = replicas
+		return p.client.SubResource("scale").Update(ctx, set, client.WithSubResourceBody(scale))
 	}
-	if scale.Spec.Replicas == replicas {
-		return off, nil
+	// The annotation is set after a start and deleted before a stop, so that a controller which crashes in between
+	// never takes its own stop for an operator's.
+	started := metav1.HasAnnotation(state.ObjectMeta, historyStartedAnnotation)
+	switch {
+	case run && started:
+		return off, scaleTo(min(scale.Spec.Replicas, 1))
+	case run:
+		if err := scaleTo(1); err != nil {
+			return "", err
+		}
+		return off, s.note(ctx, func(cm *corev1.ConfigMap) {
+			metav1.SetMetaDataAnnotation(&cm.ObjectMeta, historyStartedAnnotation, "true")
+		})
+	case started:
+		if err := s.note(ctx, func(cm *corev1.ConfigMap) { delete(cm.Annotations, historyStartedAnnotation) }); err != nil {
+			return "", err
+		}
 	}
-	scale.Spec.Replicas = replicas
-	return off, p.client.SubResource("scale").Update(ctx, set, client.WithSubResourceBody(scale))
+	return off, scaleTo(0)
 }
 
 // volume reports whether the pod is to run, and what is wrong with its claim.

@@ -73,3 +73,55 @@ func TestTheCertificateOfHistoryIsForItsService(t *testing.T) {
 		t.Errorf("no certificate for %s, or none is trusted: %v", historyName, err)
 	}
 }
+
+func TestHistoryPod_StaysStoppedForABackup(t *testing.T) {
+	i, ctx := install(t), t.Context()
+	named := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Namespace: "sys", Name: name} }
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	state := &corev1.ConfigMap{ObjectMeta: named(clusterbackends.StateName)}
+	set := &appsv1.StatefulSet{ObjectMeta: named(historyName), Spec: appsv1.StatefulSetSpec{Replicas: new(int32(0))}}
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: named(historyClaim)}
+	i.make(state)
+	i.make(set)
+	i.make(claim)
+	claim.Status.Phase = corev1.ClaimBound
+	must(i.Status().Update(ctx, claim))
+	scale := func(replicas int32) {
+		t.Helper()
+		set.Spec.Replicas = &replicas
+		must(i.Update(ctx, set))
+	}
+	// Each decision is made by a new controller, since one may restart during a backup.
+	want := func(when string, replicas int32) {
+		t.Helper()
+		for range 2 {
+			s := &System{Reader: i, Client: i, Namespace: "sys", Events: new(events.FakeRecorder), Logger: slog.New(slog.DiscardHandler)}
+			must(s.decideHistory(ctx, &historyPod{client: i, namespace: "sys", now: time.Now}))
+			must(i.Get(ctx, client.ObjectKeyFromObject(set), set))
+			must(i.Get(ctx, client.ObjectKeyFromObject(state), state))
+			if off := clusterbackends.HistoryOff(state); *set.Spec.Replicas != replicas || off != "" {
+				t.Fatalf("%s: %d pods, off for %q; want %d, and history on", when, *set.Spec.Replicas, off, replicas)
+			}
+		}
+	}
+	want("stopped by a controller of an older release", 1)
+	scale(0)
+	want("stopped for a backup", 0)
+	scale(3)
+	want("started with the store's number of pods", 1)
+
+	postgres := &corev1.ConfigMap{ObjectMeta: named(watch.ConfigName), Data: map[string]string{"run-history": "postgres: {url: 'postgres://db/d'}"}}
+	i.make(postgres)
+	want("with PostgreSQL", 0)
+	scale(1)
+	want("started after a backup, though not needed", 0)
+	must(i.Delete(ctx, postgres))
+	want("back on SQLite", 1)
+	scale(0)
+	want("stopped for the next backup", 0)
+}

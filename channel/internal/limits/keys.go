@@ -1,9 +1,12 @@
 package limits
 
 import (
+	"cmp"
 	"container/heap"
+	"maps"
 	"slices"
 	"time"
+	"unique"
 )
 
 const (
@@ -17,9 +20,12 @@ const (
 	// mostPassed is how many younger calls a call may pass as it joins a line. Calls are stored side by side, and so join out of order.
 	mostPassed = 1024
 
-	// maxKeys of a limit are counted apart. Further keys share overflowKeys lines, which is stricter than they need.
-	maxKeys      = 1 << 20
-	overflowKeys = 1 << 12
+	// maxKeys of all limits are counted apart, and shared among namespaces by package fair. Further keys of a limit share
+	// overflowKeys lines, which is stricter than they need. Beyond maxOverflowKeys of those, they share the one lastKey.
+	maxKeys         = 1 << 20
+	overflowKeys    = 1 << 12
+	maxOverflowKeys = 16 * overflowKeys
+	lastKey         = overflowKeys
 )
 
 // limit has the keys of which something has to be remembered: a call, a ticket, a pause, or a turn that is yet to come.
@@ -29,6 +35,7 @@ type limit struct {
 	rule, former Rule // see Line.Rule
 
 	keys    map[uint64]*key
+	peak    int // the most keys that the map has had
 	agenda  agenda
 	turns   uint64 // numbers the entries of the agenda
 	tickets int
@@ -37,6 +44,7 @@ type limit struct {
 
 type key struct {
 	hash            uint64
+	caller          unique.Handle[string] // the namespace that it counts for
 	waiters         []waiter
 	sent, paused    moment // when its last call was sent, and until when it is paused; 0: never
 	tickets, unsent int32
@@ -83,14 +91,45 @@ func (l *limit) currentRule() Rule {
 	return l.former
 }
 
-func (l *limit) key(hash uint64) *key {
-	if l.keys[hash] == nil && len(l.keys) >= maxKeys {
-		hash %= overflowKeys
+// key returns the key with a hash, or a shared one if the caller's namespace has no room for it.
+func (l *limit) key(hash uint64, caller string) *key {
+	if l.keys[hash] == nil && !l.room.keys.Admits(caller, maxKeys) {
+		if hash %= overflowKeys; l.keys[hash] == nil && !l.room.overflow.Admits(caller, maxOverflowKeys) {
+			hash = lastKey
+		}
 	}
 	if l.keys[hash] == nil {
-		l.keys[hash] = &key{hash: hash, at: -1}
+		k := &key{hash: hash, caller: unique.Make(caller), at: -1}
+		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil { // Its last call may have been counted there.
+			k.sent, k.paused = shared.sent, shared.paused
+		}
+		l.keys[hash] = k
+		l.room.count(k, 1)
 	}
 	return l.keys[hash]
+}
+
+// count notes a key that is remembered (1) or forgotten (-1).
+func (room *Room) count(k *key, change int64) {
+	if k.hash <= lastKey {
+		room.overflow.Add(k.caller.Value(), change)
+	} else {
+		room.keys.Add(k.caller.Value(), change)
+	}
+}
+
+// forget deletes a key. Maps and slices do not shrink, so they are made anew when most keys are gone: else each limit could
+// keep the memory of maxKeys.
+func (l *limit) forget(k *key) {
+	if l.keys[k.hash] != k {
+		return
+	}
+	l.peak = max(l.peak, len(l.keys))
+	delete(l.keys, k.hash)
+	l.room.count(k, -1)
+	if l.peak > 64 && len(l.keys) < l.peak/4 {
+		l.keys, l.agenda, l.peak = maps.Collect(maps.All(l.keys)), slices.Clone(l.agenda), 0
+	}
 }
 
 // interval returns the time between two calls of a key.
@@ -146,7 +185,7 @@ func (l *limit) schedule(k *key) {
 	if len(k.waiters) == 0 {
 		k.waiters, at, listed = nil, l.next(k), k.tickets == 0
 		if listed && at <= now {
-			delete(l.keys, k.hash)
+			l.forget(k)
 			listed = false
 		}
 	}

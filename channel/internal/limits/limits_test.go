@@ -70,6 +70,38 @@ func TestCallsThatAreGoneDoNotFillAPausedLine(t *testing.T) {
 	}
 }
 
+func TestRoom_BoundsTheKeysOfAllLimitsByNamespace(t *testing.T) {
+	room := newRoom(t, 256)
+	room.keys.Add("noisy", maxKeys-100)
+	room.overflow.Add("noisy", maxOverflowKeys-100)
+	call := func(namespace string) (sent int) {
+		for i := range 7000 {
+			name := Name{Namespace: namespace, Declared: fmt.Sprint(i % 7)}
+			if ticket := room.Try(Line{Name: name, Key: fmt.Sprint(i), Caller: namespace, Rule: Rule{Rate: 0.0001}}); ticket != nil {
+				ticket.noteSent()
+				ticket.End()
+				sent++
+			}
+		}
+		return sent
+	}
+	if noisy, other := call("noisy"), call("other"); noisy != 100+100+7 || other != 7000 {
+		t.Errorf("the full namespace has got %d lines, and the other %d", noisy, other)
+	}
+	if room.keys.Add("noisy", 100-maxKeys); call("noisy") != 0 {
+		t.Error("keys that get lines of their own are called again too soon")
+	}
+	room.mu.Lock()
+	defer room.mu.Unlock()
+	room.began = room.began.Add(-24 * time.Hour)
+	for _, l := range room.limits {
+		l.serve()
+	}
+	if left := room.keys.Total(); left != 0 {
+		t.Errorf("%d keys still count a day later", left)
+	}
+}
+
 func TestMemoryOfKeysAtFullSize(t *testing.T) {
 	if os.Getenv("SIDESTEP_LIMITS") == "" {
 		t.Skip("weighs memory: make test-limits")

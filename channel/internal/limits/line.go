@@ -44,6 +44,8 @@ type Name struct {
 type Line struct {
 	Name
 	Key string `json:"key,omitempty"`
+	// Caller is the namespace whose share of memory a new key takes. Several namespaces may call one Service.
+	Caller string `json:"-"`
 	// Rule counts if the table no longer has the limit, as for a run of a former definition.
 	Rule
 	// Paused is until when the key was paused as the call was stored.
@@ -62,8 +64,8 @@ func OfTarget(t *egress.Target) (Name, Rule) {
 	return name, Rule{t.Rate, t.MaxInFlight}.and(Rule{t.PerKey.Rate, t.PerKey.MaxInFlight})
 }
 
-// LineAt returns the line of an event at a Service with a limit.
-func LineAt(t *egress.Target, e *event.Event) Line {
+// LineAt returns the line of a namespace's event at a Service with a limit.
+func LineAt(caller string, t *egress.Target, e *event.Event) Line {
 	name, _ := OfTarget(t)
 	key := e.Get(name.By)
 	switch name.By {
@@ -79,7 +81,7 @@ func LineAt(t *egress.Target, e *event.Event) Line {
 	if whole, fraction, _ := strings.Cut(key, "."); fraction != "" && strings.Trim(fraction, "0") == "" && isInteger(whole) {
 		key = whole // 1042.0 is 1042. An attribute does not say whether it was a number.
 	}
-	return Line{Name: name, Key: rate.Key(key)}
+	return Line{Name: name, Key: rate.Key(key), Caller: caller}
 }
 
 func isInteger(text string) bool {

@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 )
 
 // Room has the limits of one process. Its methods may be called from any goroutine.
@@ -24,6 +25,8 @@ type Room struct {
 	epoch  uint64     // of the table that rules are from
 	rules  map[Name]Rule
 	limits map[Name]*limit // that have keys
+
+	keys, overflow fair.Usage // see maxKeys
 }
 
 // Declared yields the limits that the tasks of a workflow name.
@@ -134,7 +137,7 @@ func (room *Room) find(line Line) (*limit, *key) {
 		l = &limit{room: room, name: line.Name, former: line.Rule, keys: map[uint64]*key{}}
 		l.rule, room.limits[line.Name] = l.currentRule(), l
 	}
-	return l, l.key(maphash.String(room.seed, line.Key))
+	return l, l.key(maphash.String(room.seed, line.Key), line.Caller)
 }
 
 // Try returns a ticket if a call need not wait, and else nil.

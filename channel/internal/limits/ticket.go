@@ -107,5 +107,5 @@ func (t *Ticket) end(pause time.Duration) {
 // isFor reports whether the ticket is unused, and is one of a line. It is called with the Room's lock held.
 func (t *Ticket) isFor(line Line) bool {
 	hash := maphash.String(t.limit.room.seed, line.Key)
-	return !t.ended && t.limit.name == line.Name && (t.key.hash == hash || t.key.hash == hash%overflowKeys)
+	return !t.ended && t.limit.name == line.Name && (t.key.hash == hash || t.key.hash == hash%overflowKeys || t.key.hash == lastKey)
 }

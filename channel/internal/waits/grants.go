@@ -84,6 +84,7 @@ func (j *term) lineUp(p *join.Part, inherited bool) {
 		return
 	}
 	for _, line := range lines {
+		line.Caller = host.Channel.Namespace
 		j.room.Limits.Queue(line, &j.grants, ref, p.Since, inherited)
 	}
 }

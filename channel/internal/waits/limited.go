@@ -71,7 +71,7 @@ func (room *Room) prepareLimit(ctx context.Context, uid string) {
 
 // Admit returns the ticket for an attempt at a step with a limit by key, or else how the event waits.
 func (room *Room) Admit(t LimitedTask, s *flow.Step) (engine.Ticket, engine.Outcome) {
-	in, line, j := t.Input(), limits.LineAt(s.Subscriber, t.At().Event), room.terms.led(s.UID)
+	in, line, j := t.Input(), limits.LineAt(s.Channel.Namespace, s.Subscriber, t.At().Event), room.terms.led(s.UID)
 	woken, _ := in.Ticket.(*limits.Ticket)
 	holder := room.Limits.Holder(woken)
 	defer holder.Close()

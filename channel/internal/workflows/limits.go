@@ -52,7 +52,7 @@ func (w *stint) lineOf(e *workflow.Effect) limits.Line {
 	target := w.step.Workflow.Targets[e.Target].Target
 	if l := e.Limit; l != nil && target.PerKey.By == "" {
 		return limits.Line{
-			Name: limits.Name{Namespace: w.step.Channel.Namespace, Declared: l.Name}, Key: e.LimitKey,
+			Name: limits.Name{Namespace: w.step.Channel.Namespace, Declared: l.Name}, Key: e.LimitKey, Caller: w.step.Channel.Namespace,
 			Rule: limits.Rule{Rate: l.Rate, MaxInFlight: l.MaxInFlight},
 		}
 	}
@@ -60,7 +60,7 @@ func (w *stint) lineOf(e *workflow.Effect) limits.Line {
 	if err != nil {
 		sent = new(event.Event) // the call will fail
 	}
-	return limits.LineAt(&target, sent)
+	return limits.LineAt(w.step.Channel.Namespace, &target, sent)
 }
 
 // admit reports whether a call that is due has no limit, or a ticket.

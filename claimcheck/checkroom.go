@@ -299,7 +299,7 @@ func (r *Checkroom) lateFor(c *Claim) func() bool {
 
 func (r *Checkroom) putObject(ctx context.Context, s Store, name string, from io.Reader) error {
 	err := s.Put(ctx, name, from)
-	if err == nil || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) {
+	if err == nil || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) && !errors.As(err, new(*QuotaError)) {
 		r.failing.Store(err != nil)
 	}
 	return err

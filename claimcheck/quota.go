@@ -55,15 +55,16 @@ func (e *QuotaError) Unwrap() error { return ErrFull }
 type usage struct {
 	wake chan struct{} // capacity 1: check at once
 
-	mu      sync.Mutex
-	watched bool
-	quota   int64            // SetQuota's
-	uses    map[string]int64 // by namespace; nil, as a rule: any number is allowed
-	limit   int64            // of each
-	free    int64            // as it was seen last
-	stored  int64            // since then
-	changed bool             // something was stored or deleted since the last list began
-	listed  time.Time
+	mu       sync.Mutex
+	watched  bool
+	quota    int64            // SetQuota's
+	uses     map[string]int64 // by namespace; nil, as a rule: any number is allowed
+	arriving map[string]int64 // what the open Meters have read, by namespace
+	limit    int64            // of each
+	free     int64            // as it was seen last
+	stored   int64            // since then
+	changed  bool             // something was stored or deleted since the last list began
+	listed   time.Time
 }
 
 // SetQuota says how many bytes the payloads of each namespace may have. 0: as many as are still

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/spool"
 )
@@ -206,6 +207,11 @@ func (x *exchange) store(e *event.Event, b *body) error {
 	} else {
 		in.Head, in.Length = e.Data, length
 	}
+	if claims, ok := x.Payloads.(*channel.Claims); ok && b.more {
+		metered := claims.Room().Meter(x.channel.Namespace, &rest, 1)
+		defer metered.Close()
+		in.Rest = metered
+	}
 	if s, ok := x.Payloads.(event.Buffering); ok {
 		if err := b.charge(s.Memory(in.Length)); err != nil {
 			return err
@@ -224,7 +230,7 @@ func (x *exchange) store(e *event.Event, b *body) error {
 		return brokenOff(int64(x.bytes), in.Length)
 	case errors.Is(err, event.ErrPayloadSlow):
 		return refusal{status: http.StatusRequestTimeout, text: "the body took longer to come than payloads are kept"}
-	case errors.Is(err, event.ErrPayloadTooLarge):
+	case errors.Is(err, event.ErrPayloadTooLarge) && !errors.As(err, new(*claimcheck.QuotaError)):
 		return refusal{
 			status: http.StatusRequestEntityTooLarge,
 			text:   fmt.Sprintf("the event is larger than %d bytes, the most that is accepted", x.Payloads.Limit()),

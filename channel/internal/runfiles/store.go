@@ -26,6 +26,8 @@ type Store struct {
 	Claims  *payload.Claims // nil: there is no payload store
 	Channel *flow.Channel
 	Memory  Memory // only for new files
+	// WaitsForQuota has Put fail with event.ErrPayloadFull beyond inputQuotas. It is for the input of a run that has not begun.
+	WaitsForQuota bool
 }
 
 // Memory is charged for buffers, as a growth.Holder is.
@@ -45,6 +47,10 @@ func (s Store) Usable() error {
 // filesBeyondQuota is how many files a run may have before the quota can stop it. Accepted runs have to end, or a full
 // namespace would stay full; but no loop may fill the store.
 const filesBeyondQuota = 16
+
+// inputQuotas is how many times its quota a namespace may have with the files of inputs. The compressed inputs that wait may fill
+// the quota once, and the first of them must still find room to be inflated.
+const inputQuotas = 2
 
 // Admit returns a *workflow.Error if a run with so many files may not get another.
 func (s Store) Admit(files int) error {
@@ -69,12 +75,13 @@ func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 	const gzipMagic = "\x1f\x8b"
 	from := bufio.NewReader(d)
 	head, err := from.Peek(len(gzipMagic))
+	inflates := gunzip.Is(d.Encoding) && string(head) == gzipMagic // else a proxy has inflated it
 	switch d.Reader = from; {
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, err
 	case len(head) == 0 && d.ContentType == "":
 		return nil, nil
-	case gunzip.Is(d.Encoding) && string(head) == gzipMagic: // else a proxy has inflated it
+	case inflates:
 		if d.Reader, err = gzip.NewReader(from); err != nil {
 			return nil, err
 		}
@@ -86,8 +93,18 @@ func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 	}
 	defer s.Memory.Grown(-buffers)
 	src := source{Reader: d.Reader}
-	p, err := s.Claims.Store(ctx, event.Incoming{Owner: s.Channel.LogName(), ContentType: d.ContentType, Rest: &src, Length: d.Length})
+	rest := io.NopCloser(&src)
+	if s.WaitsForQuota {
+		rest = s.Claims.Room().Meter(s.Channel.Namespace, &src, inputQuotas)
+	} else if inflates {
+		rest = s.Claims.Room().Meter(s.Channel.Namespace, &src, 0)
+	}
+	defer rest.Close()
+	p, err := s.Claims.Store(ctx, event.Incoming{Owner: s.Channel.LogName(), ContentType: d.ContentType, Rest: rest, Length: d.Length})
 	if errors.Is(err, event.ErrPayloadTooLarge) {
+		if quota, is := errors.AsType[*claimcheck.QuotaError](err); is {
+			return nil, workflow.LimitError("the data is larger than the %d bytes that its namespace may store: raise quotas.payloads", quota.Quota)
+		}
 		return nil, workflow.LimitError("the data is larger than %d bytes: raise claim-check.maxEventBytes", s.Claims.Limit())
 	} else if src.err != nil && errors.Is(err, src.err) {
 		return nil, fmt.Errorf("the data is cut off or damaged after %d bytes: %w", src.n, src.err)

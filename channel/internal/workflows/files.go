@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/runfiles"
 	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -73,8 +74,7 @@ func (w *stint) keepsInput() bool {
 // input. A run that may have made calls never waits: another record would not find its call log.
 func (w *stint) reserveFiles() bool {
 	e := w.At().Event
-	if w.room.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil ||
-		!w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter).IsZero() {
+	if w.room.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
 		return true
 	}
 	w.fileRoom = e.Size() * int64(max(0, workflow.CountKeeps(w.definition)-1))
@@ -83,6 +83,11 @@ func (w *stint) reserveFiles() bool {
 	}
 	w.room.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)
 	return false
+}
+
+// mayHaveBegun reports whether another process, or an earlier one, may have worked on the record.
+func (w *stint) mayHaveBegun() bool {
+	return !w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter).IsZero()
 }
 
 // reserveFilesAgain counts the answers that a run has yet to get, if it began before this stint.
@@ -106,7 +111,10 @@ func (w *stint) takeInput(e *event.Event) (*workflow.File, error) {
 	if taken := w.memory.input; taken.of == e {
 		return taken.file, nil
 	}
-	f, err := w.files().Take(w.Context(), e)
+	store := w.files()
+	// A flow that calls this workflow may hold the quota until it has the answer, so its plain data does not wait.
+	store.WaitsForQuota = !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
+	f, err := store.Take(w.Context(), e)
 	if err != nil {
 		return nil, err
 	}

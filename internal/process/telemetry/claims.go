@@ -95,7 +95,9 @@ func (c *Claims) Swept(size int64) { c.count(swept, size) }
 
 // Failed implements claimcheck.Observer.
 func (c *Claims) Failed(op claimcheck.Op, err error) {
-	c.failures.WithLabelValues(string(op), reason(err)).Inc()
+	if !errors.As(err, new(*claimcheck.QuotaError)) { // A quota is no failure of the store.
+		c.failures.WithLabelValues(string(op), reason(err)).Inc()
+	}
 }
 
 // reason maps any error to one of a few label values.

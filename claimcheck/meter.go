@@ -1,0 +1,72 @@
+package claimcheck
+
+import (
+	"fmt"
+	"io"
+)
+
+// Meter returns a reader for Payload.Rest that counts against the quota of a namespace as it is read. Room alone is not enough
+// for data whose length is not known, or that arrives side by side. Close it once the payload is stored.
+//
+// A read fails with a QuotaError when the namespace would have more than quotas times its quota; with 0 it never does. It fails
+// with a QuotaError and ErrTooLarge when this payload alone exceeds the quota of SetQuota, since no waiting would help.
+func (r *Checkroom) Meter(namespace string, from io.Reader, quotas int64) io.ReadCloser {
+	return &meter{usage: &r.usage, namespace: namespace, from: from, quotas: quotas}
+}
+
+type meter struct {
+	usage     *usage
+	namespace string
+	from      io.Reader
+	quotas    int64
+
+	// The usage's lock guards these, as a store may read in a goroutine of its own.
+	counted int64
+	err     error
+}
+
+func (m *meter) Read(p []byte) (int, error) {
+	n, err := m.from.Read(p)
+	if refusal := m.count(int64(n)); refusal != nil {
+		return 0, refusal
+	}
+	return n, err
+}
+
+func (m *meter) count(n int64) error {
+	u := m.usage
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if m.err != nil || n == 0 {
+		return m.err
+	}
+	if u.arriving == nil {
+		u.arriving = map[string]int64{}
+	}
+	m.counted += n
+	u.arriving[m.namespace] += n
+	switch used := u.uses[m.namespace] + u.arriving[m.namespace]; {
+	case u.quota > 0 && m.counted > u.quota:
+		m.end(fmt.Errorf("%w: %w", ErrTooLarge, &QuotaError{Namespace: m.namespace, Used: used, Quota: u.quota}))
+	case u.uses != nil && m.quotas > 0 && used/m.quotas > u.limit:
+		m.end(&QuotaError{Namespace: m.namespace, Used: used, Quota: max(0, u.limit)})
+	}
+	return m.err
+}
+
+// end takes the bytes back at once, so that one of two payloads gets through if only one fits.
+func (m *meter) end(why error) {
+	if arriving := m.usage.arriving; m.counted > 0 {
+		if arriving[m.namespace] -= m.counted; arriving[m.namespace] == 0 {
+			delete(arriving, m.namespace)
+		}
+	}
+	m.counted, m.err = 0, why
+}
+
+func (m *meter) Close() error {
+	m.usage.mu.Lock()
+	defer m.usage.mu.Unlock()
+	m.end(io.ErrClosedPipe)
+	return nil
+}

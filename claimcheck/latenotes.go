@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 )
 
 const (
@@ -19,6 +21,7 @@ const (
 type lateNotes struct {
 	mu      sync.Mutex
 	notes   map[noteName]*lateNote
+	usage   fair.Usage // of notes
 	running bool
 }
 
@@ -42,8 +45,8 @@ func (r *Checkroom) PutLastingNote(ctx context.Context, namespace, name string, 
 	l, key := &r.late, noteName{namespace, name}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.notes, key) // an older text
-	if err == nil || errors.Is(err, ErrName) || len(l.notes) >= maxLateNotes {
+	l.remove(key) // an older text
+	if err == nil || errors.Is(err, ErrName) || !l.usage.Take(namespace, 1, maxLateNotes) {
 		return err
 	}
 	if !l.running {
@@ -75,7 +78,7 @@ func (l *lateNotes) next() (noteName, *lateNote) {
 		if time.Now().Before(note.until) {
 			return key, note
 		}
-		delete(l.notes, key)
+		l.remove(key)
 	}
 	l.notes, l.running = nil, false
 	return noteName{}, nil
@@ -85,14 +88,14 @@ func (l *lateNotes) stored(key noteName, note *lateNote) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.notes[key] == note {
-		delete(l.notes, key)
+		l.remove(key)
 	}
 }
 
 func (l *lateNotes) cancel(key noteName) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.notes, key)
+	l.remove(key)
 }
 
 func (l *lateNotes) find(key noteName) (text []byte, found bool) {
@@ -102,4 +105,12 @@ func (l *lateNotes) find(key noteName) (text []byte, found bool) {
 		return note.text, true
 	}
 	return nil, false
+}
+
+// remove is called with l.mu held.
+func (l *lateNotes) remove(key noteName) {
+	if l.notes[key] != nil {
+		delete(l.notes, key)
+		l.usage.Add(key.namespace, -1)
+	}
 }

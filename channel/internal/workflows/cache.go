@@ -16,14 +16,15 @@ const (
 	definitionsKept = 2 << 20
 )
 
-// cache lets go of everything when it is full. It still finds an entry that something else holds, so that runs share
-// one Program however often that happens.
+// cache lets go of all entries of the largest namespace when it is full. It still finds an entry that something else holds, so
+// that runs share one Program however often that happens.
 type cache[K comparable, V any] struct {
 	most int // bytes
 
 	mu      sync.Mutex
 	entries map[K]weak.Pointer[V]
-	kept    []*V
+	kept    map[string][]*V // by namespace
+	bytesOf map[string]int  // likewise
 	bytes   int
 }
 
@@ -37,19 +38,36 @@ func (c *cache[K, V]) get(key K) *V {
 }
 
 // put adds an entry whose key and value take so many bytes.
-func (c *cache[K, V]) put(key K, v *V, bytes int) {
+func (c *cache[K, V]) put(namespace string, key K, v *V, bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.entries == nil {
-		c.entries = map[K]weak.Pointer[V]{}
+		c.entries, c.kept, c.bytesOf = map[K]weak.Pointer[V]{}, map[string][]*V{}, map[string]int{}
 	}
 	if bytes += cacheEntry; c.bytes+bytes > c.most {
 		maps.DeleteFunc(c.entries, func(_ K, v weak.Pointer[V]) bool { return v.Value() == nil })
-		if bytes <= c.most {
-			c.kept, c.bytes = nil, 0
+	}
+	if c.entries[key] = weak.Make(v); bytes > c.most {
+		return
+	}
+	for c.bytes+bytes > c.most {
+		largest, size := "", 0
+		for name, n := range c.bytesOf {
+			if name == namespace {
+				n += bytes
+			}
+			if n > size {
+				largest, size = name, n
+			}
 		}
+		if bytes > max(size, c.most/4) {
+			return // One huge entry must not push out many small namespaces.
+		}
+		c.bytes -= c.bytesOf[largest]
+		delete(c.bytesOf, largest)
+		delete(c.kept, largest)
 	}
-	if c.entries[key] = weak.Make(v); bytes <= c.most {
-		c.kept, c.bytes = append(c.kept, v), c.bytes+bytes
-	}
+	c.kept[namespace] = append(c.kept[namespace], v)
+	c.bytesOf[namespace] += bytes
+	c.bytes += bytes
 }

@@ -9,12 +9,16 @@ func TestACacheKeepsItsSizeAndFindsWhatIsInUse(t *testing.T) {
 	t.Parallel()
 	type entry [64]byte
 	c, inUse := cache[int, entry]{most: 10 << 20}, new(entry)
-	c.put(0, inUse, 1<<20)
+	c.put("quiet", -1, new(entry), 1<<20)
+	c.put("ns", 0, inUse, 1<<20)
 	for key := 1; key <= 30; key++ {
-		c.put(key, new(entry), 1<<20)
+		c.put("ns", key, new(entry), 1<<20)
 	}
-	c.put(31, new(entry), 11<<20)
+	c.put("ns", 31, new(entry), 11<<20)
 	runtime.GC()
+	if c.get(-1) == nil {
+		t.Error("one namespace has pushed out the entry of another")
+	}
 	found := 0
 	for key := 1; key <= 30; key++ {
 		if c.get(key) != nil {

@@ -56,7 +56,7 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 		return d.Secrets(ctx, namespace, name)
 	})
 	room.now, room.dry = clock, true
-	room.programs.put(p.Text, p, 0)
+	room.programs.put("", p.Text, p, 0)
 	step := &flow.Step{Subscription: &subscription, Channel: c}
 	holder := &growth.Holder{Shares: growth.NewShares(parts.Budget), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
 	d.stint = &stint{

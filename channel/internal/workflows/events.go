@@ -39,7 +39,7 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 		var f *workflow.Filter
 		var names []string
 		c.computeLong(func(leave turns.Leave) {
-			if f, err = t.room.filter(l.Filter); err != nil {
+			if f, err = t.room.filter(s.Channel.Namespace, l.Filter); err != nil {
 				return
 			}
 			names = f.Names(message, time.Now, t.room.gate, func(p workflow.Pause) bool {

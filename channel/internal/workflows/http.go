@@ -159,7 +159,7 @@ func (c *call) callOperation(ctx context.Context) {
 			c.refuse(err)
 			return
 		}
-		c.room.documents.put(name, document, len(name.url)+document.Memory())
+		c.room.documents.put(c.step.Channel.Namespace, name, document, len(name.url)+document.Memory())
 	}
 	var request *workflow.Request
 	if c.compute(func() { request, err = document.Request(c.effect.Operation) }); err == nil {

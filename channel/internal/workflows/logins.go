@@ -89,8 +89,8 @@ type tokens struct {
 }
 
 type tokenName struct {
-	uid   string
-	login [sha256.Size]byte
+	namespace, uid string
+	login          [sha256.Size]byte
 }
 
 // usualToken is the size that the cache assumes for a token, in bytes.
@@ -121,14 +121,14 @@ func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, is
 		}
 	}
 	f = &tokenFetch{done: make(chan struct{})}
-	t.fetches.put(name, f, usualToken)
+	t.fetches.put(name.namespace, name, f, usualToken)
 	return f, true, false
 }
 
 // token returns a token other than the refused one, and whether that is from before this call.
 func (c *call) token(ctx context.Context, access *workflow.Access, refused string) (token string, isOld bool, err error) {
 	for ctx.Err() == nil {
-		f, isNew, isDone := c.room.tokens.fetch(tokenName{c.step.UID, access.Identity()}, refused)
+		f, isNew, isDone := c.room.tokens.fetch(tokenName{c.step.Channel.Namespace, c.step.UID, access.Identity()}, refused)
 		if isNew {
 			c.fetchToken(ctx, access, f)
 		}

@@ -141,6 +141,6 @@ func (room *Room) definitionOf(ctx context.Context, s *flow.Step, m *runs.Migrat
 		}
 		text += string(piece)
 	}
-	room.definitions.put(key, &text, len(text))
+	room.definitions.put(s.Channel.Namespace, key, &text, len(text))
 	return text, nil
 }

@@ -127,14 +127,19 @@ func (room *Room) Stop() {
 	}
 }
 
+// program is programOf for what operators ask for, which has a share of the cache of its own.
 func (room *Room) program(definition string) (*workflow.Program, error) {
+	return room.programOf("", definition)
+}
+
+func (room *Room) programOf(namespace, definition string) (*workflow.Program, error) {
 	if p := room.programs.get(definition); p != nil {
 		return p, nil
 	}
 	compiled, err, _ := room.compiling.Do(definition, func() (any, error) {
 		p, err := workflow.Compile(definition)
 		if err == nil {
-			room.programs.put(definition, p, len(definition)+p.Memory())
+			room.programs.put(namespace, definition, p, len(definition)+p.Memory())
 		}
 		return p, err
 	})
@@ -142,10 +147,10 @@ func (room *Room) program(definition string) (*workflow.Program, error) {
 	return p, err
 }
 
-func (room *Room) filter(text string) (f *workflow.Filter, err error) {
+func (room *Room) filter(namespace, text string) (f *workflow.Filter, err error) {
 	if f = room.filters.get(text); f == nil {
 		if f, err = workflow.CompileFilter(text); err == nil {
-			room.filters.put(text, f, len(text)+f.Memory())
+			room.filters.put(namespace, text, f, len(text)+f.Memory())
 		}
 	}
 	return f, err

@@ -229,10 +229,11 @@ func failure(why error) engine.Outcome {
 }
 
 func (w *stint) runOf(e *event.Event, data []byte, file *workflow.File) (*workflow.Run, error) {
+	program := func(text string) (*workflow.Program, error) { return w.room.programOf(w.step.Channel.Namespace, text) }
 	if e.Type == flow.StoredRunType {
-		return workflow.Restore(data, w.room.program)
+		return workflow.Restore(data, program)
 	}
-	p, err := w.room.program(w.definition)
+	p, err := program(w.definition)
 	if err != nil {
 		return nil, err
 	}

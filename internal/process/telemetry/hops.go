@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
@@ -20,6 +21,7 @@ import (
 // does not keep up loses hops, and is told how many.
 type Hops struct {
 	watching atomic.Int32
+	places   fair.Usage
 	mu       sync.Mutex
 	watchers map[*watcher]struct{}
 }
@@ -124,7 +126,7 @@ func (s *Hops) hop(h *channel.Hop) {
 func (s *Hops) add(w *watcher) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.watchers) >= maxWatchers {
+	if !s.places.Take(w.namespace, 1, maxWatchers) {
 		return false
 	}
 	if s.watchers == nil {
@@ -139,6 +141,7 @@ func (s *Hops) remove(w *watcher) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.watchers, w)
+	s.places.Add(w.namespace, -1)
 	s.watching.Add(-1)
 }
 

@@ -170,7 +170,11 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	for some := range slices.Chunk(logs, logsAtOnce) {
+	atOnce := logsAtOnce
+	if q.Events && q.Limit > 1 { // Each log could yield a whole page of large events.
+		atOnce = max(1, logsAtOnce/q.Limit)
+	}
+	for some := range slices.Chunk(logs, atOnce) {
 		found := make([][]StoredRun, len(some))
 		reading, ctx := errgroup.WithContext(ctx)
 		for i, l := range some {

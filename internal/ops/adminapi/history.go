@@ -168,9 +168,10 @@ type Seen struct {
 	Stored   []Now `json:"stored,omitempty"`
 	// Older, as EventChoice.Before, lists the events before these; nil: there are none.
 	Older *time.Time `json:"older,omitempty"`
-	// Reach and More are those of Recorded, if history was asked.
+	// Reach, More and Next are those of Recorded, if history was asked.
 	Reach *Reach `json:"reach,omitempty"`
 	More  bool   `json:"more,omitempty"`
+	Next  string `json:"next,omitempty"`
 }
 
 // Event is the way of one event, and of the answers that it became: hops in the order in which

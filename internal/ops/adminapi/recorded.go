@@ -37,8 +37,10 @@ type Reach struct {
 type Recorded struct {
 	Runs []RecordedRun `json:"runs"`
 	// More runs have the id than are told.
-	More  bool  `json:"more,omitempty"`
-	Reach Reach `json:"reach"`
+	More bool `json:"more,omitempty"`
+	// Next, as Choice.After, asks for the runs that were too large for this page.
+	Next  string `json:"next,omitempty"`
+	Reach Reach  `json:"reach"`
 }
 
 // RecordedRun is a run without the texts of its definitions, which may have logins.
@@ -133,8 +135,8 @@ func ArchiveHandler(a Archive, why func(ctx context.Context, c Choice, data bool
 		}
 		return a.Counts(r.Context(), c, f, by)
 	}), append(filterParameters(), "every", "by")...))
-	mux.Handle("GET "+RecordedPath, h.read(ofID(a.Recorded), "data", runParameter))
-	mux.Handle("GET "+WhyPath, h.read(ofID(why), "data", runParameter))
+	mux.Handle("GET "+RecordedPath, h.read(ofID(a.Recorded), "data", runParameter, after))
+	mux.Handle("GET "+WhyPath, h.read(ofID(why), "data", runParameter, after))
 	mux.Handle("POST "+ForgetPath, h.act(ofID(func(ctx context.Context, c Choice, _ bool) (Forgotten, error) { return a.Forget(ctx, c) })))
 	mux.Handle("POST "+ForgottenPath, h.act(ofID(func(ctx context.Context, c Choice, _ bool) (struct{}, error) {
 		return struct{}{}, a.Forgotten(ctx, c)
@@ -199,11 +201,19 @@ func (c *Client) Counts(ctx context.Context, choice Choice, f RunFilter, by hist
 	return list[history.Count](ctx, c, http.MethodGet, CountsPath, q)
 }
 
-// Recorded implements Archive.
+// Recorded implements Archive. It reads all pages.
 func (c *Client) Recorded(ctx context.Context, choice Choice, data bool) (Recorded, error) {
 	q := choice.Query()
 	q.Set("data", strconv.FormatBool(data))
-	return single[Recorded](ctx, c, http.MethodGet, RecordedPath, q)
+	var runs []RecordedRun
+	for {
+		page, err := single[Recorded](ctx, c, http.MethodGet, RecordedPath, q)
+		if runs = append(runs, page.Runs...); err != nil || page.Next == "" {
+			page.Runs = runs
+			return page, err
+		}
+		q.Set(after, page.Next)
+	}
 }
 
 // Forget implements Archive.

@@ -16,7 +16,7 @@ import (
 // WithRecorded puts the runs in history in place of what was seen of them. An event that has also been in a flow without
 // history stays beside them.
 func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
-	seen.Reach, seen.More = &recorded.Reach, recorded.More
+	seen.Reach, seen.More, seen.Next = &recorded.Reach, recorded.More, recorded.Next
 	runs := make([]*joined, len(recorded.Runs))
 	for i := range runs {
 		runs[i] = join(&recorded.Runs[i])

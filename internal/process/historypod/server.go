@@ -46,8 +46,10 @@ func (s *Server) Serve(ctx context.Context, clients, health net.Listener) error 
 }
 
 func (s *Server) handler() http.HandlerFunc {
-	// Batches and runs may be large, so few are in memory at once.
-	places := map[string]chan struct{}{"write": make(chan struct{}, 2), "run": make(chan struct{}, 2)}
+	// Batches, runs, lists and counts may be large, so few are in memory at once.
+	places := map[string]chan struct{}{
+		"write": make(chan struct{}, 2), "run": make(chan struct{}, 2), "list": make(chan struct{}, 4), "count": make(chan struct{}, 4),
+	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		method := r.PathValue("method")
 		if place := places[method]; place != nil {

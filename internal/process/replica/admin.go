@@ -53,9 +53,13 @@ func (r *Replica) adminHandler(life *Life) http.Handler {
 		}
 		fmt.Fprintln(w, "ok")
 	})
-	mux.Handle("GET /metrics", promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", adminapi.LimitedHandler(promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{})))
 	mux.Handle("GET /debug/hops", guarded(life.Guard, r.hops.Serve))
-	mux.Handle("GET /debug/dead-letters", guarded(life.Guard, r.deadLetters))
+	mux.Handle("GET /debug/dead-letters", guarded(life.Guard, func(w http.ResponseWriter, req *http.Request, namespace string) {
+		adminapi.Limited(w, req, adminapi.Choice{Namespace: namespace, Limit: maxDeadLetters}, func(w http.ResponseWriter, req *http.Request) {
+			r.deadLetters(w, req, namespace)
+		})
+	}))
 	o := &operator{r, life}
 	mux.Handle("/api/v1/", adminapi.Handler(o, guardAPI(life)))
 	history := adminapi.HistoryHandler(historian{o}, guardAPI(life))

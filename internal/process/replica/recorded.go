@@ -86,34 +86,82 @@ func (a archive) Recorded(ctx context.Context, c adminapi.Choice, data bool) (ad
 	found, err := askHistory(ctx, a, c.Namespace, searchMost, func(ctx context.Context, s history.Store) (adminapi.Recorded, error) {
 		return a.read(ctx, s, c, data)
 	})
+	if refused, is := errors.AsType[*adminapi.Error](err); is && refused.Status == http.StatusBadRequest {
+		return found, err
+	}
 	if found.Reach = reach; err != nil {
 		found.Runs, found.Reach.Away = nil, err.Error()
 	}
 	return found, nil
 }
 
-func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, data bool) (found adminapi.Recorded, _ error) {
-	c.Limit = history.MaxLimit
-	all, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{}))
-	told := make(map[[2]string]int)
-	for i := range all {
-		key := all[i].Key
-		if c.Run != "" && c.Run != key.Run {
-			continue
+// pageBytes is the size in JSON from which a page takes no further run.
+const pageBytes = 8 << 20
+
+func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, data bool) (found adminapi.Recorded, err error) {
+	var told []history.Summary
+	if told, found.More, err = runsToTell(ctx, s, c); err != nil {
+		return found, err
+	}
+	if c.After != "" {
+		last := slices.IndexFunc(told, func(r history.Summary) bool { return r.Cursor == c.After })
+		if last < 0 {
+			return found, &adminapi.Error{Status: http.StatusBadRequest, Text: fmt.Sprintf("after is %.32q, which is not among the latest runs with this id: ask again without it", c.After)}
 		}
-		of := [2]string{key.Namespace, key.Flow}
-		if told[of]++; told[of] > mostToldOfFlow || len(found.Runs) == mostTold {
-			found.More = true
-			continue
+		told = told[last+1:]
+	}
+	var size byteCounter
+	for i := range told {
+		if size >= pageBytes {
+			found.More, found.Next = true, told[i-1].Cursor
+			break
 		}
-		switch run, err := s.Run(ctx, key); {
+		switch run, err := s.Run(ctx, told[i].Key); {
 		case err == nil:
-			found.Runs = append(found.Runs, a.shown(run, data))
+			shown := a.shown(run, data)
+			found.Runs = append(found.Runs, shown)
+			size.addJSON(shown.Tasks)
+			for k := range shown.Entries {
+				size.addJSON(&shown.Entries[k])
+			}
 		case !errors.Is(err, history.ErrNotFound): // else it has just expired
 			return found, err
 		}
 	}
-	return found, err
+	return found, nil
+}
+
+type byteCounter int
+
+func (n *byteCounter) addJSON(v any) { _ = json.NewEncoder(n).Encode(v) } // It was read from JSON.
+
+func (n *byteCounter) Write(p []byte) (int, error) {
+	*n += byteCounter(len(p))
+	return len(p), nil
+}
+
+// runsToTell returns the runs with an id that all pages together have, and whether there are more.
+func runsToTell(ctx context.Context, s history.Store, c adminapi.Choice) (told []history.Summary, more bool, _ error) {
+	c.Limit, c.After = adminapi.MaxListed, ""
+	ofFlow := make(map[[2]string]int)
+	for range history.MaxLimit / c.Limit {
+		listed, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{}))
+		for _, r := range listed {
+			if c.After = r.Cursor; c.Run != "" && c.Run != r.Run {
+				continue
+			}
+			of := [2]string{r.Namespace, r.Flow}
+			if ofFlow[of]++; ofFlow[of] > mostToldOfFlow || len(told) == mostTold {
+				more = true
+			} else {
+				told = append(told, r)
+			}
+		}
+		if err != nil || len(listed) < c.Limit {
+			return told, more, err
+		}
+	}
+	return told, more, nil
 }
 
 // shown takes out of a run what the asker is not to see.

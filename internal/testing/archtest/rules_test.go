@@ -226,7 +226,7 @@ var rules = []rule{
 	{
 		name:    "what a dispatcher offers to who runs it can be asked for by a small program",
 		instead: "keep internal/ops/adminapi to types that need nothing: internal/process/replica does what they ask for",
-		of:      []string{"internal/ops/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/duration", "internal/base/rate", "internal/base/reason", "internal/engine/history", "sequence"},
+		of:      []string{"internal/ops/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/duration", "internal/base/fair", "internal/base/rate", "internal/base/reason", "internal/engine/history", "sequence"},
 	},
 	{
 		name:    "the commands that ask a dispatcher do not know the engine",

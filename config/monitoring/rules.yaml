@@ -113,7 +113,7 @@ spec:
       for: 30m
       labels: {severity: warning}
       annotations:
-        summary: 'Kafka keeps the delivered events of {{ $value }} logs, which fill its disk'
+        summary: 'The broker keeps the delivered events of {{ $value }} logs, which fill its disk'
         action: 'the log of the dispatchers says why ("settled records are not removed"): mostly a right of docs/permissions.md is missing'
     - alert: SidestepEventsExpired
       expr: sum(increase(sidestep_records_expired_total[15m])) > 0

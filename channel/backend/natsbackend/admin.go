@@ -346,10 +346,9 @@ func (b *Backend) awaitBegin(ctx context.Context, shard int, consumer string) er
 // beginPoll is the first pause between two looks at a consumer that has yet to begin.
 const beginPoll = 5 * time.Millisecond
 
-// createConsumer pins a start position: the server takes the sequence that
-// comes next as it makes the consumer.
+// createConsumer makes a consumer that starts behind the log's last record.
 func (b *Backend) createConsumer(ctx context.Context, e entry, group string) error {
-	err := b.shards[e.shard].createConsumer(ctx, jetstream.ConsumerConfig{
+	c := jetstream.ConsumerConfig{
 		Durable:       consumer(e.Incarnation, group),
 		Description:   group,
 		FilterSubject: e.subject,
@@ -358,7 +357,16 @@ func (b *Backend) createConsumer(ctx context.Context, e entry, group string) err
 		AckWait:       b.config.AckWait,
 		MaxDeliver:    -1,
 		MaxAckPending: -1, // members ask for no more than they may hold
-	})
+	}
+	if b.config.trims() {
+		// With DeliverNew, a leader that lacks the consumer's state would start at the end of its own copy.
+		last, err := b.shards[e.shard].find(ctx, fields{"last_by_subj": e.subject})
+		if err != nil {
+			return err
+		}
+		c.DeliverPolicy, c.OptStartSeq = jetstream.DeliverByStartSequencePolicy, last.sequence+1
+	}
+	err := b.shards[e.shard].createConsumer(ctx, c)
 	if errors.Is(err, jetstream.ErrConsumerExists) || hasCode(err, codeConsumerExists) ||
 		hasCode(err, codeConsumerNameExists) {
 		return nil // it exists with other settings; only its position matters
@@ -420,11 +428,11 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	lag := backend.Lag{Records: int64(i.NumPending) + int64(i.NumAckPending)}
 	// All up to the floor are acked, and the first record of this log above
 	// it is not.
-	floor := i.AckFloor.Stream
+	floor := ackFloor(i)
 	if lag.Records == 0 {
 		// The server counts a record for its groups a moment after it has confirmed it. A caller that
 		// removes drained logs must not miss that record.
-		lag.Records, floor = 1, i.Delivered.Stream
+		lag.Records, floor = 1, max(floor, i.Delivered.Stream)
 	}
 	oldest, err := b.nextRecord(ctx, &e, floor+1)
 	if err != nil {

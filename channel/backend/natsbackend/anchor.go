@@ -75,7 +75,8 @@ func (s *shard) anchor() {
 		return // it would stay for ever
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life {
+	// With limits retention the anchor needs no consumer, and that consumer tells of an older process: see olderprocesses.go.
+	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
 		// Before the request: the notice of a deletion, which clears it, may come before the answer.
 		s.anchorable.Store(life)
 		// The stream drops messages that no consumer wants.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,7 @@ type Backend struct {
 	entries   callCounter   // logs that are being written to the catalog
 	gather    time.Duration // gatherLimit
 	changes   semaphore     // limits concurrent changes to streams' subjects
+	deleting  semaphore     // limits concurrent batches of deletions
 	late      *lateLogs     // nil unless Config.LateGroups
 	acks      *ackFiles     // nil unless Config.Server
 	maxBytes  int64         // of each stream that holds records; 0: no bound
@@ -56,7 +58,8 @@ type Backend struct {
 	members map[*nats.Subscription]*member
 	closed  bool
 
-	storeFull atomic.Bool // see watchStoreDisk
+	storeFull  atomic.Bool // see watchStoreDisk
+	mayNotList atomic.Bool // the user has no permission for listConnections
 }
 
 var _ backend.SideKeeper = (*Backend)(nil)
@@ -91,6 +94,10 @@ func Connect(ctx context.Context, c Config) (*Backend, error) {
 	b.running.Go(b.look)
 	b.running.Go(b.watchQuotas)
 	b.running.Go(b.watchLosses)
+	if c.trims() {
+		b.running.Go(b.watchRetention)
+		b.running.Go(b.trim)
+	}
 	if c.OwnStore {
 		b.running.Go(b.watchStoreDisk)
 	}
@@ -112,6 +119,7 @@ func newBackend(ctx context.Context, c Config) (*Backend, error) {
 		holder:     []byte(newIncarnation()),
 		gather:     gatherLimit,
 		changes:    make(semaphore, maxListChanges),
+		deleting:   make(semaphore, deletionBatches),
 	}
 	if c.LateGroups {
 		b.late = c.Server.late
@@ -150,6 +158,10 @@ func (b *Backend) open(ctx context.Context) error {
 			return nil
 		}
 		if b.nc != nil {
+			// A forbidden request gets no answer either, but waiting would not help.
+			if denied := b.nc.LastError(); errors.Is(err, ErrNoLeader) && errors.Is(denied, nats.ErrPermissionViolation) {
+				err = fmt.Errorf("%w: grant the subjects of docs/permissions.md: %w", denied, backend.ErrUnavailable)
+			}
 			b.nc.Close()
 			b.nc = nil
 		}
@@ -210,6 +222,9 @@ func (b *Backend) connect(ctx context.Context) error {
 	} else {
 		b.notedAt, err = b.catalog.ensureStreamsNote(ctx)
 	}
+	if err == nil && b.config.trims() {
+		err = b.ensureOlderNote(ctx)
+	}
 	// Only now: a connection that is given up before has nothing to lose.
 	b.nc.SetDisconnectErrHandler(func(_ *nats.Conn, err error) { b.disconnected(err) })
 	b.nc.SetReconnectHandler(func(*nats.Conn) { b.reconnected() })
@@ -263,7 +278,7 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 		o = append(o, nats.CustomInboxPrefix(b.config.InboxPrefix))
 	}
 	return append(o,
-		nats.Name("sidestep"),
+		nats.Name(b.config.connectionName()),
 		nats.MaxReconnects(-1),
 		nats.CustomReconnectDelay(pause),
 		// A server that refuses us today may know us tomorrow: secrets are
@@ -277,6 +292,10 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 			if b.aboutGiving(err) {
 				b.config.Logger.Info("steps begin when their event is stored, and not before: the account has no permission for that", "error", err)
+				return
+			}
+			if strings.Contains(err.Error(), listConnections) {
+				b.mayNotList.Store(true)
 				return
 			}
 			b.config.Logger.Warn("JetStream connection", "error", err)
@@ -347,6 +366,7 @@ func (b *Backend) spawn(f func()) bool {
 
 // Close implements backend.Backend.
 func (b *Backend) Close(ctx context.Context) error {
+	b.eachMember(func(m *member) { m.awaitDeletions(ctx) })
 	b.mu.Lock()
 	again := b.closed
 	b.closed = true

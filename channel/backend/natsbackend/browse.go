@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/natsserver"
 )
 
-// A side log has one group, and the server removes a record once the group has settled it. So all records
+// A side log has one group, and a record is removed when the group settles it. So all records
 // that are left on the log's subject are unsettled. The server returns one record a request, the first of a
 // subject from a sequence on:
 //
@@ -76,11 +76,13 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	if err != nil {
 		return fmt.Errorf("browse group %s of log %q: %w", group, log, err)
 	}
-	settled := i.AckFloor.Stream
+	settled := ackFloor(i)
 	if i.NumAckPending == 0 {
-		settled = i.Delivered.Stream
+		settled = max(settled, i.Delivered.Stream)
 	}
-	return b.browse(ctx, &e, settled+1, after, show)
+	return b.browse(ctx, &e, settled+1, after, func(d *backend.Delivery) bool {
+		return b.shards[e.shard].trim.hasAcked(name, recordID{d.Offset, d.Stored.UnixNano()}) || show(d)
+	})
 }
 
 // browse shows the records of a log from a sequence on that are behind a position.

@@ -21,6 +21,8 @@
 //     ordered.go waits for its turn in an ordered log, giving.go gives a record to another member, members.go lists the members
 //   - which logs and groups exist, sealing: catalog.go, admin.go, shard.go; fences: remover.go; groups that cost nothing
 //     until they get a record: lategroups.go
+//   - replicated streams: why and when they have limits retention: retention.go, olderprocesses.go; who removes their
+//     settled records: trim.go, deletions.go
 //   - connections and logins: dial.go, credentials.go
 //   - the embedded server: server.go; workarounds for its faults after a kill: repair.go,
 //     tombstones/, anchor.go, lastmessage.go; its memory and its shared syncs: internal/base/natsserver
@@ -29,9 +31,9 @@
 //
 // Goroutines, each awaited by Close: hand gives messages to members; tick looks after members' held
 // records and open requests; anchor leaves anchors in streams that are used; watchStoreDisk sees a full store; watchQuotas finds
-// namespaces that keep too much; watchLosses finds a purged catalog and lost consumers; an
-// order.run for each member of an ordered log; short-lived
-// goroutines that change a stream's subjects, wait for the place of a large record, or look whether
+// namespaces that keep too much; watchLosses finds a purged catalog and lost consumers; watchRetention converts
+// replicated streams, and trim purges them; an order.run for each member of an ordered log; short-lived
+// goroutines that change a stream's subjects, delete records, wait for the place of a large record, or look whether
 // a consumer is gone. The client library has its own, which end with its connection.
 //
 // # Decisions

@@ -18,6 +18,8 @@ const (
 	codeInsufficientResources = 10023
 	codeMaxConsumers          = 10026
 	codeNoMessage             = 10037
+	codeNoSequence            = 10043
+	codeNoPeers               = 10005
 	codeNoStream              = 10059
 	codeNoSpace               = 10047
 	codeTooLarge              = 10054
@@ -46,6 +48,10 @@ var advice = map[int]string{
 	10122: "set nats.maxBytes to less, or spread it over more streams (nats.streams)",
 }
 
+// ErrNoLeader says that JetStream does not answer, or lacks servers, as a cluster does while it elects its leaders. That passes
+// by itself, so a process that starts should wait. It wraps backend.ErrUnavailable.
+var ErrNoLeader = fmt.Errorf("%w", backend.ErrUnavailable)
+
 // errManyRecords: the log has as many records as its stream allows for one.
 var errManyRecords = fmt.Errorf("too many records in one log: %w", backend.ErrFull)
 
@@ -69,6 +75,9 @@ func apiError(code int, text string) error {
 	if a := advice[code]; a != "" {
 		text += ": " + a
 	}
+	if advice[code] == noMajority || code == codeNoPeers {
+		return fmt.Errorf("%s (%d): %w", text, code, ErrNoLeader)
+	}
 	return fmt.Errorf("%s (%d): %w", text, code, backend.ErrUnavailable)
 }
 
@@ -85,6 +94,8 @@ func adminError(what string, err error) error {
 		return fmt.Errorf("%s: %w", what, apiError(int(api.ErrorCode), api.Description))
 	case errors.Is(err, nats.ErrConnectionClosed):
 		return fmt.Errorf("%s: %w", what, backend.ErrClosed)
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, jetstream.ErrNoStreamResponse):
+		return fmt.Errorf("%s: %w", what, errors.Join(err, ErrNoLeader))
 	}
 	return fmt.Errorf("%s: %w", what, errors.Join(err, backend.ErrUnavailable))
 }
@@ -99,6 +110,9 @@ func contextError(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); cause != err { // not errors.Is: a cause of its own may wrap err
 		err = errors.Join(err, cause)
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errors.Join(err, ErrNoLeader)
 	}
 	return errors.Join(err, backend.ErrUnavailable)
 }

@@ -81,6 +81,12 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 	if !strings.HasPrefix(m.Subject, s.b.names.logSubject("")) {
 		return nil
 	}
+	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // it may be settled, and not purged yet
+		consumers, err := s.allConsumers(ctx, i.State.Consumers)
+		if err != nil || lowestFloor(readersOf(m.Subject, consumers), sequence) == sequence {
+			return err
+		}
+	}
 	maps.DeleteFunc(m.Header, func(name string, _ []string) bool { return brokers(name) })
 	// Processes that connect at the same time make only one copy.
 	id := jetstream.WithMsgID(fmt.Sprintf("copy of %d", sequence))

@@ -54,6 +54,9 @@ func (n names) lease(what string) string { return n.prefix + ".catalog.lease." +
 // streamsNote returns the subject that stores how many streams logs are spread over.
 func (n names) streamsNote() string { return n.prefix + ".catalog.streams" }
 
+// olderNote returns the subject that stores until when older processes are expected.
+func (n names) olderNote() string { return n.prefix + ".catalog.older" }
+
 // deletionNote returns the subject that records that a consumer was deleted with its group.
 func (n names) deletionNote(consumer string) string { return n.prefix + ".catalog.deleted." + consumer }
 

@@ -246,11 +246,12 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo) int {
 }
 
 // holds counts the held records up to sequence last. Records that went back meanwhile do not count:
-// other members may hold them, or have settled them. With m.mu held.
+// other members may hold them, or have settled them. Nor do records that are being deleted, which the broker may
+// count no more. With m.mu held.
 func (m *member) holds(last uint64) int {
 	n := 0
 	for sequence, h := range m.held {
-		if !h.lost && sequence <= last {
+		if !h.lost && !h.undeleted && sequence <= last {
 			n++
 		}
 	}

@@ -45,9 +45,11 @@ type shard struct {
 	anchored   time.Time    // when the last anchor was left; used by Backend.anchor alone
 
 	limitLogged atomic.Pointer[time.Time] // when the limit of consumers was last logged
+
+	trim trimState
 }
 
-// change adds or removes one subject, or raises the limit of consumers.
+// change adds or removes one subject, raises the limit of consumers, or converts the stream to the wanted retention.
 type change struct {
 	subject string
 	add     bool
@@ -58,7 +60,7 @@ type change struct {
 	quiet bool // the log is Quiet
 	done  chan error
 
-	moreConsumers bool
+	moreConsumers, convert bool
 }
 
 // add makes the stream take records on subject. It makes the stream if needed.
@@ -251,10 +253,14 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	if stream != nil {
 		config.MaxConsumers = stream.CachedInfo().Config.MaxConsumers
 	}
-	if stream == nil || s.outdated(stream) || !maps.Equal(next, was) {
-		if config.Replicas, err = s.b.replicasOf(ctx, stream); err != nil {
-			return err
-		}
+	if config.Replicas, err = s.b.replicasOf(ctx, stream); err != nil {
+		return err
+	}
+	convert := slices.ContainsFunc(batch, func(c *change) bool { return c.convert })
+	if err := s.setRetention(ctx, &config, stream, convert); err != nil {
+		return err
+	}
+	if stream == nil || s.outdated(stream) || !maps.Equal(next, was) || convert && config.Retention != stream.CachedInfo().Config.Retention {
 		if _, err := s.b.js.CreateOrUpdateStream(ctx, config); err != nil {
 			return err
 		}
@@ -354,11 +360,12 @@ func (s *shard) note(ctx context.Context) error {
 }
 
 // outdated reports whether a stream was made by a server of before 2.11, which knew no TTL,
-// or with other bounds.
+// or with other bounds, or for more replicas than one and so with a retention that nobody serves now.
 func (s *shard) outdated(stream jetstream.Stream) bool {
 	is := &stream.CachedInfo().Config
 	return !is.AllowMsgTTL && s.b.catalog.forgets.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||
-		max(0, is.MaxMsgsPerSubject) != max(0, s.b.config.MaxRecordsPerLog)
+		max(0, is.MaxMsgsPerSubject) != max(0, s.b.config.MaxRecordsPerLog) ||
+		is.Retention == jetstream.LimitsPolicy && s.b.config.Replicas == 1 && !s.b.config.OwnStore
 }
 
 func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
@@ -367,7 +374,7 @@ func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
 		Name:        s.b.names.shardStream(s.number),
 		Description: "Sidestep: records of the logs of one shard",
 		Subjects:    slices.Sorted(maps.Keys(subjects)),
-		// A record is kept until every group that existed has acked it.
+		// A record is kept until every group that existed has acked it. For replicated streams see setRetention.
 		Retention:  jetstream.InterestPolicy,
 		Discard:    jetstream.DiscardNew,
 		Duplicates: duplicateWindow,

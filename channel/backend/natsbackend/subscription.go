@@ -36,6 +36,8 @@ type member struct {
 	inbox            string // with a trailing dot; "" while its group has no consumer
 	sub              *nats.Subscription
 
+	deletions *deletionQueue // nil unless the member deletes the records that it acks
+
 	// signal wakes one Receive, which wakes the next if there is more.
 	signal chan struct{}
 
@@ -76,6 +78,8 @@ type holding struct {
 	touched time.Time
 	// acked, but the broker could not be told yet.
 	acked bool
+	// undeleted: it is acked, and in the member's deletionQueue.
+	undeleted bool
 	// lost: the member of an ordered log no longer had the lease while this
 	// was received and not acked, so that it went back to the group.
 	lost  bool
@@ -105,6 +109,9 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 		m.buffer = defaultBuffer
 	}
 	m.buffer = max(m.buffer, minBuffer)
+	if e.Of != "" && !backend.IsPartition(log) && b.config.trims() {
+		m.deletions = new(deletionQueue)
+	}
 	if b.late.await(m) {
 		if b.isClosed() {
 			m.end(backend.ErrClosed)
@@ -274,17 +281,25 @@ func (m *member) Ack(d *backend.Delivery) error {
 
 // settle tells the broker. If it cannot be told now, it is at the next chance.
 func (m *member) settle(h *holding) {
+	if m.deletions != nil && (!h.acked || h.undeleted) {
+		m.queueDeletion(h)
+		return
+	}
 	h.acked = m.b.nc.Publish(h.reply, ack) != nil
 	if !h.acked {
 		delete(m.held, h.meta.sequence)
 		m.recentAcks.add(&h.meta)
 		m.b.acks.add(m.consumer, &h.meta)
 		m.b.shards[m.entry.shard].touch()
+		if m.deletions == nil && m.b.config.trims() {
+			m.b.shards[m.entry.shard].trim.acked(m.consumer, &h.meta)
+		}
 	}
 }
 
 // Close implements backend.Subscription.
 func (m *member) Close() error {
+	m.awaitDeletions(m.b.ctx)
 	m.end(backend.ErrClosed)
 	if m.order != nil {
 		<-m.order.done
@@ -324,7 +339,7 @@ func (m *member) giveBack() {
 	for _, s := range slices.Sorted(maps.Keys(m.held)) { // the broker delivers them again in the order in which they come back
 		h := m.held[s]
 		answer := nak
-		if h.acked {
+		if h.acked && !h.undeleted {
 			answer = ack
 		}
 		_ = m.b.nc.Publish(h.reply, answer) // or they come back after AckWait

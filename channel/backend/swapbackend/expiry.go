@@ -8,8 +8,10 @@ type expirer interface {
 	Kept(log string) error
 	Expiring() int
 	Expired() int64
-	Growing() int
 }
+
+// trimmer is a member that removes settled records itself.
+type trimmer interface{ Growing() int }
 
 // Kept returns an error, with the remedy, if a broker of the log is known to remove records before
 // they are settled. Otherwise it returns nil.
@@ -35,27 +37,27 @@ func (b *Backend) Kept(log string) error {
 
 // Expiring counts the logs that could lose records before they are settled.
 func (b *Backend) Expiring() (logs int) {
-	b.eachExpirer(func(m expirer) { logs += m.Expiring() })
+	eachOfKind(b, func(m expirer) { logs += m.Expiring() })
 	return logs
 }
 
 // Expired counts the records that brokers removed before they were settled.
 func (b *Backend) Expired() (records int64) {
-	b.eachExpirer(func(m expirer) { records += m.Expired() })
+	eachOfKind(b, func(m expirer) { records += m.Expired() })
 	return records
 }
 
 // Growing returns how many logs keep settled records because their broker cannot remove them.
 func (b *Backend) Growing() (logs int) {
-	b.eachExpirer(func(m expirer) { logs += m.Growing() })
+	eachOfKind(b, func(m trimmer) { logs += m.Growing() })
 	return logs
 }
 
-func (b *Backend) eachExpirer(do func(expirer)) {
+func eachOfKind[T any](b *Backend, do func(T)) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	for _, m := range b.members {
-		if m, ok := m.(expirer); ok {
+		if m, ok := m.(T); ok {
 			do(m)
 		}
 	}

@@ -301,7 +301,7 @@ tests:
         severity: warning
       exp_annotations:
         action: 'the log of the dispatchers says why ("settled records are not removed"): mostly a right of docs/permissions.md is missing'
-        summary: 'Kafka keeps the delivered events of 3 logs, which fill its disk'
+        summary: 'The broker keeps the delivered events of 3 logs, which fill its disk'
 - name: Kafka has removed some
   interval: 1m
   input_series:

@@ -44,7 +44,7 @@ func Serve() int {
 	}
 	o := &server.Options{
 		Host: "127.0.0.1", Port: port, JetStream: true, StoreDir: os.Getenv(dirVariable),
-		NoLog: true, NoSigs: true,
+		NoLog: true,
 	}
 	if routes := os.Getenv(clusterVariable); routes != "" {
 		if err := joinCluster(o, strings.Split(routes, ",")); err != nil {
@@ -99,6 +99,9 @@ func (b *Broker) launch(t testing.TB) {
 	b.cmd = exec.Command(program)
 	b.cmd.Env = append(os.Environ(), dirVariable+"="+b.dir, portVariable+"="+port,
 		clusterVariable+"="+b.routes)
+	if other := os.Getenv(programVariable); other != "" && b.routes != "" {
+		b.cmd = exec.Command(other, b.nodeFlags(port)...)
+	}
 	b.cmd.Stderr = os.Stderr
 	b.cmd.SysProcAttr = childAttr()
 	if _, err := b.cmd.StdinPipe(); err != nil { // open until we die
@@ -152,6 +155,15 @@ func (b *Broker) Kill() {
 	_ = b.cmd.Process.Kill()
 	_ = b.cmd.Wait()
 }
+
+// Stop ends it in order.
+func (b *Broker) Stop() {
+	b.Signal(os.Interrupt)
+	_ = b.cmd.Wait()
+}
+
+// Signal sends a signal to its process, for example to freeze it.
+func (b *Broker) Signal(s os.Signal) { _ = b.cmd.Process.Signal(s) }
 
 // Restart kills it and starts it again on its stored data.
 func (b *Broker) Restart(t testing.TB) {

@@ -10,6 +10,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
+// programVariable names a nats-server that clusters run in place of the one in go.mod, to try other versions.
+const programVariable = "SIDESTEP_NATS_SERVER"
+
 // Cluster is three brokers that keep records together. Each can be killed and
 // started again alone.
 type Cluster []*Broker
@@ -59,12 +62,30 @@ func (c Cluster) Addresses() []string {
 	return a
 }
 
+// URL names all brokers.
+func (c Cluster) URL() string { return "nats://" + strings.Join(c.Addresses(), ",nats://") }
+
+// name returns the name of a node in its cluster.
+func (b *Broker) name() string {
+	_, port, _ := net.SplitHostPort(b.Address)
+	return "node-" + port
+}
+
+// nodeFlags returns the flags with which the program nats-server is this node.
+func (b *Broker) nodeFlags(port string) []string {
+	routes := strings.Split(b.routes, ",")
+	return []string{
+		"-a", "127.0.0.1", "-p", port, "-js", "-sd", b.dir, "-l", b.dir + ".log", "-n", b.name(), "--no_advertise",
+		"--cluster_name", "test", "--cluster", "nats://" + routes[0], "--routes", "nats://" + strings.Join(routes[1:], ",nats://"),
+	}
+}
+
 func joinCluster(o *server.Options, routes []string) error {
 	host, port, err := net.SplitHostPort(routes[0])
 	if err != nil {
 		return err
 	}
-	o.ServerName = "node-" + port
+	o.ServerName = "node-" + strconv.Itoa(o.Port)
 	o.Cluster.Name, o.Cluster.Host, o.Cluster.NoAdvertise = "test", host, true
 	if o.Cluster.Port, err = strconv.Atoi(port); err != nil {
 		return err

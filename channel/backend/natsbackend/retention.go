@@ -1,0 +1,172 @@
+package natsbackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// With interest retention each replica of a stream drops the records that none of its own consumers wants. A node that returns
+// may hear of the records before their consumer, and loses them for everybody once it leads that consumer. So replicated streams
+// have limits retention: no replica decides anything, and the clients remove what is settled (trim.go, deletions.go).
+//
+// Processes of stored format 5 and earlier remove nothing, and take every record in a side log for unsettled. While one may be
+// running (olderprocesses.go), the streams have interest retention. This file converts them, in both directions.
+
+const (
+	// downgradeHold is how long the streams wait for the first older process after Downgrade.
+	downgradeHold = time.Hour
+	// replicaSilence is how long a replica may have been silent and still count as present. Leaders hear from it every second.
+	replicaSilence = 3 * time.Second
+)
+
+var (
+	errOlderProcess  = errors.New("a process of an older release runs, has just run, or is expected after a downgrade")
+	errReplicaBehind = fmt.Errorf("a replica is away or behind: %w", backend.ErrUnavailable)
+)
+
+// trims reports whether this process removes settled records itself. Sidestep's own store has another defence: natsserver.Barriers.
+func (c *Config) trims() bool { return c.Replicas > 1 && !c.OwnStore }
+
+// setRetention completes the configuration for an update of a stream; nil is a new stream. Only a conversion changes the retention
+// of a replicated stream, as that must wait for all replicas.
+func (s *shard) setRetention(ctx context.Context, config *jetstream.StreamConfig, stream jetstream.Stream, convert bool) (err error) {
+	if !s.b.config.trims() {
+		return nil
+	}
+	if stream == nil || convert {
+		config.Retention, err = s.b.wantedRetention(ctx)
+	}
+	if stream == nil || err != nil {
+		return err
+	}
+	is := stream.CachedInfo()
+	if !convert || !allCurrent(is) {
+		config.Retention = is.Config.Retention
+	}
+	if config.Retention == jetstream.InterestPolicy {
+		// A new replica gets the records before the consumers, and would drop them.
+		config.Replicas = min(config.Replicas, is.Config.Replicas)
+	}
+	return nil
+}
+
+// allPresent reports whether the stream's leader is in touch with all other replicas.
+func allPresent(i *jetstream.StreamInfo) bool {
+	away := func(p *jetstream.PeerInfo) bool { return p.Offline || p.Active > replicaSilence }
+	return i.Cluster != nil && len(i.Cluster.Replicas) >= i.Config.Replicas-1 && !slices.ContainsFunc(i.Cluster.Replicas, away)
+}
+
+func allCurrent(i *jetstream.StreamInfo) bool {
+	return allPresent(i) && !slices.ContainsFunc(i.Cluster.Replicas, func(p *jetstream.PeerInfo) bool { return !p.Current })
+}
+
+// watchRetention keeps the streams at the wanted retention until the Backend ends, and says while they are unsafe.
+func (b *Backend) watchRetention() {
+	var warned time.Time
+	for pause := time.Duration(0); sleep.For(b.ctx, pause); {
+		pause = b.olderHold() / 6
+		streams, err := b.shardInfos(b.ctx)
+		if err != nil {
+			continue
+		}
+		unsafe := 0
+		for _, i := range streams {
+			if i.Config.Retention == jetstream.InterestPolicy {
+				unsafe++
+			}
+		}
+		if err = b.findOlder(b.ctx, streams, unsafe > 0); err == nil {
+			err = b.convertAll(b.ctx, streams)
+		}
+		switch {
+		case b.ctx.Err() != nil:
+		case unsafe == 0 && err == nil:
+			if pause = b.olderHold(); !warned.IsZero() {
+				b.config.Logger.Info("all NATS streams have limits retention now: a node that returns loses no new events")
+				warned = time.Time{}
+			}
+		case unsafe > 0 && time.Since(warned) > 5*time.Minute:
+			if warned = time.Now(); err == nil {
+				err = errOlderProcess
+			}
+			b.config.Logger.Warn("NATS streams are not converted to limits retention yet, and can lose events when a node returns: restart no node until they are",
+				"streams", unsafe, "because", err)
+		}
+	}
+}
+
+// shardInfos returns the state of each shard's stream that exists.
+func (b *Backend) shardInfos(ctx context.Context) (map[*shard]*jetstream.StreamInfo, error) {
+	all := make(map[*shard]*jetstream.StreamInfo)
+	for n := range b.names.streams {
+		i, err := b.shards[n].info(ctx, "")
+		if err == nil {
+			all[&b.shards[n]] = i
+		} else if !errors.Is(err, jetstream.ErrStreamNotFound) {
+			return nil, adminError("ask for a stream", err)
+		}
+	}
+	return all, nil
+}
+
+// convertAll gives the streams the wanted retention. It returns nil only if they all have it.
+func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.StreamInfo) error {
+	wanted, err := b.wantedRetention(ctx)
+	if err != nil {
+		return err
+	}
+	var converted []*shard
+	for s, i := range streams {
+		if i.Config.Retention == wanted {
+			continue
+		}
+		if !allPresent(i) {
+			err = fmt.Errorf("stream %s: %w", i.Config.Name, errReplicaBehind)
+			continue
+		}
+		if err := s.change(ctx, &change{convert: true, done: make(chan error, 1)}); err != nil {
+			return err
+		}
+		converted = append(converted, s)
+	}
+	// A node that has gone during the conversion shows only after a while.
+	if len(converted) > 0 && !sleep.For(ctx, replicaSilence) {
+		return contextError(ctx)
+	}
+	for _, s := range converted {
+		switch i, failed := s.info(ctx, ""); {
+		case failed != nil:
+			err = adminError("ask for a stream", failed)
+		case i.Config.Retention != wanted:
+			err = fmt.Errorf("stream %s: %w", i.Config.Name, errReplicaBehind)
+		case wanted == jetstream.LimitsPolicy && !allPresent(i):
+			b.config.Logger.Warn("a NATS node went away while a stream was converted, and may drop events when it returns: start it with an empty disk",
+				"stream", i.Config.Name)
+		}
+	}
+	return err
+}
+
+// Downgrade gives replicated streams the retention that releases up to stored format 5 need. Running processes leave it so for an
+// hour, or for as long as older processes run. After ErrUnavailable, for example while a node is away, it may be called again.
+func (b *Backend) Downgrade(ctx context.Context) error {
+	if !b.config.trims() {
+		return nil
+	}
+	if err := b.expectOlder(ctx, downgradeHold); err != nil {
+		return err
+	}
+	streams, err := b.shardInfos(ctx)
+	if err != nil {
+		return err
+	}
+	return b.convertAll(ctx, streams)
+}

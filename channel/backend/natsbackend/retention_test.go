@@ -1,0 +1,104 @@
+package natsbackend
+
+import (
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+)
+
+// oneStream is a connection to a cluster that keeps all logs in one stream.
+func oneStream(c brokertest.Cluster) Config {
+	config := replicated(c.Addresses())
+	config.Streams = 1
+	return config
+}
+
+// With interest retention the node drops the records of the groups that it has not heard of yet. The forced election shows that.
+func TestRetention_AReturningNodeKeepsTheRecordsOfNewGroups(t *testing.T) {
+	t.Parallel()
+	c := brokertest.StartCluster(t)
+	b := connectTo(t, oneStream(c))
+	makeLog(t, b, false, "g")
+	c.Elect(t, c[0])
+	c[2].Stop()
+	logs := make([]string, 16)
+	for i := range logs {
+		logs[i] = makeLog(t, b, false, "g")
+		publish(t, b, logs[i], "while the node is away")
+	}
+	c[2].Restart(t)
+	c.AwaitReplicas(t)
+	c.Elect(t, c[2])
+	lost := 0
+	for _, log := range logs {
+		publish(t, b, log, "afterwards")
+		if d := receive(t, subscribe(t, b, log, "g", backend.Options{})); string(d.Data) == "afterwards" {
+			lost++
+		}
+	}
+	if lost > 0 {
+		t.Errorf("%d of %d records are lost", lost, len(logs))
+	}
+}
+
+func streamOf(t *testing.T, b *Backend) (i *jetstream.StreamInfo) {
+	t.Helper()
+	await.For(t, "the stream", func() (err error) {
+		i, err = b.shards[0].info(ctxOf(t), ">")
+		return err
+	})
+	return i
+}
+
+func awaitRetention(t *testing.T, b *Backend, want jetstream.RetentionPolicy) {
+	t.Helper()
+	await.For(t, want.String()+" retention", func() bool { return streamOf(t, b).Config.Retention == want })
+}
+
+// staysInterest gives the process time to convert the stream, and fails if it does.
+func staysInterest(t *testing.T, b *Backend, while string, meanwhile func()) {
+	t.Helper()
+	for end := time.Now().Add(b.olderHold() + 2*time.Second); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+		if meanwhile(); streamOf(t, b).Config.Retention != jetstream.InterestPolicy {
+			t.Fatalf("the stream was converted while %s", while)
+		}
+	}
+}
+
+// A client of Sidestep's own store still treats streams as stored format 5 did. The dispatcher's tests use that release itself.
+func TestRetention_IsConvertedOnceOlderProcessesAreGoneAndBack(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for several conversions")
+	}
+	t.Parallel()
+	c := brokertest.StartCluster(t)
+	config := oneStream(c)
+	config.AckWait, config.OwnStore = time.Second, true
+	older := connectTo(t, config)
+	log, busy := makeLog(t, older, false, "g"), makeLog(t, older, false)
+	config.OwnStore = false
+	b := connectTo(t, config)
+	publish(t, b, log, "before")
+	staysInterest(t, b, "an older process was idle", func() {})
+	b.mayNotList.Store(true)
+	staysInterest(t, b, "an older process published", func() { publish(t, older, busy, "r") })
+
+	c.Elect(t, c[0])
+	c[2].Stop()
+	closeBackend(t, older)
+	staysInterest(t, b, "a node was away", func() {})
+	c[2].Restart(t)
+	awaitRetention(t, b, jetstream.LimitsPolicy)
+
+	await.Through(t, backend.ErrUnavailable, "the downgrade", func() error { return b.Downgrade(ctxOf(t)) })
+	makeLog(t, b, false, "g")
+	staysInterest(t, b, "an older process was expected", func() {})
+	if d := receive(t, subscribe(t, b, log, "g", backend.Options{})); string(d.Data) != "before" {
+		t.Errorf("received %q, want the record from before the conversions", d.Data)
+	}
+}

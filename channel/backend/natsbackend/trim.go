@@ -1,0 +1,269 @@
+package natsbackend
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// A stream with limits retention keeps its records until a client removes them. Every process does so, in passes. They need no
+// lease, as removing a settled record twice does no harm.
+//
+//	a log's records   1 2 3 4 5 6 7 8
+//	settled           x x x   x x
+//	                  '-+-'   '+'
+//	                    |      '-- stragglers: deleted one by one, by the process that has acked them
+//	                    '--------- up to the lowest ack floor of the log's consumers: purged
+//
+// A purge also makes the server forget which records were given back, so these return only after AckWait. An ordered log keeps
+// its order all the same, as its leader waits until it holds every unacked record: see order.recover.
+
+const (
+	// A log with largeLog bytes is purged in every pass. Smaller ones wait, as a purge makes all consumers of the stream count again.
+	largeLog = 256 << 10
+	// listPause is the pause for each consumer that a pass has listed, which bounds the load on the servers.
+	listPause = 2 * time.Millisecond
+	// trimPatience is how long passes may fail before that is reported. They do in every election.
+	trimPatience = time.Minute
+)
+
+// trimState is what a process remembers about one stream between passes.
+type trimState struct {
+	mu   sync.Mutex
+	acks map[string]map[uint64]localAck // by consumer and sequence, until the consumer's floor has passed them
+
+	growing atomic.Int64 // see Backend.Growing
+
+	// The other fields belong to Backend.trim.
+	logs          map[string]trimmedLog // by subject, as of the last pass
+	last, failing time.Time
+	pause         time.Duration
+}
+
+// localAck is an ack of this process. Times are Unix nanoseconds.
+type localAck struct{ stored, acked int64 }
+
+type trimmedLog struct {
+	readers       int
+	floor, purged uint64
+}
+
+// acked notes an ack. The server does not tell which records above a floor are settled.
+func (t *trimState) acked(consumer string, m *metadata) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.acks == nil {
+		t.acks = make(map[string]map[uint64]localAck)
+	}
+	if t.acks[consumer] == nil {
+		t.acks[consumer] = make(map[uint64]localAck)
+	}
+	if acks := t.acks[consumer]; len(acks) < maxRecentAcks { // further records wait for the floor
+		acks[m.sequence] = localAck{m.stored.UnixNano(), time.Now().UnixNano()}
+	}
+}
+
+func (t *trimState) hasAcked(consumer string, r recordID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.acks[consumer][r.sequence].stored == r.stored
+}
+
+func (t *trimState) hasAcks() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.acks) > 0
+}
+
+// forgetAcks forgets the selected acks.
+func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a localAck) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.acks, func(consumer string, acks map[uint64]localAck) bool {
+		maps.DeleteFunc(acks, func(sequence uint64, a localAck) bool { return selected(consumer, sequence, a) })
+		return len(acks) == 0
+	})
+}
+
+// stragglers returns the records above the floor that all of a log's consumers are known to have settled before a time.
+func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	found := make(map[uint64]recordID)
+	for _, c := range readers {
+		for sequence, a := range t.acks[c.Name] {
+			needs := func(other *jetstream.ConsumerInfo) bool {
+				return sequence > ackFloor(other) && t.acks[other.Name][sequence].stored != a.stored
+			}
+			if a.acked < before.UnixNano() && !slices.ContainsFunc(readers, needs) {
+				found[sequence] = recordID{sequence, a.stored}
+			}
+		}
+	}
+	return found
+}
+
+// ackFloor returns the sequence up to which a consumer needs no record.
+func ackFloor(c *jetstream.ConsumerInfo) uint64 {
+	floor := max(c.AckFloor.Stream, max(c.Config.OptStartSeq, 1)-1)
+	// A new leader may report no pending records before it has read its state, so the deliveries are compared too.
+	if c.NumAckPending == 0 && c.Delivered.Consumer == c.AckFloor.Consumer {
+		return max(floor, c.Delivered.Stream)
+	}
+	return floor
+}
+
+// readersOf returns the consumers that get a subject's records, also those of other programs.
+func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstream.ConsumerInfo) {
+	matches := func(filter string) bool { return filter == "" || server.SubjectsCollide(filter, subject) }
+	for _, c := range all {
+		if many := c.Config.FilterSubjects; slices.ContainsFunc(many, matches) || len(many) == 0 && matches(c.Config.FilterSubject) {
+			readers = append(readers, c)
+		}
+	}
+	return readers
+}
+
+// lowestFloor returns the sequence up to which no reader needs a record. last is the stream's last sequence from before the
+// consumers were listed: later records may be for a consumer that was made since.
+func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
+	for _, c := range readers {
+		last = min(last, ackFloor(c))
+	}
+	return last
+}
+
+// trimPauses returns the pauses between passes over a stream with a large busy log, with other work, and without work.
+func (b *Backend) trimPauses() (busy, usual, idle time.Duration) {
+	return b.config.AckWait / 10, b.config.AckWait / 2, 3 * b.config.AckWait
+}
+
+// trim makes passes over the streams until the Backend ends.
+func (b *Backend) trim() {
+	busy, usual, _ := b.trimPauses()
+	for sleep.For(b.ctx, busy) {
+		for n := range b.names.streams {
+			s := &b.shards[n]
+			if since := time.Since(s.trim.last); since >= s.trim.pause || since >= usual && s.trim.hasAcks() {
+				s.trim.last = time.Now()
+				s.reportTrim(s.trimOnce(b.ctx))
+			}
+		}
+	}
+}
+
+// Growing returns how many logs keep their settled records, because these could not be removed for a minute.
+func (b *Backend) Growing() (logs int) {
+	for n := range b.shards {
+		logs += int(b.shards[n].trim.growing.Load())
+	}
+	return logs
+}
+
+func (s *shard) reportTrim(err error) {
+	t := &s.trim
+	if err == nil || s.b.ctx.Err() != nil {
+		t.failing = time.Time{}
+		t.growing.Store(0)
+		return
+	}
+	if _, t.pause, _ = s.b.trimPauses(); t.failing.IsZero() {
+		t.failing = time.Now()
+	}
+	if time.Since(t.failing) > trimPatience && t.growing.Swap(int64(max(1, len(t.logs)))) == 0 {
+		s.b.config.Logger.Warn("settled records are not removed: see that the user may purge the stream, and that each of its consumers has a leader",
+			"stream", s.b.names.shardStream(s.number), "error", err)
+	}
+}
+
+// trimOnce makes one pass, and sets the pause before the next.
+func (s *shard) trimOnce(ctx context.Context) error {
+	t := &s.trim
+	_, _, t.pause = s.b.trimPauses()
+	stream, err := s.info(ctx, s.b.names.logSubject(">"))
+	if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+		return err
+	}
+	var consumers []*jetstream.ConsumerInfo
+	if len(stream.State.Subjects) > 0 {
+		if consumers, err = s.allConsumers(ctx, stream.State.Consumers); err != nil {
+			return err
+		}
+		defer sleep.For(ctx, time.Duration(len(consumers))*listPause)
+	}
+	floors := make(map[string]uint64, len(consumers))
+	for _, c := range consumers {
+		if stream.Config.Retention == jetstream.LimitsPolicy && stream.State.Subjects[c.Config.FilterSubject] > 0 {
+			floors[c.Name] = ackFloor(c)
+		}
+	}
+	t.forgetAcks(func(consumer string, sequence uint64, a localAck) bool {
+		floor, needed := floors[consumer]
+		return sequence <= floor || !needed && a.acked < t.last.UnixNano()
+	})
+	logs := make(map[string]trimmedLog, len(stream.State.Subjects))
+	for subject := range stream.State.Subjects {
+		if logs[subject], err = s.trimLog(ctx, stream, subject, readersOf(subject, consumers)); err != nil {
+			return err
+		}
+	}
+	t.logs = logs
+	return nil
+}
+
+// trimLog removes a log's settled records. It acts only on what two passes agree on, so that one wrong answer during an election
+// loses nothing.
+func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subject string, readers []*jetstream.ConsumerInfo) (now trimmedLog, err error) {
+	t, state := &s.trim, &stream.State
+	busy, usual, _ := s.b.trimPauses()
+	pause, minAge := usual, 3*usual
+	size := state.Subjects[subject] * (state.Bytes / max(state.Msgs, 1))
+	if size >= largeLog || s.b.maxBytes > 0 && int64(state.Bytes) > s.b.maxBytes/4 {
+		pause, minAge = busy, 0
+	}
+	was := t.logs[subject]
+	now = trimmedLog{readers: len(readers), floor: lowestFloor(readers, state.LastSeq), purged: was.purged}
+	if floor := min(was.floor, now.floor); floor > now.purged {
+		if now.purged, err = s.purge(ctx, subject, floor, minAge); err != nil {
+			return now, err
+		}
+	}
+	if now.floor > now.purged {
+		t.pause = min(t.pause, pause)
+	}
+	stragglers := t.stragglers(readers, t.last.Add(-usual))
+	if len(stragglers) == 0 || now.readers != was.readers {
+		return now, nil
+	}
+	t.pause = min(t.pause, pause)
+	if err := s.deleteRecords(ctx, slices.Collect(maps.Values(stragglers))); err != nil {
+		return now, err
+	}
+	t.forgetAcks(func(_ string, sequence uint64, a localAck) bool { return stragglers[sequence].stored == a.stored })
+	return now, nil
+}
+
+// purge removes a subject's records up to floor, unless the first is younger than minAge. It returns the sequence up to which
+// none is left.
+func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge time.Duration) (uint64, error) {
+	first, err := s.find(ctx, fields{"seq": 1, "next_by_subj": subject})
+	switch {
+	case err != nil:
+		return 0, err
+	case first.sequence == 0 || first.sequence > floor:
+		return floor, nil
+	case minAge > 0 && time.Since(time.Unix(0, first.stored)) < minAge:
+		return first.sequence - 1, nil
+	}
+	defer s.touch()
+	return floor, s.request(ctx, "STREAM.PURGE", fields{"filter": subject, "seq": floor + 1}, nil)
+}

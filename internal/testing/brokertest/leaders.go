@@ -1,0 +1,86 @@
+package brokertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
+
+// AwaitReplicas returns once every stream and consumer has been seen with a leader and two current followers. Only then
+// may the next node fail.
+func (c Cluster) AwaitReplicas(t testing.TB) {
+	t.Helper()
+	c.awaitGroups(t, "all replicas to be current", func(_ *nats.Conn, _ string, group *jetstream.ClusterInfo) bool {
+		behind := func(p *jetstream.PeerInfo) bool { return p.Offline || !p.Current }
+		return group.Leader != "" && len(group.Replicas) == len(c)-1 && !slices.ContainsFunc(group.Replicas, behind)
+	})
+}
+
+// Elect forces elections until a node has led every stream and consumer. What its copies lack then shows.
+func (c Cluster) Elect(t testing.TB, node *Broker) {
+	t.Helper()
+	c.awaitGroups(t, node.name()+" to lead", func(nc *nats.Conn, stepDown string, group *jetstream.ClusterInfo) bool {
+		if group.Leader != "" && group.Leader != node.name() {
+			_, _ = nc.Request(stepDown, fmt.Appendf(nil, `{"placement":{"preferred":%q}}`, node.name()), time.Second)
+		}
+		return group.Leader == node.name()
+	})
+}
+
+// awaitGroups waits until the Raft group of each stream and consumer has once been ready.
+func (c Cluster) awaitGroups(t testing.TB, what string, ready func(nc *nats.Conn, stepDown string, group *jetstream.ClusterInfo) bool) {
+	t.Helper()
+	js := c.Connect(t)
+	defer js.Conn().Close()
+	done := make(map[string]bool)
+	await.For(t, what, func() (err error) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // a list that lacks a leader's answer takes longer
+		defer cancel()
+		check := func(stepDown string, group *jetstream.ClusterInfo) {
+			if done[stepDown] = done[stepDown] || group != nil && ready(js.Conn(), stepDown, group); !done[stepDown] {
+				err = fmt.Errorf("%s: %+v", stepDown, group)
+			}
+		}
+		streams := js.StreamNames(ctx)
+		for name := range streams.Name() {
+			stream, failed := js.Stream(ctx, name)
+			if failed != nil {
+				err = failed
+				continue
+			}
+			consumers := stream.ListConsumers(ctx)
+			for i := range consumers.Info() {
+				check("$JS.API.CONSUMER.LEADER.STEPDOWN."+name+"."+i.Name, i.Cluster)
+			}
+			check("$JS.API.STREAM.LEADER.STEPDOWN."+name, stream.CachedInfo().Cluster)
+			err = errors.Join(err, consumers.Err())
+		}
+		if err = errors.Join(err, streams.Err()); err != nil {
+			time.Sleep(100 * time.Millisecond) // the next question would disturb the elections
+		}
+		return err
+	})
+}
+
+// Connect returns a plain client of the cluster, which ends with the test.
+func (c Cluster) Connect(t testing.TB) jetstream.JetStream {
+	t.Helper()
+	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(nc.Close)
+	js, err := jetstream.New(nc)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return js
+}

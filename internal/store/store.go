@@ -101,6 +101,9 @@ func Run(ctx context.Context, c Config) error {
 	s.SetLoggerV2(l, false, false, false)
 	var own self
 	if len(c.Peers) > 1 {
+		if err := natsserver.CheckBarriers(server.VERSION); err != nil {
+			return err
+		}
 		barriers := natsserver.NewBarriers(s, own.consumerNames, l, c.Logger)
 		defer barriers.Close()
 		s.SetLoggerV2(barriers, true, false, false)

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -55,6 +56,19 @@ type Barriers struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+}
+
+// barrierVersions are the versions of the server on which a store of three has passed its tests with SIDESTEP_LONG=1. A patch
+// release can reword monitorStarts, and the store would then lose records without a sign.
+var barrierVersions = []string{"2.15.2"}
+
+// CheckBarriers returns an error unless Barriers were tested with a version of the server.
+func CheckBarriers(version string) error {
+	if slices.Contains(barrierVersions, version) {
+		return nil
+	}
+	return fmt.Errorf("a store of several members is safe only with nats-server %s, and this program has %s: build it with the former, or use a NATS cluster of your own",
+		strings.Join(barrierVersions, " or "), version)
 }
 
 // NewBarriers returns Barriers that pass the server's log on to next, without debug messages.

@@ -16,7 +16,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/ops/page"
 	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
@@ -66,10 +68,24 @@ type process struct {
 
 // Run serves until ctx ends, and then stops in order. Problems with the files
 // are reported, as manifest.Problems, before anything is started or changed.
-func Run(ctx context.Context, c Config) (err error) {
+func Run(ctx context.Context, c Config) error {
 	if err := c.Validate(); err != nil {
 		return err
 	}
+	for {
+		err := runOnce(ctx, c)
+		if !errors.Is(err, natsbackend.ErrNoLeader) || ctx.Err() != nil {
+			return err
+		}
+		c.Logger.Warn("waiting for NATS, which is electing its leaders or lacks most of its servers", "error", err)
+		if !sleep.For(ctx, time.Second) {
+			return nil
+		}
+	}
+}
+
+// runOnce is one attempt to start and serve. It leaves nothing open.
+func runOnce(ctx context.Context, c Config) (err error) {
 	started := func() {}
 	if !c.Guest {
 		started = collectOften()
@@ -261,7 +277,9 @@ func (p *process) succeed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.successor.find(ctx, wanted, p.progress.say); err != nil && ctx.Err() == nil {
+	if err := p.successor.find(ctx, wanted, p.progress.say); errors.Is(err, natsbackend.ErrNoLeader) {
+		return err
+	} else if err != nil && ctx.Err() == nil {
 		p.Logger.Warn("cannot tell whether an earlier process has left events on the broker: beginning anew", "error", err)
 	}
 	p.adviseKey()

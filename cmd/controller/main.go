@@ -80,6 +80,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	} else if len(args) > 0 && args[0] == "rollback" {
 		args = args[1:]
 		work = func(ctx context.Context, o options) error { return rollback(ctx, o, stdout, stderr) }
+	} else if len(args) > 0 && args[0] == "downgrade" {
+		args = args[1:]
+		work = func(ctx context.Context, o options) error { return downgrade(ctx, o, stdout) }
 	}
 	o, err := parse(args, stderr)
 	switch {

@@ -24,7 +24,32 @@ import (
 
 // rollback leaves the installation as releases before 0.1 need it. It runs beside the controller,
 // in its pod, and writes kept dead letters to stdout.
-func rollback(ctx context.Context, o options, stdout, stderr io.Writer) (err error) {
+func rollback(ctx context.Context, o options, stdout, stderr io.Writer) error {
+	return besideController(ctx, o, func(system *reconcile.System) error {
+		r := &reconcile.Rollback{
+			System: system, Letters: stdout, Progress: stderr,
+			ClusterDomain: network.GetClusterDomainName(), Dispatcher: network.GetServiceHostname(o.dispatcher, o.namespace),
+		}
+		waited, letters, err := r.Run(ctx)
+		if err != nil {
+			return fmt.Errorf("%w (nothing is lost: today's release reads all of it; try again)", err)
+		}
+		fmt.Fprintf(stderr, "%d events that waited will be delivered by the older release as well\n", waited)
+		fmt.Fprintf(stderr, "%d dead letters were written\n", letters)
+		fmt.Fprintln(stderr, "install the older release within an hour")
+		return nil
+	})
+}
+
+// downgrade converts the streams of a user's NATS cluster for older builds.
+func downgrade(ctx context.Context, o options, stdout io.Writer) error {
+	return besideController(ctx, o, func(system *reconcile.System) error {
+		return (&reconcile.Rollback{System: system, Progress: stdout}).Downgrade(ctx)
+	})
+}
+
+// besideController calls use with a System that is not started, for a command that runs in the controller's pod.
+func besideController(ctx context.Context, o options, use func(*reconcile.System) error) (err error) {
 	ctrl.SetLogger(logr.FromSlogHandler(o.logger.Handler()))
 	config, err := ctrl.GetConfig()
 	if err != nil {
@@ -66,16 +91,5 @@ func rollback(ctx context.Context, o options, stdout, stderr io.Writer) (err err
 		defer cancel()
 		err = errors.Join(err, system.Close(ctx))
 	}()
-	r := &reconcile.Rollback{
-		System: system, Letters: stdout, Progress: stderr,
-		ClusterDomain: network.GetClusterDomainName(), Dispatcher: network.GetServiceHostname(o.dispatcher, o.namespace),
-	}
-	waited, letters, err := r.Run(ctx)
-	if err != nil {
-		return fmt.Errorf("%w (nothing is lost: today's release reads all of it; try again)", err)
-	}
-	fmt.Fprintf(stderr, "%d events that waited will be delivered by the older release as well\n", waited)
-	fmt.Fprintf(stderr, "%d dead letters were written\n", letters)
-	fmt.Fprintln(stderr, "install the older release within an hour")
-	return nil
+	return use(system)
 }

@@ -7,6 +7,7 @@
 //	dispatcher standalone --replay FILE            run one captured event again, and report its outcome
 //	dispatcher check -f PATH [-f PATH ...]         report their problems, and start nothing
 //	dispatcher replace-key                         replace the key that standalone signs with
+//	dispatcher downgrade -f PATH [-f PATH ...]     convert the streams of a NATS cluster for older builds
 //	dispatcher rollback -f PATH [-f PATH ...]      convert the stored data for older releases
 //	dispatcher --version
 //
@@ -38,7 +39,7 @@ func main() {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
-var commands = append(slices.Clip(clusterCommands), cli.Standalone, cli.Check, cli.ReplaceKey, cli.Rollback)
+var commands = append(slices.Clip(clusterCommands), cli.Standalone, cli.Check, cli.ReplaceKey, cli.Downgrade, cli.Rollback)
 
 func run(args []string, stdout, stderr io.Writer) int {
 	if len(args) == 0 || args[0] == "-h" || args[0] == "--help" || args[0] == "help" {

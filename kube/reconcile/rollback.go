@@ -15,6 +15,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/process/backends"
 	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
 	"github.com/sidestep-dev/sidestep/internal/process/signing"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
@@ -83,6 +84,19 @@ func (rb *Rollback) Run(ctx context.Context) (waited, letters int, err error) {
 	}
 	n, letters, err := d.RollBack(ctx, channel.Rollback{Log: to.log, Letters: rb.Letters})
 	return waited + n, letters, err
+}
+
+// Downgrade converts the streams of users' NATS clusters for releases up to stored format 5. It needs only System and Progress.
+func (rb *Rollback) Downgrade(ctx context.Context) error {
+	cm, err := rb.System.stateMap(ctx)
+	if err != nil {
+		return err
+	}
+	state, err := clusterbackends.ReadState(cm)
+	if err != nil {
+		return err
+	}
+	return backends.Downgrade(ctx, state.Backends, rb.System.Servers.Open, rb.Progress)
 }
 
 // refuseNew refuses a rollback while there are workflows, Brokers or partitioned channels. An older release

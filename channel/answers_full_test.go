@@ -30,11 +30,8 @@ func TestAnswersWaitForAPayloadStoreThatIsFull(t *testing.T) {
 			if got := askWhileFull("1", 3*time.Second); got != want {
 				t.Errorf("the answer is %q, want %q", got, want)
 			}
-			if got := askWhileFull("2", 2*time.Minute); got != callers.ErrUnknown.Error() {
-				t.Errorf("after two minutes the answer is %q, want it lost", got)
-			}
-			if got := askWhileFull("3", 3*time.Second); got != want {
-				t.Errorf("long after an answer was lost the answer is %q, want %q", got, want)
+			if got := askWhileFull("2", 2*time.Minute); got != want {
+				t.Errorf("after two minutes the answer is %q, want %q", got, want)
 			}
 		})
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
 // anew is a step whose answer has nothing of the event that it got, and the attributes given.
@@ -262,32 +261,6 @@ func TestTheContextFollowsAnAnswerThroughTheDoorOfTheNextChannel(t *testing.T) {
 		w.apply(c...)
 		if got := w.ask(ev("1"))(); got != "s1" {
 			t.Errorf("the answer is %q, want that of the last step", got)
-		}
-	})
-}
-
-func TestAnOutageOfThePayloadStoreCostsAnswersOnlyAfterAMinute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newPayloadWorld(t)
-		defer w.stop()
-		w.step("http://s0", anew("good"))
-		w.apply(sequence(1, channel.Always, nil)...)
-		for i, tt := range []struct {
-			outage time.Duration
-			want   string
-		}{{50 * time.Second, "good"}, {70 * time.Second, callers.ErrUnknown.Error()}, {0, "good"}} {
-			if tt.outage > 0 {
-				w.vault.Down(claimcheck.ErrUnavailable)
-			}
-			answer := w.ask(ev(fmt.Sprint(i)))
-			w.sleep(tt.outage)
-			w.vault.Down(nil)
-			if got := answer(); got != tt.want || w.lag("c0", "u0") != 0 {
-				t.Errorf("after an outage of %v the answer is %q, want %q; %d records are left", tt.outage, got, tt.want, w.lag("c0", "u0"))
-			}
-		}
-		if lost := w.d.AnswersLost(); lost != 1 {
-			t.Errorf("%d answers are counted as lost, want 1", lost)
 		}
 	})
 }

@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// answerHorizon is how long a task keeps its record while the payload store cannot take an answer. After that
-	// the answer is lost, and the flow goes on.
+	// answerHorizon is how long Put tries. It is for commands, whose operator is told of a failure.
 	answerHorizon = time.Minute
 	answerPause   = 500 * time.Millisecond
 	// acceptedSuffix names the note that says that a caller's event was accepted.
@@ -35,6 +34,8 @@ type Notes struct {
 	lostAt atomic.Pointer[time.Time] // nil unless the last answer was lost
 	lost   atomic.Uint64
 	calls  *Calls // is woken when an answer is stored; set by New, and may be nil
+
+	behindAt atomic.Pointer[time.Time] // see MarkBehind
 }
 
 // answerNote is the stored form of an Answer. The event is in it as in a record of the channel Log.
@@ -187,6 +188,9 @@ func (s *Notes) note(ctx context.Context, c flow.Caller, suffix string) ([]byte,
 	text, err := s.Codec.Claims.Room().Note(ctx, c.Namespace, c.ID+suffix)
 	if errors.Is(err, claimcheck.ErrNotFound) || errors.Is(err, claimcheck.ErrName) {
 		return nil, ErrUnknown
+	}
+	if errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(ctx.Err(), context.Canceled) {
+		s.MarkBehind()
 	}
 	return text, payload.Error(err)
 }

@@ -274,7 +274,13 @@ func TestTheFlowGoesOnWhileTheStoreForAnswersIsAway(t *testing.T) {
 	f.post("it", headers("Prefer", "wait=30", ingress.TokenHeader, token)).want(t, http.StatusOK, "", "got it")
 	f.get("/answers/ns/"+token).want(t, http.StatusServiceUnavailable, "5", "unavailable")
 	f.payloads.Down(nil)
-	await.For(f.t, "the answer to be stored", func() bool { return f.get("/answers/ns/"+token).text == "got it" })
+	await.For(f.t, "the answer to be stored", func() bool {
+		a := f.get("/answers/ns/" + token)
+		if a.status == http.StatusNotFound {
+			t.Fatal("the caller is told that its event is unknown")
+		}
+		return a.text == "got it"
+	})
 }
 
 func TestRequestsBeyondTheBudgetGetTheirLocationAtOnce(t *testing.T) {

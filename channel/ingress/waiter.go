@@ -87,7 +87,7 @@ func (w *waiter) outcome(ctx context.Context) *http.Response {
 		r.Header.Set("Location", w.location)
 		r.Header.Set("Retry-After", "1")
 		return r
-	case errors.Is(err, callers.ErrUnknown):
+	case errors.Is(err, callers.ErrUnknown) && !w.call.StoreIsBehind():
 		return problemResponse(http.StatusNotFound, "no event with this token is under way, or was answered within the last 24 hours", nil)
 	case err != nil:
 		return w.storeAway(ctx)

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"context"
 	"errors"
 	"strings"
 
@@ -18,7 +17,7 @@ func (eng *Engine) AnswersLost() uint64 {
 	if eng.Answers == nil {
 		return 0
 	}
-	return eng.Answers.Lost()
+	return eng.Answers.Lost() + eng.answerWrites.lost.Load()
 }
 
 // hasCaller reports whether somebody wants the answer to e.
@@ -105,35 +104,22 @@ func (an *answerer) storeEarly() {
 	if an.tried == an.owed {
 		return
 	}
-	if an.tried = an.owed; an.r.eng.Answers.TryPut(an.r.work, an.owed) {
+	if an.tried = an.owed; an.r.putAnswer(an.owed) == nil {
 		an.owed = nil
 	}
 }
 
-// storeForRun makes one attempt to store the answer for a workflow's run, and returns an error while the payload store is away. A
-// client gives up, so storeAnswer does too; a run would wait for ever.
+// storeForRun makes one attempt to store the answer for a workflow's run, and returns an error while the payload store is away.
+// This answer cannot wait in a side log, because the task has yet to wake the run.
 func (an *answerer) storeForRun() error {
 	switch err := an.r.eng.Answers.PutOnce(an.r.work, an.owed); {
 	case err == nil:
 		an.owed = nil
-	case errors.Is(err, event.ErrPayloadUnavailable), errors.Is(err, context.DeadlineExceeded):
+	case isOutage(err):
 		an.r.eng.SayStoreAway(an.r.uid, "to answer the workflow that has called them", err)
 		return err
 	}
 	return nil
-}
-
-// storeAnswer stores the answer that the task owes for the event e. It returns how the task ends after that.
-func (an *answerer) storeAnswer(e *event.Event, ending flow.Ending) flow.Ending {
-	first, err := an.r.eng.Answers.Put(an.r.work, an.owed)
-	if err != nil && an.r.work.Err() != nil {
-		return flow.GivenBack
-	}
-	if first {
-		an.r.eng.Logger.Error("answers of flows cannot be stored for their callers, and are lost; the flows go on",
-			"log", an.r.log, "event", e.ID, "source", e.Source, "error", err)
-	}
-	return ending
 }
 
 // errDropped is what the caller of a dropped wait hears.

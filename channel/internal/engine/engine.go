@@ -49,6 +49,8 @@ type Engine struct {
 	overdue  sidelog.Overdue
 	panics   panicScores
 
+	answerWrites answerWrites
+
 	mu      sync.Mutex // guards the fields below
 	runners map[string]*runner
 	full    map[string]error // a DeadLettersError, by the UID of a subscription that is paused for it

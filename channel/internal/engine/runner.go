@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
 	"github.com/sidestep-dev/sidestep/channel/internal/keyqueue"
+	"github.com/sidestep-dev/sidestep/channel/internal/pending"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
@@ -324,6 +325,9 @@ var errNotDue = errors.New("not due yet")
 // are due later, or only a little sooner.
 func (r *runner) awaitDue(rec *backend.Delivery) error {
 	due := flow.Due(&rec.Record)
+	if pending.IsAnswer(&rec.Record) {
+		due = r.eng.answerWrites.due(rec)
+	}
 	r.eng.overdue.Read(r.uid, rec)
 	if last := rec.Stored.Add(r.most + r.most/4); r.most > 0 && due.After(last) {
 		due = last // even if the record says so, no other record waits behind it for longer

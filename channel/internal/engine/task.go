@@ -6,6 +6,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/internal/pending"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -99,6 +100,10 @@ func (t *task) run() {
 	if job := t.in.job; job != nil && job.Done != nil {
 		defer job.Done()
 	}
+	if t.r.sideLog && pending.IsAnswer(&t.in.rec.Record) {
+		t.storePending()
+		return
+	}
 	ending := t.work()
 	if t.in.ahead != nil {
 		ending = t.in.endAhead(ending)
@@ -106,8 +111,8 @@ func (t *task) run() {
 	if t.caller.owed != nil && t.caller.owed.Caller.Workflow {
 		ending = t.insist(ending, t.caller.storeForRun)
 	}
-	if t.caller.owed != nil && ending != flow.GivenBack {
-		ending = t.caller.storeAnswer(t.in.head, ending)
+	if t.caller.owed != nil {
+		ending = t.insist(ending, t.caller.storeAnswer)
 	}
 	if t.caller.wakes != nil && ending != flow.GivenBack {
 		ending = t.insist(ending, func() error { return t.r.eng.rooms.WakeCaller(Task{t}, t.caller.wakes) })

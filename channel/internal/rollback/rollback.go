@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/keyqueue"
+	"github.com/sidestep-dev/sidestep/channel/internal/pending"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
@@ -58,6 +59,7 @@ func Run(ctx context.Context, parts *engine.Parts, to Rollback) (waited, letters
 		_, uid, purpose, _ := backend.ParseSideLog(name)
 		retained := backend.IsRetained(name)
 		switch {
+		case purpose == pending.Purpose: // these are no events, and wait for the next upgrade
 		case retained && to.Letters == nil:
 		case retained: // an older release would never delete it
 			err = parts.Letters.DeleteDelivered(ctx, name)

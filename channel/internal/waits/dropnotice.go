@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/pending"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -57,6 +58,18 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 	telling, ctx := errgroup.WithContext(ctx)
 	telling.SetLimit(noticesAtOnce)
 	err = n.eachRecord(ctx, g, func(rec *backend.Record) {
+		if pending.IsAnswer(rec) { // its flow had ended, so the caller gets the real answer
+			if owed, err := pending.Decode(answers.Codec, rec); err == nil {
+				telling.Go(func() (err error) {
+					defer panics.AsError(&err)
+					if _, err = answers.Put(ctx, owed); errors.Is(err, event.ErrPayloadGone) {
+						_, err = answers.Put(ctx, &callers.Owed{Caller: owed.Caller, Answer: failure})
+					}
+					return err
+				})
+			}
+			return
+		}
 		run := n.contextOf(rec)
 		key, hasLink := join.ParseKey(run.Late.Key)
 		var ofRun join.Keys

@@ -1,0 +1,137 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/pending"
+)
+
+// While the payload store is away, answers for callers wait in a side log. If they waited in their tasks, they would fill the
+// window and stop the flow, and a restart would call the steps again.
+
+// answerPause is the time between two attempts to store pending answers.
+const answerPause = 3 * time.Second
+
+// answerWrites says how the attempts of this process to store answers have ended.
+type answerWrites struct {
+	failedAt atomic.Pointer[time.Time] // nil unless the last attempt found the store away
+	probing  atomic.Bool
+	lost     atomic.Uint64
+}
+
+// due returns when a pending answer is tried again. During an outage this keeps most of them at rest in their log.
+func (w *answerWrites) due(rec *backend.Delivery) time.Time {
+	if at := w.failedAt.Load(); at != nil && at.After(rec.Stored) {
+		return at.Add(answerPause)
+	}
+	return rec.Stored.Add(answerPause)
+}
+
+// putAnswer makes one attempt to store an answer. After a failure only one attempt is made at a time, because a store that hangs
+// would otherwise delay every task.
+func (r *runner) putAnswer(o *callers.Owed) error {
+	w := &r.eng.answerWrites
+	if w.failedAt.Load() != nil {
+		if w.probing.Swap(true) {
+			return event.ErrPayloadUnavailable
+		}
+		defer w.probing.Store(false)
+	}
+	err := r.eng.Answers.PutOnce(r.work, o)
+	if err == nil {
+		w.failedAt.Store(nil)
+	} else if isOutage(err) {
+		w.failedAt.Store(new(time.Now()))
+	}
+	return err
+}
+
+func isOutage(err error) bool {
+	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// answerWaits reports whether an answer is to be tried again after an attempt that ended with err. It logs why, or the loss.
+func (r *runner) answerWaits(err error) bool {
+	switch {
+	case err == nil:
+		return false
+	case r.work.Err() != nil:
+		return true
+	case isOutage(err):
+		r.eng.Answers.MarkBehind()
+		r.eng.SayStoreAway(r.uid, "to answer their callers", err)
+		return true
+	}
+	if r.eng.answerWrites.lost.Add(1); r.eng.MayWarn(r.uid + "lost answer") {
+		r.eng.Logger.Error("the answer of a flow can never be stored for its caller, and is lost", "log", r.log, "error", err)
+	}
+	return false
+}
+
+// storeAnswer stores the answer that the task owes, in the payload store or else in a side log. After an error it is called again.
+func (an *answerer) storeAnswer() error {
+	r, o := an.r, an.owed
+	if o.Answer.Event != nil { // large data fits into no record, and may take longer than putAnswer allows
+		e, err := r.eng.Claims.Rehome(r.work, o.Channel, o.Answer.Event, nil)
+		if r.answerWaits(err) {
+			return err
+		} else if err != nil {
+			return nil
+		}
+		o.Answer.Event = e
+	}
+	if !r.answerWaits(r.putAnswer(o)) {
+		return nil
+	}
+	rec, err := pending.Encode(r.work, &r.eng.Codec, o)
+	if err != nil {
+		return err
+	}
+	return r.publishPending(rec)
+}
+
+// publishPending adds an answer to the side log of the runner's step. If an edit has removed that step, the flow's last step gets it.
+func (r *runner) publishPending(rec *backend.Record) error {
+	v := r.eng.Hold()
+	defer v.Release()
+	s := v.Step(r.uid)
+	if s == nil {
+		return backend.ErrNotFound
+	}
+	if s.Removed() {
+		if end, err := v.End(s, flow.Way{}); err == nil {
+			s = end.Step
+		}
+	}
+	return r.eng.Sides.Publish(r.work, s, pending.Purpose, &backend.Record{Header: rec.Header, Data: rec.Data, Dedup: r.eng.Nonces.Next()})
+}
+
+// storePending is all the work of a task whose record is a pending answer. An answer that still has to wait goes to the end of
+// the side log, so that it holds up neither other answers nor a change of the backend.
+func (t *task) storePending() {
+	r, rec := t.r, &t.in.rec.Record
+	store := func() error {
+		if r.eng.Answers == nil {
+			return event.ErrPayloadUnavailable // it is left for a process that has a payload store
+		}
+		r.eng.Answers.MarkBehind()
+		o, err := pending.Decode(&r.eng.Codec, rec)
+		if err == nil {
+			err = r.putAnswer(o)
+		}
+		if !r.answerWaits(err) {
+			return nil
+		}
+		return r.publishPending(rec)
+	}
+	if t.insist(flow.Completed, store) != flow.GivenBack {
+		_ = t.in.sub.Ack(t.in.rec) // else the answer is stored once more, which does no harm
+	}
+}

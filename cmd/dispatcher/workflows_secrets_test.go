@@ -233,14 +233,20 @@ func TestServersThatOthersNameAreRefusedOrLogged(t *testing.T) {
 		return true
 	})
 	pay := func(document, login string) string {
-		return "do: [a: {for: {in: [1, 2]}, do: [b: {call: openapi, with: {document: {endpoint: '" + s.url() + document + "'}, operationId: pay, authentication: {" + login + "}}}]}]"
+		if login != "" {
+			login = ", authentication: {" + login + "}"
+		}
+		return "do: [a: {for: {in: [1, 2]}, do: [b: {call: openapi, with: {document: {endpoint: '" + s.url() + document + "'}, operationId: pay" + login + "}}]}]"
 	}
 	i := install(t, workflowYAML("computed", "", pay("{name}", "bearer: {token: hush}"))+workflowYAML("written", "", pay("api", "bearer: {token: hush}"))+
-		workflowYAML("listed", "sidestep.dev/allow-hosts: ['"+other.address+"']",
-			pay("api", "oidc: {authority: '"+s.url()+"', grant: client_credentials, client: {id: shop, secret: hush}}")), "")
+		workflowYAML("public", "", pay("api", ""))+workflowYAML("listed", "sidestep.dev/allow-hosts: ['"+other.address+"']",
+		pay("api", "oidc: {authority: '"+s.url()+"', grant: client_credentials, client: {id: shop, secret: hush}}")), "")
 	i.start(t)
 	for _, c := range [][2]string{
-		{"computed", "502 Not configured: the server " + other.address + " is not allowed"}, {"written", `"***"`}, {"listed", `"Bearer ***"`},
+		{"computed", "502 Not configured: the server " + other.address + " is not allowed"},
+		{"written", "502 Not configured: the OpenAPI document names the server " + other.address},
+		{"public", "null"},
+		{"listed", `"Bearer ***"`},
 	} {
 		if i.startRun(t, c[0], c[0], `{"name": "api"}`); !strings.HasPrefix(i.outputOf(c[0]), c[1]) {
 			t.Errorf("%s: got %s, want %s", c[0], i.outputOf(c[0]), c[1])

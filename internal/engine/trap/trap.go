@@ -85,7 +85,7 @@ func StepsNeverRunText(next string, answers bool) string {
 
 // UnlistedServerText describes UnlistedServer.
 func UnlistedServerText(task, host string) string {
-	return fmt.Sprintf("the OpenAPI document of the task %s names the server %.256s, which is in no list of the workflow, and gets the call with its login: "+
+	return fmt.Sprintf("the OpenAPI document of the task %s names the server %.256s, which is in no list of the workflow, and gets the call with its data: "+
 		"if that is meant, add it to sidestep.dev/allow-hosts in document.metadata", task, host)
 }
 

@@ -51,7 +51,8 @@ func isName(host string) bool {
 }
 
 // CheckServer decides whether an operation's request may go to the server that its document names. It may, although that is
-// not among the allowed hosts, if the workflow's author has chosen the document. The error is an *Error.
+// not among the allowed hosts, if the workflow's author has chosen the document and the request has no secret. The document's own
+// host is always allowed, or it would not have been fetched. The error is an *Error.
 func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
 	listed = Allows(allowed, r.URL)
 	switch losesTLS := r.fromTLS && r.URL.Scheme == "http"; {
@@ -63,7 +64,10 @@ func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) 
 			"if that is meant, add it to sidestep.dev/allow-hosts in document.metadata", r.URL.Host)
 	case document.computed && !listed:
 		return false, ConfigurationError("the server %s is not allowed, as the URL of its OpenAPI document is computed: "+
-			"add it to sidestep.dev/allow-hosts in document.metadata", r.URL.Host)
+			"if you trust it, add to document.metadata: sidestep.dev/allow-hosts: ['%.256s']", r.URL.Host, hostOf(r.URL))
+	case !listed && (r.Credentials != nil || r.Header["authorization"] != ""):
+		return false, ConfigurationError("the OpenAPI document names the server %.256s, which gets no secret unless the workflow names it too: "+
+			"if you trust it, add to document.metadata: sidestep.dev/allow-hosts: ['%.256s']", r.URL.Host, hostOf(r.URL))
 	}
 	return listed, nil
 }

@@ -34,8 +34,12 @@ func TestADocumentNamesItsServerOnlyIfTheAuthorHasChosenIt(t *testing.T) {
 	const login = ", authentication: {bearer: {use: shop}}"
 	for _, c := range []struct{ document, more, names, want string }{
 		{"https://docs/a", login, `"servers":[{"url":"/v1"}]`, "true <nil>"},
-		{"https://docs/a", login, `"servers":[{"url":"https://other"}]`, "false <nil>"},
-		{"http://docs/a", login, `"servers":[{"url":"http://other"}]`, "false <nil>"},
+		{"https://docs/a", login, `"servers":[{"url":"https://other"}]`, "sidestep.dev/allow-hosts: ['other:443']"},
+		{"http://docs/a", login, `"servers":[{"url":"http://docs:81"}]`, "sidestep.dev/allow-hosts: ['docs:81']"},
+		{"http://docs:81/a", login, `"servers":[{"url":"http://DOCS:81/v1"}]`, "true <nil>"},
+		{"https://docs/a", ", parameters: {key: '${ $secrets.shop.key }'}", `"servers":[{"url":"https://other"}]`, "gets no secret"},
+		{"https://docs/a", ", parameters: {Authorization: Bearer hush}", `"servers":[{"url":"https://other"}]`, "gets no secret"},
+		{"https://docs/a", "", `"servers":[{"url":"https://other"}]`, "false <nil>"},
 		{"${ .url }", login, `"servers":[{"url":"https://listed"}]`, "true <nil>"},
 		{"${ .url }", login, `"servers":[{"url":"https://other"}]`, "the server other is not allowed"},
 		{"${ .url }", "", `"swagger":"2.0","host":"other"`, "the server other is not allowed"},
@@ -48,7 +52,8 @@ func TestADocumentNamesItsServerOnlyIfTheAuthorHasChosenIt(t *testing.T) {
 		p := mustParse(t, header+useSecrets+"do: [a: {call: openapi, with: {document: {endpoint: '"+c.document+"'}, operationId: pay"+c.more+"}}]")
 		run, _ := p.Start("run", Message{Data: []byte(`{"url":"https://docs/a","name":"a"}`)})
 		e := run.Advance(time.Now).Effects[0]
-		d, err := ParseDocument([]byte(`{`+c.names+`,"paths":{"/pay":{"post":{"operationId":"pay"}}}}`), e.Request.URL)
+		d, err := ParseDocument([]byte(`{`+c.names+`,"paths":{"/pay":{"post":{"operationId":"pay",
+			"parameters":[{"name":"key","in":"query"},{"name":"Authorization","in":"header"}]}}}}`), e.Request.URL)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +61,7 @@ func TestADocumentNamesItsServerOnlyIfTheAuthorHasChosenIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := fmt.Sprint(CheckServer([]string{"docs", "listed"}, e.Request, r)); !strings.Contains(got, c.want) {
+		if got := fmt.Sprint(CheckServer(append(p.Hosts, "docs", "listed"), e.Request, r)); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %s", c, got)
 		}
 	}

@@ -22,7 +22,7 @@ TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-upgrade test-store e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench-history bench generate release clean
+.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-upgrade test-store e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -90,6 +90,9 @@ test-bounds: ## feed a dispatcher generated workflows and inputs under a cap of 
 
 test-limits: ## measure limits by key with two dispatchers, kills, 100,000 waiting calls and a million keys (a quiet machine; 15 minutes)
 	SIDESTEP_LIMITS=1 $(GO) test -vet=off -count=1 -timeout 1h -v -p 1 -run 'Keys?AtFullSize' ./channel/internal/limits/ ./cmd/dispatcher/
+
+test-nats: ## stop, kill, freeze and empty the nodes of a NATS cluster under load, also in an upgrade (an hour: FAULTS=20 for less; SIDESTEP_NATS_SERVER=FILE for another version)
+	SIDESTEP_FAULTS=$(or $(FAULTS),200) $(GO) test -vet=off -count=1 -timeout 0 -v -run NATSCluster ./cmd/dispatcher/
 
 e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstall (as root; about two hours; EVENTING=v0.51.0 SERVING=v0.51.0: other releases of Knative)
 	hack/e2e

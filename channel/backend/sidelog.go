@@ -63,8 +63,8 @@ type Browser interface {
 // cannot be found while it waits there.
 type GroupBrowser interface {
 	Browser
-	// BrowseGroup is Browse for one group of any log, or of one Partition of it. If the log has other groups, it
-	// may also show records that the group has settled after an earlier record that it has not.
+	// BrowseGroup is Browse for one group of any log, or of one Partition of it. If the log has other groups, or the
+	// group has other members, it may also show records that the group has settled after an earlier record that it has not.
 	BrowseGroup(ctx context.Context, log, group string, after Position, show func(*Delivery) bool) error
 }
 

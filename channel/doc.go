@@ -60,6 +60,7 @@
 //   - mark: the record in a join's journal which says that parts have gone on. lease: the right to end a wait.
 //   - line: the calls that wait for one key of a limit. A limit's ticket is the right to make such a call.
 //   - bid: how a record asks for a name that only one may have.
+//   - intent: the note that is stored before an attempt at an unrepeatable call, so that nobody sends that attempt again.
 //   - late: an answer that comes after the step's 202; the link is the URL that takes it.
 //   - calls: a step calls its URL, or a nested flow. A caller is a sender that waits for the flow's answer.
 //

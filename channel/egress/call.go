@@ -39,7 +39,7 @@ type Call struct {
 	// Lane names the calls of one origin, such as a task. However many paths they have, they get only a few shares of the places at
 	// their server: see paths.go.
 	Lane string
-	// Request has the options Once, Called, Extra, IdempotencyKey, Ticket and Queue. Its other fields are not used.
+	// Request has the options Once, BeforeSend, Called, Extra, IdempotencyKey, Ticket and Queue. Its other fields are not used.
 	Request
 	// MaxAnswer bounds the body of the response, in bytes, also once it is inflated. Reserve, unless nil, is asked before a body of more than
 	// 64 KiB is read, with its length or else MaxAnswer. It may wait for memory, which does not count towards the timeout.
@@ -91,6 +91,12 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 	}
 	began, o := time.Now(), unclear
 	defer func() { res.Busy, res.Waited = e.pool.limiter.release(l, began, o), waited }() // also after a panic
+	if call.BeforeSend != nil {
+		if err := call.BeforeSend(ctx); err != nil {
+			return nil, Result{Err: err}
+		}
+		began = time.Now()
+	}
 	if call.Called != nil {
 		call.Called.Store(began.UnixNano())
 	}

@@ -36,6 +36,8 @@ type Request struct {
 	// its own: if a kept one breaks, the server may have died of the event, or have closed the connection
 	// while it was idle.
 	Once bool
+	// BeforeSend, unless nil, is called when the request has its place at the target. After an error nothing is sent.
+	BeforeSend func(context.Context) error
 	// Queue cancels the wait for a place at the target, but not the attempt that follows. nil: Send's
 	// context cancels both.
 	Queue context.Context

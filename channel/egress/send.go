@@ -33,6 +33,12 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	}
 	began, o := time.Now(), unclear
 	defer func() { res.Busy, res.Waited = g.release(l, began, o), waited }() // also after a panic
+	if r.BeforeSend != nil {
+		if err := r.BeforeSend(ctx); err != nil {
+			return Result{Err: err}
+		}
+		began = time.Now()
+	}
 	if r.Called != nil {
 		r.Called.Store(began.UnixNano())
 	}

@@ -6,6 +6,8 @@
 //
 // Only a stored record takes a name, so no crash leaves a name without a run. A record that comes again finds its own
 // bid. The names are notes in the payload store, as no log can be asked by key on every backend.
+//
+// intents.go decides in the same way which task makes a call that must not be repeated.
 package once
 
 import (

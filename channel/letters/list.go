@@ -41,6 +41,10 @@ func (st *Store) DeadLetters(ctx context.Context, q DeadLetterQuery) ([]DeadLett
 			return (q.Channel == "" || q.Channel == log) && (q.Namespace == "" || strings.HasPrefix(log, q.Namespace+"/")) &&
 				(q.Subscription == "" || q.Subscription == s.FullName() || q.Subscription == s.UID)
 		},
+		Fits: func(l *Letter) bool {
+			l.Event = nil // The list has no use for it, and it may be large.
+			return true
+		},
 		Stored: true,
 		Limit:  cmp.Or(q.Limit, defaultDeadLetterLimit),
 	})

@@ -422,7 +422,7 @@ func (p *process) begun() error {
 // handlers returns the admin routes that only a standalone process has.
 func (p *process) handlers() map[string]http.Handler {
 	all := profiles()
-	all["GET "+adminapi.ObjectsPath] = http.HandlerFunc(p.objects)
+	all["GET "+adminapi.ObjectsPath] = adminapi.LimitedHandler(http.HandlerFunc(p.objects))
 	maps.Copy(all, adminapi.HandleRemoved(p.reconciler))
 	return all
 }

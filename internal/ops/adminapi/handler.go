@@ -128,9 +128,11 @@ func (h *handler) serve(do route, act bool, also []string) http.HandlerFunc {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), LongestAction)
 		defer cancel()
-		if err := do(w, r.WithContext(ctx), c); err != nil {
-			answer(w, err)
-		}
+		Limited(w, r.WithContext(ctx), c, func(w http.ResponseWriter, r *http.Request) {
+			if err := do(w, r, c); err != nil {
+				answer(w, err)
+			}
+		})
 	}
 }
 

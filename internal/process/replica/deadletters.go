@@ -55,31 +55,33 @@ func fits(c *adminapi.Choice, l *channel.Letter, before time.Time) bool {
 
 // DeadLetters implements adminapi.Operator.
 func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool) ([]adminapi.DeadLetter, error) {
-	letters, err := o.Dispatcher.Letters(ctx, letterChoice(&c))
-	if errors.Is(err, channel.ErrCursor) {
-		return nil, &adminapi.Error{Status: http.StatusBadRequest, Text: fmt.Sprintf("after is %.32q: want the cursor of a dead letter that was listed", c.After)}
-	}
-	if err != nil {
-		return nil, err
-	}
 	names, err := o.stepNames(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := make([]adminapi.DeadLetter, len(letters))
-	for i := range letters {
-		l := &letters[i]
-		all[i] = adminapi.DeadLetter{
+	var all []adminapi.DeadLetter
+	choice := letterChoice(&c)
+	fits := choice.Fits
+	// Each letter is converted as it is read, since the events of a whole page may have hundreds of megabytes.
+	choice.Fits = func(l *channel.Letter) bool {
+		if fits != nil && !fits(l) {
+			return false
+		}
+		out := adminapi.DeadLetter{
 			DeadLetter: l.DeadLetter, Cause: string(l.Cause), Why: adminapi.Why(l.Status, l.Reason, l.Answer),
-			Step: names.of(l), Answered: l.Answered, InJoin: l.InJoin, Cursor: l.Cursor,
+			Step: names.of(l), Task: names.taskOf(l), Answered: l.Answered, InJoin: l.InJoin, Cursor: l.Cursor,
 		}
-		all[i].Task = names.taskOf(l)
 		if data && l.Event != nil {
-			show(ctx, &all[i], l.Event, cmp.Or(c.DataBytes, adminapi.MaxDataBytes))
-			all[i].State = o.stateOf(ctx, l, all[i].Task)
+			show(ctx, &out, l.Event, cmp.Or(c.DataBytes, adminapi.MaxDataBytes))
+			out.State = o.stateOf(ctx, l, out.Task)
 		}
+		all, l.Event = append(all, out), nil
+		return true
 	}
-	return all, ctx.Err()
+	if _, err = o.Dispatcher.Letters(ctx, choice); errors.Is(err, channel.ErrCursor) {
+		return nil, &adminapi.Error{Status: http.StatusBadRequest, Text: fmt.Sprintf("after is %.32q: want the cursor of a dead letter that was listed", c.After)}
+	}
+	return all, cmp.Or(err, ctx.Err())
 }
 
 // lettersRecounted bounds the dead letters that one list of flows reads.
@@ -171,7 +173,7 @@ func show(ctx context.Context, l *adminapi.DeadLetter, e *event.Event, most int)
 		l.Attributes[a.Name] = a.Value
 	}
 	if e.Payload == nil {
-		l.Data = e.Data[:min(len(e.Data), most)]
+		l.Data = slices.Clone(e.Data[:min(len(e.Data), most)])
 		return
 	}
 	from, err := e.Payload.Open(ctx)

@@ -10,11 +10,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/ingress"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/shortage"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -46,7 +49,12 @@ func (r *Replica) Serve(ctx context.Context, life Life) error {
 	s := &serving{Replica: r, life: life, failed: make(chan error, 3)}
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer s.running.Wait()
-	admin := s.server(panics.Handler(r.Logger, notForWorkflows(r.adminHandler(&life))))
+	limiter := new(adminapi.Limiter)
+	r.Registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "sidestep_admin_requests_refused_total", Help: "Requests to the admin API that got 503, as too many others were being answered.",
+	}, func() float64 { return float64(limiter.Refused()) }))
+	admin := s.server(panics.Handler(r.Logger, notForWorkflows(limiter.Wrap(r.adminHandler(&life)))))
+	admin.WriteTimeout = adminapi.AnswerTimeout // Routes that stream extend it.
 	admin.BaseContext = func(net.Listener) context.Context { return work }
 	s.start(admin.Serve, shortage.Listener(r.admin, r.Logger))
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -41,7 +42,7 @@ func runCheck(_ context.Context, p Program, args []string) error {
 		return usageError{err}
 	}
 	for _, n := range slices.Concat(set.Notices, set.Traps()) {
-		fmt.Fprintln(p.Stderr, n)
+		fmt.Fprintln(p.Stderr, terminal.Lines(fmt.Sprint(n)))
 	}
 	if len(set.NeverMatch) > 0 {
 		return usageError{set.NeverMatch}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
 )
 
@@ -42,10 +43,10 @@ func (p Program) Run(ctx context.Context, c Command, args []string) int {
 	case errors.As(err, &told):
 		return told.status
 	case errors.As(err, &usage):
-		fmt.Fprintln(p.Stderr, err)
+		fmt.Fprintln(p.Stderr, terminal.Lines(err.Error()))
 		return ExitUsage
 	default:
-		fmt.Fprintf(p.Stderr, "%s: %v\n", p.Name, err)
+		fmt.Fprintf(p.Stderr, "%s: %s\n", p.Name, terminal.Lines(err.Error()))
 		return ExitError
 	}
 }

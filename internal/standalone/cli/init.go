@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"embed"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -62,14 +63,25 @@ func runInit(_ context.Context, p Program, args []string) error {
 			return err
 		}
 	}
-	if err := os.MkdirAll(filepath.Join(dir, ".sidestep"), 0o755); err != nil {
+	own := filepath.Join(dir, ".sidestep")
+	if info, err := os.Lstat(own); err == nil && !info.IsDir() {
+		return Usagef(`%s is a link or a file, so nothing was written: name another folder, as in "%s init orders"`, own, p.Name)
+	}
+	if err := os.MkdirAll(own, 0o755); err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if err := os.WriteFile(filepath.Join(dir, name), files[name], 0o644); err != nil {
+		path := filepath.Join(dir, name)
+		switch err := createFile(path, files[name]); {
+		case err == nil:
+			fmt.Fprintln(p.Stdout, "wrote", path)
+		case !errors.Is(err, os.ErrExist):
 			return err
+		case filepath.Base(name) == ".gitignore":
+			fmt.Fprintf(p.Stdout, "kept %s: make sure that it has the line /data, as that folder will have a key\n", path)
+		default:
+			fmt.Fprintln(p.Stdout, "kept", path)
 		}
-		fmt.Fprintln(p.Stdout, "wrote", filepath.Join(dir, name))
 	}
 	_, err = fmt.Fprintf(p.Stdout, `
 Test it, in that folder:
@@ -80,6 +92,16 @@ Run it, each in a terminal of its own:
   curl http://127.0.0.1:8080/shop/order -H 'Prefer: wait=10' -d '{"item": "lamp", "total": 30}'
 `, p.Name)
 	return err
+}
+
+// createFile returns os.ErrExist if anything has that path, even a link that leads nowhere.
+func createFile(path string, data []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	return errors.Join(err, f.Close())
 }
 
 func runSchema(_ context.Context, p Program, args []string) error {

@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"unicode"
 )
 
 func TestFromInitToAFailingTest(t *testing.T) {
@@ -40,4 +42,63 @@ func TestFromInitToAFailingTest(t *testing.T) {
 	}
 	add("workflow: absent.yaml\ncases: [name: a]")
 	expect(ExitUsage, "absent.yaml: cannot be read", Test, dir)
+}
+
+func output(t *testing.T, c Command, args ...string) (status int, text string) {
+	var out strings.Builder
+	status = Program{Name: "sidestep", Stdout: &out, Stderr: &out}.Run(t.Context(), c, args)
+	return status, out.String()
+}
+
+func TestInit_OverwritesNothingAndFollowsNoLink(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := errors.Join(
+		os.MkdirAll("used/.sidestep", 0o700), os.Mkdir("linked", 0o700), os.Mkdir("outside", 0o700),
+		os.WriteFile("used/.sidestep/.gitignore", []byte("mine"), 0o600), os.WriteFile("outside/notes", []byte("mine"), 0o600),
+		os.Symlink("../../outside/notes", "used/.sidestep/workflow.json"), os.Symlink("../../outside/absent", "used/.sidestep/test.json"),
+		os.Symlink("../outside", "linked/.sidestep"),
+	); err != nil {
+		t.Fatal(err)
+	}
+	if status, text := output(t, Init, "used"); status != ExitOK || strings.Count(text, "kept ") != 3 || !strings.Contains(text, "has the line /data") {
+		t.Errorf("in a used folder: status %d\n%s", status, text)
+	}
+	if status, text := output(t, Init, "linked"); status != ExitUsage {
+		t.Errorf("with a linked folder: status %d\n%s", status, text)
+	}
+	for _, name := range []string{"used/.sidestep/.gitignore", "outside/notes"} {
+		if text, _ := os.ReadFile(name); string(text) != "mine" {
+			t.Errorf("%s was overwritten", name)
+		}
+	}
+	for _, dir := range []string{"linked", "outside"} {
+		if files, _ := os.ReadDir(dir); len(files) != 1 {
+			t.Errorf("%s has %v", dir, files)
+		}
+	}
+}
+
+func TestTestAndCheck_PrintNoControlCharacters(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const document = "document: {dsl: 1.0.3, namespace: shop, name: greet, version: 1.0.0}\n"
+	for name, text := range map[string]string{
+		"greet.yaml":       document + "do: [a: {set: {}}]",
+		"broken.yaml":      document + `do: ["\e": {"\e": 1}]`,
+		"\u009b.yaml":      `{apiVersion: v1, kind: "\e", metadata: {name: a}}`,
+		"field.test.yaml":  `{workflow: greet.yaml, "\e[2J\r": 1, cases: [name: a]}`,
+		"absent.test.yaml": `{workflow: "\e.yaml", cases: [name: a]}`,
+		"broken.test.yaml": `{workflow: broken.yaml, cases: [name: a]}`,
+		"\u009b.test.yaml": `{workflow: greet.yaml, cases: [{name: "\e", expect: {output: {"\e": 1}}}]}`,
+	} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []Command{Test, Check} {
+		for _, paths := range [][]string{{"."}, {"\x1b"}, {"greet.yaml", "\u009b.yaml"}} {
+			if _, text := output(t, c, paths...); text == "" || strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && unicode.IsControl(r) }) {
+				t.Errorf("%s %q prints %q", c.Name, paths, text)
+			}
+		}
+	}
 }

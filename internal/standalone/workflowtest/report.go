@@ -134,21 +134,21 @@ func (r *Report) Count() (passed, failed, unusable int) {
 // Print writes the report for people. With allWays it has the ways of the cases that have passed, too.
 func (r *Report) Print(w io.Writer, allWays bool) {
 	for _, f := range r.Files {
-		fmt.Fprintln(w, f.Path)
+		fmt.Fprintln(w, terminal.Text(f.Path))
 		for _, c := range f.Cases {
 			if c.Failures != nil {
-				fmt.Fprintf(w, "FAIL  %s (%s:%d)\n%s", terminal.Text(c.Name), f.Path, c.Line, c.details())
+				fmt.Fprintf(w, "FAIL  %s (%s:%d)\n%s", terminal.Text(c.Name), terminal.Text(f.Path), c.Line, c.details())
 			} else if fmt.Fprintf(w, "ok    %s\n", terminal.Text(c.Name)); allWays {
 				fmt.Fprint(w, c.details())
 			}
 		}
 		if f.Err != nil {
-			fmt.Fprintf(w, "ERROR %s\n", strings.ReplaceAll(f.Err.Error(), "\n", "\n      "))
+			fmt.Fprintf(w, "ERROR %s\n", strings.ReplaceAll(terminal.Lines(f.Err.Error()), "\n", "\n      "))
 		}
 	}
 	for _, c := range r.workflows {
 		if missed := c.paths(func(task workflow.Outlined) bool { return !c.reached[task.Path] }); c.tested && missed != nil {
-			fmt.Fprintf(w, "not reached in %s: %s\n", c.name, terminal.Text(strings.Join(missed, ", ")))
+			fmt.Fprintf(w, "not reached in %s: %s\n", terminal.Text(c.name), terminal.Text(strings.Join(missed, ", ")))
 		}
 	}
 	passed, failed, unusable := r.Count()

@@ -31,6 +31,10 @@ type Run struct {
 	LastWait string
 	// Way is the event's in the flow that it is in. A narrower scope has none.
 	Way Way
+	// UnsignedLifecycle is set if the event that entered has the source of a lifecycle event, but not our signature.
+	UnsignedLifecycle bool
+	// SenderReplay is set if the event that entered had the attribute of a replay. A sender wrote that, so the run is no replay.
+	SenderReplay bool
 }
 
 // NewRun returns the run that begins with e.
@@ -105,7 +109,7 @@ func (r Run) After(s *Step) Run {
 
 // runHeader is on each record that is stored for a run:
 //
-//	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>]]
+//	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>[;<flags>]]]
 //
 // It is not signed, so that it outlasts a lost key. It opens nothing: links are signed themselves. Older releases do not
 // pass it on, so a run gets a new identity wherever one of them stores its event.
@@ -116,13 +120,28 @@ func (r Run) encode() string {
 	b := append(append(append(buf[:0], r.Entry...), ';'), r.Scope...)
 	b = strconv.AppendInt(append(b, ';'), int64(r.Round), 10)
 	b = appendEscaped(append(appendEscaped(append(b, ';'), r.Source), ';'), r.ID)
-	if r.LastWait != "" || r.Way != (Way{}) {
+	flags := r.flags()
+	if r.LastWait != "" || r.Way != (Way{}) || flags != "" {
 		b = append(append(b, ';'), r.LastWait...)
 	}
-	if r.Way != (Way{}) {
+	if r.Way != (Way{}) || flags != "" {
 		b = r.Way.appendTo(append(b, ';'))
 	}
+	if flags != "" {
+		b = append(append(b, ';'), flags...)
+	}
 	return string(b)
+}
+
+// flags returns a letter for each of the run's booleans that is set.
+func (r Run) flags() (letters string) {
+	if r.UnsignedLifecycle {
+		letters += "L"
+	}
+	if r.SenderReplay {
+		letters += "R"
+	}
+	return letters
 }
 
 // appendEscaped leaves the slashes and colons of a source as they are, so that reading it allocates nothing.
@@ -139,13 +158,13 @@ func appendEscaped(b []byte, text string) []byte {
 
 // size returns how many bytes the runHeader takes, at most.
 func (r Run) size() int {
-	const nameAndRound, escaped = 34, 3
+	const nameAndRound, escaped = 37, 3
 	return nameAndRound + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + len(r.Way.Branch) + escaped*(len(r.Source)+len(r.ID))
 }
 
 // parseRun ignores further fields, which a later release may add.
 func parseRun(text string) (r Run, ok bool) {
-	var fields [7]string
+	var fields [8]string
 	for i := range fields {
 		fields[i], text, _ = strings.Cut(text, ";")
 	}
@@ -155,7 +174,7 @@ func parseRun(text string) (r Run, ok bool) {
 	}
 	return Run{
 		Source: percent.Decode(fields[3]), ID: percent.Decode(fields[4]), Entry: fields[0], Scope: fields[1], Round: round, LastWait: fields[5],
-		Way: parseWay(fields[6]),
+		Way: parseWay(fields[6]), UnsignedLifecycle: strings.Contains(fields[7], "L"), SenderReplay: strings.Contains(fields[7], "R"),
 	}, true
 }
 

@@ -167,6 +167,7 @@ func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
 	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // its caller has had the answer, and its link is spent
 	run.Run = run.Run.Within(r.nonce)                       // it is meant to run again, and so needs new keys
 	run.Run.Entry = scope.Of(cmp.Or(run.Run.Entry, rand.Text()), r.nonce)
+	run.Run.SenderReplay = false
 	e = run.On(e.With(r.mark))
 	var err error
 	if r.to != nil {

@@ -190,10 +190,13 @@ func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	if ending != flow.Completed && ending != flow.Replied && ending != flow.Spilled {
 		return
 	}
-	if s == nil || s.Channel.Retain <= 0 || out.r.broker || out.r.inbox && out.in.job.Detour != nil || out.in.trigger != "" || out.chain.Replay != "" || len(out.chain.Ran) == 0 {
+	if s == nil || s.Channel.Retain <= 0 || out.r.broker || out.r.inbox && out.in.job.Detour != nil || out.in.trigger != "" || len(out.chain.Ran) == 0 {
 		return
 	}
 	head := out.in.head
+	if out.chain.Replay != "" && !flow.RunOf(head).SenderReplay {
+		return // a replayed event is retained already
+	}
 	if out.in.steps == "" && s.Part.Number == 0 && flow.WayOf(head).Order() != steps {
 		head = flow.Way{}.On(head) // it had only entered when its flow was edited, so it has passed no step of the former order
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/scope"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -74,6 +75,7 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 	}
 	run.Run = flow.NewRun(e, eng.Nonces.Next())
 	run.Run.Way = c.Way()
+	run.Run.UnsignedLifecycle, run.Run.SenderReplay = eng.Signer.IsUnsignedLifecycle(e), e.Get(letters.ReplayAttribute) != ""
 	var bid *once.Bid
 	switch {
 	case eng.Claims == nil: // see Room

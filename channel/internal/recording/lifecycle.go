@@ -24,8 +24,7 @@ import (
 )
 
 const (
-	lifecycleTypes   = "org.open-workflow-specification.workflow."
-	lifecycleSources = "/sidestep/lifecycle/"
+	lifecycleTypes = "org.open-workflow-specification.workflow."
 	// lifecycleLife is how long an event waits for its sink.
 	lifecycleLife = 24 * time.Hour
 	// lanes is how many events a process sends to one sink at once. Those of one run share a lane.
@@ -58,7 +57,7 @@ func (p *Page) tellEnded() {
 
 // tell stores an event for the sink, after the page's earlier ones. The run goes on meanwhile.
 func (p *Page) tell(what string, data map[string]any) {
-	if strings.HasPrefix(p.of.Source, lifecycleSources) {
+	if strings.HasPrefix(p.of.Source, flow.LifecycleSources) && !p.of.UnsignedLifecycle {
 		return // a workflow that hears of its own runs would never come to rest
 	}
 	s, now := p.flow.first, time.Now().UTC().Format(time.RFC3339Nano)
@@ -68,7 +67,7 @@ func (p *Page) tell(what string, data map[string]any) {
 		names = append(names, p.origin()...)
 	}
 	e := &event.Event{
-		SpecVersion: "1.0", ID: scope.Key(p.entry.Run, names...), Source: lifecycleSources + p.flow.namespace + "/" + p.flow.name,
+		SpecVersion: "1.0", ID: scope.Key(p.entry.Run, names...), Source: flow.LifecycleSources + p.flow.namespace + "/" + p.flow.name,
 		Type: lifecycleTypes + what + ".v1", DataContentType: "application/json",
 		Attributes: []event.Attribute{{Name: "subject", Value: p.of.ID}, {Name: "time", Value: now}},
 	}
@@ -169,6 +168,7 @@ func (o *outbox) send(ctx context.Context, e *event.Event) (again bool, _ error)
 	if s == nil || s.Workflow == nil {
 		return true, errors.New("the workflow was removed")
 	}
+	e = room.Signer.SignLifecycle(e) // only now, as the key may change while an event waits
 	switch to, wanted := s.Workflow.Targets[flow.LifecycleTarget]; {
 	case !wanted:
 		return false, nil

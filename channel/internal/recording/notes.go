@@ -71,7 +71,7 @@ func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
 	}
 	p.task, n.pages = n.task, append(n.pages, p)
 	in, at := n.task.Input(), n.task.At()
-	if at.Detour != nil || in.Lease != nil && n.step == nil || at.Leg != flow.ToStep || !at.Tried.None() || e.Type == flow.StoredRunType {
+	if at.Detour != nil || in.Lease != nil && n.step == nil || at.Leg != flow.ToStep || !at.Tried.None() || s.Workflow != nil && e.Type == flow.StoredRunType {
 		return p
 	}
 	if n.step == nil && !in.SideLog {

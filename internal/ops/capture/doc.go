@@ -8,5 +8,6 @@
 // applied. Possible secrets in addresses, texts and objects are left out (secrets.go); the event's
 // data is there as it is.
 //
-// The run of a workflow becomes a case for "sidestep test" instead: testcase.go makes it of the run's history, and testfile.go writes it.
+// The run of a workflow becomes a case for "sidestep test" instead: testcase.go makes it of the run's history, testsecrets.go masks it,
+// and testfile.go writes it.
 package capture

@@ -1,0 +1,33 @@
+package capture
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/ops/testfile"
+)
+
+func TestWriteTest_MasksSecretsOfAnyTypeAndDepth(t *testing.T) {
+	t.Parallel()
+	for body, want := range map[string]string{
+		`{"password":73910482,"copy":73910482,"text":"is 73910482"}`: `{password: 90000001, copy: 90000001, text: is 90000001}`,
+		`{"credentials":{"user":"ann","pass":"abc"}}`:                `{user: ann, pass: xxxxx1}`,
+		`{"token":{"a":[{"b":"q7Zp1xWm"}],"expires_in":3600}}`:       `{a: [{b: xxxxxxx1}], expires_in: 3600}`,
+		`{"password":{"old":[1,"b",true,null]}}`:                     `[91, xxxxx2, true, null]`,
+		`[{"value":"abc","name":"DB_PASSWORD"}]`:                     `{value: xxxxx1, name: DB_PASSWORD}`,
+		`{"token":"q7Zp1xWm","users":{"q7Zp1xWm":7}}`:                `users: {xxxxxxx1: 7}`,
+		`{"password":"password"}`:                                    `{password: xxxxxxx1}`,
+		`{"secretUrl":"https://chat.example/hooks/T0AB"}`:            `https://chat.example/hooks/xxxxx`,
+		`"{\"token\": {\"value\": \"q7Zp1xWm\"}, \"pin\": 1234}"`:    `{"token": {"value": "xxxxxxx1"}, "pin": 9002}`,
+		`"eyJwaW4iOjEyMzR9"`:                                         `eyJwaW4iOjkwMDF9`, // {"pin":1234} and {"pin":9001}
+		`{"pin":201}`:                                                `status: 201`,
+		`{"customer":"Annabel Quistorp","max_tokens":4096}`:          `{customer: Annabel Quistorp, max_tokens: 4096}`,
+	} {
+		var c testfile.Case
+		c.Calls = map[string]testfile.Answers{"getPassword": {List: []testfile.Answer{{Status: 201, Body: json.RawMessage(body)}}}}
+		if text, err := WriteTest(&testfile.File{Cases: []testfile.Case{c}}); err != nil || !strings.Contains(string(text), want) {
+			t.Errorf("%s: want %s, got %v\n%s", body, want, err, text)
+		}
+	}
+}

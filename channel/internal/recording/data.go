@@ -52,6 +52,9 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
 		value := cut(attributes[name], longestText)
+		if name == "knativeerrordest" { // this flow is a dead letter sink
+			value = egress.Display(value)
+		}
 		if isPrivate(name) || size+len(name)+len(value) > mostAttributeBytes {
 			continue
 		}

@@ -64,6 +64,12 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	c.link = links.New(c.room.Parts, c.step, strings.ToUpper(l.Key.String()))
 	c.dispatch(ctx)
+	c.outcome.ContentType = c.withoutLink(c.outcome.ContentType)
+	for _, fields := range []map[string]string{c.outcome.Header, c.outcome.Attributes} {
+		for name, value := range fields {
+			fields[name] = c.withoutLink(value)
+		}
+	}
 	if c.result.Body = c.link.Mask(c.result.Body); c.result.Err != nil {
 		c.outcome.Data = c.link.Mask(c.outcome.Data[:min(len(c.outcome.Data), egress.MaxErrorBody)])
 	}
@@ -80,6 +86,9 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	c.promise = &promise{l.Wait.Until, l.Wait.Choices}
 }
+
+// withoutLink masks the call's link, if it has one, in a header of its answer.
+func (c *call) withoutLink(value string) string { return string(c.link.Mask([]byte(value))) }
 
 // readPromise reports whether the call has promised an answer, and within what time. terms gets its other terms.
 func (c *call) readPromise(terms *links.Wait) (within time.Duration, promised bool) {

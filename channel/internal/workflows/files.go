@@ -190,7 +190,7 @@ func (c *call) keepsAnswer() bool { return c.effect.Keeps && !c.room.dry }
 const readBuffers = 1 << 20
 
 // stream has a call send the files of its request, and store its answer. end is to be called once the call has its outcome.
-func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.Call) (end func(), err error) {
+func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.Call, mask workflow.Mask) (end func(), err error) {
 	var answer *workflow.File
 	var buffers int64
 	if r.Inserts != nil {
@@ -207,7 +207,7 @@ func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.
 			if status >= http.StatusBadRequest || status == http.StatusAccepted && c.link.Text != "" {
 				return false, nil
 			}
-			d := runfiles.Data{Reader: body, Length: length, ContentType: header["content-type"]}
+			d := runfiles.Data{Reader: body, Length: length, ContentType: c.withoutLink(mask.ContentType(header["content-type"]))}
 			if status != http.StatusPartialContent { // a range of gzip cannot be inflated
 				d.Encoding = header["content-encoding"]
 			}

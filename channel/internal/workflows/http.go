@@ -17,9 +17,9 @@ import (
 // destinationOf checks that a request is allowed, and returns its URL as it may be shown.
 func (w *stint) destinationOf(r *workflow.Request) (string, error) {
 	if r.HostIsSecret() { // sendWith checks it
-		return withoutQuery(r.URL), nil
+		return workflow.ShownURL(r.URL), nil
 	}
-	return withoutQuery(r.URL), checkHost(w.hosts(), r.URL)
+	return workflow.ShownURL(r.URL), checkHost(w.hosts(), r.URL)
 }
 
 // hosts returns the hosts that the run may call. A run from before an edit also keeps the hosts that its own tasks name.
@@ -37,12 +37,9 @@ func checkHost(allowed []string, u *url.URL) error {
 	return nil
 }
 
-// withoutQuery returns a URL as it may be shown: a query may have a key in it.
-func withoutQuery(u *url.URL) string { return u.Scheme + "://" + u.Host + u.EscapedPath() }
-
 func (c *call) callHTTP(ctx context.Context, r *workflow.Request, key string) {
 	if r.Credentials == nil {
-		c.send(ctx, r, key)
+		c.send(ctx, r, key, new(workflow.Mask))
 	} else if access, err := c.resolve(ctx, r.Credentials); err != nil {
 		c.failBefore(err)
 	} else {
@@ -71,7 +68,7 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 			c.failBefore(err)
 			return
 		}
-		c.send(ctx, r, key)
+		c.send(ctx, r, key, &access.Mask)
 		if c.result.Status != http.StatusUnauthorized || !isOld || refused != "" {
 			c.outcome.Request = open
 			c.hide(&access.Mask)
@@ -81,8 +78,8 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 	}
 }
 
-// send makes a request as it is, and sets result and outcome.
-func (c *call) send(ctx context.Context, r *workflow.Request, key string) {
+// send makes a request as it is, and sets result and outcome. mask is for the content type of an answer that becomes a file.
+func (c *call) send(ctx context.Context, r *workflow.Request, key string, mask *workflow.Mask) {
 	var link []event.Attribute
 	if c.link.Text != "" && key != "" { // without a key it fetches a document
 		link = []event.Attribute{{Name: LinkHeader, Value: c.link.Text}}
@@ -93,7 +90,7 @@ func (c *call) send(ctx context.Context, r *workflow.Request, key string) {
 		Request: egress.Request{IdempotencyKey: key, Once: c.effect.Once, Called: c.attempt.Called(), Extra: link},
 	}
 	if key != "" && (r.Inserts != nil || c.keepsAnswer()) {
-		end, err := c.stream(ctx, r, options)
+		end, err := c.stream(ctx, r, options, *mask)
 		if err != nil {
 			c.refuse(err)
 			return

@@ -172,11 +172,11 @@ func (c *call) askAuthority(ctx context.Context, access *workflow.Access, r *wor
 	case errors.As(res.Err, &fault):
 		return nil, fault
 	case errors.Is(res.Err, egress.ErrAnswerTooLarge):
-		return nil, workflow.LimitError("the answer of %s is larger than %d KiB", withoutQuery(r.URL), maxAuthorityAnswer>>10)
+		return nil, workflow.LimitError("the answer of %s is larger than %d KiB", workflow.ShownURL(r.URL), maxAuthorityAnswer>>10)
 	case response != nil && !mayPass:
 		return &workflow.Outcome{Status: res.Status, Message: workflow.Message{Data: response.Body}}, nil
 	}
-	err := fmt.Errorf("get a token from %s: %w", withoutQuery(r.URL), masked(res.Err, &access.Mask))
+	err := fmt.Errorf("get a token from %s: %w", workflow.ShownURL(r.URL), masked(res.Err, &access.Mask))
 	if mayPass {
 		return nil, tokenDelayedError{unsentError{err}, res.RetryAfter, res.Waited}
 	}
@@ -208,13 +208,16 @@ func (c *call) hide(mask *workflow.Mask) {
 	c.compute(func() { mask.Answer(&o.Message) })
 	header := make(map[string]string, len(o.Header))
 	for name, value := range o.Header {
-		header[mask.Text(name)] = mask.Text(value)
+		header[mask.HeaderName(name)] = mask.Text(value)
 	}
 	o.Header = header
 	switch {
 	case res.Err == nil:
 	case res.Status != 0:
-		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)]) // the former body may end within a secret
+		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)])                    // the former body may end within a secret
+		if _, isOurs := res.Err.(*workflow.Error); !isOurs && res.Status < http.StatusBadRequest { // it may quote a chunk or a trailer
+			res.Err = masked(res.Err, mask)
+		}
 	default:
 		res.Err = masked(mask.InError(res.Err), mask)
 		res.Body = []byte(res.Err.Error())

@@ -168,8 +168,28 @@ func firstLetter(text string) (letter string, size int) {
 	return text[:1], 1
 }
 
+// HeaderName is Text for the name of a header, which has been put in lower case.
+func (m *Mask) HeaderName(name string) string {
+	for _, form := range m.forms {
+		name = strings.ReplaceAll(name, strings.ToLower(form.text), hidden)
+	}
+	return m.Text(name)
+}
+
+// ContentType returns a content type without the secrets. The usual media types stay, even if a password is "json": they decide
+// how the answer is read.
+func (m *Mask) ContentType(text string) string {
+	for _, usual := range []string{"application/json", "text/plain"} {
+		if rest, is := strings.CutPrefix(text, usual); is {
+			return usual + m.Text(rest)
+		}
+	}
+	return m.Text(text)
+}
+
 // Answer takes the secrets out of an answer, in any charset. An answer without secrets stays as it is.
 func (m *Mask) Answer(answer *Message) {
+	answer.ContentType = m.ContentType(answer.ContentType)
 	if bytes.Equal(answer.UTF8(), answer.Data) {
 		answer.Data = m.Body(answer.Data)
 		return

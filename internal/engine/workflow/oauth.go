@@ -248,7 +248,7 @@ func (a *Access) ask(send func(*Request) (*Outcome, error), arguments map[string
 		code, _ := answer["error"].(string)
 		description, _ := answer["error_description"].(string)
 		fault := authenticationError("%s", a.Mask.Text(strings.TrimSpace(
-			fmt.Sprintf("%s%s has answered %d %s %s", r.URL.Host, r.URL.Path, o.Status, code, description))))
+			fmt.Sprintf("%s%s has answered %d %s %s", r.URL.Host, shownPath(r.URL), o.Status, code, description))))
 		if refused := o.Status == 400 || o.Status == 401 || o.Status == 403; !refused {
 			// A catch must not take the authority's 404 for the answer to the call itself.
 			fault.Type, fault.Status = standardTypes+"communication", max(o.Status, 500)

@@ -124,7 +124,7 @@ const maxRedirects = 5
 // the same origin. The error is an *Error.
 func Redirect(allowed []string, from *Request, answer *Outcome, earlier int) (*Request, error) {
 	refuse := func(why string) error {
-		return ConfigurationError("the OpenAPI document at %s%.100s answers with the redirect %d, %s", from.URL.Host, from.URL.Path, answer.Status, why)
+		return ConfigurationError("the OpenAPI document at %s%.100s answers with the redirect %d, %s", from.URL.Host, shownPath(from.URL), answer.Status, why)
 	}
 	location := answer.Header["location"]
 	to, err := from.URL.Parse(location)

@@ -5,6 +5,8 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/address"
 )
 
 // A URL that reads a secret, such as a webhook's, is computed when its request is sent. Until then, and wherever it is shown, the
@@ -23,6 +25,17 @@ func placeholderOf(uri *expression) string {
 		return found[1] + "/" + hidden
 	}
 	return "https://" + hidden + "/" + hidden
+}
+
+// ShownURL returns a URL for logs, errors and history: without its query, and without the segments of its path that may be tokens.
+func ShownURL(u *url.URL) string { return u.Scheme + "://" + u.Host + shownPath(u) }
+
+func shownPath(u *url.URL) string {
+	if u.Path == "/"+hidden { // a placeholder
+		return u.Path
+	}
+	const origin = "http://host" // without one, the start of a path such as //a would be read as a host
+	return strings.TrimPrefix(address.Display(origin+u.EscapedPath()), origin)
 }
 
 // HostIsSecret reports whether the host is known only after Access.Apply, and has to be checked then.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"regexp"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/address"
 )
 
 // These match in a Program.Text, where the quotes of jq are escaped.
@@ -13,13 +15,17 @@ var (
 	keyOfURL         = regexp.MustCompile(`(?i)authority|url|uri|endpoint`)
 )
 
-// StandIns returns what a test needs to run a Program.Text: its values of $env, and made-up values for the keys that it reads of secrets.
+// StandIns returns what a test needs to run a Program.Text: its values of $env, with URLs masked, and made-up values
+// for the keys that it reads of secrets.
 func StandIns(text string) (env map[string]string, secrets map[string]map[string]string) {
 	definition, _ := decode([]byte(text))
 	metadata := object(object(object(definition)["document"])["metadata"])
 	env, secrets = map[string]string{}, map[string]map[string]string{}
 	for name, value := range object(metadata[EnvKey]) {
 		env[name], _ = scalarText(value)
+		if strings.Contains(env[name], "://") && !strings.Contains(env[name], "{") { // a template has to keep its variables
+			env[name] = address.Display(env[name])
+		}
 	}
 	allowed := "https://example.com"
 	if hosts := items(metadata[ownPrefix+"allow-hosts"]); len(hosts) > 0 {

@@ -194,6 +194,9 @@ func (b *caseBuilder) addAnswers(task string) {
 		}
 		if request := b.requestOf(c); b.inParallelLoop(task) {
 			a.To, expected.Times = &request, new(len(answers)+1)
+			if Hidden(c.Target) && request.Body == nil {
+				b.doubt("history masks the paths of %s, so its rounds get their answers in the order of their calls", task)
+			}
 		} else {
 			expected.Requests = append(expected.Requests, request)
 		}
@@ -212,7 +215,7 @@ func (b *caseBuilder) addAnswers(task string) {
 // requestOf returns what history has of a request, as far as a test would send the same.
 func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	isPlain := slices.ContainsFunc(b.run.Tasks, func(t adminapi.Task) bool { return t.Path == c.Task && t.Calls == "http" })
-	if u, err := url.Parse(c.Target); err == nil && isPlain && !strings.Contains(u.Path, "***") {
+	if u, err := url.Parse(c.Target); err == nil && isPlain && !strings.Contains(u.Path, "***") && !Hidden(u.Path) {
 		r.Path = u.EscapedPath()
 	}
 	if d := c.Input; d != nil && !d.Cut && len(d.Body) > 0 && !strings.HasPrefix(d.ContentType, "multipart/") {

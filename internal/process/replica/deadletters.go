@@ -170,7 +170,9 @@ func show(ctx context.Context, l *adminapi.DeadLetter, e *event.Event, most int)
 	l.ContentType, l.Bytes = e.DataContentType, e.Size()
 	l.Attributes = make(map[string]string, len(e.Attributes))
 	for _, a := range e.Attributes {
-		l.Attributes[a.Name] = a.Value
+		if l.Attributes[a.Name] = a.Value; a.Name == "knativeerrordest" { // the whole URL is for the dead letter sink alone
+			l.Attributes[a.Name] = address.Display(a.Value)
+		}
 	}
 	if e.Payload == nil {
 		l.Data = slices.Clone(e.Data[:min(len(e.Data), most)])

@@ -291,7 +291,7 @@ var rules = []rule{
 		name:    "the workflow interpreter has no I/O, and does not know the engine",
 		instead: "return an Effect, and perform it in channel/internal/workflows",
 		of:      []string{"internal/engine/workflow"}, never: slices.Concat(dataPlane, []string{"os/...", "net/http/...", "log/...", "math/rand/...", "crypto/rand"}),
-		unless: []string{"internal/base/duration", "internal/base/rate", "internal/base/spelling", "internal/base/version", "internal/base/wholematch"},
+		unless: []string{"channel/address", "internal/base/duration", "internal/base/rate", "internal/base/spelling", "internal/base/version", "internal/base/wholematch"},
 	},
 	{
 		name:    "budget needs nothing of ours",

@@ -79,6 +79,21 @@ func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	return done, nil
 }
 
+// Erase deletes a payload of a namespace at once, even if links to it are valid. store and object are those of its Claim. It reports
+// whether the payload is gone, which it cannot tell of a store that is no longer configured.
+func (r *Checkroom) Erase(ctx context.Context, namespace, store, object string) (bool, error) {
+	s, unknown := r.store(store)
+	if k, valid := parsePayload(object); unknown != nil || !valid || k.namespace != namespace {
+		return false, nil
+	}
+	r.cache.delete(store, object)
+	if err := s.Delete(ctx, object); err != nil { // its marks expire by themselves
+		r.notify.Failed(OpDelete, err)
+		return false, fmt.Errorf("erase payload of %s: %w", namespace, err)
+	}
+	return true, nil
+}
+
 func (r *Checkroom) discard(ctx context.Context, c *Claim) (bool, error) {
 	if err := c.validate(); err != nil {
 		return false, err

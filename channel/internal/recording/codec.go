@@ -85,6 +85,29 @@ func (c *coder) entry(e *history.Entry) {
 		c.step(&e.Steps[i])
 	}
 	c.outcome(&e.Error, &e.Input, &e.Output)
+	if c.atEnd() {
+		return
+	}
+	for i := range e.Steps {
+		c.texts(&e.Steps[i].Caller)
+	}
+	if f := optional(c, &e.Files); f != nil {
+		for i := range list(c, &f.Own, 1) {
+			c.texts(&f.Own[i])
+		}
+		number(c, &f.Others)
+		c.times(&f.LinkedUntil)
+	}
+}
+
+// atEnd reports whether an item ends before the fields that were added after stored format 5.
+func (c *coder) atEnd() bool { return c.reading && c.text == "" }
+
+// tapedStep is a step that stands alone, in the call log.
+func (c *coder) tapedStep(s *history.Step) {
+	if c.step(s); !c.atEnd() {
+		c.texts(&s.Caller)
+	}
 }
 
 func (c *coder) step(s *history.Step) {

@@ -75,3 +75,16 @@ func TestADamagedRecordGivesNoPartOfAnEntry(t *testing.T) {
 		record[i] ^= 0xff
 	}
 }
+
+func TestDecode_ReadsAnEntryOfStoredFormat5(t *testing.T) {
+	want := []history.Entry{{ID: "1", Steps: []history.Step{{Task: "a"}}}}
+	var c coder
+	c.put(entryTag, func() {
+		c.entry(&want[0])
+		c.data = c.data[:len(c.data)-2] // it ends before the step's Caller and the Files
+	})
+	var got history.Batch
+	if err := decode(c.data, "", &got); err != nil || !reflect.DeepEqual(got.Entries, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}

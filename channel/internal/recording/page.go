@@ -138,6 +138,9 @@ func (p *Page) Wait(task, what string, until time.Time) {
 	p.Add("", history.Step{Kind: history.Wait, Task: task, At: p.now(), For: what, Until: until})
 }
 
+// SetFiles notes the files that a workflow's run has at the end of the stint.
+func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
+
 // Raised notes the task that has ended a workflow's run with an error.
 func (p *Page) Raised(task string) { p.raisedAt = task }
 

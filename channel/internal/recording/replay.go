@@ -34,7 +34,7 @@ func (p *Page) Tape() []byte {
 		return nil
 	}
 	c := coder{data: p.taped[:0]}
-	c.step(&p.entry.Steps[len(p.entry.Steps)-1])
+	c.tapedStep(&p.entry.Steps[len(p.entry.Steps)-1])
 	p.taped = c.data
 	return p.taped
 }
@@ -43,7 +43,7 @@ func (p *Page) Tape() []byte {
 func (p *Page) Retell(taped []byte) {
 	var step history.Step
 	c := coder{text: string(taped), reading: true}
-	if c.step(&step); !c.damaged {
+	if c.tapedStep(&step); !c.damaged {
 		p.Add("", step)
 	}
 }

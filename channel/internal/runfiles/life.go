@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
 
@@ -64,6 +65,36 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 		delete(owned, object)
 	}
 	return owned
+}
+
+// mostListed keeps an entry of history well within one record.
+const mostListed = 1000
+
+// ForHistory lists the files that may be erased with a run that has ended, and counts the others. Unlike Owned it includes those with
+// signed URLs. passedOn is the run's output if another flow may get that, else nil.
+func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Payload) *history.Files {
+	out, needed := new(history.Files), map[string]bool{}
+	for _, f := range files {
+		if f.LinkedUntil.After(out.LinkedUntil) {
+			out.LinkedUntil = f.LinkedUntil
+		}
+		if !ended {
+			out.Others++
+		} else if claim, err := s.claimOf(f); err != nil {
+			out.Others++
+		} else {
+			place := claim.Store + " " + claim.Object
+			needed[place] = needed[place] || f.Shared || claim.Object == payload.Object(passedOn)
+		}
+	}
+	for place, isNeeded := range needed {
+		if isNeeded || len(out.Own) == mostListed {
+			out.Others++
+		} else {
+			out.Own = append(out.Own, place)
+		}
+	}
+	return out
 }
 
 // KeepLinked keeps the files of a run that has ended for as long as their signed URLs are valid.

@@ -62,6 +62,18 @@ func (w *stint) tapeStep() {
 	}
 }
 
+// recordFiles notes the files of a run whose stint ends with o, for "sidestep forget".
+func (w *stint) recordFiles(o *engine.Outcome) {
+	if w.page == nil || w.run == nil || len(w.run.Files()) == 0 {
+		return
+	}
+	var passedOn event.Payload
+	if e := w.At().Event; o.Answer != nil && (w.step.Reply != nil || engine.IsNested(e) || flow.ContextIn(e).Caller.Workflow) {
+		passedOn = o.Answer.Payload
+	}
+	w.page.SetFiles(w.files().ForHistory(w.run.Files(), o.Verdict == engine.Answered || o.Verdict == engine.Cancelled, passedOn))
+}
+
 // flushPage is called before the run is stored. After false the task has to end as GivenBack.
 func (w *stint) flushPage() bool {
 	return w.page == nil || !w.page.MustFlush() || w.AwaitRecord() && w.page.Flush(w.Context()) == nil
@@ -76,6 +88,9 @@ func (w *stint) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	step := history.Step{
 		Kind: history.Call, Task: e.Task, At: h.Start, Took: took, Method: h.Method, Target: h.Dest, Attempt: h.Attempt + c.retried,
 		Again: c.again, Status: res.Status, Pause: h.Pause, Abandoned: c.abandoned,
+	}
+	if c.flow() != "" && !e.Detached {
+		step.Caller = callerOf(c.flow(), flow.RunOf(c.event), c.key).ID
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is { // of an inner flow, or of a login
 		res.Err = fault

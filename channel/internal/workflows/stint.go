@@ -135,6 +135,7 @@ func (w *stint) work() (o engine.Outcome) {
 	if o.Verdict == engine.Cancelled {
 		links.In(room.Claims).Close(t.Context(), s, w.links, links.LinkCancelled)
 	}
+	w.recordFiles(&o)
 	if o.Place.Event != nil && o.Verdict != engine.Failed && !w.flushPage() {
 		return engine.EndAs(flow.GivenBack)
 	}

@@ -93,6 +93,18 @@ type Entry struct {
 	// Input is the run's, in its first stint, and Output in its last.
 	Input  *Data `json:"input,omitempty"`
 	Output *Data `json:"output,omitempty"`
+	// Files are those of a workflow's run at the end of the stint; nil if it has none. They are not to be shown.
+	Files *Files `json:"files,omitempty"`
+}
+
+// Files says what a workflow's run has in the payload store, so that it can be erased with the run.
+type Files struct {
+	// Own are the files that nothing else needs, each as its store, a space and its object. Only a run's last stint lists any.
+	Own []string `json:"own,omitempty"`
+	// Others counts the files that Own does not list.
+	Others int `json:"others,omitempty"`
+	// LinkedUntil is when the last signed URL of any file expires.
+	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
 }
 
 // StepKind is what a Step tells of.
@@ -140,6 +152,8 @@ type Step struct {
 	Method string `json:"method,omitempty"`
 	// Target is what was called, without credentials or query.
 	Target string `json:"target,omitempty"`
+	// Caller names the answer that the flow in Target keeps for this call, and is not to be shown.
+	Caller string `json:"caller,omitempty"`
 	// Attempt counts from 1. Status is the HTTP status; 0: there was no answer.
 	Attempt int    `json:"attempt,omitempty"`
 	Status  int    `json:"status,omitempty"`

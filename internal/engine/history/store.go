@@ -97,6 +97,8 @@ type Extent struct {
 	Gaps []Gap `json:"gaps,omitempty"`
 	// Damaged: a damaged file was set aside and is still there, out of the reach of Forget.
 	Damaged bool `json:"damaged,omitempty"`
+	// ErasedInFiles: SQLite's files still have the bytes of a forgotten run, because a reader has been using them.
+	ErasedInFiles bool `json:"erasedInFiles,omitempty"`
 	// Bytes is the size of the whole history, and MaxBytes its cap.
 	Bytes    int64 `json:"bytes"`
 	MaxBytes int64 `json:"maxBytes"`

@@ -62,6 +62,8 @@ type Forgotten struct {
 	Runs []history.Summary `json:"runs"`
 	// Answers counts the answers that were kept for callers.
 	Answers int `json:"answers"`
+	// Files counts the files of workflows that are gone from the payload store.
+	Files int `json:"files,omitempty"`
 	// Remains says in words what is left of the runs.
 	Remains []string `json:"remains"`
 }

@@ -18,7 +18,7 @@ func (a *app) forgetCommand() *cobra.Command {
 		Use:   "forget ID",
 		Short: "Erase a finished run, with its data and its kept answer",
 		Long: "Erases the finished runs with an id from history, in all flows, with their data\n" +
-			"and the answers that are kept for their callers. It says what else remains.",
+			"and files, and the answers kept for their callers. It says what else remains.",
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] == "" {
 				return usagef("say which run: %s; \"%s\" lists them", c.UseLine(), a.next("runs --status all"))
@@ -71,8 +71,11 @@ func (a *app) printForgotten(id string, erased *adminapi.Forgotten) error {
 	if a.asJSON() {
 		return printJSON(a, erased)
 	}
-	a.screen.Printf("%s is erased: %s and %s. What remains:\n",
-		terminal.Text(id), terminal.Count(len(erased.Runs), "run"), terminal.Count(erased.Answers, "kept answer"))
+	runs := terminal.Count(len(erased.Runs), "run")
+	if erased.Files > 0 {
+		runs += ", " + terminal.Count(erased.Files, "file")
+	}
+	a.screen.Printf("%s is erased: %s and %s. What remains:\n", terminal.Text(id), runs, terminal.Count(erased.Answers, "kept answer"))
 	for _, text := range erased.Remains {
 		a.screen.Printf("  - %s\n", a.uncut(terminal.Text(text), 4))
 	}

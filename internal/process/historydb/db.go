@@ -38,6 +38,7 @@ type DB struct {
 	logger   *slog.Logger
 	maxBytes atomic.Int64
 	pool     atomic.Pointer[sql.DB] // nil until the schema is up to date
+	wal      walState
 
 	// Tests change these.
 	migrations      []string

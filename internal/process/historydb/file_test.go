@@ -98,4 +98,21 @@ func TestAForgottenRunIsInNoFile(t *testing.T) {
 	f.same("mentioned before", mentions() > 0, true)
 	f.must(f.db.Forget(t.Context(), e.Key))
 	f.same("mentions afterwards", mentions(), 0)
+
+	saysSo := func() bool {
+		extent, err := f.db.Extent(t.Context(), history.Query{})
+		f.must(err)
+		return extent.ErasedInFiles
+	}
+	e.Run += "-again"
+	f.write(e)
+	f.must(f.db.view(t.Context(), func(r *reader) error {
+		_, err := r.find(e.Key)
+		f.must(err)
+		f.must(f.db.Forget(t.Context(), e.Key))
+		return f.db.Sweep(t.Context())
+	}))
+	f.same("beside a reader it stays, and the extent says so", mentions() > 0 && saysSo(), true)
+	f.must(f.db.Sweep(t.Context()))
+	f.same("after the reader it stays, or the extent says so", mentions() > 0 || saysSo(), false)
 }

@@ -125,7 +125,7 @@ func (db *DB) Extent(ctx context.Context, q history.Query) (x history.Extent, er
 		if x.Gaps, err = r.gaps(&q); err != nil {
 			return err
 		}
-		x.Damaged = db.hasDamagedFile()
+		x.Damaged, x.ErasedInFiles = db.hasDamagedFile(), db.wal.hasErased.Load()
 		x.Bytes, x.MaxBytes, err = db.size(r)
 		return err
 	})

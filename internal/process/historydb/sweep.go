@@ -51,8 +51,7 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 	if err != nil || refusal != nil || db.file == "" {
 		return errors.Join(err, refusal)
 	}
-	// The write-ahead log still has the pages as they were.
-	return db.withWriter(ctx, func(ctx context.Context, w *writer) error { return w.script(ctx, "PRAGMA wal_checkpoint(TRUNCATE)") })
+	return db.eraseFromFiles(ctx)
 }
 
 func (t *tx) remove(rows []*row) error {
@@ -101,7 +100,7 @@ func (db *DB) Sweep(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return db.finishErasing(ctx)
 }
 
 func (t *tx) tidy(now time.Time) error {

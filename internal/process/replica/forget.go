@@ -2,14 +2,12 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
@@ -35,12 +33,10 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 		if err := awaited(ctx, s, c.OfID()); err != nil {
 			return out, err
 		}
-		for i := range out.Runs {
-			if err := a.erase(ctx, s, out.Runs[i].Key, &out); err != nil && !errors.Is(err, history.ErrNotFound) {
-				return out, &adminapi.Error{Status: http.StatusServiceUnavailable, Text: fmt.Sprintf("not all was erased, so ask again: %v", err)}
-			}
+		e := eraser{archive: a, store: s, out: &out, flows: map[string]bool{}}
+		if err := e.eraseAll(ctx, c); err != nil {
+			return out, &adminapi.Error{Status: http.StatusServiceUnavailable, Text: fmt.Sprintf("not all was erased, so ask again: %v", err)}
 		}
-		out.Remains = append(slices.Compact(out.Remains), a.remains(ctx, c, len(out.Runs))...)
 		return out, a.Forgotten(ctx, c)
 	})
 }
@@ -52,52 +48,6 @@ func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
 		return err
 	}
 	return adminapi.MayForget(c.ID, open, false)
-}
-
-// erase takes the answer first: once the run is gone, nothing says where that is.
-func (a archive) erase(ctx context.Context, s history.Store, key history.Key, out *adminapi.Forgotten) error {
-	run, err := s.Run(ctx, key)
-	if err != nil {
-		return err
-	}
-	if at := slices.IndexFunc(run.Entries, func(e history.Entry) bool { return e.Caller != "" }); at >= 0 {
-		answer, err := a.Dispatcher.ForgetAnswer(ctx, flow.Caller{Namespace: key.Namespace, ID: run.Entries[at].Caller})
-		if err != nil {
-			return err
-		}
-		if answer != nil {
-			if out.Answers++; answer.Event != nil && answer.Event.Payload != nil {
-				out.Remains = append(out.Remains, "the data of its large answer, until that expires in the payload store")
-			}
-		}
-	}
-	return s.Forget(ctx, key)
-}
-
-// remains says what is left of an id, of which so many runs were erased.
-func (a archive) remains(ctx context.Context, c adminapi.Choice, erased int) (all []string) {
-	if erased == history.MaxLimit {
-		all = append(all, "perhaps further runs with this id: ask again")
-	}
-	stored, err := a.Runs(ctx, c.OfID().OfRuns(), false)
-	if err != nil {
-		all = append(all, "perhaps dead letters: the store could not be searched")
-	}
-	for i := range stored {
-		switch r := &stored[i]; r.Reason {
-		case adminapi.AsDeadLetter:
-			all = append(all, "its dead letter at "+r.Step+`, with its data: "dead drop --id" deletes that`)
-		case adminapi.Cancelled:
-			all = append(all, "the note of its cancellation, and any stored event until that is due")
-		default:
-			all = append(all, "its event that is stored for "+r.Step)
-		}
-	}
-	return append(slices.Compact(all),
-		"its name, if its flow has deduplicate: a repeat still begins no run",
-		"its events, for as long as retain, Kafka or the payload store keep them",
-		"the bytes of its deleted records, until NATS or PostgreSQL reuses their space",
-		"what steps, sinks, logs, traces and backups have of it")
 }
 
 // Forgotten implements adminapi.Archive.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -178,9 +179,10 @@ func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 	}
 	for i := range out.Entries {
 		e := &out.Entries[i]
-		e.Caller = ""
+		e.Caller, e.Files = "", nil
 		hide(&e.Input, &e.Output, e.Error)
 		for k := range e.Steps {
+			e.Steps[k].Caller, e.Steps[k].Target = "", shownTarget(e.Steps[k].Target)
 			hide(&e.Steps[k].Input, &e.Steps[k].Output, e.Steps[k].Error)
 		}
 	}
@@ -189,6 +191,14 @@ func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 		out.SeesBytes = workflow.SeesBytes(run.Definitions[run.Definition])
 	}
 	return out
+}
+
+// shownTarget masks the path of a URL once more, as dispatchers of stored format 5 have recorded it whole.
+func shownTarget(target string) string {
+	if u, err := url.Parse(target); err == nil && u.Host != "" && u.User == nil && u.RawQuery == "" {
+		return workflow.ShownURL(u)
+	}
+	return target
 }
 
 // tasksOf returns the outline of a definition, or nil if that cannot be drawn: the calls are of use without it.

@@ -4,12 +4,17 @@ package flow
 // would skip that step.
 func (v *View) BehindApproval(c *Channel) bool { return v.behindApproval[c] }
 
-// findApprovals leaves out a channel that its own flow posts to by HTTP, as under an EventPolicy with filters.
+// HasApproval reports whether a Trigger of the Broker may wait for a late answer. Other Triggers then trust the attribute "answer".
+func (b *Broker) HasApproval() bool { return b.hasApproval }
+
 func (v *View) findApprovals() {
 	v.behindApproval = make(map[*Channel]bool)
 	for _, s := range v.steps {
 		if !v.mayAnswerLate(s, nil) {
 			continue
+		}
+		if t := s.Channel.Trigger; t != nil && v.Broker(t.Broker) != nil && s.Workflow == nil {
+			v.Broker(t.Broker).hasApproval = true
 		}
 		for next := v.nextInFlow(s); next != nil && !v.behindApproval[next.Channel]; next = v.nextInFlow(next) {
 			v.behindApproval[next.Channel] = true
@@ -17,8 +22,17 @@ func (v *View) findApprovals() {
 	}
 }
 
-// nextInFlow returns the step of the same Sequence or branch that gets the answers of s in process, or nil.
+// nextInFlow returns the step of the same Sequence or branch that gets the answers of s, or nil. Under an EventPolicy with
+// filters it gets them over HTTP.
 func (v *View) nextInFlow(s *Step) *Step {
+	if s.RepliesOverHTTP() {
+		return s.Successor()
+	}
+	if s.Part.Filter && s.Reply != nil && s.Reply.Channel == "" {
+		if branches := v.rows[rowKey{namespace: s.Namespace, flow: s.Part.Flow}]; branches != nil && s.Part.Number < len(branches.steps) {
+			return branches.steps[s.Part.Number]
+		}
+	}
 	if c := s.ReplyChannel; c != nil && c.Namespace == s.Channel.Namespace && !c.Entrance() {
 		for _, next := range c.Subscriptions {
 			if next.Part.Flow == s.Part.Flow && s.Part.Flow != "" {

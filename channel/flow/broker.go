@@ -13,6 +13,8 @@ type Broker struct {
 	// followers may get an answer within a pod; byUID are their steps.
 	followers []Follower
 	byUID     map[string]*Step
+
+	hasApproval bool
 }
 
 // addBrokers finds all Brokers in the table, and their Triggers.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 // resolve finds the channel that a request is for: by the full host name, or
@@ -19,7 +20,7 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 				text:   "host " + host + " is a channel's: want the path /, not " + path,
 			}
 		}
-		return unlessBehindApproval(v, c)
+		return unlessBehindApproval(v, c, r)
 	}
 	if path == "/" || path == "" {
 		return nil, refusal{
@@ -36,7 +37,7 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 		}
 	}
 	if c := v.ByName(namespace, name); c != nil {
-		return unlessBehindApproval(v, c)
+		return unlessBehindApproval(v, c, r)
 	}
 	return nil, refusal{
 		status: http.StatusNotFound,
@@ -45,9 +46,9 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 }
 
 // unlessBehindApproval refuses with 404, as for any channel that is closed to senders. A dispatcher whose table is a moment older
-// tries again after that status.
-func unlessBehindApproval(v *channel.View, c *channel.Channel) (*channel.Channel, error) {
-	if v.BehindApproval(c) {
+// tries again after that status. The flow's own requests have a context header, whose signature withContext checks.
+func unlessBehindApproval(v *channel.View, c *channel.Channel, r request) (*channel.Channel, error) {
+	if v.BehindApproval(c) && r.Field(flow.ContextHeader) == "" {
 		return nil, refusal{
 			status: http.StatusNotFound,
 			text:   "channel " + c.LogName() + " takes no events from outside, as they would skip a step that answers late: post to the flow's own address",

@@ -190,6 +190,9 @@ func (eng *Engine) unwanted(s *flow.Step, answer *event.Event) {
 // publishToTriggers stores e for the Triggers of a Broker that want it. It reports false if none
 // does.
 func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker, e *event.Event) (wanted bool, err error) {
+	if isOutsider(s, b.Channel) {
+		e = out.r.eng.withoutSendersAnswer(b.Channel, e)
+	}
 	to := out.r.eng.deliveries(b, e)
 	if len(to) == 0 {
 		return false, nil

@@ -62,7 +62,8 @@
 //   - a large answer that the next step reads while it comes: relay.go
 //   - a chain that begins while its event is being stored: headstart.go
 //   - an event that is posted twice: repeats.go
-//   - the answer for a caller: caller.go; a flow as a step of another one: nested.go
+//   - the answer for a caller: caller.go, and pendinganswers.go while the payload store is away;
+//     a flow as a step of another one: nested.go
 //   - a paused step: pause.go; an edited flow: edited.go, by flow/way.go and package lineage;
 //     a deleted flow: checkStep in checks.go, internal/process/lifecycle and internal/process/remover
 //   - settings and quotas that change while events flow: tune.go; reports for operators: status.go

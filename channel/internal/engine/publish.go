@@ -323,6 +323,9 @@ func (eng *Engine) roomFor(s *flow.Step, c *flow.Channel) error {
 	if c.Namespace == s.Channel.Namespace && c.Refuses == "" {
 		return nil
 	}
+	if v := eng.Tables.Current(); isOutsider(s, c) && v.BehindApproval(v.ByLog(c.LogName())) {
+		return errBehindApproval
+	}
 	if err := eng.Room(c); err != nil {
 		return fmt.Errorf("%w: %w", errNoRoom, err)
 	}

@@ -73,6 +73,7 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 	if run.Run.Entry != "" {
 		return e, nil // another dispatcher has passed it on
 	}
+	e = eng.withoutSendersAnswer(c, e)
 	run.Run = flow.NewRun(e, eng.Nonces.Next())
 	run.Run.Way = c.Way()
 	run.Run.UnsignedLifecycle, run.Run.SenderReplay = eng.Signer.IsUnsignedLifecycle(e), e.Get(letters.ReplayAttribute) != ""

@@ -68,8 +68,8 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	}
 	p.claims, err = payloadstores.Open(ctx, p.claimURL(c.Store), payloadstores.Config{
 		Ledger: newClaimLedger(p.state, &p.reconciler.mu), Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
-		Dial: func() (*nats.Conn, error) { return p.brokers.dial("sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
-		Buckets: p.Clients.Buckets, MayBeAway: true, NATSDir: natsDir,
+		Dial: func() (*nats.Conn, error) { return p.brokers.dial(ctx, "sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
+		Buckets: p.Clients.Buckets, MayBeAway: true, MayLackLedger: onExternalBackend(&p.set.Config), NATSDir: natsDir,
 		Complete: func(_ context.Context, url string) (string, error) {
 			if url == p.state.OwnClaims {
 				return here, nil

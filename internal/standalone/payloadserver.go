@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
 	"github.com/sidestep-dev/sidestep/internal/process/backends"
@@ -18,9 +19,15 @@ import (
 // the logs, so the state remembers that server.
 
 // dial makes one more connection to the JetStream server for payloads.
-func (b *brokers) dial(name string) (*nats.Conn, error) {
+func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 	var ids []string
 	if id := b.pinned.Load(); id != nil {
+		b.opening.Lock()
+		err := b.pool.Add(ctx, b.spec(*id), b.active.Load().ClaimCheck.Threshold) // it may have been away at the start
+		b.opening.Unlock()
+		if err != nil {
+			return nil, err
+		}
 		ids = append(ids, *id)
 	}
 	for _, kind := range []string{b.active.Load().Backend, manifest.BackendNATS, manifest.BackendEmbedded} {
@@ -32,7 +39,7 @@ func (b *brokers) dial(name string) (*nats.Conn, error) {
 			return c, err
 		}
 	}
-	return nil, errors.New("a nats:// store needs the parameter url, as the backend is no JetStream")
+	return nil, fmt.Errorf("%w: a nats:// store needs the parameter url, as the backend is no JetStream", payloadurl.ErrURL)
 }
 
 // notePayloadServer is called for each step of a move, with the reconciler's lock held, and before the state is saved.
@@ -51,17 +58,18 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	}
 }
 
-// openPayloadServer opens the remembered server at a start, or forgets it if no store is left there.
+// openPayloadServer opens the remembered server at a start unless it is away, or forgets it if no store is left there.
 func (b *brokers) openPayloadServer(ctx context.Context, c *manifest.Config) error {
 	spec := b.state.PayloadServer
 	if spec == nil || !slices.ContainsFunc(b.state.ClaimStores, payloadurl.NeedsNATS) {
 		b.state.PayloadServer = nil
 		return nil
 	}
-	if err := b.pool.Add(ctx, *spec, c.ClaimCheck.Threshold); err != nil {
+	if err := b.pool.Add(ctx, *spec, c.ClaimCheck.Threshold); err != nil && !errors.Is(err, backend.ErrUnavailable) {
 		return fmt.Errorf("payloads are still on an earlier backend: %w", err)
 	}
 	id := spec.ID()
+	b.specs.LoadOrStore(id, *spec)
 	b.pinned.Store(&id)
 	return nil
 }

@@ -2,7 +2,9 @@ package standalone
 
 import (
 	"fmt"
+	"net"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -34,5 +36,60 @@ func TestPayloadsAreFoundOnTheBackendThatTheLogsHaveLeft(t *testing.T) {
 	await.For(t, "the event to come", func() bool { got, _ := w.at("/step"); return len(got) > 0 })
 	if got, _ := w.at("/step"); got[0] != fmt.Sprintf("large %d x", large) {
 		t.Errorf("the step got %q", got)
+	}
+}
+
+// stopServer shuts a server down, and returns the function that starts it again with its port and its data.
+func stopServer(t *testing.T, n *server.Server) (restart func()) {
+	o := &server.Options{Host: "127.0.0.1", Port: n.Addr().(*net.TCPAddr).Port, JetStream: true, StoreDir: filepath.Dir(n.StoreDir()), NoSigs: true}
+	n.Shutdown()
+	n.WaitForShutdown()
+	return func() {
+		again, err := server.NewServer(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		again.Start()
+		t.Cleanup(again.Shutdown)
+	}
+}
+
+func TestRun_StartsWhileThePayloadServerIsAway(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"with a new data folder", "after the logs have left it"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			logs, payloads := startServer(t, server.Options{}), startServer(t, server.Options{})
+			s, w := newSite(t), newWard(t)
+			w.ill.Store(false)
+			s.write("fan.yaml", fanYAML+subscriptionYAML("step", w.URL+"/step", ""))
+			configure := func(backend *server.Server, store string) {
+				s.write("config.yaml", configDataYAML("  claim-check: 'store: "+store+"'\n  backend: nats\n  nats: 'url: "+backend.ClientURL()+"'\n"))
+			}
+			if name == "with a new data folder" {
+				configure(logs, "nats://claims?url="+payloads.ClientURL())
+			} else {
+				configure(payloads, "nats://claims")
+				r := s.start()
+				before := r.places(t)["default/fan"].Home
+				configure(logs, "nats://claims")
+				await.For(t, "the move", func() bool { p := r.places(t)["default/fan"]; return p.Home != before && !p.Moving() })
+				r.finish()
+			}
+			restart := stopServer(t, payloads)
+			r := s.start()
+			accepts := func(id string, size int) bool {
+				status, _ := r.sendData("/default/fan", id, strings.Repeat("x", size))
+				return status == http.StatusAccepted
+			}
+			if !accepts("small", 1) || accepts("large", 300<<10) {
+				t.Error("want small events accepted, and large ones refused")
+			}
+			await.For(t, "the small event", func() bool { got, _ := w.at("/step"); return len(got) > 0 })
+			restart()
+			await.For(t, "the store to be opened", func() bool { return accepts("large", 300<<10) })
+			await.For(t, "the large event", func() bool { got, _ := w.at("/step"); return len(got) > 1 })
+			r.finish()
+		})
 	}
 }

@@ -99,8 +99,8 @@ func (s *resources) read(ctx context.Context) (*clusterbackends.State, string, e
 }
 
 // open waits until there is a state, the backend that channels belong on unless their namespace
-// says otherwise, and the payload store. Other backends are tried once: a namespace's broker that
-// is away keeps nobody from the others.
+// says otherwise, and the payload store, unless that store's server is away. Other backends are tried once: a
+// namespace's broker that is away keeps nobody from the others.
 func (s *resources) open(ctx context.Context, keys *claimcheck.Keys, observer claimcheck.Observer) error {
 	for told := ""; ; {
 		err := s.tryOpen(ctx, keys, observer)
@@ -138,6 +138,7 @@ func (s *resources) tryOpen(ctx context.Context, keys *claimcheck.Keys, observer
 	}
 	s.stores, err = payloadstores.Open(ctx, state.ClaimStores[0], payloadstores.Config{
 		Ledger: ledger{s}, Keys: keys, TTL: state.Config.ClaimCheck.TTL, Observer: observer, Dial: s.servers.Dial, Logger: s.logger, Sync: true, Buckets: s3.Open,
+		MayBeAway: true,
 		Complete: func(ctx context.Context, url string) (string, error) {
 			return s.servers.CompleteClaimStore(ctx, url, s.now().ClaimSecrets[url])
 		},
@@ -148,6 +149,7 @@ func (s *resources) tryOpen(ctx context.Context, keys *claimcheck.Keys, observer
 // run follows the state until ctx ends. changed is called when other backends can be
 // used than before.
 func (s *resources) run(ctx context.Context, changed func()) {
+	s.note("payload store", s.stores.Follow(ctx)) // if it was away at the start, this has it tried again soon
 	for tried := time.Now(); ; {
 		select {
 		case <-ctx.Done():

@@ -54,9 +54,11 @@ type Config struct {
 	Sync bool
 	// MayBeAway lets Open succeed while the server of the store that was written to last is away. Run opens it when it is back.
 	MayBeAway bool
+	// MayLackLedger extends MayBeAway to any store while the Ledger is empty, for a process that may have lost its data folder.
+	MayLackLedger bool
 	// Buckets is payloadurl.Options.Buckets.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
-	// Dial connects to the JetStream server of nats:// URLs that name none.
+	// Dial connects to the JetStream server of nats:// URLs that name none. Any error but payloadurl.ErrURL counts as an outage.
 	Dial func() (*nats.Conn, error)
 	// NATSDir is payloadurl.Options.NATSDir.
 	NATSDir string
@@ -86,6 +88,7 @@ type Stores struct {
 	flaw       string               // see NamesFlawed
 	complained map[string]time.Time // when a former store was last logged as away, by its URL
 	current    string               // its id
+	unproven   string               // the URL of a current store that is not in the Ledger, as it has never been opened
 	nats       *nats.Conn           // of Dial; nil until a store needs it
 }
 
@@ -131,7 +134,7 @@ func (s *Stores) load(ctx context.Context, url string) (err error) {
 // addFormer opens the former stores that are not open, and reports whether there were any.
 func (s *Stores) addFormer(ctx context.Context) (added bool) {
 	before := len(s.open)
-	for _, url := range s.Ledger.Stores() {
+	for _, url := range s.urls() {
 		if _, err := s.add(ctx, url); err != nil && ctx.Err() == nil && time.Since(s.complained[url]) >= sweepMost {
 			s.complained[url] = time.Now()
 			s.Logger.Error("a store that payloads were in cannot be opened: those that are there have to wait, and so may links and names; "+
@@ -147,7 +150,12 @@ func (s *Stores) reopen(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.tryNames(ctx)
-	if !s.addFormer(ctx) {
+	added := s.addFormer(ctx)
+	if s.unproven != "" {
+		if err := s.remember(s.unproven); err != nil {
+			return err
+		}
+	} else if !added {
 		return nil
 	}
 	return s.room.Use(s.withUnopened(s.open), s.current)
@@ -163,8 +171,10 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	if s.nats == nil && payloadurl.NeedsNATS(url) {
-		if s.nats, err = s.Dial(); err != nil {
+		if s.nats, err = s.Dial(); errors.Is(err, payloadurl.ErrURL) {
 			return "", err
+		} else if err != nil {
+			return "", fmt.Errorf("%w: %w", claimcheck.ErrUnavailable, err)
 		}
 	}
 	known := slices.Contains(s.Ledger.Stores(), url)
@@ -185,14 +195,24 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	return id, nil
 }
 
-// remember adds a URL to the Ledger before anything is written to its store.
+// remember adds a URL to the Ledger before anything is written to its store. A new store has to be open first, because the
+// stores in the Ledger are never created.
 func (s *Stores) remember(url string) error {
 	known := s.Ledger.Stores()
 	if len(known) > 0 && known[0] == url {
+		s.unproven = ""
+		return nil
+	}
+	if id, _ := payloadurl.ID(url); s.open[id] == nil {
+		s.unproven = url
 		return nil
 	}
 	others := slices.DeleteFunc(slices.Clone(known), func(u string) bool { return u == url })
-	return s.Ledger.SetStores(append([]string{url}, others...))
+	if err := s.Ledger.SetStores(append([]string{url}, others...)); err != nil {
+		return err
+	}
+	s.unproven = ""
+	return nil
 }
 
 // Use changes the store that new payloads are written to. Payloads in other stores stay there.
@@ -273,7 +293,7 @@ func (s *Stores) forget(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
-	for _, url := range s.Ledger.Stores()[1:] {
+	for _, url := range s.urls()[1:] {
 		if err := s.forgetIfEmpty(ctx, url); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", url, err))
 		}

@@ -22,10 +22,19 @@ import (
 func (s *Stores) addCurrent(ctx context.Context, url string) (string, error) {
 	id, err := s.add(ctx, url)
 	away := errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(err, jetstream.ErrBucketNotFound) && !strings.HasPrefix(url, "file:")
-	if away && s.MayBeAway && slices.Index(s.Ledger.Stores(), url) == 0 {
+	if known := s.urls(); away && s.MayBeAway && (slices.Index(known, url) == 0 || len(known) == 0 && s.MayLackLedger) {
+		s.Logger.Warn("the payload store is away: work that needs it waits, and all other work goes on", "error", err)
 		return payloadurl.ID(url)
 	}
 	return id, err
+}
+
+// urls returns the URLs of all stores, the current one first.
+func (s *Stores) urls() []string {
+	if s.unproven != "" {
+		return []string{s.unproven}
+	}
+	return s.Ledger.Stores()
 }
 
 // reopenAfter returns the time until the unopened stores are tried again.
@@ -44,7 +53,7 @@ func (s *Stores) reopenAfter() time.Duration {
 // A missing folder gets none. The default folder moves with its data folder, and takes its notes along.
 func (s *Stores) withUnopened(open map[string]claimcheck.Store) map[string]claimcheck.Store {
 	all := maps.Clone(open)
-	for _, url := range s.Ledger.Stores() {
+	for _, url := range s.urls() {
 		if id, err := payloadurl.ID(url); err == nil && s.open[id] == nil && !strings.HasPrefix(url, "file:") {
 			all[id] = unopened{fmt.Errorf("%w: the store %s cannot be opened", claimcheck.ErrUnavailable, id)}
 		}

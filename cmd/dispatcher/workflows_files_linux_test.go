@@ -178,6 +178,12 @@ func TestReferencesInEachPlace(t *testing.T) {
 		case "/gzip":
 			w.Header().Set("Content-Encoding", "gzip")
 			_, _ = w.Write(zipped.Bytes())
+		case "/encoded", "/encoded-range":
+			w.Header().Set("Content-Encoding", strings.Trim(string(body), `"`))
+			if r.URL.Path == "/encoded-range" {
+				w.WriteHeader(http.StatusPartialContent)
+			}
+			_, _ = io.WriteString(w, "data")
 		case "/breaks":
 			if _, _ = io.WriteString(w, large[:1<<20]); nth == 1 {
 				panic(http.ErrAbortHandler)
@@ -203,7 +209,15 @@ func TestReferencesInEachPlace(t *testing.T) {
 	whole, run := summed("text/plain", large), func(name string) string {
 		return "run: {workflow: {namespace: default, name: " + name + ", version: 1.0.0}}"
 	}
+	encoded := func(path, coding string) string { return "a: {" + keepTask + s.post(path, `"`+coding+`"`) + "}" + sum }
+	refused := func(coding string) string {
+		return `502 Invalid data: the data has the content encoding "` + coding + `", and cannot be inflated: have it sent uncompressed, or whole in gzip`
+	}
 	cases := []struct{ name, tasks, want string }{
+		{"deflate", encoded("encoded", "deflate"), refused("deflate")},
+		{"gzip-twice", encoded("encoded", "gzip, gzip"), refused("gzip, gzip")},
+		{"gzip-range", encoded("encoded-range", "gzip"), refused("gzip")},
+		{"no-compression", encoded("encoded", "utf-8"), summed("text/plain", "data")},
 		{"fields", "a: {set: '[.size, .contentType, .sha256]'}", fmt.Sprintf(`[5000000,"text/plain","%x"]`, sha256.Sum256([]byte(large)))},
 		{"same", "a: {set: .}", large},
 		{"slow", "a: {wait: PT1.5S}", large},
@@ -223,6 +237,7 @@ func TestReferencesInEachPlace(t *testing.T) {
 	const metadata = keepKey + ", sidestep.dev/broker: b"
 	yaml := "{apiVersion: eventing.knative.dev/v1, kind: Broker, metadata: {name: b}}\n" + workflowYAML("tells", metadata, "do: [a: {set: '{mine: .}'}]") +
 		workflowYAML("hears", metadata, "schedule: {on: {one: {with: {type: film}}}}\ndo: [a: {"+s.post("heard", ".[0].data")+"}]")
+	yaml += workflowYAML("reads", "", "do: [a: {set: .}]")
 	for _, c := range cases {
 		yaml += workflowYAML(c.name, metadata, "do: ["+c.tasks+"]")
 	}
@@ -242,6 +257,13 @@ func TestReferencesInEachPlace(t *testing.T) {
 	await.For(t, "the emitted film", func() bool { return len(s.keysOf("/heard")) > 0 })
 	if _, got := post("same", zipped.Bytes(), "Content-Encoding", "gzip", "Prefer", "wait=100"); got != large {
 		t.Errorf("an input in gzip gives %.300q", got)
+	}
+	for id, input := range map[string][2]string{"br-small": {"same", "data"}, "br-large": {"same", large}, "br-read": {"reads", "data"}} {
+		post(input[0], []byte(input[1]), "Content-Encoding", "br", "Sidestep-Token", tokenOf(id),
+			"Ce-Specversion", "1.0", "Ce-Id", id, "Ce-Source", "/test", "Ce-Type", "film")
+		if got := i.outputOf(id); got != refused("br") {
+			t.Errorf("%s: got %.300s", id, got)
+		}
 	}
 	if _, got := post("same", []byte("\xff"), "Prefer", "wait=100"); got != "\xff" {
 		t.Errorf("a small input gives %.300q", got)

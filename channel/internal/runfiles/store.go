@@ -68,9 +68,12 @@ type Data struct {
 	// Length is negative if it is not known.
 	Length                int64
 	ContentType, Encoding string
+	// Partial is set for a range of the encoded data, which cannot be inflated.
+	Partial bool
 }
 
-// Put stores data, and inflates it if it is in gzip. Without bytes and content type there is no file.
+// Put stores data, and inflates it if it is in gzip. Other compressions are a *workflow.Error, as a file has no encoding.
+// Without bytes and content type there is no file.
 func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 	const gzipMagic = "\x1f\x8b"
 	from := bufio.NewReader(d)
@@ -81,6 +84,8 @@ func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 		return nil, err
 	case len(head) == 0 && d.ContentType == "":
 		return nil, nil
+	case len(head) > 0 && (workflow.IsOtherCompression(d.Encoding) || d.Partial && gunzip.Is(d.Encoding)):
+		return nil, workflow.EncodingError(d.Encoding)
 	case inflates:
 		if d.Reader, err = gzip.NewReader(from); err != nil {
 			return nil, err
@@ -132,7 +137,8 @@ func (s *source) Read(p []byte) (int, error) {
 // Take returns the data of an event as a file. If that is stored already, it is not copied: the caller then has to keep the event's
 // record from deleting it.
 func (s Store) Take(ctx context.Context, e *event.Event) (*workflow.File, error) {
-	if claim, _, stored := payload.ClaimOf(e.Payload); stored && claim.Namespace() == s.Channel.Namespace && !gunzip.Is(e.ContentEncoding()) {
+	compressed := gunzip.Is(e.ContentEncoding()) || workflow.IsOtherCompression(e.ContentEncoding())
+	if claim, _, stored := payload.ClaimOf(e.Payload); stored && claim.Namespace() == s.Channel.Namespace && !compressed {
 		return s.fileOf(e.Payload, e.DataContentType)
 	}
 	return s.put(ctx, e)
@@ -150,7 +156,7 @@ func (s Store) put(ctx context.Context, e *event.Event) (*workflow.File, error) 
 	if err := s.Usable(); err != nil {
 		return nil, err
 	}
-	d := Data{bytes.NewReader(e.Data), e.Size(), e.DataContentType, e.ContentEncoding()}
+	d := Data{Reader: bytes.NewReader(e.Data), Length: e.Size(), ContentType: e.DataContentType, Encoding: e.ContentEncoding()}
 	if e.Payload != nil {
 		from, err := e.Payload.Open(ctx)
 		if err != nil {

@@ -208,9 +208,7 @@ func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.
 				return false, nil
 			}
 			d := runfiles.Data{Reader: body, Length: length, ContentType: c.withoutLink(mask.ContentType(header["content-type"]))}
-			if status != http.StatusPartialContent { // a range of gzip cannot be inflated
-				d.Encoding = header["content-encoding"]
-			}
+			d.Encoding, d.Partial = header["content-encoding"], status == http.StatusPartialContent
 			answer, err = c.files().Put(ctx, d)
 			return true, notStored(err)
 		}

@@ -126,6 +126,9 @@ func (r *reservation) release() {
 
 // readData returns the data of e, inflated, or egress.ErrAnswerTooLarge if it has more than most bytes.
 func readData(ctx context.Context, e *event.Event, most int, memory *reservation) ([]byte, error) {
+	if e.Size() > 0 && workflow.IsOtherCompression(e.ContentEncoding()) {
+		return nil, workflow.EncodingError(e.ContentEncoding())
+	}
 	data, err := readAsSent(ctx, e, most, memory)
 	if err != nil || !gunzip.Is(e.ContentEncoding()) {
 		return data, err

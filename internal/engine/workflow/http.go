@@ -347,9 +347,6 @@ func checkField(name, value string) *Error {
 
 func (t httpCall) result(_ map[string]any, o *Outcome) (any, error) { return t.answers.result(o) }
 
-// otherCoding finds the compressions that are not inflated. Servers also put words such as "utf-8" there, which mean none.
-var otherCoding = regexp.MustCompile(`(?i)\b(br|zstd|deflate|compress)\b`)
-
 func (a answerOptions) result(o *Outcome) (any, error) {
 	highest := 299
 	if a.redirect {
@@ -361,7 +358,11 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	if a.form == "raw" {
 		return o.raw(), nil
 	}
-	if coding := o.Header["content-encoding"]; coding != "" && len(o.Data) > 0 && otherCoding.MatchString(coding) && (IsJSON(o.ContentType) || isText(o.ContentType)) {
+	switch coding := o.Header["content-encoding"]; {
+	case !IsOtherCompression(coding):
+	case o.File != nil && o.File.Size > 0: // in a test, where the run itself makes the file
+		return nil, EncodingError(coding)
+	case len(o.Data) > 0:
 		return nil, validationError("the answer has the content encoding %.40q, which is not supported: send Accept-Encoding: gzip, or take it with output: raw", coding)
 	}
 	content, err := o.content("the answer")

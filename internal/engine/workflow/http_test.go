@@ -133,9 +133,11 @@ func TestASecretInAURLIsSentAndNeverShown(t *testing.T) {
 func TestAnotherCompressionFailsByName(t *testing.T) {
 	t.Parallel()
 	for coding, want := range map[string]string{"br": `content encoding "br"`, "UTF-8": "lamp"} {
-		o := Outcome{Status: 200, Header: map[string]string{"content-encoding": coding}, Message: Message{ContentType: "text/plain", Data: []byte("lamp")}}
-		if got := fmt.Sprint(answerOptions{}.result(&o)); !strings.Contains(got, want) {
-			t.Errorf("%s: got %s", coding, got)
+		for _, m := range []Message{{ContentType: "text/plain", Data: []byte("lamp")}, {ContentType: "image/png", Data: []byte("\x95\xa9\xa9")}} {
+			o := Outcome{Status: 200, Header: map[string]string{"content-encoding": coding}, Message: m}
+			if got := fmt.Sprint(answerOptions{}.result(&o)); !strings.Contains(got, want) {
+				t.Errorf("%s in %s: got %s", m.ContentType, coding, got)
+			}
 		}
 	}
 }

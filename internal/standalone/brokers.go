@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -69,15 +69,16 @@ type brokers struct {
 	pinned atomic.Pointer[string]
 	// held is how many logs stay where they are, as nobody works from them.
 	held atomic.Int64
-	// sealed is since when each log has had a former backend: see awaitsOthers.
-	sealed       map[string]time.Time
-	followWithin time.Duration
+	// behind is the size of state.behind, for the metrics.
+	behind  atomic.Int64
+	leaving singleflight.Group // calls of leaveTombstone
 }
 
 func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *slog.Logger) *brokers {
-	b := &brokers{state: s, logger: logger, wake: make(chan struct{}, 1), sealed: map[string]time.Time{}, followWithin: followWithin}
+	b := &brokers{state: s, logger: logger, wake: make(chan struct{}, 1)}
 	b.swap = swapbackend.New(swapbackend.Config{
 		Home: func(log string) string { return b.homes.Load().OfLog(log) }, Logger: logger, Copying: channel.KeepPayloads(b.payloads.Load),
+		Shared: s.shared != nil,
 		Refused: func(log string) {
 			if b.reconciler != nil {
 				b.reconciler.refused.note(log)
@@ -313,31 +314,25 @@ type move struct {
 	to     string
 	next   swapbackend.Place
 	err    error
+
+	namespace string
+	// waitsToReturn is set while logs of the namespace are still leaving the backend that it is to return to.
+	waitsToReturn bool
 }
 
 // round moves each log that is not where it is wanted one step further, and reports whether the
 // next round is to follow at once.
 func (b *brokers) round(ctx context.Context) bool {
-	moves := b.moves()
+	moves, tombstones := b.heedTombstones(ctx, b.moves())
 	if len(moves) == 0 {
-		if len(b.sealed) == 0 {
-			b.closeUnused(ctx)
-		}
+		b.closeUnused(ctx)
 		return false
 	}
 	var g errgroup.Group
 	g.SetLimit(moveLimit)
 	for _, m := range moves {
 		g.Go(func() error {
-			if m.next = b.swap.Place(m.log.Name); !b.swap.Joined(m.log.Name) {
-				return nil
-			}
-			for _, group := range m.paused {
-				if m.err = b.swap.CarryHeld(ctx, m.log, group, channel.HeldPurpose); m.err != nil {
-					return nil
-				}
-			}
-			m.next, m.err = b.swap.Step(ctx, m.log, m.groups, m.to)
+			m.next, m.err = b.step(ctx, m, tombstones)
 			return nil
 		})
 	}
@@ -355,19 +350,18 @@ func (b *brokers) moves() []*move {
 	defer b.reconciler.mu.Unlock()
 	var moves []*move
 	var held int64
-	maps.DeleteFunc(b.sealed, func(log string, _ time.Time) bool { return len(b.state.Places[log].Former) == 0 })
 	for _, c := range b.state.Table.Channels {
 		l := c.Log()
 		p, to := b.state.Places[l.Name], homes.Of(c.Namespace)
-		if b.awaitsOthers(l.Name, p) || p.Home == "" || p.Home == to && !p.Moving() {
+		if p.Home == "" || p.Home == to && !p.Moving() {
 			continue
 		}
 		if b.state.isHeld(l.Name) {
 			held++ // nobody empties it: it moves once it is named again
 			continue
 		}
-		l.Groups = b.state.groupsToMake(c) // a step makes the log again if another process has moved it away
-		m := &move{log: l, to: to}
+		l.Groups = b.state.groupsToMake(c) // another process may publish to the new log as soon as it exists
+		m := &move{log: l, to: to, namespace: c.Namespace}
 		for _, s := range c.Subscriptions {
 			m.groups = append(m.groups, s.UID)
 			if b.state.isPaused(s) {
@@ -441,5 +435,13 @@ func (b *brokers) gauges(reg prometheus.Registerer) {
 	telemetry.Backends(reg, b.moving, func() bool {
 		return b.unreachable.Load() || b.formerAway.Load() || b.pool.AnyAway()
 	})
+	reg.MustRegister(behindGauge("backend", func() float64 { return float64(b.behind.Load()) }))
 	telemetry.Expiry(reg, b.swap.Expiring, b.swap.Expired, b.swap.Growing)
+}
+
+func behindGauge(what string, count func() float64) prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "sidestep_files_behind", ConstLabels: prometheus.Labels{"what": what},
+		Help: "Namespaces whose backend, or flows whose version, is newer in another process than in the files of this one.",
+	}, count)
 }

@@ -44,7 +44,7 @@
 //     write there, so only the sound entries of a copy are used.
 //   - Processes with a common key derive the same UIDs, and know nothing else of each other. Each process removes the
 //     logs and groups that its own files have lost, behind a fence, and makes again the logs and groups that its files
-//     still name (repair.go). A move between backends gives the other processes time to follow (sharedmove.go).
+//     still name (repair.go). A move between backends leaves a tombstone, which stops that (sharedmove.go).
 //   - Each edit is read at once, and only the newest is applied. Flows remember the versions between (unapplied.go).
 //   - An empty file changes nothing, because the shell empties it first in "kustomize build > flow.yaml". Paths are
 //     followed anew after each change: a mounted ConfigMap is a link to a link.

@@ -64,6 +64,7 @@ func (s *state) served(t *channel.Table) *channel.Table {
 		}
 	}
 	s.markPaused(out)
+	s.markBehind(out)
 	return out
 }
 

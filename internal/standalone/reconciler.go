@@ -128,6 +128,13 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 // has a position: an event published from then on reaches it. Held logs and groups exist, or were
 // lost, and are not made. progress may be nil.
 func (l *reconciler) ensure(ctx context.Context, channels []*channel.Channel, progress func(done, of int64)) error {
+	if l.brokers == nil || l.state.shared == nil {
+		return l.ensureAll(ctx, channels, progress)
+	}
+	return l.brokers.ensureUnmoved(ctx, channels, func(unmoved []*channel.Channel) error { return l.ensureAll(ctx, unmoved, progress) })
+}
+
+func (l *reconciler) ensureAll(ctx context.Context, channels []*channel.Channel, progress func(done, of int64)) error {
 	all, ctx := errgroup.WithContext(ctx)
 	var quiet, others errgroup.Group
 	quiet.SetLimit(quietLimit)

@@ -51,8 +51,11 @@ func (l *reconciler) repair(ctx context.Context) error {
 	}
 	var channels []*channel.Channel
 	for _, c := range l.state.Table.Channels {
+		if l.state.behind[c.Namespace] {
+			continue
+		}
 		if refused[c.LogName()] || deaf && slices.ContainsFunc(c.Subscriptions, isMissing) {
-			l.logger.Info("another process has removed what this one still works with; making it again", "channel", c.LogName())
+			l.logger.Info("another process has removed what this one still works with; making it again, unless it has moved", "channel", c.LogName())
 			channels = append(channels, c)
 		}
 	}

@@ -1,26 +1,243 @@
 package standalone
 
 import (
-	"time"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/sequence"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Processes with a common key each move the same logs, and cannot ask each other how far they are. A process that lacks the
-// edit still writes to side logs on the former backend, and would make a deleted log there again. So a sealed log stays
-// until the others have had the time to follow.
+// Processes with a common key each move the same logs, and cannot ask each other how far they are. So a process leaves a
+// tombstone for a namespace on a backend before it seals the first log there. Nobody makes a log of that namespace beside
+// a tombstone, and a process whose files still name that backend is behind: it neither accepts nor delivers the namespace's
+// events. Only a move back deletes the tombstone.
 
-// followWithin is the 10 s in which the manual wants an edit in all processes, and some time for their first steps.
-const followWithin = 15 * time.Second
+// tombstoneLog has the tombstones as empty side logs, so that one request lists them all.
+const tombstoneLog = stateLogs + "moved"
 
-// awaitsOthers reports whether it is too early to delete a log on its former backend. Only run calls it.
-func (b *brokers) awaitsOthers(log string, p swapbackend.Place) bool {
-	if b.state.shared == nil || len(p.Former) == 0 || p.Former[0] == manifest.BackendEmbedded {
-		return false
+const behindText = "its log has moved to another backend, and the files of this process still name the former one"
+
+// tombstones says which namespaces have left which backends.
+type tombstones struct {
+	state *state
+	names map[string][]string // by the ID of a backend
+	errs  map[string]error    // of the backends that did not answer
+}
+
+// tombstoneOf depends on the key, so processes with another key can still use the backend.
+func (s *state) tombstoneOf(namespace string) string {
+	return backend.SideLog(tombstoneLog, s.newUID("moved/"+namespace), backend.FlagPrefix+"moved")
+}
+
+func (t *tombstones) has(id, namespace string) bool {
+	return len(t.names[id]) > 0 && slices.Contains(t.names[id], t.state.tombstoneOf(namespace))
+}
+
+// err returns nil if all these backends have answered.
+func (t *tombstones) err(ids ...string) error {
+	for _, id := range ids {
+		if err := t.errs[id]; err != nil {
+			return fmt.Errorf("ask backend %s which logs have moved: %w", id, err)
+		}
 	}
-	if b.sealed[log].IsZero() {
-		b.sealed[log] = time.Now()
+	return nil
+}
+
+func (b *brokers) isShared(id string) bool {
+	return b.state.shared != nil && id != "" && id != manifest.BackendEmbedded
+}
+
+func (b *brokers) listTombstones(ctx context.Context, ids []string) *tombstones {
+	t := &tombstones{state: b.state, names: make(map[string][]string), errs: make(map[string]error)}
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
+		switch m := b.swap.Member(id); {
+		case !b.isShared(id):
+		case m == nil:
+			t.errs[id] = backend.ErrUnavailable
+		default:
+			all, err := sideLogs(ctx, m)
+			t.names[id], t.errs[id] = slices.DeleteFunc(all, func(name string) bool { return !strings.HasPrefix(name, tombstoneLog) }), err
+		}
 	}
-	return time.Since(b.sealed[log]) < b.followWithin
+	return t
+}
+
+// step is swapbackend.Backend.Step for a log that other processes may have moved already.
+func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend.Place, error) {
+	p := b.swap.Place(m.log.Name)
+	if err := t.err(p.All()...); err != nil {
+		return p, err
+	}
+	left := t.has(p.Home, m.namespace)
+	switch {
+	case len(p.Former) > 0 && left && !t.has(p.Former[0], m.namespace):
+		// The others have finished this move and gone back, so the former backend has their live log.
+		p.Home, p.Former = p.Former[0], append(slices.Clone(p.Former[1:]), p.Home)
+		return p, nil
+	case t.has(p.Next, m.namespace): // the others have finished this move and begun another
+		p.Next = ""
+		return p, nil
+	case p.Next != "" && left: // the log may be deleted on its home, and then no reader can join it there
+		return b.swap.Step(ctx, m.log, m.groups, m.to)
+	case !p.Moving() && t.err(m.to) != nil:
+		return p, t.err(m.to)
+	case !p.Moving() && t.has(m.to, m.namespace):
+		if left || m.waitsToReturn {
+			return p, nil
+		}
+		return p, b.swap.Forget(ctx, b.state.tombstoneOf(m.namespace), m.to)
+	case !p.Moving() && left: // Step would make the log on its home again
+		p.Next = m.to
+		return p, b.swap.Prepare(ctx, m.log, m.groups, m.to)
+	case !b.swap.Joined(m.log.Name):
+		return p, nil
+	case p.Next != "" && b.isShared(p.Home):
+		if err := b.leaveTombstone(ctx, p.Home, m.namespace); err != nil {
+			return p, err
+		}
+	}
+	for _, group := range m.paused {
+		if err := b.swap.CarryHeld(ctx, m.log, group, channel.HeldPurpose); err != nil {
+			return p, err
+		}
+	}
+	return b.swap.Step(ctx, m.log, m.groups, m.to)
+}
+
+func (b *brokers) leaveTombstone(ctx context.Context, id, namespace string) error {
+	_, err, _ := b.leaving.Do(id+"/"+namespace, func() (any, error) {
+		if err := b.swap.Prepare(ctx, backend.Log{Name: tombstoneLog}, nil, id); err != nil {
+			return nil, err
+		}
+		return nil, b.swap.Prepare(ctx, backend.Log{Name: b.state.tombstoneOf(namespace)}, nil, id)
+	})
+	return err
+}
+
+// heedTombstones finds the namespaces in which this process is behind, and returns the moves of the other namespaces.
+func (b *brokers) heedTombstones(ctx context.Context, moves []*move) ([]*move, *tombstones) {
+	if b.state.shared == nil {
+		return moves, new(tombstones)
+	}
+	homes := b.homes.Load()
+	ids := homes.IDs()
+	for _, m := range moves {
+		ids = append(append(ids, m.to), b.swap.Place(m.log.Name).All()...)
+	}
+	t := b.listTombstones(ctx, ids)
+	current, leaving := make(map[string]bool), make(map[string]bool) // by namespace
+	for _, m := range moves {
+		all := b.swap.Place(m.log.Name).All()
+		current[m.namespace] = current[m.namespace] || !t.has(all[len(all)-1], m.namespace)
+		leaving[m.namespace] = leaving[m.namespace] || slices.Contains(all[:len(all)-1], m.to)
+	}
+	l := b.reconciler
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	behind := make(map[string]bool)
+	for _, c := range b.state.Table.Channels {
+		ns, home := c.Namespace, homes.Of(c.Namespace)
+		if t.has(home, ns) && !current[ns] || t.errs[home] != nil && b.state.behind[ns] {
+			behind[ns] = true
+		}
+	}
+	if err := b.setBehind(behind); err != nil && ctx.Err() == nil {
+		b.logger.Error("cannot follow a move that another process has made; trying again", "error", err)
+	}
+	for _, m := range moves {
+		m.waitsToReturn = leaving[m.namespace]
+	}
+	return slices.DeleteFunc(moves, func(m *move) bool { return behind[m.namespace] }), t
+}
+
+// setBehind is called with the reconciler's lock held.
+func (b *brokers) setBehind(behind map[string]bool) error {
+	before := b.state.behind
+	if maps.Equal(before, behind) {
+		return nil
+	}
+	b.state.behind = behind
+	if _, err := b.reconciler.dispatcher.Apply(b.state.served(&b.state.Table)); err != nil {
+		b.state.behind = before
+		return err
+	}
+	if b.behind.Store(int64(len(behind))); len(behind) > 0 {
+		b.logger.Warn("this process is behind: logs have moved to another backend, and it neither accepts nor delivers their events "+
+			"until its config-sidestep names that backend", "namespaces", slices.Sorted(maps.Keys(behind)))
+	}
+	return nil
+}
+
+// markBehind closes the channels of these namespaces in a table that is about to be served. Their subscriptions are paused, so
+// that they give back the records that the move is waiting for.
+func (s *state) markBehind(t *channel.Table) {
+	for i, c := range t.Channels {
+		if !s.behind[c.Namespace] {
+			continue
+		}
+		c = clone(c)
+		for k, sub := range c.Subscriptions {
+			paused := *sub
+			paused.Paused, c.Subscriptions[k] = true, &paused
+		}
+		if t.Channels[i] = c; !sequence.IsInner(c.Name) { // an inner channel that refuses would count as half edited
+			c.Refuses = behindText
+		}
+	}
+}
+
+// ensureUnmoved calls ensure with the channels whose logs may be made where they are placed. The other logs only get their
+// groups, where they still exist. It is called with the reconciler's lock held.
+func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel, ensure func([]*channel.Channel) error) error {
+	channels = slices.DeleteFunc(slices.Clone(channels), func(c *channel.Channel) bool { return b.state.isHeld(c.LogName()) })
+	var ids []string
+	for _, c := range channels {
+		p := b.swap.Place(c.LogName())
+		ids = append(ids, p.Home, p.Next)
+	}
+	t := b.listTombstones(ctx, ids)
+	if err := t.err(ids...); err != nil {
+		return err
+	}
+	var unmoved []*channel.Channel
+	for _, c := range channels {
+		if p := b.swap.Place(c.LogName()); !t.has(p.Home, c.Namespace) && !t.has(p.Next, c.Namespace) {
+			unmoved = append(unmoved, c)
+		} else if err := b.ensureGroups(ctx, c, p, t); err != nil {
+			return err
+		}
+	}
+	errs := []error{ensure(unmoved)}
+	// If this process was frozen meanwhile, a whole move may have passed since it looked.
+	t = b.listTombstones(ctx, ids)
+	for _, c := range unmoved {
+		if p := b.swap.Place(c.LogName()); t.has(p.Home, c.Namespace) && p.Home == b.homes.Load().Of(c.Namespace) {
+			errs = append(errs, b.swap.SealAt(ctx, c.LogName(), p.Home))
+		}
+	}
+	return errors.Join(append(errs, t.err(ids...))...)
+}
+
+func (b *brokers) ensureGroups(ctx context.Context, c *channel.Channel, p swapbackend.Place, t *tombstones) error {
+	log := c.Log()
+	log.Groups = b.state.groupsToMake(c)
+	if p.Next != "" && !t.has(p.Next, c.Namespace) {
+		if err := b.swap.Prepare(ctx, log, nil, p.Next); err != nil {
+			return err
+		}
+	}
+	for _, g := range log.Groups.All() {
+		if err := backend.IgnoreNotFound(b.swap.EnsureGroup(ctx, log.Name, g)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

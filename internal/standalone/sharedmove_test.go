@@ -3,9 +3,12 @@ package standalone
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
@@ -31,7 +34,7 @@ func twoMovers(t *testing.T) (first, late *brokers) {
 		}
 		st.shared, st.Table.Channels = []signing.Key{{Bytes: []byte("shared")}}, greet(1)
 		b := newBrokers(st, nil, nil, slog.New(slog.DiscardHandler))
-		b.reconciler, b.followWithin = &reconciler{state: st, backend: b.swap}, time.Hour
+		b.reconciler = &reconciler{state: st, backend: b.swap}
 		t.Cleanup(func() { _ = b.swap.Close(context.Background()) })
 		if err := b.open(ctx, from); err != nil {
 			t.Fatal(err)
@@ -46,7 +49,6 @@ func twoMovers(t *testing.T) (first, late *brokers) {
 
 func finishMove(t *testing.T, b *brokers) {
 	t.Helper()
-	b.followWithin = 0
 	await.For(t, "the end of the move", func() bool {
 		b.round(t.Context())
 		return len(b.moves()) == 0
@@ -61,7 +63,7 @@ func wantOneRecord(t *testing.T, b *brokers, log string) {
 	})
 }
 
-func TestAMoveWaitsForProcessesThatLackTheEdit(t *testing.T) {
+func TestMove_CarriesWhatALateProcessStoresAfterTheSeal(t *testing.T) {
 	t.Parallel()
 	first, late := twoMovers(t)
 	ctx, retries := t.Context(), backend.SideLog(movingLog, movingGroup, "retry-4s")
@@ -75,9 +77,6 @@ func TestAMoveWaitsForProcessesThatLackTheEdit(t *testing.T) {
 		})
 	}
 	seal(first)
-	for range 3 {
-		first.round(ctx)
-	}
 	if err := late.swap.Publish(ctx, movingLog, &backend.Record{}); !errors.Is(err, backend.ErrSealed) {
 		t.Errorf("a new event on the former backend: got %v, want ErrSealed", err)
 	}
@@ -94,12 +93,96 @@ func TestAProcessThatMovesALogAfterAnotherLosesNoEvent(t *testing.T) {
 	t.Parallel()
 	first, late := twoMovers(t)
 	finishMove(t, first)
-	await.For(t, "the first step, which makes the deleted log again", func() bool {
+	await.For(t, "the first step, after which records go to the new backend", func() bool {
 		late.round(t.Context())
 		return late.swap.Place(movingLog).Next != ""
 	})
 	if err := late.swap.Publish(t.Context(), movingLog, &backend.Record{}); err != nil {
 		t.Fatal(err)
 	}
-	wantOneRecord(t, late, movingLog)
+	wantOneRecord(t, first, movingLog)
+}
+
+const orders = "/default/order-kn-sequence-0"
+
+// fleet makes processes that have a key and a payload store in common, and each its own files and data folder.
+type fleet struct {
+	*site // has the steps
+	key   string
+}
+
+func newFleet(t *testing.T) *fleet { return &fleet{newSite(t), filepath.Join(t.TempDir(), "key")} }
+
+// config returns a config-sidestep, to which flows can be appended.
+func (f *fleet) config(backend string) string {
+	return configDataYAML(backend+"  claim-check: |\n    store: file://"+filepath.ToSlash(f.dir)+"\n") + "---\n"
+}
+
+func (f *fleet) newNATS() string {
+	return f.config("  backend: nats\n  nats: |\n    url: " + startServer(f.t, server.Options{}).ClientURL() + "\n")
+}
+
+func (f *fleet) add(files string) *running {
+	s := newSite(f.t)
+	s.write("all.yaml", files)
+	return s.start(func(c *Config) { c.Key = f.key })
+}
+
+func (r *running) awaitMetric(line string) {
+	r.t.Helper()
+	await.For(r.t, line, func() bool { return r.metric(line) })
+}
+
+// editAll makes the nth edit, and waits until it is applied and all logs have moved.
+func (r *running) editAll(n int, files string) {
+	r.t.Helper()
+	r.write("all.yaml", files)
+	r.awaitMetric(fmt.Sprint(`sidestep_reloads_total{result="applied"} `, n))
+	r.awaitMetric("sidestep_logs_moving 0")
+}
+
+func TestMove_ALateProcessRefusesEventsUntilItsFilesAreRight(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"Unordered", "PerKey", "Kafka"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFleet(t)
+			from, to, flow := f.newNATS(), f.newNATS(), sequenceYAML("order", "Never", f.step("pack"), f.step("ship"))
+			if name != "Kafka" {
+				flow = strings.Replace(flow, "Never", "Never, ordering: "+name, 1)
+			} else if address := kafkaAddress(t); address != "" {
+				from = f.config("  backend: kafka\n  kafka: |\n    brokers: [\"" + address + "\"]\n")
+			} else {
+				t.Skip("there is no Kafka broker")
+			}
+			wantRefusal := func(r *running) {
+				t.Helper()
+				r.awaitMetric(`sidestep_files_behind{what="backend"} 1`)
+				if status := r.post(orders, "refused"); status != http.StatusServiceUnavailable {
+					t.Fatalf("a process that is behind answers %d", status)
+				}
+			}
+			wantDelivery := func(r *running, id string) {
+				t.Helper()
+				await.For(t, "202 for "+id, func() bool { return r.post(orders, id) == http.StatusAccepted })
+				f.wantDelivered("ship", id)
+			}
+			first, late := f.add(from+flow), f.add(from+flow)
+			stop := late.traffic(orders, "e")
+			defer stop()
+			wantDelivery(late, "before")
+			first.editAll(1, to+flow)
+			wantRefusal(late)
+			f.wantDelivered("ship", stop()...)
+			stale := f.add(from + flow)
+			wantRefusal(stale)
+			late.editAll(1, to+flow)
+			wantDelivery(late, "followed")
+
+			first.editAll(2, from+flow)
+			wantRefusal(late)
+			wantDelivery(first, "back")
+			wantDelivery(stale, "again")
+		})
+	}
 }

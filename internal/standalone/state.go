@@ -67,6 +67,8 @@ type state struct {
 	saved    int64 // counts the calls of save
 	// shared are the keys in the file Config.Key, if there is one, which take the place of Key.
 	shared []signing.Key
+	// behind has the namespaces that have left the backend which the files name: see sharedmove.go.
+	behind map[string]bool
 
 	unapplied *unapplied
 }

@@ -22,6 +22,9 @@ type Config struct {
 	// Copying is called before a record is copied to another member, where it counts as newly stored. After an error it is
 	// tried again later. It may be nil.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
+	// Shared says that processes which do not know of a move may still write to the side logs on a former member. Step then
+	// refuses such records before it counts and deletes.
+	Shared bool
 	// Logger gets failures that are retried. nil: nothing is logged.
 	Logger *slog.Logger
 }
@@ -33,6 +36,7 @@ type Backend struct {
 	refused func(string)
 	copying func(context.Context, string, *backend.Record) error
 	logger  *slog.Logger
+	shared  bool
 
 	carriers idleCarriers
 
@@ -57,7 +61,7 @@ func New(c Config) *Backend {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Backend{
-		home: c.Home, refused: c.Refused, copying: c.Copying, logger: c.Logger,
+		home: c.Home, refused: c.Refused, copying: c.Copying, logger: c.Logger, shared: c.Shared,
 		members: make(map[string]backend.Backend),
 		places:  make(map[string]*placed),
 		former:  make(map[string][]*placed),

@@ -2,6 +2,7 @@ package swapbackend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -83,9 +84,27 @@ func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p
 	if drained, err := b.Drained(ctx, l.Name, groups, oldest); err != nil || !drained {
 		return p, err
 	}
-	if err := b.Forget(ctx, l.Name, oldest); err != nil {
+	if gone, err := b.deleteFormer(ctx, l.Name, oldest); err != nil || !gone {
 		return p, err
 	}
 	p.Former = slices.Clone(p.Former[1:])
 	return p, nil
+}
+
+// deleteFormer deletes a drained log on a member that it has left, unless another process has made a side log there since.
+func (b *Backend) deleteFormer(ctx context.Context, log, member string) (gone bool, _ error) {
+	if !b.shared {
+		return true, b.Forget(ctx, log, member)
+	}
+	m, err := b.open(member)
+	if err != nil {
+		return false, err
+	}
+	return backend.DeleteIf(ctx, m, log, func([]string) (bool, error) {
+		sides, err := b.sideLogsOn(ctx, member)
+		if errors.Is(err, errors.ErrUnsupported) {
+			return true, nil
+		}
+		return !slices.ContainsFunc(sides, func(side string) bool { return backend.MainLog(side) == log }), err
+	})
 }

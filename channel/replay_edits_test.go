@@ -46,7 +46,10 @@ func TestAReplayAfterAnEditSendsEachEventOnceFromTheNamedStep(t *testing.T) {
 		{"ab", "xab", delivered, "x", ""},
 		{"abc", "bc", delivered, "", "bc"},
 		{"abcd", "bcd", delivered, "c", "abcd"},
-		{"abc", "bc", delivered, "c", ""}, // its position is gone
+		{"abc", "bc", delivered, "c", "abc"}, // its position is gone
+		{"abc", "c", delivered, "c", "abc"},
+		{"abc", "c", delivered, "", "c"},
+		{"abc", "ab", delivered, "a", "ab"},
 		{"abc", "cba", delivered, "", "cba"},
 	} {
 		bubble(t, strings.Join([]string{tt.before, "to", tt.after, tt.state, "from", tt.step}, " "), func(t *testing.T) {

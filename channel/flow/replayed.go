@@ -2,8 +2,23 @@ package flow
 
 import "slices"
 
-// A delivered event is retained at the number that its step had then, and stays there through edits. This file says which
+// A delivered event is retained at the number that its step had then, and keeps that number through edits. This file says which
 // steps get it when it is replayed.
+
+// First returns the first step of the flow of s, which keeps the retained events of lost positions. It may be nil.
+func (s *Step) First() *Step {
+	if s.row == nil {
+		return nil
+	}
+	return s.row.steps[0]
+}
+
+// LostPosition returns a stand-in for a position that the flow of s has had, on which Replayed can be called.
+func (s *Step) LostPosition(number int) *Step {
+	part := s.Part
+	part.Number = number
+	return &Step{Subscription: &Subscription{Part: part}, row: s.row}
+}
 
 // Replayed returns the step that gets an event which was retained at s, when the flow's steps were as given; nil if none does.
 // The others get it only if no other record of its run is for them.
@@ -30,7 +45,7 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords returns the branches that have retained nothing of a version: they are newer, or had a number that the
+// withoutRecords returns the branches that may have retained nothing of a version: they are newer, or had a number that the
 // Parallel has lost since. All branches have got the same events, so the records of the first stand in.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())

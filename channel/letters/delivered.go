@@ -32,6 +32,7 @@ type deliveredFlow struct {
 type deliveredLog struct {
 	step  *flow.Step
 	parts []part
+	from  int // see part.from
 }
 
 // retainedFlows returns the flows that have chosen steps, in order.
@@ -55,6 +56,7 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 		slices.SortFunc(l.parts, part.compare)
 	}
 	for _, f := range flows {
+		f.logs = byPosition(f.logs)
 		switch edited, err := st.isEdited(ctx, v, f); {
 		case err != nil:
 			return nil, err
@@ -63,6 +65,20 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 		}
 	}
 	return flows, nil
+}
+
+// byPosition gives the parts of each lost position a deliveredLog of their own.
+func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
+	for _, l := range logs {
+		parts := make(map[int][]part)
+		for _, p := range l.parts {
+			parts[p.from] = append(parts[p.from], p)
+		}
+		for _, from := range slices.Sorted(maps.Keys(parts)) {
+			all = append(all, &deliveredLog{step: l.step, parts: parts[from], from: from})
+		}
+	}
+	return all
 }
 
 // retainingSteps returns the flows that have chosen steps, and the logs of all steps by their UIDs, still without parts.
@@ -110,7 +126,7 @@ func (st *Store) isEdited(ctx context.Context, v *flow.View, f *deliveredFlow) (
 			return false, err
 		}
 	}
-	if len(v.Versions(s)) > 1 {
+	if len(v.Versions(s)) > 1 || slices.ContainsFunc(f.logs, func(l *deliveredLog) bool { return l.from > 0 }) {
 		return true, nil
 	}
 	for _, l := range f.logs {
@@ -237,12 +253,16 @@ func (r retainedFor) runAt() runAt {
 
 func (st *Store) eachRetained(ctx context.Context, c *ReplayChoice, f *deliveredFlow, show func(retainedFor) error) error {
 	for _, l := range f.logs {
+		position := l.step
+		if l.from > 0 {
+			position = l.step.LostPosition(l.from)
+		}
 		for rec, err := range st.retainedRecords(ctx, l) {
 			if err != nil {
 				return err
 			}
 			run, _ := flow.StoredRun(&rec.Record)
-			to, others := l.step.Replayed(flow.RecordedSteps(&rec.Record), run.Way, c.Entered)
+			to, others := position.Replayed(flow.RecordedSteps(&rec.Record), run.Way, c.Entered)
 			for _, s := range f.chosen {
 				if s != to && !slices.Contains(others, s) {
 					continue

@@ -2,15 +2,18 @@ package letters
 
 import (
 	"context"
+	"errors"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Move brings the dead letters of a position that a flow has lost to their flow.Step.Home, so that its log can be deleted.
+// Move brings the dead letters of a position that a flow has lost to their flow.Step.Home, and its retained events to the flow's
+// first position, so that its log can be deleted.
 func (st *Store) Move(s *flow.Step) {
 	l := &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s}
 	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce}, func(_ context.Context, rec *backend.Delivery) error {
@@ -24,6 +27,57 @@ func (st *Store) Move(s *flow.Step) {
 	if err != nil && st.Fetching.Err() == nil {
 		st.Logger.Warn("dead letters stay with a step that was removed from its flow", "channel", l.channel, "subscription", s.FullName(), "error", err)
 	}
+	if err := st.moveRetained(s); err != nil && st.Fetching.Err() == nil {
+		st.Logger.Warn("retained events stay with a step that was removed from its flow; trying again", "channel", l.channel, "subscription", s.FullName(), "error", err)
+	}
+}
+
+func (st *Store) moveRetained(s *flow.Step) error {
+	first := s.First()
+	if s.Channel.Retain <= 0 || first == nil || s.Part.Number == 0 || !st.Sides.Possible() {
+		return nil
+	}
+	g := sidelog.Group{Log: s.Channel.LogName(), UID: s.UID}
+	names, err := st.Sides.ListOf(st.Fetching, []sidelog.Group{g})
+	for _, name := range names {
+		if !RetainsFor(name, g) {
+			continue
+		}
+		_, _, purpose, _ := backend.ParseSideLog(name)
+		p, _ := parsePart(purpose)
+		p.from = s.Part.Number
+		// One record at a time, so that a replay still sends the oldest first.
+		err = errors.Join(err, st.Sides.Carry(st.Fetching, name, records.Options{}, func(_ context.Context, rec *backend.Delivery) error {
+			r, err := st.retainedIn(first.Channel, s, rec)
+			if err != nil {
+				return err
+			}
+			return st.Sides.Publish(st.Working, first, p.purpose(), r)
+		}))
+	}
+	return err
+}
+
+// retainedIn returns a retained record of s as a record for another channel, with its payload renewed. A record that cannot be
+// read, or has lost its payload, moves as it is.
+func (st *Store) retainedIn(c *flow.Channel, s *flow.Step, rec *backend.Delivery) (*backend.Record, error) {
+	same := records.Again(rec)
+	e, err := st.Codec.Decode(&rec.Record, s.Channel.LogName())
+	if err != nil || payload.Lost(e.Payload) != nil {
+		return same, nil
+	}
+	headers := flow.RecordedSteps(&rec.Record).AppendTo(nil)
+	for _, h := range rec.Header {
+		if h.Name == deliveredHeader || h.Name == ownHeader {
+			headers = append(headers, h)
+		}
+	}
+	r, err := st.Codec.Encode(st.Working, c, e, headers...)
+	if errors.Is(err, event.ErrPayloadGone) {
+		return same, nil
+	}
+	r.Dedup = same.Dedup
+	return &r, err
 }
 
 // moveLetter stores a dead letter of l among the dead letters of another step of the flow.

@@ -3,10 +3,12 @@ package letters
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
 // part names one of a subscription's side logs.
@@ -15,12 +17,20 @@ type part struct {
 	length time.Duration // it takes events for so long
 	number int
 	large  bool
+	// from is the number of the lost position that its events were delivered at; 0: they were delivered where they are.
+	from int
 }
 
-const largeSuffix = "-large"
+const (
+	largeSuffix = "-large"
+	fromInfix   = "-from-" // older releases cannot parse such a name, and leave its events alone
+)
 
 func (p part) purpose() string {
 	name := fmt.Sprintf("%s%d-%d-%d", backend.RetainedPrefix, p.begin.Unix(), int64(p.length/time.Second), p.number)
+	if p.from > 0 {
+		name += fromInfix + strconv.Itoa(p.from)
+	}
 	if p.large {
 		name += largeSuffix
 	}
@@ -31,6 +41,8 @@ func (p part) purpose() string {
 func parsePart(purpose string) (p part, ok bool) {
 	rest, is := strings.CutPrefix(purpose, backend.RetainedPrefix)
 	rest, p.large = strings.CutSuffix(rest, largeSuffix)
+	rest, from, _ := strings.Cut(rest, fromInfix)
+	p.from, _ = strconv.Atoi(from) // the comparison below refuses anything but a number
 	var begin, seconds int64
 	_, err := fmt.Sscanf(rest, "%d-%d-%d", &begin, &seconds, &p.number)
 	p.begin, p.length = time.Unix(begin, 0), time.Duration(seconds)*time.Second
@@ -38,6 +50,13 @@ func parsePart(purpose string) (p part, ok bool) {
 		return part{}, false
 	}
 	return p, true
+}
+
+// RetainsFor reports whether a side log has events that a group keeps for a replay.
+func RetainsFor(name string, g sidelog.Group) bool {
+	log, uid, purpose, _ := backend.ParseSideLog(name)
+	_, is := parsePart(purpose)
+	return is && log == g.Log && uid == g.UID
 }
 
 func (p part) end() time.Time { return p.begin.Add(p.length) }

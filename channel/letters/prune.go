@@ -78,7 +78,7 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 	}
 	for i, p := range parts {
 		last := i == len(parts)-1
-		if time.Since(p.end()) <= keep && !full && (last || all <= k.bytes.Load()) {
+		if time.Since(p.end()) <= keep && !full && (last || p.from > 0 || all <= k.bytes.Load()) {
 			continue
 		}
 		if err := k.remove(ctx, g, p); err != nil {
@@ -98,7 +98,7 @@ func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (si
 		l := k.log(g.UID, p.large)
 		mean := l.all / max(1, l.records)
 		k.mu.Unlock()
-		if mean == 0 {
+		if mean == 0 || p.from > 0 { // the events of a lost position have had a limit of their own
 			continue
 		}
 		lag, err := k.store.Backend.Lag(ctx, backend.SideLog(g.Log, g.UID, p.purpose()), g.UID)

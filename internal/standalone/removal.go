@@ -279,7 +279,16 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	if errors.Is(err, backend.ErrNotFound) {
 		return 0, nil // a removal that broke off had come so far
 	}
-	return all.Unsettled.Records - min(all.Journaled, journaled) + all.Kept.Records, err
+	left = all.Unsettled.Records - min(all.Journaled, journaled) + all.Kept.Records
+	if err != nil || left > 0 || all.Retained.Records == 0 || r.channel.Retain <= 0 || r.state() == lifecycle.Held {
+		return left, err
+	}
+	for _, sub := range r.groups() {
+		if log := r.channel.LogName(); sub.Part.Number > 0 && remover.FlowsOf(&l.state.Table).Lives(log) {
+			return remover.Retained(ctx, l.backend, channel.Group{Log: log, UID: sub.UID})
+		}
+	}
+	return 0, nil
 }
 
 // remove takes removals out of the table and deletes them, those for which drop is true with their events. It puts

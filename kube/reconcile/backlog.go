@@ -8,7 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/internal/process/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // backlog returns the backlog of a position's group. ErrNotFound: there is no such group.
@@ -17,12 +19,20 @@ func (w *work) backlog(ctx context.Context, p *v1alpha1.Position) (channel.Backl
 }
 
 // left returns how many events a position has yet to settle, dead letters included. A group that is gone has none.
+// A position that its flow has lost also has to hand on its retained events.
 func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	all, err := w.backlog(ctx, p)
 	if isNotFound(err) {
 		return 0, nil
 	}
-	return all.Unsettled.Records + all.Kept.Records, err
+	left := all.Unsettled.Records + all.Kept.Records
+	if err != nil || left > 0 || all.Retained.Records == 0 || w.c.Spec.Retain == "" {
+		return left, err
+	}
+	if lost, err := w.isLost(ctx, w.c.Name, sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))); err != nil || !lost {
+		return 0, err
+	}
+	return remover.Retained(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
 // unsettledOf adds up the unsettled records of groups of channels. They are looked for where a

@@ -179,3 +179,22 @@ func TestALogThatGetsAnEventAfterItsCountIsNotDeleted(t *testing.T) {
 		t.Error("the event is lost, or nobody delivers it")
 	}
 }
+
+func TestLostPosition_StaysUntilItsRetainedEventsHaveMoved(t *testing.T) {
+	c := greetStep(2)
+	c.Spec.Retain = "24h"
+	r := remove(t, c, greetObject(2))
+	r.stamp()
+	retained := backend.SideLog("n/greet-kn-sequence-2", "s2", "delivered-1761130800-10800-0")
+	r.log("a", "n/greet-kn-sequence-2", "s2")
+	r.log("a", retained, "s2")
+	r.publish("a", retained)
+	r.now = r.deleted.Add(time.Hour)
+	if len(r.round()) != 1 || !r.served() {
+		t.Fatal("it has left with a retained event")
+	}
+	r.settle("a", retained, "s2")
+	if r.round(); len(r.round()) > 0 {
+		t.Error("it stays although the event has moved")
+	}
+}

@@ -1,0 +1,30 @@
+package remover
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/letters"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+)
+
+// Retained counts the events that a group keeps for a replay. A position that a living flow has lost has to stay until
+// dispatchers have moved these to the flow's first position.
+func Retained(ctx context.Context, b backend.Backend, g channel.Group) (int64, error) {
+	var names []string
+	var err error
+	switch b := b.(type) {
+	case backend.SideFinder:
+		names, err = b.SideLogsOf(ctx, []string{g.Log})
+	case backend.SideKeeper:
+		names, err = b.SideLogs(ctx)
+	}
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return 0, err
+	}
+	lags, err := sidelog.LagsOf(ctx, b, slices.DeleteFunc(names, func(name string) bool { return !letters.RetainsFor(name, g) }))
+	return lags.Retained.Records, err
+}

@@ -436,6 +436,7 @@ func (b *brokers) gauges(reg prometheus.Registerer) {
 		return b.unreachable.Load() || b.formerAway.Load() || b.pool.AnyAway()
 	})
 	reg.MustRegister(behindGauge("backend", func() float64 { return float64(b.behind.Load()) }))
+	reg.MustRegister(behindGauge("flow", func() float64 { return float64(b.reconciler.dispatcher.FlowsBehind()) }))
 	telemetry.Expiry(reg, b.swap.Expiring, b.swap.Expired, b.swap.Growing)
 }
 

@@ -52,6 +52,9 @@ type reconciler struct {
 	moves      map[string]chan bool // by the UID of the subscription
 	running    sync.WaitGroup       // moves
 
+	// sharesVersions stays set after a move to the embedded backend, as the dispatcher goes on heeding the order of versions.
+	sharesVersions bool
+
 	refused  refusals
 	counting counting
 }
@@ -85,6 +88,10 @@ func (l *reconciler) apply(
 			table = *shared // also if this fails: groups may have been made
 		}
 		l.state.followPauses(next)
+		if l.state.shared != nil && (l.brokers == nil || onExternalBackend(l.brokers.wanted.Load())) || l.sharesVersions {
+			l.sharesVersions = true
+			l.dispatcher.ShareVersions(ctx, &table, next)
+		}
 		err = l.carryOut(ctx, sharing(served, next), next)
 	}
 	if err != nil {

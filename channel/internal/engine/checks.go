@@ -22,6 +22,7 @@ var (
 	lastChecks = []Check{
 		{"is an answer owed to the caller?", own((*task).storeOwedAnswer)},
 		{"has one of our keys signed it?", own((*task).checkKey)},
+		{"is it of a newer version than this process has?", own((*task).awaitVersion)},
 		{"does an edit send it elsewhere?", own((*task).leaveAfterEdit)},
 		{"is the step of another namespace?", own((*task).leaveNamespace)},
 	}

@@ -118,6 +118,9 @@ const (
 
 // mayLackEdit reports whether the event's record is new, and names a version of the flow that this process has not seen.
 func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
+	if t.r.eng.Versions.InUse() {
+		return false // awaitVersion has found that the version is older
+	}
 	if t.in.lease != nil || t.in.view().IsRedriven() || t.view.Knows(s, cmp.Or(t.at.Steps, way.Order())) {
 		return false
 	}
@@ -163,6 +166,9 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 
 // followWay sends the event at s, or the answer to it, to its step in the table that the task holds.
 func (t *task) followWay(s *flow.Step) Outcome {
+	if o := t.awaitVersion(s); o.Verdict != Undecided { // a late answer or a returning flow has not passed the checks at s
+		return o
+	}
 	at := t.at
 	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
 	switch {

@@ -144,6 +144,9 @@ func (eng *Engine) addEntry(c *flow.Channel, r *backend.Record) {
 	if eng.rooms.Waits.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
 		r.Header = append(r.Header, backend.Header{Name: nameHeader, Value: eng.Nonces.Next()})
 	}
+	if c.IsWorkflow() && eng.Versions.InUse() && !eng.rooms.Waits.IsHeard(c, r) { // so that no older definition begins the run
+		r.Header = eng.Versions.OfWorkflow(c.Subscriptions[0]).AppendTo(r.Header)
+	}
 }
 
 // Name tells the record from all others. In a workflow's log it is the same before the record is stored, and after it has moved.

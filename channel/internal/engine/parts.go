@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/lineage"
 	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
@@ -53,6 +54,7 @@ type Parts struct {
 	Letters  *letters.Store
 	Shares   *growth.Shares
 	Names    once.Names
+	Versions lineage.Order
 	Answers  *callers.Notes // nil without Claims
 	Callers  *callers.Calls // nil without Claims
 

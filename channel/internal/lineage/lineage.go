@@ -3,7 +3,8 @@
 //
 //	an edit is applied --> Write --> the flow's note --> Recall <-- an event from before the edit comes
 //
-// A flow that was never edited or deleted has no note, and its events cause no read.
+// A flow that was never edited or deleted has no such note, and its events cause no read.
+// Standalone processes with a common key have a second note for each flow, which says which version is newer: see order.go.
 package lineage
 
 import (
@@ -89,7 +90,9 @@ func read(ctx context.Context, notes Notes, s *flow.Step) (all []flow.Version, _
 	return all, nil
 }
 
-func nameOf(s *flow.Step) string {
-	sum := sha256.Sum256(fmt.Append(nil, s.Namespace, "/", s.Part.Flow, "/", s.Part.Filter))
-	return "versions-" + hex.EncodeToString(sum[:16])
+func nameOf(s *flow.Step) string { return "versions-" + keyOf(s.Subscription).hash() }
+
+func (k flowKey) hash() string {
+	sum := sha256.Sum256(fmt.Append(nil, k.namespace, "/", k.name, "/", k.filter))
+	return hex.EncodeToString(sum[:16])
 }

@@ -352,6 +352,8 @@ type StoredRun struct {
 	Progress *flow.Progress
 	// StoreNeed says for what events of the step wait for the payload store, if the run waits for its turn there.
 	StoreNeed string
+	// NewerVersion says that the run waits for a process with a newer version of its flow than this process has.
+	NewerVersion bool
 	// Letter is set for a dead letter, which may have failed at another step than For.
 	Letter *letters.Letter
 	// Key and Subject are the wait's in a join, as in join.Part. Missing are the names of the parts that have not come.

@@ -75,6 +75,8 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 		r.Waits, r.Until = ForDelay, e.DeliverAt()
 	case l.step.Paused || l.step.Full() != nil:
 		r.Waits = ForResume
+	case room.Versions.Awaits(l.step, cmp.Or(steps, r.context.Run.Way.Order())):
+		r.NewerVersion = true
 	case r.Progress != nil:
 		r.Waits, r.Until = ForRetry, r.Progress.Tried.NotBefore
 	default:

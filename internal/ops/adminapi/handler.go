@@ -105,7 +105,7 @@ func commanded(r *http.Request) bool {
 func Acts(urlPath string) bool {
 	switch path.Clean("/" + urlPath) {
 	case RedrivePath, DropPath, ReplayPath, PausePath, ResumePath, TryNowPath, ReleaseWaitsPath, DropWaitsPath, SendPath, DeliverRemovedPath, DropRemovedPath,
-		CancelPath, CancelledPath, MigratePath, MigratedPath, ForgetPath, ForgottenPath:
+		CancelPath, CancelledPath, MigratePath, MigratedPath, ForgetPath, ForgottenPath, ReleasePath:
 		return true
 	}
 	return false

@@ -35,6 +35,8 @@ type Run struct {
 	// Reason is why it is there: one of RunReasons. Because is the last failure, in words.
 	Reason  string `json:"reason"`
 	Because string `json:"because,omitempty"`
+	// NewerVersion says that it waits for a process with a newer version of its flow than the process asked.
+	NewerVersion bool `json:"newerVersion,omitempty"`
 	// Since is when that began, and Until when it ends by itself; nil: it does not, or that is not known.
 	Since time.Time  `json:"since"`
 	Until *time.Time `json:"until,omitempty"`

@@ -74,7 +74,7 @@ const clocksDiffer = time.Second
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	untold := make([]bool, len(seen.Events)) // no hop says that its flow was removed, that it waits for a limit, or that an inner flow still has it
+	untold := make([]bool, len(seen.Events)) // no hop says that its flow was removed, that it waits for a limit or a version, or that an inner flow still has it
 	someCancelled := false
 	for i := range runs {
 		n := OfRun(&runs[i], now)
@@ -83,7 +83,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 			owned[at], untold[at] = append(owned[at], n), true
 		} else if at := ownerOf(seen.Events, &n); at >= 0 {
 			owned[at] = append(owned[at], n)
-			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow || runs[i].Reason == adminapi.ForLimit
+			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow || runs[i].Reason == adminapi.ForLimit || runs[i].NewerVersion
 		} else {
 			seen.Stored = append(seen.Stored, n)
 		}

@@ -67,6 +67,7 @@ func (r *Replica) adminHandler(life *Life) http.Handler {
 	mux.Handle("GET "+adminapi.ActivityPath, history)
 	mux.Handle("GET "+adminapi.AttemptsPath, adminapi.AttemptsHandler(o.attempts, guardAPI(life)))
 	mux.Handle("POST "+adminapi.TryNowPath, adminapi.TryNowHandler(o.tryNow, guardAPI(life)))
+	mux.Handle("POST "+adminapi.ReleasePath, adminapi.ReleaseHandler(o.release, guardAPI(life)))
 	mux.Handle("POST "+adminapi.SendPath, adminapi.SendHandler(r.send, guardAPI(life)))
 	mux.Handle("GET "+adminapi.HoursPath, adminapi.HoursHandler(r.history.Hours, guardAPI(life)))
 	mux.Handle("GET "+adminapi.WorkflowsPath, adminapi.WorkflowsHandler(o.workflows, guardAPI(life)))

@@ -103,6 +103,11 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 	if r.StoreNeed != "" {
 		out.Because = "events there have had to wait for the payload store, " + r.StoreNeed
 	}
+	if out.NewerVersion = r.NewerVersion; r.NewerVersion {
+		if out.Because = whyBehind(cmp.Or(out.Flow, out.Channel)); r.For == nil {
+			out.Step = "a new step"
+		}
+	}
 	if r.Waits == channel.ForLimit {
 		if out.Limit, out.Key, out.Because = r.Limit, r.LimitKey, r.Limit; r.LimitKey != "" {
 			out.Because = fmt.Sprintf("%s %q", r.Limit, r.LimitKey)

@@ -1,0 +1,333 @@
+package lineage
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+)
+
+// Versions have no numbers, and processes that read files may get an edit at any time. To agree on which of two versions is newer,
+// they note when each was first applied. A process writes that before it applies an edit, and so before any event has the version.
+// An edit back to an earlier version gives that version a new time. A start does not, since its files may be late.
+
+const (
+	mostNoted   = 64 // versions of a flow
+	notesAtOnce = 32
+	// reportedFor is how long a flow is reported as behind after an event has waited. It is longer than that event's pauses.
+	reportedFor = time.Minute
+)
+
+// Order tells which versions of flows are newer than the versions of this process. The zero value is not in use.
+type Order struct {
+	notes atomic.Pointer[claimcheck.Checkroom]
+	flows sync.Map // *orderedFlow by flowKey
+}
+
+type flowKey struct {
+	namespace, name string
+	filter          bool
+}
+
+func keyOf(s *flow.Subscription) flowKey {
+	return flowKey{s.Namespace, cmp.Or(s.Part.Flow, s.Name), s.Part.Filter}
+}
+
+// appliedAt has the time of each version, in Unix nanoseconds. Times only grow, so two writers of a note can be merged.
+type appliedAt map[flow.Steps]int64
+
+// makeNewest gives a version a time after all others, whatever the clocks say.
+func (a appliedAt) makeNewest(version flow.Steps, at time.Time) {
+	newest := at.UnixNano()
+	for _, other := range a {
+		newest = max(newest, other+1)
+	}
+	a[version] = newest
+}
+
+type orderedFlow struct {
+	key      flowKey
+	workflow atomic.Pointer[workflowVersion]
+	awaited  sync.Map // when an event has last waited for a version, by flow.Steps
+
+	mu      sync.Mutex
+	unnoted []edit
+
+	// turn guards the fields below. It is no mutex, as the store may take seconds.
+	turn  chan struct{}
+	times appliedAt
+	read  time.Time // when the last read of the note began, or failed
+	err   error     // of that read
+}
+
+// edit has the versions that this process has gone through, its own last. At a start with unchanged files there is one.
+type edit struct {
+	versions []flow.Steps
+	at       time.Time
+}
+
+type workflowVersion struct {
+	definition string
+	sum        flow.Steps
+}
+
+// InUse reports whether Edit was called.
+func (o *Order) InUse() bool { return o.notes.Load() != nil }
+
+func (o *Order) flow(key flowKey) *orderedFlow {
+	f, known := o.flows.Load(key)
+	if !known {
+		f, _ = o.flows.LoadOrStore(key, &orderedFlow{key: key, turn: make(chan struct{}, 1), times: make(appliedAt)})
+	}
+	return f.(*orderedFlow)
+}
+
+// OfWorkflow returns the version of a workflow, which is the sum of its definition.
+func (o *Order) OfWorkflow(s *flow.Subscription) flow.Steps {
+	f := o.flow(keyOf(s))
+	last := f.workflow.Load()
+	if last == nil || last.definition != s.Workflow.Definition {
+		last = &workflowVersion{s.Workflow.Definition, flow.StepsAt(s.Workflow.Definition)}
+		f.workflow.Store(last)
+	}
+	return last.sum
+}
+
+// Own returns the version that v has of the flow of s, or "".
+func (o *Order) Own(v *flow.View, s *flow.Step) flow.Steps {
+	if s.Workflow != nil {
+		return o.OfWorkflow(s.Subscription)
+	}
+	if all := v.Versions(s); len(all) > 0 {
+		return all[len(all)-1].Steps
+	}
+	return ""
+}
+
+// versionsIn returns the versions that a table remembers of each flow, the oldest first.
+func (o *Order) versionsIn(t *flow.Table) map[flowKey][]flow.Steps {
+	all, byLog := make(map[flowKey][]flow.Steps), make(flow.Unapplied)
+	byLog.Add(t)
+	for _, c := range t.Channels {
+		for _, s := range c.Subscriptions {
+			if key := keyOf(s); s.Workflow != nil {
+				all[key] = []flow.Steps{o.OfWorkflow(s)}
+			} else if s.Part.Flow != "" && s.Part.Number == 0 {
+				for _, v := range byLog[c.LogName()] {
+					all[key] = append(all[key], v.Steps)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// Edit remembers that this process is about to go from one table to the next. Flush tells the other processes.
+func (o *Order) Edit(notes *claimcheck.Checkroom, former, next *flow.Table) {
+	first, before := o.notes.Swap(notes) == nil, o.versionsIn(former)
+	for key, versions := range o.versionsIn(next) {
+		switch was := before[key]; {
+		case !slices.Equal(was, versions):
+			last := max(0, len(was)-1)
+			versions = slices.Concat(was[last:], versions[max(0, min(last, len(versions)-2)):])
+		case first:
+			versions = versions[len(versions)-1:]
+		default:
+			continue
+		}
+		f := o.flow(key)
+		f.awaited.Clear()
+		f.mu.Lock()
+		f.unnoted = append(f.unnoted, edit{versions, time.Now()})
+		f.mu.Unlock()
+	}
+}
+
+// Flush writes the edits that are not noted yet.
+func (o *Order) Flush(ctx context.Context) error {
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(notesAtOnce)
+	for _, f := range o.flows.Range {
+		if f := f.(*orderedFlow); len(f.edits()) > 0 {
+			all.Go(func() error { return f.inTurn(ctx, func() error { return f.sync(ctx, o.notes.Load()) }) })
+		}
+	}
+	return all.Wait()
+}
+
+func (f *orderedFlow) edits() []edit {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.unnoted
+}
+
+func (f *orderedFlow) inTurn(ctx context.Context, do func() error) error {
+	select {
+	case f.turn <- struct{}{}:
+		defer func() { <-f.turn }()
+		return do()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// sync merges the flow's note with what this process knows, and writes it if it lacked anything.
+func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	name, edits, noted := "order-"+f.key.hash(), f.edits(), make(appliedAt)
+	f.read = time.Now()
+	defer func() {
+		if f.err = err; err != nil {
+			f.read, err = time.Now(), fmt.Errorf("share the versions of flow %s/%s: %w", f.key.namespace, f.key.name, err)
+		}
+	}()
+	text, err := notes.GlobalNote(ctx, name)
+	if err != nil && !errors.Is(err, claimcheck.ErrNotFound) {
+		return err
+	}
+	_ = json.Unmarshal(text, &noted) // a missing or damaged note is written anew
+	for version, at := range noted {
+		f.times[version] = max(f.times[version], at)
+	}
+	for _, e := range edits {
+		f.times.add(e)
+	}
+	if times := slices.Sorted(maps.Values(f.times)); len(times) > mostNoted {
+		maps.DeleteFunc(f.times, func(_ flow.Steps, at int64) bool { return at < times[len(times)-mostNoted] })
+	}
+	if !maps.Equal(noted, f.times) {
+		if text, err = json.Marshal(f.times); err == nil {
+			err = notes.PutGlobalNote(ctx, name, text, kept)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.unnoted = f.unnoted[len(edits):]
+	return nil
+}
+
+// add makes the last version of an edit the newest, unless the edit only catches up with other processes.
+func (a appliedAt) add(e edit) {
+	own, earlier := e.versions[len(e.versions)-1], e.versions[:len(e.versions)-1]
+	if a[own] != 0 && !slices.ContainsFunc(earlier, func(v flow.Steps) bool { return a[v] > a[own] }) {
+		return
+	}
+	var last int64
+	for _, v := range earlier { // a slower process may yet apply a version that this process has passed over
+		a[v] = cmp.Or(a[v], last+1)
+		last = max(last, a[v])
+	}
+	if len(earlier) == 0 && time.Since(e.at) > patience {
+		a[own] = e.at.UnixNano() // the store was away at the start, and others may have made edits since
+		return
+	}
+	a.makeNewest(own, e.at)
+}
+
+// Event has what tells whether an event is newer than a process.
+type Event struct {
+	// Steps is the version that its record names, and Follows the version whose order it follows.
+	Steps, Follows flow.Steps
+	// Stored is when it was first stored with Steps; zero if that is not known. Received is when this process got it.
+	Stored, Received time.Time
+}
+
+// IsNewer reports whether an event at s has to wait for a version that v lacks. While the store is away it judges by what it has read before.
+func (o *Order) IsNewer(ctx context.Context, v *flow.View, s *flow.Step, e Event) bool {
+	own := o.Own(v, s)
+	if own == "" || cmp.Or(e.Steps, own) == own && cmp.Or(e.Follows, own) == own {
+		return false
+	}
+	f, newer := o.flow(keyOf(s.Subscription)), true
+	_ = f.inTurn(ctx, func() error { // after an error the process is stopping
+		// An edit may have made an old version the newest since the last read.
+		if age := time.Since(f.read); age >= patience || f.err == nil && (age >= readAgain || f.read.Before(e.Received)) {
+			_ = f.sync(ctx, o.notes.Load()) // the next call tries again
+		}
+		newer = f.isNewer(own, e, s.Workflow == nil && v.Knows(s, e.Steps))
+		return nil
+	})
+	if newer {
+		f.awaited.Store(e.Steps, time.Now())
+	} else {
+		f.awaited.Delete(e.Steps)
+	}
+	return newer
+}
+
+// isNewer is called in the flow's turn. known says that this process has had the version e.Steps.
+func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
+	since := f.times[own]
+	for _, unnoted := range f.edits() {
+		since = max(since, unnoted.at.UnixNano())
+	}
+	switch {
+	case since == 0:
+		return !known // the flow was deleted before any note, or this process is behind by more than the note has
+	case f.times[e.Steps] > since, f.times[e.Follows] > since:
+		return true
+	case f.times[e.Steps] != 0, known, e.Stored.IsZero():
+		return false
+	case e.Stored.UnixNano() >= since:
+		return true // the process that has the version has not been able to note it yet
+	}
+	f.times[e.Steps] = 1 // it is from before the note, and stays older when its events are stored again
+	return false
+}
+
+// Release makes the version that v has of the flow of s the newest, so that no stored event waits for another one.
+func (o *Order) Release(ctx context.Context, v *flow.View, s *flow.Step) error {
+	f := o.flow(keyOf(s.Subscription))
+	return f.inTurn(ctx, func() error {
+		if err := f.sync(ctx, o.notes.Load()); err != nil {
+			return err
+		}
+		before := maps.Clone(f.times)
+		f.times.makeNewest(o.Own(v, s), time.Now())
+		if err := f.sync(ctx, o.notes.Load()); err != nil {
+			f.times = before
+			return err
+		}
+		f.awaited.Clear()
+		return nil
+	})
+}
+
+// Awaits reports whether events of a version have just had to wait in the flow of s.
+func (o *Order) Awaits(s *flow.Step, version flow.Steps) bool {
+	f, known := o.flows.Load(keyOf(s.Subscription))
+	if !known {
+		return false
+	}
+	at, waited := f.(*orderedFlow).awaited.Load(version)
+	return waited && time.Since(at.(time.Time)) < reportedFor
+}
+
+// Behind counts the flows in which events have just had to wait.
+func (o *Order) Behind() int {
+	behind := make(map[flowKey]bool)
+	for _, f := range o.flows.Range {
+		f := f.(*orderedFlow)
+		for _, at := range f.awaited.Range {
+			if time.Since(at.(time.Time)) < reportedFor {
+				behind[flowKey{namespace: f.key.namespace, name: f.key.name}] = true
+			}
+		}
+	}
+	return len(behind)
+}

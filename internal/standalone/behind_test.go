@@ -1,0 +1,96 @@
+package standalone
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+)
+
+// act calls an admin route for the channel at a path.
+func (r *running) act(route, path string) {
+	r.t.Helper()
+	res, err := client.Post(r.admin+route+"?channel="+path[1:], "", nil)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	if res.Body.Close(); res.StatusCode != http.StatusOK {
+		r.t.Fatalf("%s: status %d", route, res.StatusCode)
+	}
+}
+
+func TestBehind_AnEventOfANewerVersionWaitsForTheEditOrARelease(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"Sequence edit", "Sequence release", "workflow edit", "workflow release"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			kind, remedy, _ := strings.Cut(name, " ")
+			f := newFleet(t)
+			config, path, fraud, ship := f.newNATS(), orders, f.step("fraud"), f.step("ship")
+			files := func(urls ...string) string { return config + sequenceYAML("order", "Never", urls...) }
+			if kind == "workflow" {
+				path, files = "/default/order", func(urls ...string) string {
+					text := config + "document: {dsl: 1.0.3, namespace: default, name: order, version: 1.0.0}\ndo:\n"
+					for i, url := range urls {
+						text += fmt.Sprintf("  - t%d: {call: http, with: {method: get, endpoint: %q}}\n", i, url)
+					}
+					return text
+				}
+			}
+			late, first := f.add(files(ship)), f.add(files(fraud, ship))
+			first.act(adminapi.PausePath, path)
+			first.accept(path, "new")
+			first.stop()
+			await.For(t, "the name of the command", func() bool {
+				_, text := late.get(adminapi.RunsPath + "?id=new")
+				return strings.Contains(text, "sidestep release default/order")
+			})
+			late.awaitMetric(`sidestep_files_behind{what="flow"} 1`)
+			if len(f.got("ship")) > 0 {
+				t.Fatal("it was shipped without the check")
+			}
+			if remedy == "edit" {
+				late.editAll(1, files(fraud, ship))
+			} else {
+				late.act(adminapi.ReleasePath, path)
+			}
+			await.For(t, "the shipment", func() bool { return len(f.got("ship")) > 0 })
+			if checked := len(f.got("fraud")) > 0; checked != (remedy == "edit") {
+				t.Errorf("checked for fraud: %v", checked)
+			}
+		})
+	}
+}
+
+func TestBehind_ALateAnswerDoesNotGoPastAnAddedStep(t *testing.T) {
+	t.Parallel()
+	f, links := newFleet(t), make(chan string, 8)
+	approve := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		links <- r.Header.Get("Sidestep-Answer-Link") + r.Header.Get("Ce-Answerlink")
+		w.WriteHeader(http.StatusAccepted)
+	}))
+	defer approve.Close()
+	config, fraud, ship := f.newNATS(), f.step("fraud"), f.step("ship")
+	files := func(urls ...string) string {
+		return config + "apiVersion: v1\nkind: Service\nspec: {ports: [{port: 80}]}\n" +
+			"metadata: {name: approve, annotations: {sidestep.dev/answers-within: 1h, sidestep.dev/address: '" + approve.URL + "'}}\n---\n" +
+			strings.Replace(sequenceYAML("order", "Never", urls...), "  steps:\n", "  steps:\n    - ref: {apiVersion: v1, kind: Service, name: approve}\n", 1)
+	}
+	late, first := f.add(files(ship)), f.add(files(fraud, ship))
+	late.act(adminapi.PausePath, orders)
+	first.accept(orders, "new")
+	await.For(t, "the link", func() bool { return len(links) > 0 })
+	if first.stop(); first.end() != nil {
+		t.Fatal("it did not stop in order")
+	}
+	late.act(adminapi.ResumePath, orders)
+	late.accept(strings.Split(<-links, first.base)[1], "approved")
+	late.awaitMetric(`sidestep_files_behind{what="flow"} 1`)
+	late.editAll(1, files(fraud, ship))
+	f.wantDelivered("fraud", "approved")
+	f.wantDelivered("ship", "approved")
+}

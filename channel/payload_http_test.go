@@ -396,8 +396,8 @@ func TestAnAnswerThatCannotBeStoredMakesADeadLetterIfItsStepMustNotRunTwice(t *t
 	w := newWire(t)
 	var calls atomic.Int32
 	first := w.server(func(rw http.ResponseWriter, r *http.Request) {
-		if calls.Add(1) == 2 {
-			w.vault.SetPlan(nil)
+		if calls.Add(1) == 1 {
+			w.vault.Down(claimcheck.ErrFull)
 		}
 		echo(rw, r.WithContext(context.WithValue(r.Context(), bodyKey{}, randomBytes(2, 1<<20))))
 	})
@@ -406,7 +406,6 @@ func TestAnAnswerThatCannotBeStoredMakesADeadLetterIfItsStepMustNotRunTwice(t *t
 		s.Policy.Retry, s.Unrepeatable = 0, true
 		s.DeadLetter = &channel.Destination{Target: egress.Target{URL: dead}}
 	}, first, w.server(w.taking(accepted)))...)
-	w.vault.Down(claimcheck.ErrFull)
 	w.publish("c0", ev("1"))
 	if a := w.next("the dead letter"); len(a.data) >= 1<<20 || calls.Load() != 1 {
 		t.Errorf("%d bytes came, after %d calls of the step", len(a.data), calls.Load())

@@ -63,7 +63,7 @@ func TestLargeAnswersAreStoredOnlyIfSomebodyNeedsThemLater(t *testing.T) {
 		}, 3}, // and the mark of the link
 		"the next step must not run twice": {channel.Always, func(_ *payloadWorld, i int, s *channel.Subscription) {
 			s.Unrepeatable = i == 3
-		}, 2},
+		}, 4}, // two of them for the intent
 	} {
 		bubble(t, name, func(t *testing.T) {
 			w := newPayloadWorld(t)

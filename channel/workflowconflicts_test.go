@@ -117,7 +117,7 @@ func TestARunWaitsForAKeyThatWasAtWorkInACrash(t *testing.T) {
 		"after a sleep":     "a: {wait: PT5M}, ",
 		"after its mailbox": "a: {fork: {compete: true, branches: [a: {wait: PT5M}, b: {listen: {to: {any: []}}}]}}, ",
 	} {
-		for _, repeatable := range []bool{true, false} {
+		for repeatable, metadata := range map[bool]string{true: "", false: "sidestep.dev/repeatable: 'false', sidestep.dev/retry: {retry: 1}"} {
 			bubble(t, fmt.Sprint(name, ", repeatable: ", repeatable), func(t *testing.T) {
 				called, killed := make(chan struct{}), make(chan struct{})
 				b := &bank{takes: 50 * time.Second, first: func(q *egress.Request) egress.Result {
@@ -125,7 +125,7 @@ func TestARunWaitsForAKeyThatWasAtWorkInACrash(t *testing.T) {
 					<-killed
 					return accept(q)
 				}}
-				w, c := bankWorld(t, b, fmt.Sprintf(`%scharge: {metadata: {sidestep.dev/repeatable: "%t"}, do: [a: %s]}`, before, repeatable, withRetry(callOf("bank"))))
+				w, c := bankWorld(t, b, fmt.Sprintf(`%scharge: {metadata: {%s}, do: [a: %s]}`, before, metadata, withRetry(callOf("bank"))))
 				defer func() { w.stop() }()
 				<-called
 				w.sleep(time.Second)

@@ -31,6 +31,8 @@ type Run struct {
 	LastWait string
 	// Way is the event's in the flow that it is in. A narrower scope has none.
 	Way Way
+	// Redrives counts how often the event was redriven. Each redrive allows an unrepeatable call once more. Key ignores it.
+	Redrives int
 	// UnsignedLifecycle is set if the event that entered has the source of a lifecycle event, but not our signature.
 	UnsignedLifecycle bool
 	// SenderReplay is set if the event that entered had the attribute of a replay. A sender wrote that, so the run is no replay.
@@ -109,7 +111,7 @@ func (r Run) After(s *Step) Run {
 
 // runHeader is on each record that is stored for a run:
 //
-//	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>[;<flags>]]]
+//	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>[;<flags>[;<redrives>]]]]
 //
 // It is not signed, so that it outlasts a lost key. It opens nothing: links are signed themselves. Older releases do not
 // pass it on, so a run gets a new identity wherever one of them stores its event.
@@ -121,14 +123,17 @@ func (r Run) encode() string {
 	b = strconv.AppendInt(append(b, ';'), int64(r.Round), 10)
 	b = appendEscaped(append(appendEscaped(append(b, ';'), r.Source), ';'), r.ID)
 	flags := r.flags()
-	if r.LastWait != "" || r.Way != (Way{}) || flags != "" {
+	if r.LastWait != "" || r.Way != (Way{}) || flags != "" || r.Redrives > 0 {
 		b = append(append(b, ';'), r.LastWait...)
 	}
-	if r.Way != (Way{}) || flags != "" {
+	if r.Way != (Way{}) || flags != "" || r.Redrives > 0 {
 		b = r.Way.appendTo(append(b, ';'))
 	}
-	if flags != "" {
+	if flags != "" || r.Redrives > 0 {
 		b = append(append(b, ';'), flags...)
+	}
+	if r.Redrives > 0 {
+		b = strconv.AppendInt(append(b, ';'), int64(r.Redrives), 10)
 	}
 	return string(b)
 }
@@ -158,13 +163,13 @@ func appendEscaped(b []byte, text string) []byte {
 
 // size returns how many bytes the runHeader takes, at most.
 func (r Run) size() int {
-	const nameAndRound, escaped = 37, 3
-	return nameAndRound + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + len(r.Way.Branch) + escaped*(len(r.Source)+len(r.ID))
+	const nameAndCounts, escaped = 41, 3
+	return nameAndCounts + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + len(r.Way.Branch) + escaped*(len(r.Source)+len(r.ID))
 }
 
 // parseRun ignores further fields, which a later release may add.
 func parseRun(text string) (r Run, ok bool) {
-	var fields [8]string
+	var fields [9]string
 	for i := range fields {
 		fields[i], text, _ = strings.Cut(text, ";")
 	}
@@ -172,9 +177,13 @@ func parseRun(text string) (r Run, ok bool) {
 	if err != nil || len(fields[1]) != scope.Length {
 		return Run{}, false
 	}
+	redrives := 0
+	if fields[8] != "" { // the error for an empty text would cost each record an allocation
+		redrives, _ = strconv.Atoi(fields[8])
+	}
 	return Run{
 		Source: percent.Decode(fields[3]), ID: percent.Decode(fields[4]), Entry: fields[0], Scope: fields[1], Round: round, LastWait: fields[5],
-		Way: parseWay(fields[6]), UnsignedLifecycle: strings.Contains(fields[7], "L"), SenderReplay: strings.Contains(fields[7], "R"),
+		Way: parseWay(fields[6]), Redrives: redrives, UnsignedLifecycle: strings.Contains(fields[7], "L"), SenderReplay: strings.Contains(fields[7], "R"),
 	}, true
 }
 

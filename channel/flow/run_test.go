@@ -13,6 +13,7 @@ func FuzzRunSurvivesItsHeader(f *testing.F) {
 	f.Fuzz(func(t *testing.T, source, id string, round uint8) {
 		want := NewRun(&event.Event{Source: source, ID: id}, "entry")
 		want.Round, want.LastWait, want.Way = int(round), "0123abcd", Way{Began: StepsAt("a", "b"), Follows: StepsAt("b")}
+		want.Redrives = int(round)
 		header := want.encode()
 		if got, ok := parseRun(header + ";of a later release"); !ok || got != want {
 			t.Errorf("%q is read as %+v, want %+v", header, got, want)

@@ -165,9 +165,9 @@ type Subscription struct {
 	Policy            egress.Policy
 	// RetryOmitted: the step has no retries only because its delivery names other fields and not retry. It is for warnings.
 	RetryOmitted bool `json:"-"`
-	// Unrepeatable: the step must not run twice for one event if that can be helped. The
-	// event is stored right before the step, and its answer right after; a call that was
-	// sent and got no answer is repeated only if Policy.Retry says so.
+	// Unrepeatable: the step must not run twice for one event. The event and the intent to call
+	// are stored right before the step, and its answer right after; a call that got no answer,
+	// or that a crash has cut off, is repeated only if Policy.Retry says so.
 	Unrepeatable bool `json:",omitempty"`
 	// Paused: events stay in the log, and none is delivered.
 	Paused bool `json:",omitempty"`

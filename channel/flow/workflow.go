@@ -21,6 +21,8 @@ type Workflow struct {
 	Listens []Listen `json:",omitempty"`
 	// Targets are the steps and flows that "call: event" may name.
 	Targets map[string]Destination `json:",omitempty"`
+	// Unrepeatable has the sorted names of the Targets that are called at most once, whatever their tasks say.
+	Unrepeatable []string `json:",omitempty"`
 	// Refusals say why the channel of the Broker or of a target takes no events of the workflow, by "namespace/name".
 	Refusals map[string]string `json:",omitempty"`
 	// Hosts may be called: each is a host name or *.domain, with a port or else for the ports 80 and 443.

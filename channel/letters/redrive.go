@@ -282,6 +282,7 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 // asked for a key that is still missing, the redrive is the operator's word that the key is gone for good.
 func (l *Letter) redriven(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
+	run.Run.Redrives++
 	if run.Late = (flow.LateAnswer{}); l.Cause == flow.OtherKey {
 		run.Unverified = nil
 	}

@@ -39,8 +39,11 @@ func witnessedFiles(server, durability string) string {
 		return `call: http, with: {method: post, endpoint: "` + server + path + `", body: ` + says(task) + `}`
 	}
 	call := func(task string) string { return task + ": {" + at("call", task) + "}" }
-	once := `{sidestep.dev/repeatable: "` + fmt.Sprint(durability != "calls") + `"}`
 	const patiently = "{retry: 100, backoffPolicy: linear, backoffDelay: PT0.01S}"
+	once := "{}"
+	if durability == "calls" { // without retries a kill during these calls would end the run
+		once = `{sidestep.dev/repeatable: "false", sidestep.dev/retry: ` + patiently + "}"
+	}
 	inner, retries := "sidestep.dev/channel: {durability: "+durability+"}", "{sidestep.dev/retry: "+patiently+"}"
 	if durability == "" {
 		inner, retries = "sidestep.dev/channel: {delivery: "+patiently+"}", "{}"

@@ -3,6 +3,7 @@ package watch
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
@@ -54,9 +55,13 @@ func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, iden
 		} else if inner == nil {
 			annotated := b.stepAt(to.Target.URL)
 			annotated.Apply(&to.Target)
+			if annotated.Unrepeatable {
+				step.Unrepeatable = append(step.Unrepeatable, name)
+			}
 		}
 		step.Targets[name] = *to
 	}
+	slices.Sort(step.Unrepeatable)
 	return step, nil
 }
 

@@ -287,7 +287,11 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 				to = &flow.Destination{Channel: ref.Namespace + "/" + ref.Name} // it is a flow, although the files lack it
 			}
 			step.Targets[name] = *to
+			if b.index.step(target.Ref, w.Namespace).Unrepeatable {
+				step.Unrepeatable = append(step.Unrepeatable, name)
+			}
 		}
+		slices.Sort(step.Unrepeatable)
 		c.Subscriptions[0].Workflow, c.Subscriptions[0].Step = step, w.Name
 		c.Webhook, c.KeepsInput = webhook.In(w.Text), workflow.KeepsInput(w.Text)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
@@ -222,7 +223,8 @@ type sender struct {
 	replies budget.Replies
 	relay   relay
 	local   payload.Local
-	ticket  Ticket // of the attempt at hand; nil for nearly all
+	ticket  Ticket    // of the attempt at hand; nil for nearly all
+	intents []*Intent // of the attempts so far that may have reached their servers
 }
 
 func (snd *sender) endTicket() {
@@ -249,7 +251,11 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	}
 	snd.hops.begins(h, timeout, 0)
 	defer snd.hops.ends()
-	res, referred := snd.attempt(s, leg, target, h.Event, link)
+	var intent *Intent
+	if leg == flow.ToStep && s.Unrepeatable {
+		intent = snd.newIntent(s, flow.RunOf(e).Key(s.IdentityFor(flow.WayOf(e))), snd.at.Tried.Attempts)
+	}
+	res, referred := snd.attempt(s, leg, target, h.Event, link, intent)
 	if snd.ticket != nil {
 		snd.ticket.Answered(&res, &s.Policy)
 	}
@@ -270,6 +276,13 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	case snd.r.work.Err() != nil:
 		o = EndAs(flow.GivenBack)
 	case res.Again, errors.Is(res.Err, errPaused), snd.ticket != nil && egress.FoundNoPlace(&res):
+	case errors.Is(res.Err, once.ErrFinished):
+		o = EndAs(flow.Repeated)
+	case errors.Is(res.Err, once.ErrUnderWay):
+		o.Verdict = OthersAway
+	case intent.Waits():
+		eng.SayStoreAway(s.UID, IntentNeed, res.Err)
+		o.Verdict = StoreAway
 	case storeDown(res):
 		eng.SayStoreAway(s.UID, "to read or store their data", res.Err)
 		o.Verdict = StoreAway
@@ -280,10 +293,15 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		o = snd.at.AfterAttempt(s, res)
 		h.Pause, h.Final = o.Retry.Pause, o.Retry.Final
 	}
+	intent.End(&res, o.Verdict == StoreAway || o.Retry != nil && o.Retry.Tried.Attempts == snd.at.Tried.Attempts)
 	res.Attempts = h.Attempt
 	h.Took, h.Result, h.Reference = time.Since(h.Start), &res, referred
-	eng.EndHop(h, span)
-	snd.hops.noteSent(h)
+	if !errors.Is(res.Err, once.ErrFinished) && !errors.Is(res.Err, once.ErrUnderWay) {
+		eng.EndHop(h, span)
+		snd.hops.noteSent(h)
+	} else if span != nil { // the copy that has made the call reports it
+		span.End(h)
+	}
 	snd.hops.spilled = flow.NoSpill
 	return o, &res
 }
@@ -298,7 +316,7 @@ func (snd *sender) othersMayBeAtWork() bool {
 }
 
 // attempt sends e, or a reference to its data.
-func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e *event.Event, link Link) (res egress.Result, referred bool) {
+func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e *event.Event, link Link, intent *Intent) (res egress.Result, referred bool) {
 	eng := snd.r.eng
 	if snd.relay.early != nil {
 		res = snd.relay.finish(&snd.replies, &snd.out.stored, &snd.hops.underWay.called)
@@ -327,7 +345,7 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	if err != nil {
 		return egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrPayload, err)}, target.Reference
 	}
-	res = snd.hops.send(snd.r.work, s, &req, link)
+	res = intent.Guard(snd.r.work, &req, func() egress.Result { return snd.hops.send(snd.r.work, s, &req, link) })
 	return snd.takeReply(s, res, payload.Handed{Event: e, Link: ref, Owner: req.ReplyOwner}), ref != ""
 }
 

@@ -62,6 +62,7 @@
 //   - a large answer that the next step reads while it comes: relay.go
 //   - a chain that begins while its event is being stored: headstart.go
 //   - an event that is posted twice: repeats.go
+//   - a call that is made at most once: intents.go
 //   - the answer for a caller: caller.go, and pendinganswers.go while the payload store is away;
 //     a flow as a step of another one: nested.go
 //   - a paused step: pause.go; an edited flow: edited.go, by flow/way.go and package lineage;

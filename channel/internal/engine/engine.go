@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/circle"
 	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/shadow"
@@ -62,6 +63,8 @@ type Engine struct {
 	stopFetching, stopWorking context.CancelCauseFunc
 	running                   sync.WaitGroup // runners
 	cleaning                  sync.WaitGroup // discards
+
+	intents *once.Intents // nil without Claims
 }
 
 // ErrStopped is the cause with which work in flight is cancelled when an Engine stops. Unsettled
@@ -103,6 +106,7 @@ func New(c Config) (*Engine, error) {
 	}
 	if eng.Claims != nil {
 		eng.Names.Room = eng.Claims.Room()
+		eng.intents = once.NewIntents(eng.Claims.Room())
 		eng.Answers = &callers.Notes{Codec: &eng.Codec}
 		eng.Callers = callers.New(eng.Answers, eng.Budget)
 	}
@@ -117,6 +121,7 @@ func (eng *Engine) Start(rooms Rooms) {
 		eng.Loop("side logs", func(ctx context.Context) { eng.Sides.Run(ctx, eng.Logger, eng.foundSides) })
 	}
 	if eng.Claims != nil {
+		eng.Loop("intents", eng.intents.Run)
 		eng.cleaning.Go(func() { eng.Discards.Run(eng.working) })
 	}
 }

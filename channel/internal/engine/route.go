@@ -96,6 +96,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		at.Detour, at.uid = o.Detour, o.Detour.Host()
 	case LeaseLost: // the task repeats the detour on which it took the lease
 		t.in.releaseLease()
+		t.sender.forgetAnswers()
 		*at, t.in.checkpoint = *t.beforeLease, checkpoint{}
 	case Cancelled:
 		if t.r.eng.rooms.Cancellations.Ended(t.r.work, s, at.Event); hasCaller(at.Event) {
@@ -134,6 +135,7 @@ func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 func (t *task) begin() {
 	in, at := &t.in, &t.at
 	in.checkpoint = checkpoint{}
+	t.sender.forgetAnswers()
 	t.chain.Ran, t.chain.RepliesLeft, t.chain.returned, t.hops.spilled = t.chain.ranFirst[:0], in.repliesAtHead, nil, flow.NoSpill
 	*at = LegState{Leg: flow.ToStep, uid: in.first(), Place: Place{Event: in.head, Steps: in.steps, Travel: flow.Stored}}
 	if in.job != nil {

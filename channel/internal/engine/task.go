@@ -117,6 +117,7 @@ func (t *task) run() {
 	if t.caller.wakes != nil && ending != flow.GivenBack {
 		ending = t.insist(ending, func() error { return t.r.eng.rooms.WakeCaller(Task{t}, t.caller.wakes) })
 	}
+	t.sender.finishIntents(ending)
 	ending = t.endNotes(ending)
 	if t.in.checkpoint.mark != nil {
 		ending = t.insist(ending, t.in.checkpoint.mark)
@@ -132,7 +133,7 @@ func (t *task) run() {
 		ending = t.insist(ending, func() error { return job.Settle(t.r.work) })
 	}
 	kept := ending
-	if t.in.rec.Redelivered {
+	if t.in.rec.Redelivered || t.sender.hasMetCopy() {
 		kept = flow.GivenBack // a former run may have passed its payload on
 	}
 	if ending != flow.GivenBack {
@@ -140,6 +141,8 @@ func (t *task) run() {
 			kept = flow.GivenBack
 			t.r.eng.Logger.Warn("cannot settle; the record will come back",
 				"log", t.r.log, "subscription", t.r.uid, "offset", t.in.rec.Offset, "error", err)
+		} else {
+			t.sender.deleteIntents()
 		}
 	}
 	if t.in.head != nil {

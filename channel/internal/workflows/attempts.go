@@ -28,6 +28,15 @@ func (w *stint) tried(e *workflow.Effect) flow.Tried {
 	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
 }
 
+// intentNumber tells the intents of an unrepeatable call apart. All its attempts share one, unless the task's own Retries allow
+// a call after the server may have acted.
+func intentNumber(e *workflow.Effect, tried flow.Tried) int {
+	if e.Retries == nil || e.OnceWins {
+		return 0
+	}
+	return tried.Attempts
+}
+
 // nextAttempt returns when a call that has ended is made again; nil: it is not, and the workflow gets its outcome.
 func (w *stint) nextAttempt(c *call) *engine.Retry {
 	if c.result.Err == nil {
@@ -36,7 +45,11 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 	r := &engine.Retry{Tried: w.tried(c.effect)}
 	switch since, atWork := w.isStillAtWork(c); {
 	case errors.Is(c.result.Err, egress.ErrNoPlace) && isStoreAway(c.result.Err): // for as long as it takes
-		w.room.SayStoreAway(w.step.UID, "to make a call that has a reference, or whose answer may come late", c.result.Err)
+		need := "to make a call that has a reference, or whose answer may come late"
+		if c.intent.Waits() {
+			need = engine.IntentNeed
+		}
+		w.room.SayStoreAway(w.step.UID, need, c.result.Err)
 		r.Tried.UncountedSince = cmp.Or(r.Tried.UncountedSince, time.Now())
 		r.Pause = min(max(time.Since(r.Tried.UncountedSince)/2, engine.ShortWait), storePauseMost)
 		r.Tried.NotBefore = time.Now().Add(r.Pause)

@@ -46,6 +46,7 @@ type call struct {
 	fetching context.Context
 
 	attempt   engine.Attempt
+	intent    *engine.Intent    // nil unless the call is unrepeatable
 	queued    *egress.QueueTime // nil unless its task has a timeout
 	cancel    context.CancelFunc
 	abandoned bool
@@ -166,6 +167,11 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 	}
 	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()+w.run.Attempts(e).Uncounted
 	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
+	if e.Once && c.flow() == "" { // a flow runs once for each key anyway
+		if c.intent = w.Intent(w.step, c.key, intentNumber(e, w.tried(e))); c.intent != nil {
+			c.intent.Logged = w.log != nil
+		}
+	}
 	w.giveTicket(c)
 	return c, nil
 }
@@ -186,6 +192,7 @@ func (w *stint) settle(c *call) {
 	}
 	w.lastTask, w.lastAttempt = e.Task, h.Attempt+c.retried
 	again := w.nextAttempt(c)
+	c.intent.End(res, again != nil && intentNumber(e, again.Tried) == intentNumber(e, w.tried(e)))
 	if again != nil {
 		h.Pause = again.Pause
 	}
@@ -198,6 +205,8 @@ func (w *stint) settle(c *call) {
 		if e.File == nil { // else the answer may be that file
 			c.discard(c.outcome.File)
 		}
+	case errors.Is(res.Err, once.ErrFinished):
+		w.isCopy = true
 	case again != nil:
 		w.tryAgain(c, again)
 	case c.promise != nil:
@@ -271,6 +280,9 @@ func (c *call) dispatch(ctx context.Context) {
 	default:
 		c.callStep(ctx, c.step.Workflow.Targets[e.Target].Target)
 	}
+	if c.intent.Waits() {
+		c.putOff(c.result.Err)
+	}
 	if e := c.effect; e.Keeps || e.File != nil || errors.Is(c.result.Err, egress.ErrPayload) {
 		c.afterFiles()
 	}
@@ -301,7 +313,7 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 	if c.link.Text != "" {
 		link = c.link
 	}
-	c.result = c.attempt.Send(ctx, &req, link)
+	c.result = c.intent.Guard(ctx, &req, func() egress.Result { return c.attempt.Send(ctx, &req, link) })
 	c.result.Busy = c.result.Busy || errors.Is(c.result.Err, egress.ErrNoPlace)
 	c.outcome = workflow.Outcome{Status: c.result.Status}
 	if reply := c.result.Reply; reply != nil {

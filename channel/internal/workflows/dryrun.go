@@ -48,6 +48,7 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 	}
 	run.GiveWay = func(workflow.Pause) bool { return true }
 	d, subscription := &DryRun{Run: run, id: id}, *c.Subscriptions[0]
+	run.UnrepeatableTargets = subscription.Workflow.Unrepeatable
 	subscription.Policy.NoJitter = true
 	parts := &engine.Parts{Config: engine.Config{
 		Budget: budget.New(1 << 40), AttemptTimeout: engine.DefaultAttemptTimeout, Logger: slog.New(slog.DiscardHandler),

@@ -115,7 +115,15 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	if c.ticket != nil && options.IdempotencyKey != "" { // tokens and documents do not count
 		defer c.queueFor(ctx, &options.Request)()
 	}
-	response, res := caller.Call(ctx, options, c.room.Timeout(c.step))
+	intent := c.intent
+	if options.IdempotencyKey == "" { // tokens and documents may be fetched again
+		intent = nil
+	}
+	var response *egress.Response
+	res := intent.Guard(ctx, &options.Request, func() (res egress.Result) {
+		response, res = caller.Call(ctx, options, c.room.Timeout(c.step))
+		return res
+	})
 	if errors.Is(res.Err, egress.ErrForbidden) {
 		res.Err = workflow.ConfigurationError("workflows may not call %s: %v", r.URL.Host, res.Err)
 	}

@@ -94,6 +94,7 @@ type Task interface {
 
 	// Effects, and telling the Observer.
 	Begin(s *flow.Step, dest, name, method string, number int) engine.Attempt
+	Intent(s *flow.Step, key string, number int) *engine.Intent
 	Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (engine.Outcome, error)
 	Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop
 	Passes(name string)

@@ -88,6 +88,7 @@ type stint struct {
 	succeeded bool // some effect has
 	hasCalled bool // in this stint, and not only in its replay
 	ranOnce   bool // an effect that must not be repeated
+	isCopy    bool // another copy of the run has made such a call, and has gone on
 }
 
 // Run is the work of a step that is a workflow.
@@ -205,7 +206,7 @@ func (w *stint) load(e *event.Event, memory *reservation) (err error) {
 		return context.Cause(w.Context())
 	}
 	if err == nil {
-		w.run.FileStore = (*stintFiles)(w)
+		w.run.FileStore, w.run.UnrepeatableTargets = (*stintFiles)(w), w.step.Workflow.Unrepeatable
 	}
 	w.recordOpening(e, data, file)
 	return err
@@ -252,6 +253,9 @@ func (w *stint) key(effect string) string {
 func (w *stint) turn() engine.Outcome {
 	if w.Context().Err() != nil {
 		return engine.EndAs(flow.GivenBack)
+	}
+	if w.isCopy {
+		return w.endAsCopy()
 	}
 	if w.room.runs.IsCancelled(w.step, w.At().Event) {
 		return engine.Outcome{Verdict: engine.Cancelled}

@@ -41,8 +41,8 @@ func (a *Annotations) Limited() bool { return a.MaxInFlight > 0 || a.Rate > 0 ||
 
 // CheckTarget returns an error if the step cannot be the target of a workflow.
 func (a *Annotations) CheckTarget() error {
-	if a.Shadow != "" || a.AnswersWithin > 0 || a.Unrepeatable || a.Reference {
-		return errors.New(`has a shadow, late answers, data by reference or repeatable: "false", which only a step of a flow can have; ` +
+	if a.Shadow != "" || a.AnswersWithin > 0 || a.Reference {
+		return errors.New("has a shadow, late answers or data by reference, which only a step of a flow can have; " +
 			"make it the step of a Sequence, and name that here")
 	}
 	return nil

@@ -17,7 +17,7 @@ type Effect struct {
 	Task string
 	// Guarded: the workflow may deal with a failure itself: see Run.DealsWith.
 	Guarded bool
-	// Once: the effect must not be repeated if that can be helped.
+	// Once: the effect must not be repeated.
 	Once bool
 	// Retries, unless nil, are made before the workflow hears of a failure. OnceWins: they are from further out than Once, and
 	// do not overrule it.

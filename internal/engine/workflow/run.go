@@ -25,6 +25,8 @@ type Run struct {
 	GiveWay GiveWay
 	// FileStore must be set if the run gets files with claims.
 	FileStore FileStore
+	// UnrepeatableTargets are the targets whose tasks count as unrepeatable, whatever their own metadata says.
+	UnrepeatableTargets []string
 
 	program *Program
 	state   state
@@ -199,8 +201,9 @@ func (r *Run) runList(tasks list, f *frame, outer scope) (*value, error) {
 		at := activation{Run: r, task: t, frame: f, scope: outer}
 		at.scope.key += "/" + strconv.Itoa(f.Round) + "." + strconv.Itoa(f.Lap) + "/" + pointerEscapes.Replace(cmp.Or(f.FormerName, t.name))
 		at.scope.task = cmp.Or(t.path, outer.task)
-		at.scope.once = outer.once || t.unrepeatable
-		at.scope.retries, at.scope.onceWins = cmp.Or(t.retries, outer.retries), t.retries == nil && (outer.onceWins || t.unrepeatable)
+		unrepeatable := t.unrepeatable || r.callsUnrepeatableTarget(t)
+		at.scope.once = outer.once || unrepeatable
+		at.scope.retries, at.scope.onceWins = cmp.Or(t.retries, outer.retries), t.retries == nil && (outer.onceWins || unrepeatable)
 		output, err := at.run()
 		if err != nil {
 			return nil, err
@@ -220,6 +223,12 @@ func (r *Run) runList(tasks list, f *frame, outer scope) (*value, error) {
 		*f = next
 	}
 	return f.Raw, nil
+}
+
+func (r *Run) callsUnrepeatableTarget(t *task) bool {
+	effect, _ := t.body.(effectBody)
+	call, sendsEvent := effect.task.(eventTask)
+	return sendsEvent && slices.Contains(r.UnrepeatableTargets, call.target)
 }
 
 // run goes on with the task as far as it can.

@@ -63,9 +63,12 @@ func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel,
 
 // awaitVersion is undecided unless the event is of a newer version of its flow than this process has.
 func (t *task) awaitVersion(s *flow.Step) Outcome {
-	eng, at := t.r.eng, &t.at
+	if !t.r.eng.Versions.InUse() {
+		return Outcome{}
+	}
+	eng, at := t.r.eng, t.at
 	switch {
-	case !eng.Versions.InUse(), at.Leg == flow.ToDeadLetter, at.Leg == flow.ToSpill, at.Leg == flow.ToStep && s.StoppedHere():
+	case at.Leg == flow.ToDeadLetter, at.Leg == flow.ToSpill, at.Leg == flow.ToStep && s.StoppedHere():
 		return Outcome{}
 	case s.Workflow != nil && (at.Leg != flow.ToStep || t.workspace != nil || at.Event.Type == flow.StoredRunType):
 		return Outcome{} // a run that has begun has its definition with it

@@ -2,6 +2,7 @@ package channel_test
 
 import (
 	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
 	"strconv"
@@ -256,4 +257,36 @@ func (w *filmWorld) wantNoFiles() {
 			w.world.t.Errorf("left is %+v, %v", o, err)
 		}
 	}
+}
+
+func TestFiles_CountAgainstTheQuotaAsTheyAreInflated(t *testing.T) {
+	bubble(t, "inputs wait for room, unless they can never fit", func(t *testing.T) {
+		w := newFilmWorld(t, "rest: {wait: PT10M}, a: {call: event, with: {target: show, event: {type: t}}}")
+		defer w.stop()
+		w.apply(w.c)
+		if err := w.d.Tune(channel.Tuning{Threshold: threshold, PayloadQuota: 100_000}); err != nil {
+			t.Fatal(err)
+		}
+		for i, size := range []int{150_000, 80_000, 80_000, 80_000, 80_000, 80_000} {
+			var packed bytes.Buffer
+			z := gzip.NewWriter(&packed)
+			_, _ = z.Write(make([]byte, size))
+			_ = z.Close()
+			e, err := event.FromFields([]event.Attribute{
+				{Name: "ce-specversion", Value: "1.0"}, {Name: "ce-id", Value: strconv.Itoa(i)}, {Name: "ce-source", Value: "/"}, {Name: "ce-type", Value: "t"}, {Name: "content-encoding", Value: "gzip"},
+			}, packed.Bytes())
+			if err != nil {
+				t.Fatal(err)
+			}
+			w.sleep(time.Second)
+			w.publish("c0", e)
+		}
+		if w.sleep(15 * time.Minute); len(w.called("http://show")) != 2 {
+			t.Errorf("%d runs have begun at once, want the 2 that fit", len(w.called("http://show")))
+		}
+		w.sleep(time.Hour)
+		if letters := w.allLetters(); len(w.shown) != 5 || len(letters) != 1 || !strings.Contains(letters[0].Reason, "quotas.payloads") {
+			t.Errorf("%d runs have completed, and the dead letters are %+v", len(w.shown), letters)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,9 +20,10 @@ while read -r claim path; do cp -a "$path" "$claim"; done`
 for claim in data-*; do
   n=$((n + 1))
   cp -a "$claim/." "$(kubectl get pv local-$n -o 'jsonpath={.spec.local.path}')"
+  component=$(echo "$claim" | cut -d- -f3)
   echo "apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: $claim, namespace: knative-eventing}
+metadata: {name: $claim, namespace: knative-eventing, labels: {app.kubernetes.io/name: sidestep, app.kubernetes.io/component: $component}}
 spec: {volumeName: local-$n, accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}" | kubectl create -f -
 done`
 	installFile = `"$REPO"/hack/release registry.local/sidestep dev | kubectl apply -f -` + "\n" + awaitRollout
@@ -55,6 +57,10 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	others.apply(s)
 	o := s.operator()
 	c.buy(s)
+	c.reaches(orders/20, 0)
+	c.stopsForVeleroAndStartsAgain()
+	c.mustSend(s.plainURL(), "after-the-backup", 1)
+	c.ends("after-the-backup", 1)
 	c.reaches(orders*9/10, 0)
 	others.begin(o)
 	c.decide(orders / 2)
@@ -64,6 +70,7 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	c.dispatchers.Store("")
 	c.sh(copyVolumes)
 	c.sh(c.documented("backup.md", "> sidestep-state.yaml"))
+	c.isStillStopped()
 	c.say("backed up, when", c.shop.Report().Ended, "orders had ended")
 	c.sh("$RENEW")
 	c.shop.Client.CloseIdleConnections()
@@ -76,6 +83,10 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	s = c.applyShop()
 	others.apply(s)
 	c.say("restored")
+	c.prints(c.documented("backup.md", "/unowned"), "^$")
+	// Nothing is dropped, since the restored flow owns its events.
+	c.sh(c.documented("backup.md", "drop-unowned"))
+	c.prints(inSystem+`get configmap sidestep-state -o 'jsonpath={.metadata.annotations.sidestep\.dev/drop-unowned}'`, "^$")
 
 	close(c.decisions)
 	c.reaches(orders, orders)
@@ -87,6 +98,33 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	o = s.operator()
 	others.end(o)
 	o.findsEachEndedOnce("order", orders)
+}
+
+// stopsForVeleroAndStartsAgain follows the manual through a backup after which the cluster goes on. It leaves out
+// Velero's own commands, and takes another image that sleeps, since hack/cluster can pull none.
+func (c *site) stopsForVeleroAndStartsAgain() {
+	c.t.Helper()
+	const sleeper = "image: busybox:1.37\n    command: [sleep, infinity]"
+	c.sh(c.documented("backup.md", "--replicas=0"))
+	c.sh(strings.Replace(c.documented("backup.md", sleeper), sleeper, "image: registry.local/pause:dev", 1))
+	mounted := c.sh(inSystem + "get pods -l app.kubernetes.io/name=sidestep-backup -o 'jsonpath={.items[*].spec.volumes[*].persistentVolumeClaim.claimName}'")
+	if claims := c.sh(inSystem + "get pvc -o 'jsonpath={.items[*].metadata.name}'"); mounted != claims {
+		c.t.Errorf("the pods for Velero mount %q, want %q", mounted, claims)
+	}
+	c.sh(c.documented("backup.md", "delete pod -l app.kubernetes.io/name=sidestep-backup"))
+	c.isStillStopped()
+	const storePods = "sidestep-store --replicas="
+	c.sh(strings.Replace(c.documented("backup.md", storePods+"1"), storePods+"1", storePods+envOr("STORE", "1"), 1))
+	c.sh(awaitRollout)
+	c.say("the store and history run again")
+}
+
+// isStillStopped fails the test if the store or history was started while its volume was being saved.
+func (c *site) isStillStopped() {
+	c.t.Helper()
+	if replicas := c.sh(inSystem + "get statefulset sidestep-store sidestep-history -o 'jsonpath={.items[*].spec.replicas}'"); replicas != "0 0" {
+		c.t.Fatalf("during the backup, the replicas of the store and history are %q, want 0 of each", replicas)
+	}
 }
 
 // otherWaits are the waits that orders lack: a pause with a payload and a cancelled run, a dead letter, a limit, and a join.

@@ -21,9 +21,11 @@ func TestUnrepeatable_AKillRepeatsNoCallAndSparesEventsThatOnlyWaited(t *testing
 	})
 	service := func(name, more string) string {
 		return "---\n{apiVersion: v1, kind: Service, metadata: {name: " + name +
-			", annotations: {sidestep.dev/repeatable: 'false', sidestep.dev/address: '" + s.url() + name + "'" + more + "}}}\n"
+			", annotations: {sidestep.dev/repeatable: 'false', sidestep.dev/address: '" + strings.TrimSuffix(s.url(), "/") + "'" + more + "}}}\n"
 	}
-	ref := func(name string) string { return "{ref: {apiVersion: v1, kind: Service, name: " + name + "}}" }
+	ref := func(name string) string {
+		return "{ref: {apiVersion: v1, kind: Service, name: " + name + "}, uri: /" + name + "}"
+	}
 	caught := func(task string) string {
 		return "do: [pay: {try: [charge: {" + task + "}], catch: {errors: {with: {status: 408}}, do: [ask: {set: {unknown: true}}]}}]"
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -26,7 +27,11 @@ const (
 var (
 	// passwordName matches the names whose values are secret however short they are.
 	passwordName = regexp.MustCompile(`(?i)(?:passw(?:or)?d|passphrase|passcode|pwd|secret|(?:^|[-_])(?:pass|pin|otp|cvv|cvc))s?\d?$`)
-	jsonValue    = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\s*:?|-?\d[\d.eE+-]*`)
+	// describingName matches the fields that say something about a secret, such as token.expires_at. Workflows compute with them.
+	describingName = regexp.MustCompile(`(?i:(?:^|[-_])(?:type|kind|version|state|status|expires|expiry|expiration|ttl|count|lat|lon|lng)|[-_](?:at|in))$|` +
+		`[a-z](?:Type|Version|Status|Expiry|Count|At|In)$`)
+	formBody  = regexp.MustCompile(`^[\w.%-]+=[\w.%+~*-]*(?:&[\w.%-]+=[\w.%+~*-]*)*$`)
+	jsonValue = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\s*:?|-?\d[\d.eE+-]*`)
 	// dataFields are the fields of a test that have a run's data. Names elsewhere are those of tasks, such as getToken.
 	dataFields = []string{"input", "output", "body", "base64", "data", "attributes", "headers", "env", "detail", "failed"}
 )
@@ -83,9 +88,14 @@ func isDistinct(value string) bool {
 	return len(value) >= shortestSecret || len(value) >= shortestCode && strings.ContainsAny(value, "0123456789")
 }
 
-// documentInBase64 returns the JSON that a text encodes, or "". A raw output has that form, and so has an answer that is not UTF-8.
+// plainValue matches a number, a time, or a few words.
+var plainValue = regexp.MustCompile(`^(?:[\d.:TZ +-]+|[A-Za-z][a-z]{0,15}(?:[-_ ][a-z]{1,16}){0,2}|[A-Z_]{1,16})$`)
+
+func isDescription(n *yaml.Node) bool { return plainValue.MatchString(n.Value) }
+
+// documentInBase64 returns the JSON or form that a text encodes, or "". A raw output has that form, and so has an answer that is not UTF-8.
 func documentInBase64(text string) string {
-	if data, err := base64.StdEncoding.DecodeString(text); err == nil && isDocument(string(data)) {
+	if data, err := base64.StdEncoding.DecodeString(text); err == nil && (isDocument(string(data)) || formBody.Match(data)) {
 		return string(data)
 	}
 	return ""
@@ -107,6 +117,9 @@ func (s *testSecrets) find(n *yaml.Node, under string) {
 			if strings.EqualFold(name, "value") {
 				name = label
 			}
+			if describingName.MatchString(name) && isDescription(child) {
+				continue
+			}
 			if passwordName.MatchString(under) || !isSecret(name) && !passwordName.MatchString(name) {
 				name = under
 			}
@@ -118,9 +131,10 @@ func (s *testSecrets) find(n *yaml.Node, under string) {
 	case isDocument(value):
 		s.find(treeOf([]byte(value)), under)
 	case under == "":
-		if document := documentInBase64(value); document != "" {
+		if document := documentInBase64(value); isDocument(document) {
 			s.find(treeOf([]byte(document)), "")
 		}
+	case !isString(n) && strings.Contains(strings.ToLower(under), "tokens"): // a count, as in input_tokens
 	case s.addURL(value), strings.Contains(value, "***"):
 	case isDistinct(value), passwordName.MatchString(under), isString(n) && strings.Contains(strings.ToLower(under), "passw"):
 		s.add(value)
@@ -187,6 +201,9 @@ func (s *testSecrets) text(text string) string {
 	if document := documentInBase64(text); document != "" {
 		return base64.StdEncoding.EncodeToString([]byte(s.text(document)))
 	}
+	if formBody.MatchString(text) {
+		return s.form(text)
+	}
 	if !isDocument(text) {
 		return Text(s.within.Replace(text))
 	}
@@ -203,4 +220,20 @@ func (s *testSecrets) text(text string) string {
 		}
 		return token
 	})
+}
+
+// form masks a form field by field, so that a secret has the same stand-in as in the data from which the form was made.
+func (s *testSecrets) form(text string) string {
+	fields := strings.Split(s.within.Replace(text), "&")
+	standIns := slices.Collect(maps.Values(s.standIns))
+	for i, field := range fields {
+		name, escaped, _ := strings.Cut(field, "=")
+		value, _ := url.QueryUnescape(escaped)
+		if standIn := s.standIns[value]; standIn != "" {
+			fields[i] = name + "=" + url.QueryEscape(standIn)
+		} else if !slices.Contains(standIns, value) {
+			fields[i] = Text(field)
+		}
+	}
+	return strings.Join(fields, "&")
 }

@@ -21,8 +21,15 @@ func TestWriteTest_MasksSecretsOfAnyTypeAndDepth(t *testing.T) {
 		`{"secretUrl":"https://chat.example/hooks/T0AB"}`:            `https://chat.example/hooks/xxxxx`,
 		`"{\"token\": {\"value\": \"q7Zp1xWm\"}, \"pin\": 1234}"`:    `{"token": {"value": "xxxxxxx1"}, "pin": 9002}`,
 		`"eyJwaW4iOjEyMzR9"`:                                         `eyJwaW4iOjkwMDF9`, // {"pin":1234} and {"pin":9001}
-		`{"pin":201}`:                                                `status: 201`,
-		`{"customer":"Annabel Quistorp","max_tokens":4096}`:          `{customer: Annabel Quistorp, max_tokens: 4096}`,
+		`{"input_tokens":120000,"tokens":{"input":130000}}`:          `{input_tokens: 120000, tokens: {input: 130000}}`,
+		`{"token":{"expires_at":"2031-01-01T00:00:00Z"}}`:            `2031-01-01T00:00:00Z`,
+		`{"credentials":{"type":"service_account"}}`:                 `service_account`,
+		`{"qty":2,"secret":{"version":2,"state":"q7Zp1xWm"}}`:        `{qty: 2, secret: {version: 2, state: xxxxxxx1}}`,
+		`{"password":"a&b","form":"password=a%26b&token=c"}`:         `password=xxxxx1&token=xxxxx`,
+		`{"password":"q7Zp1xWm","form":"password=q7Zp1xWm"}`:         `password=xxxxxxx1`,
+		`{"password":"a&b","raw":"cD1hJTI2Yg=="}`:                    `cD14eHh4eDE=`, // p=a%26b and p=xxxxx1
+		`{"pin":201}`: `status: 201`,
+		`{"customer":"Annabel Quistorp","max_tokens":4096}`: `{customer: Annabel Quistorp, max_tokens: 4096}`,
 	} {
 		var c testfile.Case
 		c.Calls = map[string]testfile.Answers{"getPassword": {List: []testfile.Answer{{Status: 201, Body: json.RawMessage(body)}}}}

@@ -3,6 +3,7 @@ package workflow
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -236,5 +237,13 @@ func TestAnIssuerThatIsNotTheAuthorityIsNoticed(t *testing.T) {
 		if _, isOther := access.OtherIssuer(); err != nil || isOther != want {
 			t.Errorf("%q: got %t, %v", issuer, isOther, err)
 		}
+	}
+}
+
+func TestShownURL_KeepsTheNamesOfAPIsAndMasksTokens(t *testing.T) {
+	const names = "/orders/1042/2024-01/getUserProfile/chat.postMessage/v1beta/Account/pkg.OrderService/pro-1.5:generateContent"
+	const tokens = "/T0AB12/x7GqPlmNop/aBcDeFgHiJkL/731942/4111-1111-1111-1111/bot123456:AAHdqTcvCH1/ann@example.com/qwertzuiopasdfghjkl"
+	if got := ShownURL(&url.URL{Scheme: "https", Host: "h", Path: names + tokens}); got != "https://h"+names+strings.Repeat("/xxxxx", 8) {
+		t.Error(got)
 	}
 }

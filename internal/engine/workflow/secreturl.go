@@ -34,8 +34,32 @@ func shownPath(u *url.URL) string {
 	if u.Path == "/"+hidden { // a placeholder
 		return u.Path
 	}
-	const origin = "http://host" // without one, the start of a path such as //a would be read as a host
-	return strings.TrimPrefix(address.Display(origin+u.EscapedPath()), origin)
+	segments := strings.Split(u.EscapedPath(), "/")
+	for i, segment := range segments {
+		if path := "/" + segment; address.Display(path) != path && !isAPIName(segment) {
+			segments[i] = address.Hidden
+		}
+	}
+	return strings.Join(segments, "/")
+}
+
+// apiWord matches a number that is shorter than a one-time code, a version, or words in camel case. Each capital begins a word
+// with an early vowel, which random letters seldom do.
+var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:[a-z]{2,16})?` +
+	`(?:[AEIOU][a-z]{2,14}|[A-Z][a-z]{0,2}[aeiouy][a-z]{1,12}|By|Id|To|Of)*)$`)
+
+// isAPIName reports whether a segment of a path reads like "1042", "v1beta" or "chat.postMessage". A step's URL is masked more
+// strictly, as its name tells it apart. The calls of one task differ only by such segments.
+func isAPIName(segment string) bool {
+	const longest, mostDigits = 64, 6
+	digits := 0
+	for word := range strings.FieldsFuncSeq(segment, func(c rune) bool { return strings.ContainsRune("-_.:", c) }) {
+		digits += len(word) - len(strings.TrimRight(word, "0123456789"))
+		if len(segment) > longest || digits > mostDigits || !apiWord.MatchString(word) {
+			return false
+		}
+	}
+	return true
 }
 
 // HostIsSecret reports whether the host is known only after Access.Apply, and has to be checked then.

@@ -290,3 +290,40 @@ func TestFiles_CountAgainstTheQuotaAsTheyAreInflated(t *testing.T) {
 		}
 	})
 }
+
+func TestQuota_ThrottlesSmallEventsWithLargeAnswers(t *testing.T) {
+	const events, rest = 30, "rest: {wait: PT5H}, a: {call: event, with: {target: show, event: {type: t}}}"
+	for name, tasks := range map[string]string{"files": cutTask + ",", "data": "cut: {call: event, with: {target: cut, event: {type: t}}},", "a step": ""} {
+		bubble(t, name, func(t *testing.T) {
+			w := newPayloadWorld(t)
+			defer w.stop()
+			w.step("http://cut", func(*egress.Request) egress.Result {
+				reply := w.large("cut", bytes.Repeat([]byte("x"), 50_000))
+				reply.DataContentType = "text/plain"
+				return egress.Result{Status: 200, Reply: reply}
+			})
+			w.step("http://show", status(200, ""))
+			c0, c1 := workflowChannel(t, "ns", "c0", tasks+rest, "cut", "show"), workflowChannel(t, "ns", "c1", rest, "show")
+			if s := c0.Subscriptions[0]; tasks == "" {
+				s.Workflow, s.Subscriber, s.Reply = nil, &egress.Target{URL: "http://cut"}, &flow.Destination{Channel: "ns/c1"}
+			}
+			w.apply(c0, c1)
+			if err := w.d.Tune(channel.Tuning{Threshold: threshold, PayloadQuota: 100_000}); err != nil {
+				t.Fatal(err)
+			}
+			for i := range events {
+				w.sleep(time.Second)
+				w.publish("c0", ev(strconv.Itoa(i)))
+			}
+			if w.sleep(10 * time.Minute); len(w.called("http://cut")) > 4+10 {
+				t.Errorf("%d calls, want the 4 that fit and one a minute", len(w.called("http://cut")))
+			}
+			if w.sleep(2 * time.Hour); len(w.called("http://cut")) != events {
+				t.Errorf("%d calls while no payload was freed, want one for each event", len(w.called("http://cut")))
+			}
+			if w.sleep(6 * time.Hour); len(w.called("http://show")) != events {
+				t.Errorf("%d runs have completed", len(w.called("http://show")))
+			}
+		})
+	}
+}

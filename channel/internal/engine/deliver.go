@@ -34,6 +34,9 @@ func (t *task) toStep(s *flow.Step) Outcome {
 			return t.returnFrom(s, nil)
 		}
 	}
+	if (t.at.Travel == flow.Stored || t.in.trigger == s.UID) && t.isThrottled(s) {
+		return Outcome{Verdict: StoreAway}
+	}
 	return t.r.eng.rooms.Kinds[s.Kind](Task{t}, s)
 }
 

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -399,6 +400,9 @@ func (eng *Engine) Continue(c *flow.Channel, e *event.Event, header string) (*ev
 
 // rehome returns e with its payload where a record of c may refer to it; with an error, e itself.
 func (out *writer) rehome(c *flow.Channel, e *event.Event) (*event.Event, error) {
+	if out.in.head.Payload == nil && (e.Payload != nil || out.r.eng.Claims.IsLarge(e)) {
+		out.r.eng.NoteProducer(cmp.Or(out.in.trigger, out.r.uid))
+	}
 	return out.stored.Rehome(out.r.work, out.r.eng.Claims, c, e, out.in.head.Payload)
 }
 

@@ -138,6 +138,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 		computer: &w.computer, room: w.room, step: w.step, effect: e, key: w.key(e.Key), replies: w.Chain().RepliesLeft, memory: reservation{of: w.memory},
 	}
 	if e.Keeps {
+		w.room.NoteProducer(w.step.UID)
 		if err = w.files().Admit(len(w.run.Files())); err != nil {
 			return nil, err
 		}

@@ -3,6 +3,8 @@ package runfiles
 import (
 	"sync"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 )
 
 // A run frees its files only at its end. If a backlog of runs began at once, they could fill the store before any of them
@@ -21,34 +23,37 @@ const (
 // Starts counts the room that the runs of a process expect to need. Any goroutine may use it.
 type Starts struct {
 	mu       sync.Mutex
-	expected int64
+	expected fair.Usage
 	worked   time.Time
 }
 
 // Begin reports whether a new run may begin. If so, it is as Resume.
-func (s *Starts) Begin(need, free int64) bool {
+func (s *Starts) Begin(namespace string, need, free int64) bool {
 	if need < smallNeed {
 		return true
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.expected+need > free/freeShare && (s.expected > 0 || time.Since(s.worked) < aloneAfter) {
+	isAlone := s.expected.Total() == 0 && time.Since(s.worked) >= aloneAfter
+	s.expected.Add(namespace, need)
+	if !isAlone && !s.expected.Admits(namespace, max(0, free)/freeShare+1) {
+		s.expected.Add(namespace, -need)
 		return false
 	}
-	s.expected += need
 	return true
 }
 
 // Resume counts the need of a run until Leave.
-func (s *Starts) Resume(need int64) { s.add(need) }
+func (s *Starts) Resume(namespace string, need int64) { s.add(namespace, need) }
 
 // Leave says that a run has left memory.
-func (s *Starts) Leave(need int64) { s.add(-need) }
+func (s *Starts) Leave(namespace string, need int64) { s.add(namespace, -need) }
 
-func (s *Starts) add(n int64) {
+func (s *Starts) add(namespace string, n int64) {
 	if max(n, -n) >= smallNeed {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.expected, s.worked = s.expected+n, time.Now()
+		s.expected.Add(namespace, n)
+		s.worked = time.Now()
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 )
 
 // A log cannot give up one record. So the cancellation is stored by itself (cancellations.go), and each task looks for it:
@@ -32,8 +33,8 @@ import (
 // Errors of Cancel.
 var (
 	ErrNoRun                = errors.New("no such run is stored")
-	ErrTooManyCancellations = fmt.Errorf("%d cancelled runs are remembered, each for %d days or more, and no more can be",
-		MaxCancellations, KeepCancellations/(24*time.Hour))
+	ErrTooManyCancellations = fmt.Errorf("%d cancelled runs are remembered, or the namespace's share of %d, each for %d days or more, and no more can be",
+		MaxCancellations, sharedCancellations, KeepCancellations/(24*time.Hour))
 )
 
 // SeveralRunsError says that a choice is true of more than one run. Runs has one place of each, or of the first ones.
@@ -138,13 +139,14 @@ func (room *Room) putCancellation(ctx context.Context, namespace string, places 
 	if c := room.known.of(first.Run.Entry, first.Step, first.context); c != nil {
 		return c, nil
 	}
-	others := 0
+	others, all := 0, new(fair.Usage)
 	for _, c := range room.known.byName() {
+		all.Add(c.Namespace, 1)
 		if c.Namespace == namespace {
 			others++
 		}
 	}
-	if others >= MaxCancellations {
+	if others >= MaxCancellations || !all.Admits(namespace, sharedCancellations) {
 		return nil, ErrTooManyCancellations
 	}
 	waits := waitsOf(places)

@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 )
 
 // Migration says that some runs of a workflow get another definition when they next wake. Like a Cancellation it is a notice, which
@@ -41,7 +42,7 @@ type Migration struct {
 
 const (
 	migrationPrefix = "migration-"
-	// maxMigrations limits the notices of one namespace, and so their memory to 32 MiB. Each has up to runsOfANotice.
+	// maxMigrations limits the notices of all namespaces to 32 MiB, with the reserve of package fair. Each has up to runsOfANotice.
 	maxMigrations = 4096
 	runsOfANotice = 1024
 	runHashBytes  = 8
@@ -131,9 +132,11 @@ func (room *Room) renameTasks(r *StoredRun) {
 // PutMigration stores m for the runs of s that have these values of $workflow.id.
 func (room *Room) PutMigration(ctx context.Context, s *flow.Step, m Migration, ids []string) error {
 	m.Workflow = s.FullName()
-	others := room.migrations.all()
-	maps.DeleteFunc(others, func(_ string, other *Migration) bool { return namespaceOf(other.Workflow) != s.Channel.Namespace })
-	if len(others) >= maxMigrations {
+	var all fair.Usage
+	for _, other := range room.migrations.all() {
+		all.Add(namespaceOf(other.Workflow), 1)
+	}
+	if !all.Admits(s.Channel.Namespace, maxMigrations) {
 		return errors.New("too many migrations of the namespace wait for their runs to wake: migrate again when those have")
 	}
 	empty, _ := json.Marshal(m)                                                         // it has no value that fails

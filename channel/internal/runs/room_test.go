@@ -2,6 +2,7 @@ package runs
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -49,5 +50,28 @@ func TestAFlagGoesWithTheLastCancellationOfItsNamespace(t *testing.T) {
 			t.Errorf("got the flags %v (%v), want %d", got, err, want)
 		}
 		room.known.change(func(all map[string]*Cancellation) { clear(all) })
+	}
+}
+
+func TestNotices_HaveALimitForAllNamespacesWithAReserve(t *testing.T) {
+	for percent, admitted := range map[int]bool{100: true, 150: false} {
+		parts, s := enginetest.Parts(t, &flow.Subscription{})
+		enginetest.NewTask(t, parts, s, "1")
+		room := New(parts, new(fakeEngine), nil)
+		room.Start()
+		room.known.change(func(all map[string]*Cancellation) {
+			for i := range sharedCancellations * percent / 100 {
+				all[fmt.Sprint(i)] = &Cancellation{Namespace: fmt.Sprint(i % 10)}
+			}
+		})
+		notices := map[string][]byte{}
+		for i := range maxMigrations * percent / 100 {
+			notices[fmt.Sprint(migrationPrefix, i)] = fmt.Appendf(nil, `{"workflow": "%d/w"}`, i%10)
+		}
+		room.migrations.change(notices)
+		migrating := room.PutMigration(t.Context(), s, Migration{}, []string{"1"})
+		if _, err := room.Cancel(t.Context(), RunChoice{Namespace: "ns", ID: "1"}); (err == nil) != admitted || (migrating == nil) != admitted {
+			t.Errorf("others have %d%% of the limit: cancel says %v, and migrate %v", percent, err, migrating)
+		}
 	}
 }

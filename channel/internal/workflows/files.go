@@ -78,7 +78,7 @@ func (w *stint) reserveFiles() bool {
 		return true
 	}
 	w.fileRoom = e.Size() * int64(max(0, workflow.CountKeeps(w.definition)-1))
-	if w.room.starts.Begin(w.fileRoom, w.room.Claims.Room().Free()) {
+	if w.room.starts.Begin(w.step.Channel.Namespace, w.fileRoom, w.room.Claims.Room().Free()) {
 		return true
 	}
 	w.room.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)
@@ -97,7 +97,7 @@ func (w *stint) reserveFilesAgain() {
 	}
 	files := w.run.Files()
 	w.fileRoom = files[len(files)-1].Size * int64(max(0, workflow.CountKeeps(w.definition)-len(files)))
-	w.room.starts.Resume(w.fileRoom)
+	w.room.starts.Resume(w.step.Channel.Namespace, w.fileRoom)
 }
 
 // takenInput is the file that a task has made of an event. The task may begin its run several times.

@@ -115,7 +115,7 @@ func (w *stint) work() (o engine.Outcome) {
 	if !w.reserveFiles() {
 		return engine.Outcome{Verdict: engine.StoreAway}
 	}
-	defer func() { room.starts.Leave(w.fileRoom) }()
+	defer func() { room.starts.Leave(s.Channel.Namespace, w.fileRoom) }()
 	defer w.noteFailure(&o)
 	if memory.forRun == nil {
 		c, err := t.computerFor(toRun, s, at.Event)

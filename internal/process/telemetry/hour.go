@@ -2,10 +2,10 @@ package telemetry
 
 import (
 	"math"
-	"sync/atomic"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
@@ -14,7 +14,7 @@ import (
 //	each call of a step --> meter.add -----------------> hour --> /api/v1/hours
 //	once a minute, or when somebody scrapes --> lags --'
 //
-// maxHours is how many steps may have an hour of statistics: 4 MiB in all. Further steps get theirs
+// maxHours is how many steps may have an hour of statistics: 4 MiB, and the reserve of package fair. Further steps get theirs
 // when others have been quiet for an hour.
 const maxHours = 4096
 
@@ -58,18 +58,17 @@ func (h *hour) read(now time.Time) (calls, failed, lag [adminapi.HourMinutes]int
 }
 
 // hours bounds how many there are.
-type hours struct{ taken atomic.Int64 }
+type hours struct{ taken fair.Usage }
 
 // take returns an empty hour, or nil if there are too many.
-func (s *hours) take() *hour {
-	if s.taken.Add(1) > maxHours {
-		s.taken.Add(-1)
+func (s *hours) take(namespace string) *hour {
+	if !s.taken.Take(namespace, 1, maxHours) {
 		return nil
 	}
 	return new(hour)
 }
 
-func (s *hours) giveBack() { s.taken.Add(-1) }
+func (s *hours) giveBack(namespace string) { s.taken.Add(namespace, -1) }
 
 // lags notes how many events each subscription has left.
 func (s *History) lags(known []channel.Status, now time.Time) {
@@ -93,7 +92,7 @@ func (s *History) lags(known []channel.Status, now time.Time) {
 		}
 		m.(*meter).lag(waiting, now)
 	}
-	if s.meters.hours.taken.Load() >= maxHours {
+	if s.meters.hours.taken.Total() >= maxHours {
 		s.meters.tidy(now)
 	}
 }

@@ -76,4 +76,7 @@ func TestHoursAreBounded(t *testing.T) {
 			t.Fatalf("%d steps have an hour, and %s has %v", len(all), h.Subscription, h.Calls)
 		}
 	}
+	if history.meters.hours.take("another-namespace") == nil {
+		t.Error("one namespace has taken the hours of all")
+	}
 }

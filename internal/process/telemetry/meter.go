@@ -130,7 +130,7 @@ func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
 func (s *meters) add(key string, c *channel.Channel, sub *channel.Subscription, now time.Time) *meter {
 	m, found := s.all.LoadOrStore(key, newMeter(key, c, sub, now))
 	if !found {
-		m.(*meter).setHour(s.hours.take())
+		m.(*meter).setHour(s.hours.take(c.Namespace))
 		if s.many.Add(1) >= forgetMeters {
 			s.tidy(now)
 		}
@@ -150,7 +150,8 @@ func (s *meters) tidy(now time.Time) {
 			m.forgotten.Store(true)
 			s.all.Delete(key)
 			if m.setHour(nil) {
-				s.hours.giveBack()
+				namespace, _, _ := strings.Cut(m.flow, "/")
+				s.hours.giveBack(namespace)
 			}
 		}
 		return true

@@ -15,6 +15,8 @@ type Store interface {
 	List(ctx context.Context, q Query) ([]Summary, error)
 	// Run returns one run with its data, or ErrNotFound.
 	Run(ctx context.Context, key Key) (*Run, error)
+	// RunPage is Run with one page of consecutive entries, after the first skip. Omitted counts the entries before and after it.
+	RunPage(ctx context.Context, key Key, skip int) (*Run, error)
 	// Count counts the runs that q chooses, whatever its Limit and After: by status, and as by says. The earliest come first.
 	Count(ctx context.Context, q Query, by Grouping) ([]Count, error)
 	// Forget erases a run, and ignores its entries from then on, but for those of a later redrive. It returns ErrNotFound or ErrUnfinished.

@@ -46,6 +46,8 @@ type Recorded struct {
 // RecordedRun is a run without the texts of its definitions, which may have logins.
 type RecordedRun struct {
 	history.Run
+	// NextEntries, as Choice.After, asks for a page of this run's entries: the first if its middle is omitted, else the next.
+	NextEntries string `json:"nextEntries,omitempty"`
 	// Tasks are those of the last definition that a workflow's run has followed.
 	Tasks []Task `json:"tasks,omitempty"`
 	// HasData: its data is kept, whether or not it was asked for.

@@ -145,6 +145,9 @@ func cutsLargeRuns(f fixture) {
 	run := f.run(all[0].Key)
 	f.same("entries", run.Entries, slices.Concat(all[:20], all[25:]))
 	f.same("omitted stints, and calls", []int{run.Omitted, run.Calls}, []int{5, 45})
+	page, err := f.db.RunPage(f.Context(), all[0].Key, 20)
+	f.must(err)
+	f.same("the second page", page.Entries, all[20:40])
 }
 
 func forgets(f fixture) {

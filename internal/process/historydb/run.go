@@ -16,7 +16,17 @@ const (
 )
 
 // Run implements history.Store.
-func (db *DB) Run(ctx context.Context, key history.Key) (run *history.Run, err error) {
+func (db *DB) Run(ctx context.Context, key history.Key) (*history.Run, error) {
+	return db.runWith(ctx, key, func(r *reader, run *row) ([]any, error) { return r.stintsAtBothEnds(run, db.stintsAtEachEnd) })
+}
+
+// RunPage implements history.Store.
+func (db *DB) RunPage(ctx context.Context, key history.Key, skip int) (*history.Run, error) {
+	return db.runWith(ctx, key, func(r *reader, run *row) ([]any, error) { return r.stintsAtEnd(run, "ASC", db.stintsAtEachEnd, skip) })
+}
+
+// runWith returns a run with the stints whose names choose returns.
+func (db *DB) runWith(ctx context.Context, key history.Key, choose func(*reader, *row) ([]any, error)) (run *history.Run, err error) {
 	if db.Unused() {
 		return nil, history.ErrNotFound
 	}
@@ -27,7 +37,11 @@ func (db *DB) Run(ctx context.Context, key history.Key) (run *history.Run, err e
 		}
 		found.Progress = history.Progress{}
 		run = &history.Run{Summary: found.Summary}
-		if run.Entries, err = r.entries(found, db.stintsAtEachEnd); err != nil {
+		names, err := choose(r, found)
+		if err != nil {
+			return err
+		}
+		if run.Entries, err = r.entries(found, names); err != nil {
 			return err
 		}
 		run.NumberAttempts()
@@ -40,17 +54,20 @@ func (db *DB) Run(ctx context.Context, key history.Key) (run *history.Run, err e
 	return run, nil
 }
 
-func (r *reader) entries(run *row, atEachEnd int64) ([]history.Entry, error) {
-	first, err := r.stintsAtEnd(run, "ASC", atEachEnd)
+func (r *reader) stintsAtBothEnds(run *row, atEachEnd int64) ([]any, error) {
+	first, err := r.stintsAtEnd(run, "ASC", atEachEnd, 0)
 	if err != nil {
 		return nil, err
 	}
-	last, err := r.stintsAtEnd(run, "DESC", min(atEachEnd, run.stints-int64(len(first))))
+	last, err := r.stintsAtEnd(run, "DESC", min(atEachEnd, run.stints-int64(len(first))), 0)
 	if err != nil {
 		return nil, err
 	}
 	slices.Reverse(last)
-	names := append(first, last...)
+	return append(first, last...), nil
+}
+
+func (r *reader) entries(run *row, names []any) ([]history.Entry, error) {
 	entries := make([]history.Entry, len(names))
 	places := make(map[any]*history.Entry, len(names))
 	for i, name := range names {
@@ -69,10 +86,10 @@ func (r *reader) entries(run *row, atEachEnd int64) ([]history.Entry, error) {
 }
 
 // stintsAtEnd returns the names of a run's first or last stints. Their texts are too large to be sorted with them.
-func (r *reader) stintsAtEnd(run *row, direction string, most int64) (names []any, err error) {
+func (r *reader) stintsAtEnd(run *row, direction string, most int64, skip int) (names []any, err error) {
 	var sum int64
-	query := fmt.Sprintf("SELECT stint, octet_length(entry) FROM sidestep_stints WHERE n = ? ORDER BY began %[1]s, seq %[1]s, stint %[1]s LIMIT ?", direction)
-	err = r.each(query, []any{run.n, most}, func(rows *sql.Rows) error {
+	query := fmt.Sprintf("SELECT stint, octet_length(entry) FROM sidestep_stints WHERE n = ? ORDER BY began %[1]s, seq %[1]s, stint %[1]s LIMIT ? OFFSET ?", direction)
+	err = r.each(query, []any{run.n, most, skip}, func(rows *sql.Rows) error {
 		var name string
 		var size int64
 		err := rows.Scan(&name, &size)

@@ -90,6 +90,12 @@ func (c *Client) Run(ctx context.Context, key history.Key) (*history.Run, error)
 	return out.Run, err
 }
 
+// RunPage implements history.Store.
+func (c *Client) RunPage(ctx context.Context, key history.Key, skip int) (*history.Run, error) {
+	out, err := c.call(ctx, "run-page", request{Key: key, Skip: skip})
+	return out.Run, err
+}
+
 // Count implements history.Store.
 func (c *Client) Count(ctx context.Context, q history.Query, by history.Grouping) ([]history.Count, error) {
 	out, err := c.call(ctx, "count", request{Query: q, Grouping: by})

@@ -65,7 +65,7 @@ func TestAClientAnswersAsTheDatabaseDoes(t *testing.T) {
 	}
 	q := history.Query{Statuses: []history.Status{history.Completed}}
 	answers := func(s history.Store) []any {
-		return []any{must(s.List(ctx, q)), *must(s.Run(ctx, done.Key)), must(s.Count(ctx, q, history.Grouping{Every: time.Hour})), must(s.Extent(ctx, q))}
+		return []any{must(s.List(ctx, q)), *must(s.Run(ctx, done.Key)), must(s.RunPage(ctx, done.Key, 1)).Omitted, must(s.Count(ctx, q, history.Grouping{Every: time.Hour})), must(s.Extent(ctx, q))}
 	}
 	if got, want := answers(c), answers(s.DB); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)

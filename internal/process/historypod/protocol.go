@@ -31,6 +31,7 @@ type request struct {
 	Query    history.Query
 	Grouping history.Grouping
 	Key      history.Key
+	Skip     int
 }
 
 type response struct {

@@ -50,6 +50,7 @@ func (s *Server) handler() http.HandlerFunc {
 	places := map[string]chan struct{}{
 		"write": make(chan struct{}, 2), "run": make(chan struct{}, 2), "list": make(chan struct{}, 4), "count": make(chan struct{}, 4),
 	}
+	places["run-page"] = places["run"]
 	return func(w http.ResponseWriter, r *http.Request) {
 		method := r.PathValue("method")
 		if place := places[method]; place != nil {
@@ -84,6 +85,8 @@ func (s *Server) perform(ctx context.Context, method string, in *request) (out r
 		out.List, err = s.DB.List(ctx, in.Query)
 	case "run":
 		out.Run, err = s.DB.Run(ctx, in.Key)
+	case "run-page":
+		out.Run, err = s.DB.RunPage(ctx, in.Key, in.Skip)
 	case "count":
 		out.Counts, err = s.DB.Count(ctx, in.Query, in.Grouping)
 	case "forget":

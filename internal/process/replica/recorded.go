@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -105,9 +107,13 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 		return found, err
 	}
 	if c.After != "" {
-		last := slices.IndexFunc(told, func(r history.Summary) bool { return r.Cursor == c.After })
+		cursor, skip, isInRun := strings.Cut(c.After, entriesMark)
+		last := slices.IndexFunc(told, func(r history.Summary) bool { return r.Cursor == cursor })
 		if last < 0 {
 			return found, &adminapi.Error{Status: http.StatusBadRequest, Text: fmt.Sprintf("after is %.32q, which is not among the latest runs with this id: ask again without it", c.After)}
+		}
+		if isInRun {
+			return a.readEntries(ctx, s, &told[last], skip, data)
 		}
 		told = told[last+1:]
 	}
@@ -120,6 +126,9 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 		switch run, err := s.Run(ctx, told[i].Key); {
 		case err == nil:
 			shown := a.shown(run, data)
+			if run.Omitted > 0 {
+				shown.NextEntries = told[i].Cursor + entriesMark + "0"
+			}
 			found.Runs = append(found.Runs, shown)
 			size.addJSON(shown.Tasks)
 			for k := range shown.Entries {
@@ -130,6 +139,26 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 		}
 	}
 	return found, nil
+}
+
+// entriesMark stands between the cursor of a run and the number of its entries that earlier pages had.
+const entriesMark = "~"
+
+// readEntries returns one run with a page of its entries.
+func (a archive) readEntries(ctx context.Context, s history.Store, of *history.Summary, position string, data bool) (adminapi.Recorded, error) {
+	skip, err := strconv.Atoi(position)
+	if err != nil || skip < 0 {
+		return adminapi.Recorded{}, &adminapi.Error{Status: http.StatusBadRequest, Text: "after is damaged: pass nextEntries as it was given"}
+	}
+	run, err := s.RunPage(ctx, of.Key, skip)
+	if err != nil {
+		return adminapi.Recorded{}, err
+	}
+	shown := a.shown(run, data)
+	if run.Omitted > skip && len(run.Entries) > 0 {
+		shown.NextEntries = of.Cursor + entriesMark + strconv.Itoa(skip+len(run.Entries))
+	}
+	return adminapi.Recorded{Runs: []adminapi.RecordedRun{shown}}, nil
 }
 
 type byteCounter int

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -101,5 +102,33 @@ func TestHistoryIsToldWithinTheAskersRightsAndSaysWhatItLacks(t *testing.T) {
 		says("viewer", "why twice", 1, want)
 		says("viewer", "runs --status all", 1, want)
 		says("viewer", "runs", 0, "no unfinished run")
+	}
+}
+
+func TestRecorded_PagesHaveEachEntryOfALongRun(t *testing.T) {
+	t.Parallel()
+	store, entries := historytest.New(t), make([]history.Entry, 5010)
+	for i := range entries {
+		at := time.Now().Add(time.Duration(i) * time.Millisecond)
+		entries[i] = history.Entry{Key: history.Key{Namespace: "n", Flow: "f", Run: "r"}, Stint: fmt.Sprint(i), ID: "long", Keep: time.Hour, Began: at, Ended: at}
+	}
+	if err := store.Write(t.Context(), &history.Batch{Entries: entries}); err != nil {
+		t.Fatal(err)
+	}
+	_, _, admin := pausedFleet(t, func(e *Engine) { e.RunHistory = func(string) (history.Store, error) { return store, nil } })[0].Addresses()
+	page := func(after string) adminapi.RecordedRun {
+		api := adminapi.Client{URL: "http://" + admin, Token: "viewer"}
+		found, err := api.Recorded(t.Context(), adminapi.Choice{Namespace: "n", ID: "long", After: after}, false)
+		if len(found.Runs) != 1 {
+			t.Fatalf("after %q: %+v, %v", after, found.Reach, err)
+		}
+		return found.Runs[0]
+	}
+	var read []history.Entry
+	for run := page(""); run.NextEntries != ""; read = append(read, run.Entries...) {
+		run = page(run.NextEntries)
+	}
+	if !slices.EqualFunc(read, entries, func(a, b history.Entry) bool { return a.Stint == b.Stint }) {
+		t.Errorf("the pages have %d entries, want all %d in order", len(read), len(entries))
 	}
 }

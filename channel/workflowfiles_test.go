@@ -284,6 +284,7 @@ func TestFiles_CountAgainstTheQuotaAsTheyAreInflated(t *testing.T) {
 		if w.sleep(15 * time.Minute); len(w.called("http://show")) != 2 {
 			t.Errorf("%d runs have begun at once, want the 2 that fit", len(w.called("http://show")))
 		}
+		w.payload("ns/c0", make([]byte, 200_000)) // Nothing frees this one.
 		w.sleep(time.Hour)
 		if letters := w.allLetters(); len(w.shown) != 5 || len(letters) != 1 || !strings.Contains(letters[0].Reason, "quotas.payloads") {
 			t.Errorf("%d runs have completed, and the dead letters are %+v", len(w.shown), letters)

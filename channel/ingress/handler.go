@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
 )
@@ -325,6 +326,9 @@ func (x *exchange) fit(e *event.Event, b *body) error {
 	}
 	if large {
 		return x.store(e, b)
+	}
+	if x.channel.KeepsInput && gunzip.Is(e.ContentEncoding()) { // it may become a large file
+		return x.Dispatcher.PayloadRoom(x.channel, -1)
 	}
 	return nil
 }

@@ -21,6 +21,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
+func TestQuota_RefusesCompressedInputsOfAFullNamespace(t *testing.T) {
+	t.Parallel()
+	i := install(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: config-sidestep}, data: {quotas: 'payloads: 1Mi'}}\n"+
+		workflowYAML("film", "sidestep.dev/keep: reference", "do: [a: {wait: PT1H}]"), "")
+	i.start(t)
+	var packed bytes.Buffer
+	z := gzip.NewWriter(&packed)
+	_, _ = z.Write(make([]byte, 700<<10))
+	_ = z.Close()
+	await.For(t, "a refusal", func() bool {
+		status, text := ask(http.MethodPost, "http://"+i.listen+"/default/film", packed.Bytes(), "Content-Type", "video/mp4", "Content-Encoding", "gzip")
+		return status == http.StatusServiceUnavailable && strings.Contains(text, "payloads of namespace")
+	})
+}
+
 func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 	if os.Getenv("SIDESTEP_LONG") == "" {
 		t.Skip("fills every shared store: make test-long")

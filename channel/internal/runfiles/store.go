@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -155,6 +156,14 @@ func (s Store) Copy(ctx context.Context, e *event.Event) (*workflow.File, error)
 func (s Store) put(ctx context.Context, e *event.Event) (*workflow.File, error) {
 	if err := s.Usable(); err != nil {
 		return nil, err
+	}
+	if n := len(e.Data); s.WaitsForQuota && n > 4 && gunzip.Is(e.ContentEncoding()) {
+		// gzip ends with its inflated size, so an input that has to wait need not be inflated at each attempt.
+		size := int64(binary.LittleEndian.Uint32(e.Data[n-4:]))
+		err := s.Claims.Admit(s.Channel.Namespace, size)
+		if full, is := errors.AsType[*claimcheck.QuotaError](err); is && size <= full.Quota && (full.Used+size)/inputQuotas > full.Quota {
+			return nil, err
+		}
 	}
 	d := Data{Reader: bytes.NewReader(e.Data), Length: e.Size(), ContentType: e.DataContentType, Encoding: e.ContentEncoding()}
 	if e.Payload != nil {

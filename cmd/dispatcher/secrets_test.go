@@ -130,6 +130,9 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 			fallthrough
 		case "keeps":
 			echo = "" // these bodies are not masked
+		case "lacks":
+			echo = r.URL.Path
+			fallthrough
 		case "fails":
 			w.WriteHeader(http.StatusBadRequest)
 		case "moves":
@@ -162,6 +165,7 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 		"keeps":  "metadata: {sidestep.dev/keep: reference}, " + call(uri("keeps"), bearer),
 		"links":  "metadata: {sidestep.dev/answers-within: PT1H}, " + call(uri("links"), bearer),
 		"moves":  "call: openapi, with: {document: {endpoint: " + uri("moves") + "}, operationId: pay}",
+		"lacks":  "call: http, with: {method: get, endpoint: '" + s.url() + "lacks/" + written + "'}",
 		"posted": "set: {copy: '${ .login.password.new }'}",
 	}
 	hook := func(way string) string { return "'" + s.url() + way + "/" + written + "?code=" + written + "'" }
@@ -188,7 +192,7 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 	for _, id := range ids {
 		i.recordedData(t, id)
 	}
-	i.awaitDeadLetters(t, 6)
+	i.awaitDeadLetters(t, 7)
 	await.For(t, "the lifecycle events", func() bool { return len(s.keysOf("/sink/"+written)) >= 2*len(tasks) })
 	shown := i.everythingShown(t, ids)
 	i.terminate(t)

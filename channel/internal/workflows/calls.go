@@ -273,7 +273,9 @@ func (c *call) dispatch(ctx context.Context) {
 	case e.Operation != nil:
 		c.callOperation(ctx)
 	case e.Request != nil:
-		c.callHTTP(ctx, e.Request, c.key)
+		if c.callHTTP(ctx, e.Request, c.key); c.result.Status >= http.StatusBadRequest {
+			c.hide(workflow.MaskOfPath(e.Request.URL, c.step.Workflow.Definition))
+		}
 	case c.flow() != "":
 		if c.awaitTurn(ctx) {
 			c.callFlow(ctx, c.flow())

@@ -62,6 +62,18 @@ func isAPIName(segment string) bool {
 	return true
 }
 
+// MaskOfPath hides the tokens that a definition has written into the path of a URL. Error pages tend to repeat the path.
+func MaskOfPath(u *url.URL, definition string) *Mask {
+	const shortestToken = 12
+	m, shown := new(Mask), shownPath(u)
+	for segment := range strings.SplitSeq(u.EscapedPath(), "/") {
+		if len(segment) >= shortestToken && !strings.Contains(shown, segment) && strings.Contains(definition, "/"+segment) {
+			m.add(segment)
+		}
+	}
+	return m
+}
+
 // HostIsSecret reports whether the host is known only after Access.Apply, and has to be checked then.
 func (r *Request) HostIsSecret() bool {
 	return r.Credentials != nil && r.Credentials.template.uri != nil && r.URL.Host == hidden

@@ -148,7 +148,7 @@ func (w *whereabouts) explain(n *adminapi.Now, name string, s *adminapi.Step) {
 	}
 	if w.Backlog != nil && n.Because == "" {
 		if s = w.Backlog(s); s != nil && s.Lag > 1 {
-			n.Because = waits(s.Lag) + " there"
+			n.Because = waits(s.Lag) + inBacklog
 		}
 	}
 }

@@ -114,12 +114,17 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	}
 }
 
+// inBacklog ends a cause that only counts the waiting events.
+const inBacklog = " there"
+
 // withStoredCauses gives the places that wait without a known cause the one that the store has.
 func withStoredCauses(places, stored []adminapi.Now) {
 	for i := range places {
 		for _, s := range stored {
 			if n := &places[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && n.Text == s.Text {
-				n.Because = cmp.Or(n.Because, s.Because)
+				if n.Because == "" || s.Because != "" && strings.HasSuffix(n.Because, inBacklog) {
+					n.Because = s.Because
+				}
 			}
 		}
 	}

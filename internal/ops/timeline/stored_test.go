@@ -31,3 +31,10 @@ func TestTheStoreTellsOfWaitsThatNoHopShows(t *testing.T) {
 		}
 	}
 }
+
+func TestStoredCauses_ReplaceACountOfTheBacklog(t *testing.T) {
+	places := []adminapi.Now{{State: adminapi.Waiting, Because: waits(2) + inBacklog}}
+	if withStoredCauses(places, []adminapi.Now{{Because: "the quota"}}); places[0].Because != "the quota" {
+		t.Error(places[0].Because)
+	}
+}

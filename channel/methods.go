@@ -103,7 +103,14 @@ func (d *Dispatcher) Publish(ctx context.Context, c *Channel, e *event.Event) er
 func (d *Dispatcher) Discard(e *event.Event) { d.engine.Discard(e) }
 
 // Room reports why ingress should take no events for a channel now, or nil.
-func (d *Dispatcher) Room(c *Channel) error { return d.engine.Room(c) }
+func (d *Dispatcher) Room(c *Channel) error {
+	for _, s := range c.Subscriptions {
+		if err := d.engine.RoomForAnswers(c, s.UID); err != nil {
+			return err
+		}
+	}
+	return d.engine.Room(c)
+}
 
 // Full counts the channels that have no room for more events.
 func (d *Dispatcher) Full() (n int) { return d.engine.Full() }

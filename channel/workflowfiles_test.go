@@ -316,8 +316,8 @@ func TestQuota_ThrottlesSmallEventsWithLargeAnswers(t *testing.T) {
 				w.sleep(time.Second)
 				w.publish("c0", ev(strconv.Itoa(i)))
 			}
-			if w.sleep(10 * time.Minute); len(w.called("http://cut")) > 4+10 {
-				t.Errorf("%d calls, want the 4 that fit and one a minute", len(w.called("http://cut")))
+			if w.sleep(10 * time.Minute); len(w.called("http://cut")) > 4 || w.d.Room(c0) == nil {
+				t.Errorf("%d calls, want the 4 that fit; senders get %v", len(w.called("http://cut")), w.d.Room(c0))
 			}
 			if w.sleep(2 * time.Hour); len(w.called("http://cut")) != events {
 				t.Errorf("%d calls while no payload was freed, want one for each event", len(w.called("http://cut")))

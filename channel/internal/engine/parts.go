@@ -63,7 +63,7 @@ type Parts struct {
 	answerBase      atomic.Pointer[string]
 	traps           loggedTraps
 	warned          warnedSteps
-	producers       sync.Map // a *producer by the UID of a step
+	producers       sync.Map // the time of the last NoteProducer by the UID of a step
 	storeNeeds      sync.Map // a storeNeed by the UID of a step
 }
 

@@ -2,66 +2,60 @@ package engine
 
 import (
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
 // Small events pass the payload quota at ingress, but their answers may be large. To refuse an answer would repeat or lose its
-// call. So the events wait before the call, at the steps that have lately made payloads of small events.
+// call. So the events wait before the call, at the steps that have lately made payloads of small events, and ingress refuses more.
 const (
 	// throttleQuotas is how many times its payload quota a namespace may have before those events wait.
 	throttleQuotas = 2
-	// throttleInterval is how often a step takes an event all the same. The runs or joins that have the payloads may wait for it.
-	throttleInterval = time.Minute
+	// quotaPatience is the longest that an accepted event waits for the quota. The payloads that fill it may stay for days, or
+	// belong to runs and joins that wait for this event.
+	quotaPatience = time.Hour
 	// producerMemory is how long a step counts as a producer after its last payload.
 	producerMemory = time.Hour
 )
 
-// producer is a step that has made a payload of a small event.
-type producer struct {
-	mu     sync.Mutex
-	noted  time.Time
-	passed time.Time // when it last took an event beyond the quota
-}
-
 // NoteProducer says that the step with a UID makes payloads of small events.
 func (parts *Parts) NoteProducer(uid string) {
-	now := time.Now()
-	found, known := parts.producers.LoadOrStore(uid, &producer{noted: now, passed: now})
-	if !known {
-		for other := range parts.producers.Range { // so that removed steps do not pile up
-			if parts.Tables.Current().Step(other.(string)) == nil {
+	if _, known := parts.producers.Swap(uid, time.Now()); !known {
+		for other, noted := range parts.producers.Range { // so that removed steps do not pile up
+			if time.Since(noted.(time.Time)) > producerMemory {
 				parts.producers.Delete(other)
 			}
 		}
 	}
-	p := found.(*producer)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.noted = now
+}
+
+// RoomForAnswers reports why a step of c should get no new events now, or nil.
+func (parts *Parts) RoomForAnswers(c *flow.Channel, uid string) error {
+	if noted, known := parts.producers.Load(uid); !known || time.Since(noted.(time.Time)) > producerMemory {
+		return nil
+	}
+	err := parts.Claims.Admit(c.Namespace, -1)
+	if full, is := errors.AsType[*claimcheck.QuotaError](err); is && full.Used/throttleQuotas >= full.Quota {
+		return err
+	}
+	return nil
+}
+
+// MayWaitForQuota reports whether the event has been due for less than quotaPatience.
+func (in Input) MayWaitForQuota() bool {
+	return in.Ahead || time.Since(sidelog.Since(in.Record, in.Event)) < quotaPatience
 }
 
 // isThrottled reports whether the event has to wait before s until its namespace has fewer payloads.
 func (t *task) isThrottled(s *flow.Step) bool {
-	found, known := t.r.eng.producers.Load(s.UID)
-	if !known {
+	err := t.r.eng.RoomForAnswers(s.Channel, s.UID)
+	if err == nil || t.mayHoldPayloads(s) || !t.in.view().MayWaitForQuota() {
 		return false
 	}
-	full, is := errors.AsType[*claimcheck.QuotaError](t.r.eng.Claims.Admit(s.Channel.Namespace, -1))
-	if !is || full.Used/throttleQuotas < full.Quota || t.mayHoldPayloads(s) {
-		return false
-	}
-	p := found.(*producer)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Since(p.passed) >= throttleInterval || time.Since(p.noted) > producerMemory {
-		p.passed = time.Now()
-		return false
-	}
-	t.r.eng.SayStoreAway(s.UID, "as their namespace has twice its quotas.payloads", full)
+	t.r.eng.SayStoreAway(s.UID, "as their namespace has twice its quotas.payloads", err)
 	return true
 }
 

@@ -18,8 +18,6 @@ const (
 	aloneAfter = time.Minute
 	// smallNeed is not worth a wait.
 	smallNeed = 1 << 20
-	// overdrawAfter is how long the inputs of a namespace wait for its quota before one of them passes it.
-	overdrawAfter = 10 * time.Minute
 )
 
 // Starts counts the room that the runs of a process expect to need. Any goroutine may use it.
@@ -27,7 +25,6 @@ type Starts struct {
 	mu       sync.Mutex
 	expected fair.Usage
 	worked   time.Time
-	refused  sync.Map // since when inputs wait for the quota, by namespace
 }
 
 // Begin reports whether a new run may begin. If so, it is as Resume.
@@ -59,11 +56,4 @@ func (s *Starts) add(namespace string, n int64) {
 		s.expected.Add(namespace, n)
 		s.worked = time.Now()
 	}
-}
-
-// MayOverdraw reports whether an input that the quota has refused is stored all the same. The files that fill the quota may
-// stay for days, or for as long as that input waits.
-func (s *Starts) MayOverdraw(namespace string) bool {
-	since, _ := s.refused.LoadOrStore(namespace, time.Now())
-	return time.Since(since.(time.Time)) >= overdrawAfter && s.refused.CompareAndDelete(namespace, since)
 }

@@ -113,11 +113,8 @@ func (w *stint) takeInput(e *event.Event) (*workflow.File, error) {
 	}
 	store := w.files()
 	// A flow that calls this workflow may hold the quota until it has the answer, so its plain data does not wait.
-	store.WaitsForQuota = !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
+	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
-	if store.WaitsForQuota && errors.Is(err, event.ErrPayloadFull) && w.room.starts.MayOverdraw(w.step.Channel.Namespace) {
-		f, err = w.files().Take(w.Context(), e)
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -111,7 +111,7 @@ func classify(err error, limit int) refusal {
 	case errors.As(err, &logs):
 		return quotaSpent("the events of namespace "+logs.Namespace+" that wait for their subscribers have used up its quota", "")
 	case errors.As(err, &payloads):
-		return quotaSpent("the large payloads of namespace "+payloads.Namespace+" have used up its quota", "; events below the threshold are accepted")
+		return quotaSpent("the large payloads of namespace "+payloads.Namespace+" have used up its quota", "; events below the threshold are accepted unless they lead to large data")
 	case errors.As(err, &backlog):
 		return quotaSpent(fmt.Sprintf("the channel has %d events to deliver, and may have %d", backlog.Events, backlog.Limit), "")
 	case errors.Is(err, backend.ErrFull):

@@ -445,15 +445,24 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	return lag, nil
 }
 
+// lacksPending reports whether a consumer counts no pending records although its ack floor says that there are some. A new leader
+// answers so until it has read its state. A log would then seem drained, and an ordered one would deliver past those records.
+func lacksPending(i *jetstream.ConsumerInfo) bool {
+	return i.NumAckPending == 0 && i.AckFloor.Consumer < i.Delivered.Consumer
+}
+
 // consumerInfo returns the state of a group's consumer. ErrNotFound: the consumer is gone for good.
 // A missing stream is a different error, as the stream may come back with its groups.
 func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*jetstream.ConsumerInfo, error) {
 	look := func(ctx context.Context) (jetstream.Consumer, error) {
-		for {
+		for began := time.Now(); ; {
 			c, err := b.js.Consumer(ctx, b.names.shardStream(shard), name)
-			// A node that starts answers before it has the consumer's state, with zeros and without a cluster.
-			if err != nil || b.config.Replicas == 1 || c.CachedInfo().Cluster != nil {
+			if err != nil || b.config.Replicas == 1 {
 				return c, err
+			}
+			// A node that starts answers before it has the consumer's state, with zeros and without a cluster.
+			if i := c.CachedInfo(); i.Cluster != nil && (!lacksPending(i) || time.Since(began) > b.config.RequestTimeout/askTries/2) {
+				return c, nil
 			}
 			if !sleep.For(ctx, 10*time.Millisecond) {
 				return nil, ctx.Err()

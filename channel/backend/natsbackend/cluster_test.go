@@ -55,7 +55,8 @@ func TestALostNodeLosesNoRecord(t *testing.T) {
 	}
 }
 
-// A node that starts answers for a consumer before it has its state, with zeros and without a cluster.
+// A node that starts answers for a consumer before it has its state, with zeros and without a cluster. One that is being
+// elected knows the deliveries, but not yet which of them are pending.
 func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	t.Parallel()
 	const records = 20
@@ -65,8 +66,11 @@ func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	await.For(t, "the records to be counted", left(t, b, log, "g", records))
 	var asked atomic.Int64
 	if _, err := b.nc.Subscribe(b.config.api()+".CONSUMER.INFO.*.*", func(m *nats.Msg) {
-		if asked.Add(1)%2 == 1 {
+		switch asked.Add(1) % 4 {
+		case 1:
 			_ = m.Respond([]byte(`{"name":"starting"}`)) // it is often quicker than the leader
+		case 3:
+			_ = m.Respond([]byte(`{"name":"elected","cluster":{},"delivered":{"consumer_seq":20,"stream_seq":1000}}`))
 		}
 	}); err != nil {
 		t.Fatal(err)

@@ -31,9 +31,11 @@ type order struct {
 	term  atomic.Uint64
 	// last is the number of the last delivery: a gap means that one was sent
 	// and did not arrive. Guarded by member.mu.
-	last   uint64
-	wakeup chan struct{}
-	share  share
+	last uint64
+	// changes counts deliveries and doubts. Each outdates what the broker has said about its unacked records.
+	changes atomic.Uint64
+	wakeup  chan struct{}
+	share   share
 
 	ctx  context.Context // ends with the member
 	stop context.CancelFunc
@@ -90,12 +92,14 @@ func (o *order) arrived(meta metadata) bool {
 		o.doubt()
 	}
 	o.last = meta.delivery
+	o.changes.Add(1)
 	return true
 }
 
 // doubt starts recovery, because a delivery may have been lost. Ready records wait until it has
 // come again. With m.mu held.
 func (o *order) doubt() {
+	o.changes.Add(1)
 	if o.phase.CompareAndSwap(delivering, recovering) {
 		o.nudge()
 	}
@@ -200,6 +204,7 @@ func (o *order) recover() bool {
 		if n > 0 && !o.renew() {
 			return false
 		}
+		changes := o.changes.Load()
 		i, err := o.m.b.groupInfo(o.ctx, &o.m.entry, o.m.consumer, o.m.group)
 		if err != nil {
 			if errors.Is(err, backend.ErrNotFound) {
@@ -207,7 +212,7 @@ func (o *order) recover() bool {
 			}
 			return false
 		}
-		missing := o.complete(i.NumAckPending, i.Delivered)
+		missing := o.complete(i.NumAckPending, i.Delivered, changes)
 		if missing == 0 {
 			return true
 		}
@@ -221,16 +226,16 @@ func (o *order) recover() bool {
 }
 
 // complete starts deliveries if the member holds all unacked records, and otherwise returns how
-// many it lacks. pending is the number of unacked records up to last.
-func (o *order) complete(pending int, last jetstream.SequenceInfo) int {
+// many it lacks. pending is the number of unacked records up to last, as the broker was asked at that count of changes.
+func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint64) int {
 	m := o.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if held := m.holds(last.Stream); pending > held {
 		return pending - held
 	}
-	if len(m.pulls.open) > 0 {
-		return 1 // a record may be on its way to us
+	if len(m.pulls.open) > 0 || o.changes.Load() != changes {
+		return 1 // a record may be on its way to us, or have gone missing since
 	}
 	slices.SortFunc(m.ready, func(a, b *holding) int {
 		if a.meta.sequence < b.meta.sequence {

@@ -28,7 +28,7 @@ const (
 )
 
 var (
-	errOlderProcess  = errors.New("a process of an older release runs, has just run, or is expected after a downgrade")
+	errOlderProcess  = errors.New("a process of an older release, or with fewer replicas, runs, has just run, or is expected after a downgrade")
 	errReplicaBehind = fmt.Errorf("a replica is away or behind: %w", backend.ErrUnavailable)
 )
 

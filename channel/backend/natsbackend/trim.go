@@ -115,8 +115,7 @@ func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Ti
 // ackFloor returns the sequence up to which a consumer needs no record.
 func ackFloor(c *jetstream.ConsumerInfo) uint64 {
 	floor := max(c.AckFloor.Stream, max(c.Config.OptStartSeq, 1)-1)
-	// A new leader may report no pending records before it has read its state, so the deliveries are compared too.
-	if c.NumAckPending == 0 && c.Delivered.Consumer == c.AckFloor.Consumer {
+	if c.NumAckPending == 0 && !lacksPending(c) {
 		return max(floor, c.Delivered.Stream)
 	}
 	return floor
@@ -233,7 +232,12 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	was := t.logs[subject]
 	now = trimmedLog{readers: len(readers), floor: lowestFloor(readers, state.LastSeq), purged: was.purged}
 	if floor := min(was.floor, now.floor); floor > now.purged {
-		if now.purged, err = s.purge(ctx, subject, floor, minAge); err != nil {
+		if slices.ContainsFunc(readers, func(c *jetstream.ConsumerInfo) bool { return isStalled(c, busy) }) {
+			now.purged, err = s.deleteUpTo(ctx, subject, floor)
+		} else {
+			now.purged, err = s.purge(ctx, subject, floor, minAge)
+		}
+		if err != nil {
 			return now, err
 		}
 	}
@@ -252,6 +256,28 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	return now, nil
 }
 
+// isStalled reports whether a consumer has pending records, and has delivered none for a while. Its log must not be purged: a node
+// that applies a purge just as it becomes the consumer's leader forgets the pending records, unless there have been deliveries
+// since it last read the consumer's state.
+func isStalled(c *jetstream.ConsumerInfo, while time.Duration) bool {
+	return (c.NumAckPending > 0 || lacksPending(c)) && (c.Delivered.Last == nil || c.TimeStamp.Sub(*c.Delivered.Last) > while)
+}
+
+// deleteUpTo is purge for a log with a stalled consumer. It is slow, so it leaves the rest of a long log to the next pass.
+func (s *shard) deleteUpTo(ctx context.Context, subject string, floor uint64) (last uint64, _ error) {
+	var records []recordID
+	for last < floor && len(records) < 16*deletionBatch {
+		r, err := s.find(ctx, fields{"seq": last + 1, "next_by_subj": subject})
+		if err != nil {
+			return 0, err
+		}
+		if last = floor; r.sequence != 0 && r.sequence <= floor {
+			records, last = append(records, r), r.sequence
+		}
+	}
+	return last, s.deleteRecords(ctx, records)
+}
+
 // purge removes a subject's records up to floor, unless the first is younger than minAge. It returns the sequence up to which
 // none is left.
 func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge time.Duration) (uint64, error) {
@@ -265,5 +291,7 @@ func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge 
 		return first.sequence - 1, nil
 	}
 	defer s.touch()
+	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/askTries) // a second try could fall into an election
+	defer cancel()
 	return floor, s.request(ctx, "STREAM.PURGE", fields{"filter": subject, "seq": floor + 1}, nil)
 }

@@ -3,6 +3,7 @@ package natsbackend
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,6 +90,19 @@ func TestTrim(t *testing.T) {
 		}))
 		awaitStored(t, b, log, "r0", "r3")
 		await.For(t, "the lag", left(t, b, log, "a", 1))
+	})
+
+	t.Run("a log with a stalled consumer is trimmed without a purge", func(t *testing.T) {
+		log := makeLog(t, b, false, "g")
+		publish(t, b, log, records...)
+		s := subscribe(t, b, log, "g", backend.Options{})
+		purges, err := b.nc.SubscribeSync(b.shards[0].api("STREAM.PURGE"))
+		noError(t, err)
+		ackAll(t, s, receiveSome(t, s, 6)[:5]...)
+		awaitStored(t, b, log, "r5")
+		if m, err := purges.NextMsg(0); err == nil && strings.Contains(string(m.Data), s.entry.subject) {
+			t.Errorf("it was purged: %s", m.Data)
+		}
 	})
 
 	t.Run("a side log has lost its settled records when the member has closed", func(t *testing.T) {

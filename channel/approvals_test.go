@@ -24,11 +24,12 @@ func TestBroker_DropsASendersAnswerOnlyIfATriggerAnswersLate(t *testing.T) {
 		run     flow.Run
 		shipped int
 	}{
-		"a sender":                    {within: time.Hour},
-		"a flow of another namespace": {within: time.Hour, through: "other"},
-		"a flow of its namespace":     {within: time.Hour, through: "ns", shipped: 1},
-		"a Trigger's reply over HTTP": {within: time.Hour, run: flow.NewRun(ev("1"), "entry"), shipped: 1},
-		"no Trigger answers late":     {shipped: 1},
+		"a sender":                      {within: time.Hour},
+		"a flow of another namespace":   {within: time.Hour, through: "other"},
+		"a flow of its namespace":       {within: time.Hour, through: "ns", run: flow.NewRun(ev("1"), "entry"), shipped: 1},
+		"a sender, through such a flow": {within: time.Hour, through: "ns"},
+		"a Trigger's reply over HTTP":   {within: time.Hour, run: flow.NewRun(ev("1"), "entry"), shipped: 1},
+		"no Trigger answers late":       {shipped: 1},
 	} {
 		bubble(t, name, func(t *testing.T) {
 			w := newPayloadWorld(t)
@@ -65,4 +66,20 @@ func TestSequence_AFlowOfAnotherNamespaceCannotSkipItsApproval(t *testing.T) {
 		w.sleep(time.Minute)
 		w.wantCalls("http://s1", 0)
 	})
+}
+
+func TestSequence_CarriesNoSendersAnswerPastAnInnerApproval(t *testing.T) {
+	for within, want := range map[time.Duration]string{0: "s4[{answer approved}]", time.Hour: "s4[]"} {
+		bubble(t, within.String(), func(t *testing.T) {
+			w := newPayloadWorld(t)
+			defer w.stop()
+			c := nested(w, channel.Always)
+			carrying(channel.ChoiceAttribute, c[:3])
+			c[3].Subscriptions[0].AnswersWithin = within
+			w.apply(c...)
+			w.publish("c0", ev("1").With(event.Attribute{Name: channel.ChoiceAttribute, Value: "approved"}))
+			w.sleep(time.Minute)
+			w.wantAt("http://s2", want)
+		})
+	}
 }

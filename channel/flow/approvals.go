@@ -7,10 +7,18 @@ func (v *View) BehindApproval(c *Channel) bool { return v.behindApproval[c] }
 // HasApproval reports whether a Trigger of the Broker may wait for a late answer. Other Triggers then trust the attribute "answer".
 func (b *Broker) HasApproval() bool { return b.hasApproval }
 
+// IsApproval reports whether s, or a step of a flow that it awaits, answers late and so decides the attribute "answer".
+func (v *View) IsApproval(s *Step) bool {
+	return v.reaches(s, nil, func(s *Step) bool { return s.AnswersWithin > 0 })
+}
+
+// mayAnswerLate is true for every workflow, as any of its calls may wait.
+func mayAnswerLate(s *Step) bool { return s.AnswersWithin > 0 || s.Workflow != nil }
+
 func (v *View) findApprovals() {
 	v.behindApproval = make(map[*Channel]bool)
 	for _, s := range v.steps {
-		if !v.mayAnswerLate(s, nil) {
+		if !v.reaches(s, nil, mayAnswerLate) {
 			continue
 		}
 		if t := s.Channel.Trigger; t != nil && v.Broker(t.Broker) != nil && s.Workflow == nil {
@@ -43,17 +51,17 @@ func (v *View) nextInFlow(s *Step) *Step {
 	return nil
 }
 
-// mayAnswerLate also looks into the flows that s awaits. Any workflow may wait. seen ends circles.
-func (v *View) mayAnswerLate(s *Step, seen map[*Step]bool) bool {
-	if s.Kind != CallsFlow {
-		return s.AnswersWithin > 0 || s.Workflow != nil
+// reaches reports whether s, or a step of a flow that it awaits, is one of the wanted. seen ends circles.
+func (v *View) reaches(s *Step, seen map[*Step]bool, wanted func(*Step) bool) bool {
+	if s.Kind != CallsFlow || v.ByLog(s.Calls) == nil {
+		return wanted(s)
 	}
 	if seen == nil {
 		seen = make(map[*Step]bool)
 	}
 	for _, first := range v.ByLog(s.Calls).Subscriptions {
 		for inner := v.steps[first.UID]; inner != nil && !seen[inner]; inner = v.nextInFlow(inner) {
-			if seen[inner] = true; v.mayAnswerLate(inner, seen) {
+			if seen[inner] = true; v.reaches(inner, seen, wanted) {
 				return true
 			}
 		}

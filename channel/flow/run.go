@@ -37,6 +37,8 @@ type Run struct {
 	UnsignedLifecycle bool
 	// SenderReplay is set if the event that entered had the attribute of a replay. A sender wrote that, so the run is no replay.
 	SenderReplay bool
+	// SenderAnswer is set if the event that entered had the attribute "answer", which only an approval may set.
+	SenderAnswer bool
 }
 
 // NewRun returns the run that begins with e.
@@ -146,6 +148,9 @@ func (r Run) flags() (letters string) {
 	if r.SenderReplay {
 		letters += "R"
 	}
+	if r.SenderAnswer {
+		letters += "A"
+	}
 	return letters
 }
 
@@ -163,7 +168,7 @@ func appendEscaped(b []byte, text string) []byte {
 
 // size returns how many bytes the runHeader takes, at most.
 func (r Run) size() int {
-	const nameAndCounts, escaped = 41, 3
+	const nameAndCounts, escaped = 42, 3
 	return nameAndCounts + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + len(r.Way.Branch) + escaped*(len(r.Source)+len(r.ID))
 }
 
@@ -184,6 +189,7 @@ func parseRun(text string) (r Run, ok bool) {
 	return Run{
 		Source: percent.Decode(fields[3]), ID: percent.Decode(fields[4]), Entry: fields[0], Scope: fields[1], Round: round, LastWait: fields[5],
 		Way: parseWay(fields[6]), Redrives: redrives, UnsignedLifecycle: strings.Contains(fields[7], "L"), SenderReplay: strings.Contains(fields[7], "R"),
+		SenderAnswer: strings.Contains(fields[7], "A"),
 	}, true
 }
 

@@ -24,7 +24,30 @@ func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.
 	return e
 }
 
+func hasAnswer(e *event.Event) bool { return e.Get(choice.Attribute) != "" }
+
+// forwardsSendersAnswer reports whether the event that s hands to a Broker may still have the answer that its sender wrote.
+func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *event.Event) bool {
+	if !flow.ContextIn(e).Run.SenderAnswer || isTriggerOf(s, broker) {
+		return false
+	}
+	v := eng.Tables.Current()
+	return !v.IsApproval(s) && !v.BehindApproval(v.ByLog(s.Channel.LogName()))
+}
+
+// carriedPast returns the attributes that wait while s calls a flow. An approval in that flow replaces the answer, even by none.
+func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
+	if hasAnswer(e) && v.IsApproval(s) {
+		e = e.Drop(choice.Attribute)
+	}
+	return new(event.Event).Inherit(e, s.Channel.Carry).Attributes
+}
+
+func isTriggerOf(s *flow.Step, broker *flow.Channel) bool {
+	return s.Channel.Trigger != nil && s.Channel.Trigger.Broker == broker.LogName()
+}
+
 // isOutsider reports whether s is in another namespace than c, and is none of its Triggers.
 func isOutsider(s *flow.Step, c *flow.Channel) bool {
-	return s.Channel.Namespace != c.Namespace && (s.Channel.Trigger == nil || s.Channel.Trigger.Broker != c.LogName())
+	return s.Channel.Namespace != c.Namespace && !isTriggerOf(s, c)
 }

@@ -190,7 +190,7 @@ func (eng *Engine) unwanted(s *flow.Step, answer *event.Event) {
 // publishToTriggers stores e for the Triggers of a Broker that want it. It reports false if none
 // does.
 func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker, e *event.Event) (wanted bool, err error) {
-	if isOutsider(s, b.Channel) {
+	if isOutsider(s, b.Channel) || out.r.eng.forwardsSendersAnswer(s, b.Channel, e) {
 		e = out.r.eng.withoutSendersAnswer(b.Channel, e)
 	}
 	to := out.r.eng.deliveries(b, e)

@@ -26,7 +26,7 @@ func (t *task) callFlow(s *flow.Step) Outcome {
 	if run.Returns.Depth() >= flow.MaxReturns {
 		return RefusedAt(inner.URL, 0, errTooDeep)
 	}
-	carried := new(event.Event).Inherit(t.at.Event, s.Channel.Carry).Attributes
+	carried := carriedPast(t.view, s, t.at.Event)
 	run.Returns = run.Returns.Push(flow.Return{
 		UID: s.UID, Steps: s.Steps(), Namespace: s.Namespace, Flow: s.Part.Flow, Number: s.Part.Number, Carried: carried,
 		Scope: run.Run.Scope, Way: run.Run.Way, Call: scope.Of(t.in.dedup(s, flow.ToReply, nil)),

@@ -77,6 +77,7 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 	run.Run = flow.NewRun(e, eng.Nonces.Next())
 	run.Run.Way = c.Way()
 	run.Run.UnsignedLifecycle, run.Run.SenderReplay = eng.Signer.IsUnsignedLifecycle(e), e.Get(letters.ReplayAttribute) != ""
+	run.Run.SenderAnswer = hasAnswer(e)
 	var bid *once.Bid
 	switch {
 	case eng.Claims == nil: // see Room

@@ -54,3 +54,34 @@ func TestRefusal_StandsWhenItsStepIsRemoved(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusal_StandsWhenOnlyTheFilterOfItsBranchIsRemoved(t *testing.T) {
+	for name, takes := range map[string]time.Duration{"before the edit": 0, "during the edit": time.Minute, "stored for a paused filter": 2 * time.Second} {
+		bubble(t, name, func(t *testing.T) {
+			w := newWayWorld(t, 403)
+			defer w.stop()
+			w.step("http://f0", after(takes, status(403, "fraud")))
+			w.step("http://b0", accept)
+			table := func(filtered ...int) []*channel.Channel { // only a filter in the middle of a chain stores its refusal
+				front := steps("a", egress.Policy{})[0]
+				front.ShortCircuit, front.Subscriptions[0].Reply = channel.Always, &channel.Destination{Channel: "ns/p"}
+				return append(joining(1, nil, filtered...), front)
+			}
+			w.apply(table(0)...)
+			w.publish("c0", ev("1"))
+			time.Sleep(time.Second)
+			w.apply(pausing(table(0), "f0")...)
+			time.Sleep(10 * time.Second)
+			w.apply(table()...)
+			time.Sleep(5 * time.Minute)
+			if p := w.redrive(channel.LetterChoice{}, 0); len(w.called("http://b0")) > 0 || !strings.Contains(fmt.Sprint(p.Why), "--skip-removed") {
+				t.Fatalf("a plain redrive has ended with %+v", p)
+			}
+			w.redrive(channel.LetterChoice{SkipRemoved: true}, 0)
+			time.Sleep(time.Minute)
+			if n := len(w.called("http://b0")); n != 1 {
+				t.Errorf("without its filter the branch has %d calls", n)
+			}
+		})
+	}
+}

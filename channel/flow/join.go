@@ -98,6 +98,9 @@ func (j *Join) DisplayName(part string, slot int) string {
 // IsBranch reports whether s is the subscriber of a Parallel's branch.
 func (s *Subscription) IsBranch() bool { return s.Part.Parallel && !s.Part.Filter }
 
+// LacksFilter reports whether s stands where the filter of a branch would, and only hands events to that branch.
+func (s *Subscription) LacksFilter() bool { return s.Part.Filter && (s.PassesOn() || s.Reply == nil) }
+
 // JoinsAnswer reports whether the answer of s is a part of a join.
 func (s *Step) JoinsAnswer() bool { return s.Join != nil && s.IsBranch() }
 

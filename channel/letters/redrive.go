@@ -234,7 +234,16 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 // wouldSkipStep reports whether a redrive would send the event past the step at which it has failed. After an unclear edit it is
 // not the step that has failed the event.
 func (l *Letter) wouldSkipStep() bool {
-	return l.For == nil && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
+	return (l.For == nil || l.hasLostFilter()) && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
+}
+
+// hasLostFilter reports whether the event has failed at a filter that its branch no longer has. A letter that an edit has moved
+// names the newer version, so only its cause or its destination tells.
+func (l *Letter) hasLostFilter() bool {
+	if !l.For.LacksFilter() || l.Cause == flow.OtherKey {
+		return false
+	}
+	return l.Replaced || l.Cause == flow.StepRemoved || l.Attempts > 0 && l.Destination != egress.Display(l.For.Destination())
 }
 
 // For how long, and how often, a record is published again while the broker restarts. After 10 s a backend would

@@ -243,6 +243,8 @@ func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	to, err := s.StepFor(t.at.Steps, way)
 	switch answered := t.at.Leg == flow.ToReply && s.IsBranch(); {
+	case to != nil && to.LacksFilter() && to.NewSince(t.at.Steps) && t.at.isRefused():
+		return t.at.refusedByRemovedStep(s)
 	case to != nil:
 		return t.moveIfOther(s, to)
 	case err == nil:

@@ -1,6 +1,7 @@
 package flow
 
 import (
+	"errors"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -51,6 +52,9 @@ type Table struct {
 	// but finds and cancels their runs. No other Table may have the same objects in its Channels.
 	Held []*Channel `json:"-"`
 }
+
+// ErrLogMoved is the error for a question that only the log of a Moved channel could answer.
+var ErrLogMoved = errors.New("its log has moved to another backend, and the files of this process still name the former one")
 
 // Channel is a durable log with an address.
 type Channel struct {
@@ -104,6 +108,8 @@ type Channel struct {
 	// Refuses says why the channel takes no events for now, such as a log without its group; "": it takes them.
 	// Senders get 503, and answers wait at their step.
 	Refuses string `json:",omitempty"`
+	// Moved says that other processes have moved the log to a backend that this process does not read.
+	Moved bool `json:"-"`
 	// Shared: the log may have groups that are not among Subscriptions, and so
 	// payloads of its records are left to the sweeper: another group may need them.
 	// A table that says so must be applied before a group is made for a Subscription

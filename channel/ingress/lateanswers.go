@@ -14,6 +14,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/choice"
 	"github.com/sidestep-dev/sidestep/internal/base/duration"
 	"github.com/sidestep-dev/sidestep/internal/base/spelling"
@@ -73,6 +74,8 @@ func linkRefusal(err error) error {
 		return refusal{status: http.StatusConflict, text: err.Error()}
 	case errors.Is(err, channel.ErrLinkAway):
 		return refusal{status: http.StatusServiceUnavailable, text: err.Error(), retryAfter: time.Minute}
+	case errors.Is(err, flow.ErrLogMoved):
+		return refusal{status: http.StatusServiceUnavailable, text: "the flow cannot be reached: " + err.Error() + "; try again", retryAfter: retryAfter}
 	case errors.Is(err, channel.ErrLinkUnknown):
 		return refusal{status: http.StatusServiceUnavailable, text: channel.ErrLinkUnknown.Error() + "; try again", retryAfter: retryAfterFull}
 	}

@@ -174,6 +174,11 @@ func (st *Store) letterLogs(ctx context.Context, c *LetterChoice) (logs []letter
 	of := func(log string, s *flow.Subscription) bool {
 		return own(log, s) || partly[s.UID] || inner[s.UID] && c.Inner(log)
 	}
+	for s := range v.Steps() {
+		if log := s.Channel.LogName(); s.Channel.Moved && of(log, s.Subscription) {
+			return nil, fmt.Errorf("channel %s: %w", log, flow.ErrLogMoved)
+		}
+	}
 	if err != nil && names != nil { // one of several brokers is away: that matters only if it has a selected log
 		_, err = st.Sides.ListOf(ctx, groupsIn(v, of))
 	}

@@ -66,20 +66,48 @@ func TestBehind_AnEventOfANewerVersionWaitsForTheEditOrARelease(t *testing.T) {
 	}
 }
 
-func TestBehind_ALateAnswerDoesNotGoPastAnAddedStep(t *testing.T) {
-	t.Parallel()
-	f, links := newFleet(t), make(chan string, 8)
+// approvalYAML returns a Sequence whose first step answers late, and sends its link to links.
+func approvalYAML(t *testing.T, links chan<- string) func(urls ...string) string {
 	approve := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		links <- r.Header.Get("Sidestep-Answer-Link") + r.Header.Get("Ce-Answerlink")
 		w.WriteHeader(http.StatusAccepted)
 	}))
-	defer approve.Close()
-	config, fraud, ship := f.newNATS(), f.step("fraud"), f.step("ship")
-	files := func(urls ...string) string {
-		return config + "apiVersion: v1\nkind: Service\nspec: {ports: [{port: 80}]}\n" +
+	t.Cleanup(approve.Close)
+	return func(urls ...string) string {
+		return "apiVersion: v1\nkind: Service\nspec: {ports: [{port: 80}]}\n" +
 			"metadata: {name: approve, annotations: {sidestep.dev/answers-within: 1h, sidestep.dev/address: '" + approve.URL + "'}}\n---\n" +
 			strings.Replace(sequenceYAML("order", "Never", urls...), "  steps:\n", "  steps:\n    - ref: {apiVersion: v1, kind: Service, name: approve}\n", 1)
 	}
+}
+
+func TestBehind_LinksAndListsAnswer503AfterAMove(t *testing.T) {
+	t.Parallel()
+	f, links := newFleet(t), make(chan string, 8)
+	from, to, flow := f.newNATS(), f.newNATS(), approvalYAML(t, links)(f.step("ship"))
+	first := f.add(from + flow)
+	first.accept(orders, "1")
+	await.For(t, "the link", func() bool { return len(links) > 0 })
+	link, late := strings.Split(<-links, first.base)[1], f.add(from+flow)
+	first.editAll(1, to+flow)
+	late.awaitMetric(`sidestep_files_behind{what="backend"} 1`)
+	if status := late.post(link, "refused"); status != http.StatusServiceUnavailable {
+		t.Errorf("the link answers %d", status)
+	}
+	for _, path := range []string{adminapi.RunsPath, adminapi.DeadLettersPath} {
+		if status, text := late.get(path); status != http.StatusServiceUnavailable || !strings.Contains(text, "has moved") {
+			t.Errorf("%s answers %d %s", path, status, text)
+		}
+	}
+	late.editAll(1, to+flow)
+	await.For(t, "the link to work", func() bool { return late.post(link, "approved") == http.StatusAccepted })
+	f.wantDelivered("ship", "approved")
+}
+
+func TestBehind_ALateAnswerDoesNotGoPastAnAddedStep(t *testing.T) {
+	t.Parallel()
+	f, links := newFleet(t), make(chan string, 8)
+	config, flow, fraud, ship := f.newNATS(), approvalYAML(t, links), f.step("fraud"), f.step("ship")
+	files := func(urls ...string) string { return config + flow(urls...) }
 	late, first := f.add(files(ship)), f.add(files(fraud, ship))
 	late.act(adminapi.PausePath, orders)
 	first.accept(orders, "new")

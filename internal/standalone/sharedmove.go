@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	flows "github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -22,8 +23,6 @@ import (
 
 // tombstoneLog has the tombstones as empty side logs, so that one request lists them all.
 const tombstoneLog = stateLogs + "moved"
-
-const behindText = "its log has moved to another backend, and the files of this process still name the former one"
 
 // tombstones says which namespaces have left which backends.
 type tombstones struct {
@@ -184,12 +183,13 @@ func (s *state) markBehind(t *channel.Table) {
 			continue
 		}
 		c = clone(c)
+		c.Moved = true
 		for k, sub := range c.Subscriptions {
 			paused := *sub
 			paused.Paused, c.Subscriptions[k] = true, &paused
 		}
 		if t.Channels[i] = c; !sequence.IsInner(c.Name) { // an inner channel that refuses would count as half edited
-			c.Refuses = behindText
+			c.Refuses = flows.ErrLogMoved.Error()
 		}
 	}
 }

@@ -224,6 +224,11 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 			add(&flow.Step{Subscription: sub, Channel: c}, true)
 		}
 	}
+	for g, l := range steps {
+		if l.step.Channel.Moved { // its runs would be taken for lost or finished
+			return nil, fmt.Errorf("channel %s: %w", g.Log, flow.ErrLogMoved)
+		}
+	}
 	sources, err := q.room.Sides.Sources(ctx, groups)
 	if err != nil {
 		return nil, err

@@ -86,6 +86,8 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 			return nil, links.ErrLinkAnswered
 		}
 		return nil, cmp.Or(err, links.ErrLinkGone)
+	case l.host != nil && l.host.Channel.Moved:
+		return nil, flow.ErrLogMoved
 	case l.host == nil, !over && room.isUnowned(ctx, v, l.wait):
 		return nil, links.ErrLinkAway
 	}

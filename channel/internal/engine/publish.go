@@ -241,6 +241,12 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	if in.trigger != "" {
 		uid = in.trigger + "/" + uid // two Triggers may answer to the same Trigger
 	}
+	if s.Part.Parallel && !in.r.sideLog {
+		// All filters read the same record, and after an edit two of them may take it to the same position.
+		if own := in.r.eng.Tables.Current().Step(in.r.uid); own != nil && own.Part.Filter && own.Part.Flow == s.Part.Flow && own.Part.Number != s.Part.Number {
+			uid = own.UID + "/" + uid
+		}
+	}
 	if in.lease != nil {
 		uid += "/" + in.lease.ID() // if the record comes back, it may be joined with more parts
 	}

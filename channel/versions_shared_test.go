@@ -61,6 +61,9 @@ func TestShareVersions_OnlyEventsOfANewerVersionWait(t *testing.T) {
 			}
 			w.wantCalls("http://x", strings.Count(tt.calls, "x"))
 			w.wantCalls("http://b", strings.Count(tt.calls, "b"))
+			if offers := len(w.endings()); name == "the files are late" && (offers < 60 || offers > 120) {
+				t.Errorf("other processes had %d chances to take the event, want one every 2 s at first, and fewer later", offers)
+			}
 			if behind := w.d.FlowsBehind(); (behind == 1) != (tt.calls == "") {
 				t.Errorf("%d flows are behind", behind)
 			}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -30,17 +32,12 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(quietLimit)
 	for i, c := range want.Channels {
-		g.Go(func() error {
-			for next := l.state.positionAfter(c); next != nil && wanted[next.LogName()] == nil; next = l.state.positionAfter(next) {
-				switch _, err := l.backend.Lag(ctx, next.LogName(), next.Subscriptions[0].UID); {
-				case errors.Is(err, backend.ErrNotFound):
-					return nil
-				case err != nil:
-					return passingError{fmt.Errorf("look for events in channel %s: %w", next.LogName(), err)}
-				}
-				lost[i] = append(lost[i], next)
-			}
-			return nil
+		if slices.ContainsFunc(c.Subscriptions, (*channel.Subscription).IsBranch) {
+			continue // a branch needs its filter too, and an empty state has no channel for that
+		}
+		g.Go(func() (err error) {
+			lost[i], err = l.positionsAfter(ctx, c, wanted)
+			return err
 		})
 	}
 	if err := g.Wait(); err != nil {
@@ -50,19 +47,88 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	return nil
 }
 
-// positionAfter returns the channel that would follow c in its Sequence, draining; nil if c is in none.
+// positionsAfter returns the positions that follow c on the backend, up to the first that is known.
+func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, known map[string]*channel.Channel) (lost []*channel.Channel, _ error) {
+	for next := l.state.positionAfter(c); next != nil && known[next.LogName()] == nil; next = l.state.positionAfter(next) {
+		switch _, err := l.backend.Lag(ctx, next.LogName(), next.Subscriptions[0].UID); {
+		case errors.Is(err, backend.ErrNotFound):
+			return lost, nil
+		case err != nil:
+			return nil, passingError{fmt.Errorf("look for events in channel %s: %w", next.LogName(), err)}
+		}
+		lost = append(lost, next)
+	}
+	return lost, nil
+}
+
+// drainAbandoned adds the positions that only an abandoned version of some released flows had, so that they drain like those of
+// any edit. No process would read their events otherwise, and joins would wait for them.
+func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.Channel, *channel.Subscription) bool) error {
+	l.counting.lockForEdit(&l.mu)
+	defer l.mu.Unlock()
+	table, deadlines := l.state.Table, maps.Clone(l.state.Deadlines)
+	known, flows := byLog(&table), make(map[string]bool)
+	flowOf := func(s *channel.Subscription) string { return s.Namespace + "/" + s.Part.Flow }
+	for _, c := range table.Channels {
+		for _, s := range c.Subscriptions {
+			flows[flowOf(s)] = flows[flowOf(s)] || !c.Draining && released(c, s)
+		}
+	}
+	var lost []*channel.Channel
+	for _, c := range table.Channels {
+		if slices.ContainsFunc(c.Subscriptions, func(s *channel.Subscription) bool { return s.Part.Flow != "" && flows[flowOf(s)] }) {
+			more, err := l.positionsAfter(ctx, c, known)
+			if err != nil {
+				return err
+			}
+			for _, position := range more {
+				known[position.LogName()], lost = position, append(lost, position)
+			}
+		}
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	served, next := l.state.served(&table), &channel.Table{Channels: slices.Concat(table.Channels, lost)}
+	for _, c := range lost {
+		l.state.Deadlines[c.LogName()] = untilEmpty
+		if branch, at := c.Subscriptions[0], slices.Index(table.Channels, known[flowOf(c.Subscriptions[0])]); branch.IsBranch() && at >= 0 {
+			next.Channels[at] = l.withFilterOf(next.Channels[at], c)
+		}
+	}
+	err := l.carryOut(ctx, sharing(served, next), next)
+	if err != nil {
+		l.state.Table, l.state.Deadlines = table, deadlines
+	}
+	return err
+}
+
+// withFilterOf returns the first channel of a Parallel with a draining filter for a lost branch.
+func (l *reconciler) withFilterOf(first, branch *channel.Channel) *channel.Channel {
+	filter := *branch.Subscriptions[0]
+	filter.Name, filter.Part.Filter = fmt.Sprintf("%s-filter-%d", filter.Part.Flow, filter.Part.Number), true
+	filter.UID, filter.Reply = l.state.newUID(uidKey(kindIn(first), filter.Namespace, filter.Name)), &channel.Destination{Channel: branch.LogName()}
+	if !has(first, filter.UID) {
+		first = clone(first)
+		first.Subscriptions = append(first.Subscriptions, &filter)
+		l.state.setDeadline(filter.UID, time.Now(), l.drainTime)
+	}
+	return first
+}
+
+// positionAfter returns the channel that would follow c in its Sequence or among its Parallel's branches, draining; nil if c is in none.
 func (s *state) positionAfter(c *channel.Channel) *channel.Channel {
-	at := slices.IndexFunc(c.Subscriptions, func(sub *channel.Subscription) bool { return sub.Part.Flow != "" && !sub.Part.Parallel })
+	at := slices.IndexFunc(c.Subscriptions, func(sub *channel.Subscription) bool { return sub.Part.Flow != "" && !sub.Part.Filter })
 	if at < 0 {
 		return nil
 	}
 	before := c.Subscriptions[at]
-	part := channel.Part{Flow: before.Part.Flow, Number: before.Part.Number + 1}
+	part := channel.Part{Flow: before.Part.Flow, Number: before.Part.Number + 1, Parallel: before.Part.Parallel}
 	name := fmt.Sprintf("%s-%d", part.Flow, part.Number)
 	return &channel.Channel{
 		Namespace: c.Namespace, Name: name, URL: strings.TrimSuffix(c.URL, c.Name) + name, Draining: true,
 		Ordered: c.Ordered, Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention,
-		ShortCircuit: c.ShortCircuit, KeepDeadLetters: c.KeepDeadLetters, Carry: c.Carry,
+		ShortCircuit: c.ShortCircuit, KeepDeadLetters: c.KeepDeadLetters, Carry: c.Carry, Join: c.Join,
 		Subscriptions: []*channel.Subscription{{
 			UID: s.newUID(uidKey(kindIn(c), before.Namespace, name)), Namespace: before.Namespace, Name: name, Part: part,
 			Subscriber: &egress.Target{URL: forgottenStep}, Reply: before.Reply,

@@ -54,6 +54,7 @@ type reconciler struct {
 
 	// sharesVersions stays set after a move to the embedded backend, as the dispatcher goes on heeding the order of versions.
 	sharesVersions bool
+	drainTime      time.Duration // of the last files that were applied
 
 	refused  refusals
 	counting counting
@@ -101,6 +102,7 @@ func (l *reconciler) apply(
 		return err
 	}
 	l.state.unapplied.applied(next)
+	l.drainTime = drain
 	return nil
 }
 

@@ -387,6 +387,7 @@ func (p *process) life() replica.Life {
 		StepName: p.stepName,
 		Front:    p.page.Wrap,
 		Pause:    p.reconciler.pause,
+		Released: p.reconciler.drainAbandoned,
 	}
 	if !p.Guest {
 		life.Run = append(life.Run, trim)

@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +21,10 @@ const (
 	shareWait = 3 * time.Second
 	// behindPauseMost limits the pauses of such an event, and so how long it takes to notice an edit or a release.
 	behindPauseMost = 8 * time.Second
+	// behindPauseEarly limits them for the first behindEarly. Each pause is only a chance that another process takes the event,
+	// and growing pauses would lead it into new side logs, which the others take some seconds to find.
+	behindPauseEarly = 2 * time.Second
+	behindEarly      = 2 * time.Minute
 )
 
 // ShareVersions tells other processes of the versions in a table that is about to replace another.
@@ -50,7 +55,11 @@ func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) 
 func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) (found bool, _ error) {
 	v := eng.Tables.Current()
 	for s := range v.Steps() {
-		if !eng.Versions.InUse() || s.Part.Number > 0 || !want(s.Channel, s.Subscription) || eng.Versions.Own(v, s) == "" {
+		wanted := want(s.Channel, s.Subscription)
+		if first := v.ByName(s.Namespace, s.Part.Flow); s.IsBranch() && first != nil { // filters and branches have a version each
+			wanted = wanted || slices.ContainsFunc(first.Subscriptions, func(filter *flow.Subscription) bool { return want(first, filter) })
+		}
+		if !eng.Versions.InUse() || s.Part.Number > 0 || !wanted || eng.Versions.Own(v, s) == "" {
 			continue
 		}
 		if err := eng.Versions.Release(ctx, v, s); err != nil {
@@ -90,7 +99,10 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		eng.Logger.Warn("this process is behind: events of a newer version of a flow wait for a process that has it. "+
 			`Give this one the same files, or run "sidestep release FLOW" if its files are the right ones`, "subscription", s.FullName())
 	}
-	pause := min(max(time.Since(cmp.Or(e.Stored, t.in.due, t.received))/2, editPoll), behindPauseMost)
+	pause := behindPauseMost
+	if age := time.Since(cmp.Or(e.Stored, t.in.due, t.received)); age < behindEarly {
+		pause = min(max(age/2, editPoll), behindPauseEarly)
+	}
 	if left := UntilDue(at.Event); left > 0 && at.Leg == flow.ToStep {
 		pause = sidelog.NextPause(left)
 	}

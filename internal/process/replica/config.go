@@ -141,6 +141,8 @@ type Life struct {
 	// Pause has subscriptions ("namespace/name") be paused in the table, or not, until it is
 	// called again; nil: it cannot be done from here.
 	Pause func(ctx context.Context, subscriptions []string, paused bool) error
+	// Released is called after a release of the flows that have the chosen subscriptions. It may be nil.
+	Released func(ctx context.Context, chosen func(*channel.Channel, *channel.Subscription) bool) error
 	// Handlers are added to the admin server.
 	Handlers map[string]http.Handler
 	// StepName returns the display name of the step at an address, or "" if it has only its address.

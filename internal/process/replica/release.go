@@ -13,7 +13,11 @@ import (
 // release serves adminapi.ReleasePath.
 func (o *operator) release(ctx context.Context, c adminapi.Choice) error {
 	name := cmp.Or(c.Flow, c.Channel)
-	found, err := o.Dispatcher.ReleaseVersions(ctx, func(ch *channel.Channel, s *channel.Subscription) bool { return chosen(&c, ch, s) })
+	want := func(ch *channel.Channel, s *channel.Subscription) bool { return chosen(&c, ch, s) }
+	found, err := o.Dispatcher.ReleaseVersions(ctx, want)
+	if err == nil && found && o.life.Released != nil {
+		err = o.life.Released(ctx, want)
+	}
 	switch {
 	case err != nil:
 		return err

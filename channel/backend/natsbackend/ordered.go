@@ -32,6 +32,8 @@ type order struct {
 	// last is the number of the last delivery: a gap means that one was sent
 	// and did not arrive. Guarded by member.mu.
 	last uint64
+	// counted is the last count of a recovery that is not complete. Guarded by member.mu.
+	counted recordCount
 	// changes counts deliveries and doubts. Each outdates what the broker has said about its unacked records.
 	changes atomic.Uint64
 	wakeup  chan struct{}
@@ -40,6 +42,12 @@ type order struct {
 	ctx  context.Context // ends with the member
 	stop context.CancelFunc
 	done chan struct{}
+}
+
+// recordCount says how many of the unacked records up to a sequence a member holds, and how many it lacks.
+type recordCount struct {
+	upTo          uint64
+	held, missing int
 }
 
 const (
@@ -231,7 +239,15 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	m := o.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if held := m.holds(last.Stream); pending > held {
+	before, held := o.counted, m.holds(last.Stream)
+	found := m.holds(before.upTo) - before.held
+	// If fewer records are missing than the arrivals explain, a former leader has acked some. We may hold just those, and they
+	// would stand in for records that we lack. So we give all back: only the unacked ones come again.
+	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
+		m.returnReady()
+		held = m.holds(last.Stream)
+	}
+	if o.counted = (recordCount{last.Stream, held, pending - held}); pending > held {
 		return pending - held
 	}
 	if len(m.pulls.open) > 0 || o.changes.Load() != changes {

@@ -360,8 +360,8 @@ func TestDocumentedCommandsWork(t *testing.T) {
 		if strings.Contains(line, " -n ") {
 			continue // there is no cluster here
 		}
-		if strings.HasPrefix(line, "forget ") || strings.HasPrefix(line, "migrate ") {
-			continue // greet is no workflow, and has no history: other tests run these
+		if strings.HasPrefix(line, "forget ") || strings.HasPrefix(line, "migrate ") || strings.HasPrefix(line, "release ") {
+			continue // greet is no workflow, has no history, and is not shared with another process: other tests run these
 		}
 		ran++
 		if out, status := onTerminal(t, w.dir, "", w.sidestep, append(strings.Fields(line), "--address", w.admin)...); status != 0 {

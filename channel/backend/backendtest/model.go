@@ -76,7 +76,7 @@ func randomHistory(f *fixture) {
 
 func newModel(f *fixture, seed uint64) *model {
 	m := &model{f: f, rnd: rand.New(rand.NewPCG(seed, seed)), admin: f.connect()}
-	m.ctx, m.cancel = context.WithCancel(f.ctx())
+	m.ctx, m.cancel = context.WithCancel(f.Context())
 	f.Cleanup(func() {
 		m.cancel()
 		m.pumps.Wait()

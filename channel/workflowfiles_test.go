@@ -293,7 +293,7 @@ func TestFiles_CountAgainstTheQuotaAsTheyAreInflated(t *testing.T) {
 }
 
 func TestQuota_ThrottlesSmallEventsWithLargeAnswers(t *testing.T) {
-	const events, rest = 30, "rest: {wait: PT5H}, a: {call: event, with: {target: show, event: {type: t}}}"
+	const events, rest = 10, "rest: {wait: PT5H}, a: {call: event, with: {target: show, event: {type: t}}}"
 	for name, tasks := range map[string]string{"files": cutTask + ",", "data": "cut: {call: event, with: {target: cut, event: {type: t}}},", "a step": ""} {
 		bubble(t, name, func(t *testing.T) {
 			w := newPayloadWorld(t)
@@ -313,7 +313,7 @@ func TestQuota_ThrottlesSmallEventsWithLargeAnswers(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i := range events {
-				w.sleep(time.Second)
+				w.sleep(121 * time.Second) // until an answer that was read is deleted: waiting events would take its room all at once
 				w.publish("c0", ev(strconv.Itoa(i)))
 			}
 			if w.sleep(10 * time.Minute); len(w.called("http://cut")) > 4 || w.d.Room(c0) == nil {

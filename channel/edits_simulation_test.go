@@ -321,7 +321,7 @@ func (e *edits) finish(poll, patience time.Duration) {
 				e.t.Errorf("no step has refused this dead letter: %s", l.Reason)
 			}
 		}
-		e.redrive(channel.LetterChoice{}, 0)
+		e.redrive(channel.LetterChoice{SkipRemoved: true}, 0)
 		runs, err := e.d.Runs(e.t.Context(), channel.RunChoice{})
 		if quiet++; err != nil || len(runs) > 0 {
 			quiet = 0

@@ -30,8 +30,11 @@ var (
 	// describingName matches the fields that say something about a secret, such as token.expires_at. Workflows compute with them.
 	describingName = regexp.MustCompile(`(?i:(?:^|[-_])(?:type|kind|version|state|status|expires|expiry|expiration|ttl|count|lat|lon|lng)|[-_](?:at|in))$|` +
 		`[a-z](?:Type|Version|Status|Expiry|Count|At|In)$`)
+	// numberName matches the fields whose numbers equal a PIN only by chance. Under any other name such a number may be a copy.
+	numberName = regexp.MustCompile(`(?i)(?:quantity|qty|count|total|amount|price|cost|cents|balance|stock|size|weight|length|width|height|` +
+		`year|page|limit|offset|index|(?:^|[-_])(?:id|age|sum|n)|(?-i:[a-z]I[dD]))$`)
 	formBody  = regexp.MustCompile(`^[\w.%-]+=[\w.%+~*-]*(?:&[\w.%-]+=[\w.%+~*-]*)*$`)
-	jsonValue = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\s*:?|-?\d[\d.eE+-]*`)
+	jsonValue = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\s*:?|-?\d[\d.eE+-]*|,`)
 	// dataFields are the fields of a test that have a run's data. Names elsewhere are those of tasks, such as getToken.
 	dataFields = []string{"input", "output", "body", "base64", "data", "attributes", "headers", "env", "detail", "failed"}
 )
@@ -39,11 +42,12 @@ var (
 // testSecrets masks the values of a test that look like secrets, and their copies under other names.
 type testSecrets struct {
 	standIns map[string]string // by the text of a string or number
+	fields   map[string]bool   // the names of the fields that are secret or beneath a secret
 	within   *strings.Replacer // for the secrets that are long enough to be recognised inside other texts
 }
 
 func newTestSecrets(test *yaml.Node) *testSecrets {
-	s := &testSecrets{standIns: map[string]string{}}
+	s := &testSecrets{standIns: map[string]string{}, fields: map[string]bool{}}
 	eachPart(test, "", func(n *yaml.Node, isData bool) {
 		if isData {
 			s.find(n, "")
@@ -123,6 +127,9 @@ func (s *testSecrets) find(n *yaml.Node, under string) {
 			if passwordName.MatchString(under) || !isSecret(name) && !passwordName.MatchString(name) {
 				name = under
 			}
+			if name != "" {
+				s.fields[n.Content[i-1].Value] = true
+			}
 			s.find(child, name)
 		}
 	}
@@ -180,10 +187,15 @@ func (s *testSecrets) hide(n *yaml.Node) {
 	for i, child := range n.Content {
 		if isKey(n, i) {
 			child.Value = s.key(child.Value)
-		} else {
+		} else if n.Kind != yaml.MappingNode || !s.isUnrelated(n.Content[i-1].Value, child.Value) {
 			s.hide(child)
 		}
 	}
+}
+
+// isUnrelated reports whether a field has a short number that stays even if a secret equals it.
+func (s *testSecrets) isUnrelated(name, value string) bool {
+	return !isDistinct(value) && isNumber(value) && !s.fields[name] && numberName.MatchString(name)
 }
 
 // key masks a secret that is the name of a field. Words stay: a password may be "password".
@@ -207,12 +219,17 @@ func (s *testSecrets) text(text string) string {
 	if !isDocument(text) {
 		return Text(s.within.Replace(text))
 	}
+	name := ""
 	return jsonValue.ReplaceAllStringFunc(text, func(token string) string { // value by value, so that it stays JSON
 		var value string
 		switch quoted := strings.TrimRight(token, " \t\r\n:"); {
+		case token == ",", s.isUnrelated(name, strings.Trim(token, `"`)):
+			name = ""
+			return token
 		case json.Unmarshal([]byte(quoted), &value) != nil:
 			return cmp.Or(s.standIns[token], token)
 		case strings.HasSuffix(token, ":"):
+			name = value
 			return strings.Replace(token, value, s.key(value), 1)
 		}
 		if masked := s.text(value); masked != value {
@@ -229,7 +246,7 @@ func (s *testSecrets) form(text string) string {
 	for i, field := range fields {
 		name, escaped, _ := strings.Cut(field, "=")
 		value, _ := url.QueryUnescape(escaped)
-		if standIn := s.standIns[value]; standIn != "" {
+		if standIn := s.standIns[value]; standIn != "" && !s.isUnrelated(name, value) {
 			fields[i] = name + "=" + url.QueryEscape(standIn)
 		} else if !slices.Contains(standIns, value) {
 			fields[i] = Text(field)

@@ -28,8 +28,11 @@ func TestWriteTest_MasksSecretsOfAnyTypeAndDepth(t *testing.T) {
 		`{"password":"a&b","form":"password=a%26b&token=c"}`:         `password=xxxxx1&token=xxxxx`,
 		`{"password":"q7Zp1xWm","form":"password=q7Zp1xWm"}`:         `password=xxxxxxx1`,
 		`{"password":"a&b","raw":"cD1hJTI2Yg=="}`:                    `cD14eHh4eDE=`, // p=a%26b and p=xxxxx1
-		`{"pin":201}`: `status: 201`,
-		`{"customer":"Annabel Quistorp","max_tokens":4096}`: `{customer: Annabel Quistorp, max_tokens: 4096}`,
+		`{"pin":1234,"quantity":1234,"code":1234}`:                   `{pin: 9001, quantity: 1234, code: 9001}`,
+		`{"pin":{"id":12},"form":"unitPrice=12&p=12"}`:               `{pin: {id: 91}, form: unitPrice=12&p=91}`,
+		`"[{\"pin\":12,\"total\":12},12]"`:                           `[{"pin":91,"total":12},91]`,
+		`{"pin":201}`:                                                `status: 201`,
+		`{"customer":"Annabel Quistorp","max_tokens":4096}`:          `{customer: Annabel Quistorp, max_tokens: 4096}`,
 	} {
 		var c testfile.Case
 		c.Calls = map[string]testfile.Answers{"getPassword": {List: []testfile.Answer{{Status: 201, Body: json.RawMessage(body)}}}}

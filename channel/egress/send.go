@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/address"
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
@@ -52,6 +53,11 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	}
 	if len(res.Body) == 0 {
 		res.Body = res.why(timeout)
+	} else if !e.filter { // Error pages tend to repeat the path. A filter's path has no secret, and its answer is parsed.
+		tokens := address.TokensOf(r.Target.URL)
+		if res.Body = tokens.Hide(res.Body); res.Refusal != nil {
+			res.Refusal.Body = tokens.Hide(res.Refusal.Body)
+		}
 	}
 	return res
 }

@@ -130,8 +130,11 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 			fallthrough
 		case "keeps":
 			echo = "" // these bodies are not masked
+		case "echoes":
+			echo = r.URL.String()
+			maps.Copy(w.Header(), http.Header{"Ce-Specversion": {"1.0"}, "Ce-Id": {"echo"}, "Ce-Source": {"/s"}, "Ce-Type": {"t"}, "Ce-Seen": {echo}})
 		case "lacks":
-			echo = r.URL.Path
+			echo = r.URL.String()
 			fallthrough
 		case "fails":
 			w.WriteHeader(http.StatusBadRequest)
@@ -169,11 +172,14 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 		"posted": "set: {copy: '${ .login.password.new }'}",
 	}
 	hook := func(way string) string { return "'" + s.url() + way + "/" + written + "?code=" + written + "'" }
-	yaml := `{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: steps}, spec: {steps: [uri: ` + hook("fails") + `],
+	yaml := `{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: steps}, spec: {steps: [uri: ` + hook("lacks") + `],
   channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {retain: 1h, history: {data: true}}}}}` + "\n"
 	yaml += `---
-{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: sunk}, spec: {steps: [{uri: ` + hook("fails") + `,
-  delivery: {deadLetterSink: {ref: {apiVersion: flows.knative.dev/v1, kind: Sequence, name: steps}}}}]}}` + "\n"
+{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: sunk}, spec: {steps: [{uri: ` + hook("lacks") + `,
+  delivery: {deadLetterSink: {ref: {apiVersion: flows.knative.dev/v1, kind: Sequence, name: steps}}}}]}}
+---
+{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: echoes}, spec: {steps: [uri: ` + hook("echoes") + `, uri: '` + s.url() + `'],
+  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {history: {data: true}}}}}` + "\n"
 	for name, task := range tasks {
 		yaml += workflowYAML(name, "sidestep.dev/channel: {history: {data: true}}, sidestep.dev/allow-hosts: ['"+s.address+"'], "+
 			"sidestep.dev/lifecycle: {uri: "+hook("sink")+"}, sidestep.dev/env: {HOOK: "+hook("ok")+"}", "use: {secrets: [shop]}\ndo: [a: {"+task+"}]")
@@ -183,8 +189,9 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 	i.args = []string{"--secrets", folder, "--log-level", "debug", "--show-payloads"}
 	i.env = []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + s.url() + "traces", "OTEL_TRACES_SAMPLER=always_on"}
 	i.start(t)
-	ids, answers := []string{"steps"}, ""
+	ids, answers := []string{"steps", "echoes"}, ""
 	ask(http.MethodPost, "http://"+i.listen+"/default/sunk-kn-sequence-0", nil, "Ce-Specversion", "1.0", "Ce-Id", "steps", "Ce-Source", "/s", "Ce-Type", "t")
+	ask(http.MethodPost, "http://"+i.listen+"/default/echoes-kn-sequence-0", nil, "Ce-Specversion", "1.0", "Ce-Id", "echoes", "Ce-Source", "/s", "Ce-Type", "t")
 	for name := range tasks {
 		i.startRun(t, name, name, `{"login": {"password": {"new": `+posted+`}}}`)
 		ids, answers = append(ids, name), answers+i.outputOf(name)
@@ -209,8 +216,8 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 	if link == "" || !strings.Contains(shown["traces"], "/fails/") || !strings.Contains(captured, "copy:") {
 		t.Fatalf("want a link, traces of calls and a test; got %q, %d bytes and\n%s", link, len(shown["traces"]), captured)
 	}
-	for _, place := range []string{adminapi.ObjectsPath, "capture -o - steps"} { // a replay needs the path of a step on loopback
-		shown[place] = strings.ReplaceAll(shown[place], "/fails/"+written+"?xxxxx", "")
+	for _, place := range []string{adminapi.ObjectsPath, "capture -o - steps", "capture -o - echoes"} { // a replay needs the path of a step on loopback
+		shown[place] = strings.ReplaceAll(shown[place], "/"+written+"?xxxxx", "")
 	}
 	all, recorded := filesBeneath(t, i.data), filesBeneath(t, filepath.Join(i.data, "history"))
 	for secret, places := range map[string][]map[string]string{

@@ -47,11 +47,11 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 	if !p.KeepsData() || len(body)+len(attributes) == 0 {
 		return nil
 	}
-	d := &history.Data{ContentType: cut(contentType, longestText), Body: bytes.Clone(body[:min(len(body), history.MaxData)]), Size: int64(len(body))}
-	d.Cut = len(d.Body) < len(body)
+	d := &history.Data{ContentType: p.masked(contentType), Body: bytes.Clone(body[:min(len(body), history.MaxData)]), Size: int64(len(body))}
+	d.Body, d.Cut = p.flow.tokens.Hide(d.Body), len(d.Body) < len(body)
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
-		value := cut(attributes[name], longestText)
+		value := p.masked(attributes[name])
 		if name == "knativeerrordest" { // this flow is a dead letter sink
 			value = egress.Display(value)
 		}
@@ -64,6 +64,14 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 		d.Attributes[name] = value
 	}
 	return d
+}
+
+// masked returns the beginning of a text, without the tokens of the flow's URLs.
+func (p *Page) masked(text string) string {
+	if text = cut(text, longestText); p.flow.tokens == nil {
+		return text
+	}
+	return string(p.flow.tokens.Hide([]byte(text)))
 }
 
 // sizeOf returns the bytes of data, which may be nil.

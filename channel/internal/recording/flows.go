@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/address"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -36,6 +37,7 @@ type recordedFlow struct {
 	data    bool
 	labels  []string
 	hasSink bool
+	tokens  address.Tokens // of all its steps' URLs, as one step's answer is the next one's input
 	// digest and definition are "" for a workflow, whose runs bring their own.
 	digest, definition string
 }
@@ -108,6 +110,9 @@ func newFlow(name flowName, steps []*flow.Step) *recordedFlow {
 	}
 	names := []string{}
 	for _, s := range steps {
+		if f.data && s.Subscriber != nil {
+			f.tokens = append(f.tokens, address.TokensOf(s.Subscriber.URL)...)
+		}
 		if rank(s) < leaving && !s.Channel.Broker && !s.Part.Filter {
 			names = append(names, s.StepName())
 		}

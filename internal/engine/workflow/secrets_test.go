@@ -241,9 +241,13 @@ func TestAnIssuerThatIsNotTheAuthorityIsNoticed(t *testing.T) {
 }
 
 func TestShownURL_KeepsTheNamesOfAPIsAndMasksTokens(t *testing.T) {
-	const names = "/orders/1042/2024-01/getUserProfile/chat.postMessage/v1beta/Account/pkg.OrderService/pro-1.5:generateContent"
+	const names = "/orders/1042/ORD-2026-0001/inv_00012345.pdf/2024-01/getUserProfile/chat.postMessage/v1beta/Account/pkg.OrderService/pro-1.5:generateContent"
 	const tokens = "/T0AB12/x7GqPlmNop/aBcDeFgHiJkL/731942/4111-1111-1111-1111/bot123456:AAHdqTcvCH1/ann@example.com/qwertzuiopasdfghjkl"
 	if got := ShownURL(&url.URL{Scheme: "https", Host: "h", Path: names + tokens}); got != "https://h"+names+strings.Repeat("/xxxxx", 8) {
 		t.Error(got)
+	}
+	const path = names + "/Zx81Kq0PmN72"
+	if got := MaskOfPath(&url.URL{Path: path}, path).Text(path); got != names+"/***" {
+		t.Errorf("an echo of the path becomes %s", got)
 	}
 }

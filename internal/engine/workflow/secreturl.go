@@ -36,39 +36,19 @@ func shownPath(u *url.URL) string {
 	}
 	segments := strings.Split(u.EscapedPath(), "/")
 	for i, segment := range segments {
-		if path := "/" + segment; address.Display(path) != path && !isAPIName(segment) {
+		if path := "/" + segment; address.Display(path) != path && !address.IsAPIName(segment) {
 			segments[i] = address.Hidden
 		}
 	}
 	return strings.Join(segments, "/")
 }
 
-// apiWord matches a number that is shorter than a one-time code, a version, or words in camel case. Each capital begins a word
-// with an early vowel, which random letters seldom do.
-var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:[a-z]{2,16})?` +
-	`(?:[AEIOU][a-z]{2,14}|[A-Z][a-z]{0,2}[aeiouy][a-z]{1,12}|By|Id|To|Of)*)$`)
-
-// isAPIName reports whether a segment of a path reads like "1042", "v1beta" or "chat.postMessage". A step's URL is masked more
-// strictly, as its name tells it apart. The calls of one task differ only by such segments.
-func isAPIName(segment string) bool {
-	const longest, mostDigits = 64, 6
-	digits := 0
-	for word := range strings.FieldsFuncSeq(segment, func(c rune) bool { return strings.ContainsRune("-_.:", c) }) {
-		digits += len(word) - len(strings.TrimRight(word, "0123456789"))
-		if len(segment) > longest || digits > mostDigits || !apiWord.MatchString(word) {
-			return false
-		}
-	}
-	return true
-}
-
-// MaskOfPath hides the tokens that a definition has written into the path of a URL. Error pages tend to repeat the path.
+// MaskOfPath hides the tokens that a definition has written into the path or query of a URL. Error pages tend to repeat them.
 func MaskOfPath(u *url.URL, definition string) *Mask {
-	const shortestToken = 12
-	m, shown := new(Mask), shownPath(u)
-	for segment := range strings.SplitSeq(u.EscapedPath(), "/") {
-		if len(segment) >= shortestToken && !strings.Contains(shown, segment) && strings.Contains(definition, "/"+segment) {
-			m.add(segment)
+	m := new(Mask)
+	for _, token := range address.TokensOf(u.String()) {
+		if strings.Contains(definition, "/"+token) || strings.Contains(definition, "="+token) {
+			m.add(token)
 		}
 	}
 	return m

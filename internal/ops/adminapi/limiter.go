@@ -3,6 +3,7 @@ package adminapi
 import (
 	"bytes"
 	"context"
+	"net"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -38,13 +39,13 @@ var (
 		Status: http.StatusServiceUnavailable,
 		Text:   "busy: too many requests are being answered, or their clients read slowly; ask again in a moment",
 	}
-	errAnswerTooLarge = bad("the answer has more than %d MiB: choose a namespace or flow, or a lower limit", maxAnswerBytes>>20)
+	errAnswerTooLarge = bad("the answer has more than %d MiB: choose a namespace or flow, or a lower limit; ask for /metrics in gzip", maxAnswerBytes>>20)
 )
 
 // Limiter bounds the memory that the requests to one admin server take, and shares it among namespaces. The zero value is ready.
 type Limiter struct {
 	// There are several pools so that readers of large runs do not hold up the lists, and no reader an action or the metrics.
-	runs, lists, actions, metrics fair.Usage
+	runs, lists, actions, forgets, metrics fair.Usage
 
 	queued  fair.Usage
 	refused atomic.Uint64
@@ -88,14 +89,12 @@ func Limited(w http.ResponseWriter, r *http.Request, c Choice, serve http.Handle
 	}
 	defer held.resize(0)
 	switch held.pool {
-	case &l.actions:
-		serve(out, r)
-	case &l.metrics:
-		out.until = time.Now().Add(AnswerTimeout)
+	case &l.actions, &l.forgets:
 		serve(out, r)
 	default:
 		made := &bufferedAnswer{header: w.Header(), status: http.StatusOK, held: held}
 		if serve(made, r); made.err != nil {
+			w.Header().Del("Content-Encoding")
 			l.refuse(out, made.err)
 			return
 		}
@@ -127,10 +126,13 @@ func (held *reservation) resize(bytes int64) {
 func (l *Limiter) reservationFor(r *http.Request, c *Choice) *reservation {
 	data, _ := wantsData(r) // The route reports a wrong value.
 	switch path := r.URL.Path; {
+	case path == ForgetPath: // It reads the runs that it erases.
+		return &reservation{&l.forgets, c.Namespace, listReservation}
 	case r.Method == http.MethodPost:
 		return &reservation{&l.actions, c.Namespace, actionReservation}
-	case path == "/metrics":
-		return &reservation{&l.metrics, "", smallReservation}
+	case path == "/metrics": // Scrapers have no namespace, so they share by their addresses.
+		host, _, _ := net.SplitHostPort(r.RemoteAddr)
+		return &reservation{&l.metrics, host, listReservation}
 	case path == RecordedPath, path == WhyPath:
 		return &reservation{&l.runs, c.Namespace, runReservation}
 	case data, c.Limit > DefaultLimit, path == EventsPath && c.ID == "", path == CountsPath:

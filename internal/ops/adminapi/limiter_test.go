@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,6 +65,37 @@ func TestLimiter_SlowReadersHoldUpOnlyTheirNamespaceAndNotForLong(t *testing.T) 
 			if _, err := io.Copy(io.Discard, body); err == nil {
 				t.Error("an answer that was given up looks whole")
 			}
+		}
+	})
+}
+
+// stalledReader takes no byte until its channel is closed.
+type stalledReader struct {
+	http.ResponseWriter
+	gone <-chan struct{}
+}
+
+func (r stalledReader) Write([]byte) (int, error) { <-r.gone; return 0, net.ErrClosed }
+
+func TestLimiter_CountsTheBytesOfMetricsAndKeepsRoomForAnotherScraper(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		metrics, made := make([]byte, 8<<20), 0
+		h := new(Limiter).Wrap(LimitedHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			made += len(metrics)
+			_, _ = w.Write(metrics)
+		})))
+		scrape := func(w http.ResponseWriter, from string) {
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil)
+			r.RemoteAddr = from
+			h.ServeHTTP(w, r)
+		}
+		for port := range 20 {
+			go scrape(stalledReader{httptest.NewRecorder(), t.Context().Done()}, fmt.Sprint("slow:", port))
+			synctest.Wait()
+		}
+		held, other := made, httptest.NewRecorder()
+		if scrape(other, "prometheus:1"); held > poolBytes || other.Body.Len() != len(metrics) {
+			t.Errorf("slow readers hold %d bytes, and another scraper gets %d with %d bytes", held, other.Code, other.Body.Len())
 		}
 	})
 }

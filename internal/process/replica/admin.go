@@ -34,6 +34,11 @@ func (r *readiness) check(further func() error) error {
 	return nil
 }
 
+// metricsHandler has concurrent scrapes share the gathered metrics, which take far more memory than their text.
+func (r *Replica) metricsHandler() http.Handler {
+	return adminapi.LimitedHandler(promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{CoalesceGather: true}))
+}
+
 // adminHandler serves /healthz, /readyz, /metrics, the debug pages, the routes of adminapi, and
 // Life.Handlers.
 func (r *Replica) adminHandler(life *Life) http.Handler {
@@ -53,7 +58,7 @@ func (r *Replica) adminHandler(life *Life) http.Handler {
 		}
 		fmt.Fprintln(w, "ok")
 	})
-	mux.Handle("GET /metrics", adminapi.LimitedHandler(promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{})))
+	mux.Handle("GET /metrics", r.metricsHandler())
 	mux.Handle("GET /debug/hops", guarded(life.Guard, r.hops.Serve))
 	mux.Handle("GET /debug/dead-letters", guarded(life.Guard, func(w http.ResponseWriter, req *http.Request, namespace string) {
 		adminapi.Limited(w, req, adminapi.Choice{Namespace: namespace, Limit: maxDeadLetters}, func(w http.ResponseWriter, req *http.Request) {

@@ -8,10 +8,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/shortage"
+	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
 // Opening serves the admin address while f prepares Open and Serve, which may take long: /healthz
@@ -20,7 +19,7 @@ import (
 func (r *Replica) Opening(progress func() string, add map[string]http.Handler, f func() error) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.Handle("GET /metrics", promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", new(adminapi.Limiter).Wrap(r.metricsHandler()))
 	for pattern, h := range add {
 		mux.Handle(pattern, h)
 	}

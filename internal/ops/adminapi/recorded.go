@@ -48,6 +48,8 @@ type RecordedRun struct {
 	history.Run
 	// NextEntries, as Choice.After, asks for a page of this run's entries: the first if its middle is omitted, else the next.
 	NextEntries string `json:"nextEntries,omitempty"`
+	// Whole is set by a client that has read those pages, and wants no call left out.
+	Whole bool `json:"-"`
 	// Tasks are those of the last definition that a workflow's run has followed.
 	Tasks []Task `json:"tasks,omitempty"`
 	// HasData: its data is kept, whether or not it was asked for.

@@ -98,6 +98,10 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 			return usagef("--step, --data and --no-data are not for the run of a workflow, which becomes a test with its own data")
 		}
 	} else if run, err := a.workflowRun(ctx, f, choice, o.flow); err == nil && (onlyAsTest || isOfRun(run, letter, way)) {
+		choice.Flow = o.flow
+		if err := (&mergedFleet{a, f}).readWhole(ctx, choice, run, true); err != nil {
+			return err
+		}
 		return a.captureRun(ctx, run, o)
 	} else if onlyAsTest {
 		return fmt.Errorf("%s cannot be captured: %w", id, err)

@@ -18,7 +18,7 @@ import (
 
 func (a *app) whyCommand() *cobra.Command {
 	var source string
-	var data bool
+	var data, all bool
 	c := &cobra.Command{
 		Use:   "why ID",
 		Short: "Say what became of an event: done, waiting, or dead, and why",
@@ -33,18 +33,19 @@ func (a *app) whyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.why(c.Context(), f, args[0], source, data)
+			return a.why(c.Context(), f, args[0], source, data, all)
 		},
 	}
 	c.Flags().StringVar(&source, "source", "", "the event's source, if several have its id")
 	c.Flags().BoolVar(&data, "data", false, "add what the run and its calls got and gave, if history keeps that")
+	c.Flags().BoolVar(&all, "all", false, "show all calls of a long run in history, not only both ends")
 	return c
 }
 
-func (a *app) why(ctx context.Context, f *Fleet, id, source string, data bool) error {
+func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bool) error {
 	choice := f.choice()
 	choice.ID, choice.Source = id, source
-	seen, err := (&mergedFleet{a, f}).Why(ctx, choice, data)
+	seen, err := (&mergedFleet{a, f}).whyWith(ctx, choice, data, all)
 	if err != nil {
 		return err
 	}
@@ -69,6 +70,9 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data bool) e
 		}
 		if err := a.printNow(named(e.Now), e); err != nil {
 			return err
+		}
+		if e.Cut && e.Run != nil && !all && !a.asJSON() {
+			a.screen.Printf("\n--all shows every call.\n")
 		}
 		if data {
 			a.printData(e)

@@ -17,6 +17,11 @@ import (
 
 // Why returns what history, the store and recent calls together say of an id.
 func (u *mergedFleet) Why(ctx context.Context, c adminapi.Choice, data bool) (adminapi.Seen, error) {
+	return u.whyWith(ctx, c, data, false)
+}
+
+// whyWith is Why. With all it leaves out no call of a long run.
+func (u *mergedFleet) whyWith(ctx context.Context, c adminapi.Choice, data, all bool) (adminapi.Seen, error) {
 	seen, unsearched := u.located(ctx, u.fleet, u.in(c).OfID())
 	recorded, err := u.Recorded(ctx, c, data)
 	if unsearched != nil && len(recorded.Runs) == 0 {
@@ -25,8 +30,31 @@ func (u *mergedFleet) Why(ctx context.Context, c adminapi.Choice, data bool) (ad
 	if u.trouble(unsearched); err != nil {
 		recorded.Reach.Away = "history cannot be asked: " + reason(err)
 	}
+	for i := 0; all && i < len(recorded.Runs); i++ {
+		if err := u.readWhole(ctx, c, &recorded.Runs[i], data); err != nil {
+			return seen, err
+		}
+	}
 	timeline.WithRecorded(&seen, &recorded)
 	return seen, nil
+}
+
+// readWhole gives a run that was found by c all its entries, if it has only both ends.
+func (u *mergedFleet) readWhole(ctx context.Context, c adminapi.Choice, run *adminapi.RecordedRun, data bool) error {
+	if run.Whole = true; run.NextEntries != "" {
+		run.Entries, run.Omitted = nil, 0
+	}
+	for run.NextEntries != "" {
+		c.After = run.NextEntries
+		page, err := u.Recorded(ctx, c, data)
+		if err != nil || len(page.Runs) == 0 {
+			return fmt.Errorf("the middle of this long run cannot be read: %w", cmp.Or(err, errors.New(page.Reach.Off+page.Reach.Away)))
+		}
+		next := &page.Runs[0]
+		run.Summary, run.Entries, run.NextEntries = next.Summary, append(run.Entries, next.Entries...), next.NextEntries
+	}
+	run.NumberAttempts()
+	return nil
 }
 
 // toldNow is a line of "why -o json".

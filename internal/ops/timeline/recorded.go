@@ -46,7 +46,9 @@ func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
 		e.Hops[afterLongestGap(e.Hops)].Omitted += unseen
 	}
 	e.Now = []adminapi.Now{t.now()}
-	e.Shorten()
+	if !r.Whole {
+		e.Shorten()
+	}
 	return e
 }
 

@@ -49,6 +49,7 @@ type joined struct {
 	adminapi.Event
 	calls  map[callKey]int // the index of each call's hop
 	places []adminapi.Now
+	whole  bool
 }
 
 // callKey finds a call in history and among recent calls. Those of several branches may begin in one microsecond.
@@ -60,7 +61,7 @@ type callKey struct {
 func keyOf(h *adminapi.Hop) callKey { return callKey{h.Start.UnixMicro(), h.Status} }
 
 func join(r *adminapi.RecordedRun) *joined {
-	j := &joined{Event: OfRecorded(r), calls: make(map[callKey]int)}
+	j := &joined{Event: OfRecorded(r), calls: make(map[callKey]int), whole: r.Whole}
 	for i := range j.Hops {
 		if h := &j.Hops[i]; h.IsCall() {
 			j.calls[keyOf(h)] = i
@@ -204,6 +205,8 @@ func (r *joined) event() adminapi.Event {
 	if len(places) > 0 {
 		r.Now = places
 	}
-	r.Shorten()
+	if !r.whole {
+		r.Shorten()
+	}
 	return r.Event
 }

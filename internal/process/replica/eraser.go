@@ -22,6 +22,12 @@ import (
 // erasedAtOnce is how many requests a forget makes to the payload store at a time. A loop may have left thousands of answers.
 const erasedAtOnce = 16
 
+// A forget reads the pages of a long run for so long, and until it knows so many answers. It must have time left to erase them.
+const (
+	longestPaging = 20 * time.Second
+	mostAnswers   = 20_000
+)
+
 // eraser erases the runs of one id with their answers and files, and names what remains.
 type eraser struct {
 	archive
@@ -69,8 +75,7 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	}
 	e.flows[key.Namespace+"/"+key.Flow] = true
 	files, callers := new(history.Files), map[flow.Caller]bool{}
-	for i := range run.Entries {
-		entry := &run.Entries[i]
+	note := func(entry *history.Entry) {
 		if entry.Files != nil && files.Own == nil {
 			files = entry.Files
 		}
@@ -85,8 +90,11 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 			}
 		}
 	}
-	if run.Omitted > 0 {
+	if run.Omitted > 0 && !e.eachEntry(ctx, key, func(entry *history.Entry) bool { note(entry); return len(callers) < mostAnswers }) {
 		e.remains("perhaps answers of inner flows from the middle of its long run, for a day")
+	}
+	for i := range run.Entries {
+		note(&run.Entries[i])
 	}
 	gone, err := e.eraseFiles(ctx, run, files)
 	if err != nil {
@@ -96,6 +104,23 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 		return err
 	}
 	return e.store.Forget(ctx, key)
+}
+
+// eachEntry visits a run's entries until visit returns false, and reports whether it has seen all. An older pod of history has no pages.
+func (e *eraser) eachEntry(ctx context.Context, key history.Key, visit func(*history.Entry) bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, longestPaging)
+	defer cancel()
+	for skip := 0; ; {
+		page, err := e.store.RunPage(ctx, key, skip)
+		if err != nil || len(page.Entries) == 0 {
+			return err == nil
+		}
+		for i := range page.Entries {
+			if skip++; !visit(&page.Entries[i]) {
+				return false
+			}
+		}
+	}
 }
 
 // eraseFiles returns the objects that are gone. The files of a dead run stay for its redrive.

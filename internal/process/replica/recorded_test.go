@@ -111,7 +111,13 @@ func TestRecorded_PagesHaveEachEntryOfALongRun(t *testing.T) {
 	for i := range entries {
 		at := time.Now().Add(time.Duration(i) * time.Millisecond)
 		entries[i] = history.Entry{Key: history.Key{Namespace: "n", Flow: "f", Run: "r"}, Stint: fmt.Sprint(i), ID: "long", Keep: time.Hour, Began: at, Ended: at}
+		entries[i].Kind, entries[i].Status = "Workflow", history.Completed
 	}
+	entries[0].Input = &history.Data{ContentType: "application/json", Body: []byte("{}")}
+	for i := 1900; i < 3100; i++ {
+		entries[i].Steps = []history.Step{{Kind: history.Call, Task: fmt.Sprint("task", i), At: entries[i].Began, Status: http.StatusOK}}
+	}
+	entries[2505].Files = &history.Files{Others: 7}
 	if err := store.Write(t.Context(), &history.Batch{Entries: entries}); err != nil {
 		t.Fatal(err)
 	}
@@ -130,5 +136,16 @@ func TestRecorded_PagesHaveEachEntryOfALongRun(t *testing.T) {
 	}
 	if !slices.EqualFunc(read, entries, func(a, b history.Entry) bool { return a.Stint == b.Stint }) {
 		t.Errorf("the pages have %d entries, want all %d in order", len(read), len(entries))
+	}
+	fleet := &command.Fleet{Namespace: "n", Dispatchers: []command.Dispatcher{{Client: &adminapi.Client{URL: "http://" + admin, Token: "operator"}}}}
+	for _, c := range [][2]string{{"why --all", "task2505"}, {"capture -o -", "task2505"}, {"forget --yes", "7 of its files"}} {
+		var out bytes.Buffer
+		command.Run(t.Context(), command.Program{
+			Args: strings.Fields(c[0] + " long -n n"), Stdout: &out, Stderr: &out,
+			Connect: func(context.Context, command.Cluster) (*command.Fleet, error) { return fleet, nil },
+		})
+		if !strings.Contains(out.String(), c[1]) {
+			t.Errorf("%s lacks %q from the middle of the run: %.600s", c[0], c[1], &out)
+		}
 	}
 }

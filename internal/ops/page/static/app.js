@@ -198,13 +198,13 @@ async function loadEvent() {
   now.session = await about()
   const data = now.session.payloads
   const [seen, kept] = await Promise.all([
-    get("history/why", { ...choice, run: query.get("run") ?? "", data }),
+    get("history/why", { ...choice, run: query.get("run") ?? "", after: query.get("after") ?? "", data }),
     get("dead-letters", { ...choice, data }).catch(() => []), // history answers also while the backend is away
     loadSteps(),
   ])
   /** @type {Seen} */
   const found = seen[0] ?? nothing
-  if (query.has("run") && found.events?.some(way => way.run)) { // not the others with its id
+  if ((query.has("run") || query.has("after")) && found.events?.some(way => way.run)) { // not the others with its id
     found.events = found.events.filter(way => way.run)
     found.stored = []
   }
@@ -378,6 +378,7 @@ function drawEvent() {
     stored.length > 0 && h("article", { class: "way", "data-key": "stored" }, fates(stored), workflow.waysOf([], stored, width)),
     found.map(way => timeline(way, how)),
     open && h("p", { class: "acts" }, runs.cancelButton({ id, source: here().query.get("source") ?? "" })),
+    now.seen.next && h("p", { class: "pages" }, h("a", { href: withQuery({ after: now.seen.next }) }, "Older")),
     run && h("p", { class: "hint" }, now.seen.more && "More runs have this id. ", h("a", { href: `#runs?${new URLSearchParams({ find: id })}` }, "All runs with this id")),
     none && h("p", { class: "empty" }, `${id} was not seen since ${clock(now.seen.since)}. `,
       now.letters.length > 0 && h("a", { href: `#dead?${new URLSearchParams({ id })}` }, "It is a dead letter.")),

@@ -181,7 +181,7 @@ export function timeline(way, how) {
       h("ol", { class: "timeline", "aria-label": "Its way" }, hops.map((hop, i) => {
         const from = at(Date.parse(hop.start))
         return h("li", { class: kind(hop), "data-key": i },
-          hop.omitted && h("span", { class: "omitted" }, `${count(hop.omitted, "call")} not shown`),
+          hop.omitted && h("span", { class: "omitted" }, `${count(hop.omitted, "call")} not shown`, run && ': see "sidestep why --all"'),
           where(hop, run),
           h("span", { class: "track", "aria-hidden": "true" }, ground.map(g => g.cloneNode()),
             h("i", { class: "bar", style: { left: `${from}%`, width: `${Math.max(0.6, at(ended(hop)) - from)}%` } })),

@@ -221,6 +221,7 @@ interface Seen {
   older?: string
   reach?: Reach
   more?: boolean
+  next?: string
 }
 
 interface Summary {

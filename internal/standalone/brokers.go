@@ -76,15 +76,18 @@ type brokers struct {
 
 func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *slog.Logger) *brokers {
 	b := &brokers{state: s, logger: logger, wake: make(chan struct{}, 1)}
-	b.swap = swapbackend.New(swapbackend.Config{
+	c := swapbackend.Config{
 		Home: func(log string) string { return b.homes.Load().OfLog(log) }, Logger: logger, Copying: channel.KeepPayloads(b.payloads.Load),
-		Shared: s.shared != nil,
 		Refused: func(log string) {
 			if b.reconciler != nil {
 				b.reconciler.refused.note(log)
 			}
 		},
-	})
+	}
+	if s.shared != nil {
+		c.Left = b.hasLeft
+	}
+	b.swap = swapbackend.New(c)
 	b.pool = backends.NewPool(b.swap, backends.Connect(embedded, kafka, b.instance), logger)
 	return b
 }

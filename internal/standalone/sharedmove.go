@@ -2,7 +2,6 @@ package standalone
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,6 +66,19 @@ func (b *brokers) listTombstones(ctx context.Context, ids []string) *tombstones 
 		}
 	}
 	return t
+}
+
+// hasLeft implements swapbackend.Config.Left.
+func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
+	// Most backends have never been left, and to look up one log is cheaper than a list.
+	if m, ok := b.swap.Member(id).(backend.OrderTeller); ok && b.isShared(id) {
+		if _, err := m.IsOrdered(ctx, tombstoneLog); err != nil {
+			return false, backend.IgnoreNotFound(err)
+		}
+	}
+	namespace, _, _ := strings.Cut(log, "/")
+	t := b.listTombstones(ctx, []string{id})
+	return t.has(id, namespace), t.err(id)
 }
 
 // step is swapbackend.Backend.Step for a log that other processes may have moved already.
@@ -215,15 +227,7 @@ func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel
 			return err
 		}
 	}
-	errs := []error{ensure(unmoved)}
-	// If this process was frozen meanwhile, a whole move may have passed since it looked.
-	t = b.listTombstones(ctx, ids)
-	for _, c := range unmoved {
-		if p := b.swap.Place(c.LogName()); t.has(p.Home, c.Namespace) && p.Home == b.homes.Load().Of(c.Namespace) {
-			errs = append(errs, b.swap.SealAt(ctx, c.LogName(), p.Home))
-		}
-	}
-	return errors.Join(append(errs, t.err(ids...))...)
+	return ensure(unmoved) // if a move has passed since the look at the tombstones, hasLeft finds it
 }
 
 func (b *brokers) ensureGroups(ctx context.Context, c *channel.Channel, p swapbackend.Place, t *tombstones) error {

@@ -103,6 +103,48 @@ func TestAProcessThatMovesALogAfterAnotherLosesNoEvent(t *testing.T) {
 	wantOneRecord(t, first, movingLog)
 }
 
+// wakingBackend calls made as soon as it has made a log.
+type wakingBackend struct {
+	backend.SideKeeper
+	made func()
+}
+
+func (b wakingBackend) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
+	defer b.made()
+	return b.SideKeeper.EnsureLog(ctx, l)
+}
+
+func TestMove_ALogThatAFrozenProcessMakesAgainAcceptsNothing(t *testing.T) {
+	t.Parallel()
+	first, late := twoMovers(t)
+	ctx, home, waking := t.Context(), late.swap.Place(movingLog).Home, new(wakingBackend)
+	frozen := newBrokers(late.state, nil, nil, late.logger)
+	waking.SideKeeper, waking.made = late.swap.Member(home).(backend.SideKeeper), func() {}
+	ensure := func() error { return frozen.swap.Prepare(ctx, backend.Log{Name: movingLog}, nil, home) }
+	if err := errors.Join(frozen.swap.Add(home, waking), frozen.swap.Set(movingLog, late.swap.Place(movingLog)), ensure()); err != nil {
+		t.Fatal(err)
+	}
+	finishMove(t, first)
+	wantRefusal := func(who string, b *brokers, log string) {
+		if b.swap.Publish(ctx, log, &backend.Record{}) == nil {
+			t.Errorf("%s has accepted a record for %s on the former backend", who, log)
+		}
+	}
+	wantRefusal("another process", late, movingLog)
+	waking.made = func() {
+		wantRefusal("its maker", frozen, movingLog)
+		wantRefusal("a process that has missed the log", late, movingLog)
+	}
+	side := backend.SideLog(movingLog, movingGroup, "retry-4s")
+	if err := errors.Join(ensure(), backend.EnsureSideLog(ctx, waking.SideKeeper, side)); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusal("its maker", frozen, side)
+	if err := waking.Publish(ctx, movingLog, &backend.Record{}); !errors.Is(err, backend.ErrSealed) {
+		t.Errorf("any other process gets %v, want ErrSealed", err)
+	}
+}
+
 const orders = "/default/order-kn-sequence-0"
 
 // fleet makes processes that have a key and a payload store in common, and each its own files and data folder.

@@ -22,9 +22,9 @@ type Config struct {
 	// Copying is called before a record is copied to another member, where it counts as newly stored. After an error it is
 	// tried again later. It may be nil.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Shared says that processes which do not know of a move may still write to the side logs on a former member. Step then
-	// refuses such records before it counts and deletes.
-	Shared bool
+	// Left is nil unless processes move logs without knowing of each other. It asks the broker whether a log is leaving a member or
+	// has left it, which must be so before the log is sealed there. Step then also seals side logs before it counts and deletes.
+	Left func(ctx context.Context, log, member string) (bool, error)
 	// Logger gets failures that are retried. nil: nothing is logged.
 	Logger *slog.Logger
 }
@@ -36,9 +36,10 @@ type Backend struct {
 	refused func(string)
 	copying func(context.Context, string, *backend.Record) error
 	logger  *slog.Logger
-	shared  bool
+	hasLeft func(context.Context, string, string) (bool, error)
 
 	carriers idleCarriers
+	doubts   sync.Map // see doubtOf
 
 	mu      sync.RWMutex
 	members map[string]backend.Backend
@@ -61,7 +62,7 @@ func New(c Config) *Backend {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return &Backend{
-		home: c.Home, refused: c.Refused, copying: c.Copying, logger: c.Logger, shared: c.Shared,
+		home: c.Home, refused: c.Refused, copying: c.Copying, logger: c.Logger, hasLeft: c.Left,
 		members: make(map[string]backend.Backend),
 		places:  make(map[string]*placed),
 		former:  make(map[string][]*placed),
@@ -228,7 +229,7 @@ func (b *Backend) on(name string) (backend.Backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	return partitioned{m, b}, nil
+	return partitioned{m, b, name}, nil
 }
 
 // open returns a member as it is.
@@ -300,7 +301,10 @@ func (b *Backend) publish(ctx context.Context, member, log string, r *backend.Re
 	if err != nil {
 		return err
 	}
-	return m.Publish(ctx, log, r)
+	if err = m.Publish(ctx, log, r); b.hasLeft == nil {
+		return err
+	}
+	return b.confirm(ctx, log, member, err)
 }
 
 // Room implements backend.Publisher. Only the member that takes the log's records counts.

@@ -93,7 +93,7 @@ func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p
 
 // deleteFormer deletes a drained log on a member that it has left, unless another process has made a side log there since.
 func (b *Backend) deleteFormer(ctx context.Context, log, member string) (gone bool, _ error) {
-	if !b.shared {
+	if b.hasLeft == nil {
 		return true, b.Forget(ctx, log, member)
 	}
 	m, err := b.open(member)

@@ -28,7 +28,8 @@ func (p Place) partitions(log string) []string {
 // partitioned is a member whose logs have as many partitions as their place says.
 type partitioned struct {
 	backend.Backend
-	b *Backend
+	b    *Backend
+	name string
 }
 
 // each calls f for the log itself first, as the other partitions belong to it, and then for the
@@ -45,7 +46,7 @@ func (m partitioned) each(log string, f func(log string) error) error {
 	return g.Wait()
 }
 
-func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (first backend.Incarnation, err error) {
+func (m partitioned) ensurePartitions(ctx context.Context, l backend.Log) (first backend.Incarnation, err error) {
 	err = m.each(l.Name, func(log string) error {
 		one := l
 		one.Name = log

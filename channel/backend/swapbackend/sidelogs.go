@@ -143,7 +143,7 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 			}
 		}
 		left, err := b.carryOne(ctx, m, source{member, side, group}, side)
-		if err == nil && left == 0 && b.shared {
+		if err == nil && left == 0 && b.hasLeft != nil {
 			if err = b.SealAt(ctx, side, member); err == nil {
 				left, err = b.carryOne(ctx, m, source{member, side, group}, side)
 			}

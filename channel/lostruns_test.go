@@ -1,6 +1,7 @@
 package channel_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -9,7 +10,9 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 func TestTheLinkOfALostRunIsOverBesideThoseOfNewRuns(t *testing.T) {
@@ -42,6 +45,30 @@ func TestTheLinkOfALostRunIsOverBesideThoseOfNewRuns(t *testing.T) {
 			w.wantCalls("http://s2", 1)
 		})
 	}
+}
+
+func TestLink_IsNotOverWhenAnotherProcessHasMovedItsRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, table := lateWorld(t)
+		defer w.stop()
+		w.apply(table...)
+		w.publish("c0", inputOf("1", "1"))
+		link := w.links("http://s1")[0]
+		w.stop()
+		w.store = membackend.NewStore(membackend.Options{})
+		w.backend = w.store.Connect()
+		swap := swapbackend.New(swapbackend.Config{
+			Home: func(string) string { return "a" }, Left: func(context.Context, string, string) (bool, error) { return true, nil },
+		})
+		if err := swap.Add("a", w.backend); err != nil {
+			t.Fatal(err)
+		}
+		w.start(func(c *channel.Config) { c.Claims, c.Backend = w.claims, swap })
+		w.apply(table...)
+		if _, err := w.d.OpenLink(t.Context(), strings.TrimPrefix(link, linkBase)); !errors.Is(err, flow.ErrLogMoved) {
+			t.Errorf("the link says %v", err)
+		}
+	})
 }
 
 func TestARunThatWorksOutsideItsMailboxIsNotLost(t *testing.T) {

@@ -98,6 +98,9 @@ func TestBehind_LinksAndListsAnswer503AfterAMove(t *testing.T) {
 			t.Errorf("%s answers %d %s", path, status, text)
 		}
 	}
+	if _, text := late.get(adminapi.FlowsPath); strings.Contains(text, `"paused":true`) || !strings.Contains(text, "has moved") {
+		t.Errorf("the steps, from which why takes its reason, are %s", text)
+	}
 	late.editAll(1, to+flow)
 	await.For(t, "the link to work", func() bool { return late.post(link, "approved") == http.StatusAccepted })
 	f.wantDelivered("ship", "approved")

@@ -192,7 +192,24 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 			return all[:q.Limit], nil
 		}
 	}
-	return all, nil
+	return all, q.checkUnmoved(ctx, logs)
+}
+
+// checkUnmoved returns ErrLogMoved if a search may have missed runs because of a move that the table does not show yet.
+func (q *runSearch) checkUnmoved(ctx context.Context, logs []*runLog) error {
+	b, moves := q.room.Backend.(interface {
+		IsBehind(ctx context.Context, log string) (bool, error)
+	})
+	asked := make(map[string]bool) // a namespace moves as a whole
+	for _, l := range logs {
+		if c := l.step.Channel; moves && !l.held && !asked[c.Namespace] {
+			asked[c.Namespace] = true
+			if behind, err := b.IsBehind(ctx, c.LogName()); behind || err != nil {
+				return fmt.Errorf("channel %s: %w", c.LogName(), cmp.Or(err, flow.ErrLogMoved))
+			}
+		}
+	}
+	return nil
 }
 
 // listLogs returns the logs of the chosen steps from the cursor on.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -107,7 +108,7 @@ func (room *Room) checkRun(ctx context.Context, l *Link) error {
 	case err == nil:
 		age.hasLost = true
 		return links.ErrLinkLost
-	case age.hasLost:
+	case age.hasLost, errors.Is(err, flow.ErrLogMoved):
 		return errors.Join(err, backend.ErrUnavailable)
 	case limited.Err() != nil && ctx.Err() == nil:
 		age.pausedUntil = time.Now().Add(searchPause)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	flows "github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
 )
@@ -187,6 +188,9 @@ func stepOf(s *channel.Status) adminapi.Step {
 	step.InFlight, step.Paused = s.State.InFlight, sub.Paused
 	if err := cmp.Or(s.State.Err, s.Unknown); err != nil {
 		step.Problem = err.Error()
+	}
+	if s.Channel.Moved { // its steps are stopped, but no resume would help
+		step.Paused, step.Problem = false, flows.ErrLogMoved.Error()
 	}
 	return step
 }

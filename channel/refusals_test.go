@@ -22,6 +22,7 @@ func TestRefusal_StandsWhenItsStepIsRemoved(t *testing.T) {
 				"during the edit":          {403, time.Minute, false},
 				"by the last attempt":      {409, time.Minute, false},
 				"stored for a paused step": {403, 2 * time.Second, true},
+				"stored after a last 500":  {500, 2 * time.Second, true},
 			} {
 				bubble(t, fmt.Sprint(versions, ", ", mode, ", ", name), func(t *testing.T) {
 					w := newWayWorld(t, tt.status)

@@ -26,7 +26,8 @@ import (
 //
 //	;<uncounted since, unix ms, or 0>;<leg>;<pauses>
 //
-// and is written only where that says anything, so that older programs read the rest.
+// and is written only where that says anything, so that older programs read the rest. For their sake, too, Tried.Final
+// has no field of its own: it is a <retry after> of -1.
 //
 // It is signed: a broker is shared with other programs that may write to its logs, and "already
 // failed with 400" would be a way to have any event dead-lettered unseen. The signature covers the
@@ -59,6 +60,8 @@ type Tried struct {
 	// UncountedSince is when the first attempt was made that did not count, mostly since the target
 	// had no room; zero if there was none.
 	UncountedSince time.Time
+	// Final says that the last attempt has used up the step's retries. Once the step is removed, its policy cannot tell.
+	Final bool
 }
 
 // None reports whether there was no attempt yet.
@@ -81,6 +84,9 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 		strconv.FormatInt(t.Last.RetryAfter.Milliseconds(), 10),
 		b64(t.Last.Body[:min(len(t.Last.Body), egress.MaxErrorBody)]),
 		b64([]byte(text[:min(len(text), maxErrorText)])),
+	}
+	if t.Final {
+		fields[5] = "-1"
 	}
 	if !t.UncountedSince.IsZero() || p.Leg != ToStep || p.Pauses > 0 {
 		fields[0] = "2"
@@ -147,12 +153,12 @@ func parseTried(f []string) (*Progress, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Progress{Tried: Tried{Tried: egress.Tried{
+	return &Progress{Tried: Tried{Final: n[3] < 0, Tried: egress.Tried{
 		Attempts:  int(n[0]),
 		NotBefore: time.UnixMilli(n[1]),
 		Last: egress.Result{
 			Status:     int(n[2]),
-			RetryAfter: time.Duration(n[3]) * time.Millisecond,
+			RetryAfter: time.Duration(max(0, n[3])) * time.Millisecond,
 			Body:       body,
 			Attempts:   int(n[0]),
 			Err:        errors.New(string(text)),

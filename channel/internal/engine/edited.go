@@ -265,9 +265,10 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	return t.r.eng.rooms.Waits.BranchLeftOut(t.r.work, s, t.at.Event)
 }
 
-// isRefused reports whether the step has answered the event with a status that no policy retries.
+// isRefused reports whether the last attempt at the step has failed. A record of an older release tells that only by its status.
 func (at *LegState) isRefused() bool {
-	return at.legInSideLog() == flow.ToStep && at.Tried.Last.Status >= http.StatusMultipleChoices && !egress.Retryable(at.Tried.Last)
+	last := at.Tried.Last
+	return at.legInSideLog() == flow.ToStep && (at.Tried.Final || last.Status >= http.StatusMultipleChoices && !egress.Retryable(last))
 }
 
 // refusedByRemovedStep makes a dead letter of an event that was stored with a refusal. s has the position of the step that refused.

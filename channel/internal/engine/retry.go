@@ -95,7 +95,7 @@ func (at LegState) AfterAttempt(s *flow.Step, res egress.Result) Outcome {
 		r.Pauses++
 		r.Pause = max(StuckPause(r.Pauses, sinkPauseMax), res.RetryAfter)
 	}
-	tried.NotBefore = time.Now().Add(r.Pause)
+	tried.NotBefore, tried.Final = time.Now().Add(r.Pause), r.Final
 	return Outcome{Verdict: AttemptFailed, Retry: r}
 }
 

@@ -53,7 +53,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		}
 		return t.afterAnswer(s, o.Answer, o.Earlier)
 	case AttemptFailed:
-		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) { // the next table cannot tell that this attempt was the last
+		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) { // only this table still has the name and the sink of s
 			return t.route(s, at.BeforeAttempt(s))
 		}
 		if midChain { // only the first step of a chain is retried by this task

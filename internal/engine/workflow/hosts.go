@@ -65,7 +65,7 @@ func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) 
 	case document.computed && !listed:
 		return false, ConfigurationError("the server %s is not allowed, as the URL of its OpenAPI document is computed: "+
 			"if you trust it, add to document.metadata: sidestep.dev/allow-hosts: ['%.256s']", r.URL.Host, hostOf(r.URL))
-	case !listed && (r.Credentials != nil || r.Header["authorization"] != ""):
+	case !listed && (r.Credentials != nil || r.hasAPIKey || r.Header["authorization"] != ""):
 		return false, ConfigurationError("the OpenAPI document names the server %.256s, which gets no secret unless the workflow names it too: "+
 			"if you trust it, add to document.metadata: sidestep.dev/allow-hosts: ['%.256s']", r.URL.Host, hostOf(r.URL))
 	}

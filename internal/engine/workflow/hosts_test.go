@@ -32,6 +32,7 @@ func TestAWildcardAdmitsOnlyNames(t *testing.T) {
 func TestADocumentNamesItsServerOnlyIfTheAuthorHasChosenIt(t *testing.T) {
 	t.Parallel()
 	const login = ", authentication: {bearer: {use: shop}}"
+	const apiKey = `"security":[{"k":[]}],"components":{"securitySchemes":{"k":{"type":"apiKey","in":"query","name":"key"}}},`
 	for _, c := range []struct{ document, more, names, want string }{
 		{"https://docs/a", login, `"servers":[{"url":"/v1"}]`, "true <nil>"},
 		{"https://docs/a", login, `"servers":[{"url":"https://other"}]`, "sidestep.dev/allow-hosts: ['other:443']"},
@@ -39,7 +40,9 @@ func TestADocumentNamesItsServerOnlyIfTheAuthorHasChosenIt(t *testing.T) {
 		{"http://docs:81/a", login, `"servers":[{"url":"http://DOCS:81/v1"}]`, "true <nil>"},
 		{"https://docs/a", ", parameters: {key: '${ $secrets.shop.key }'}", `"servers":[{"url":"https://other"}]`, "gets no secret"},
 		{"https://docs/a", ", parameters: {Authorization: Bearer hush}", `"servers":[{"url":"https://other"}]`, "gets no secret"},
-		{"https://docs/a", "", `"servers":[{"url":"https://other"}]`, "false <nil>"},
+		{"https://docs/a", ", parameters: {key: hush}", apiKey + `"servers":[{"url":"https://other"}]`, "gets no secret"},
+		{"https://docs/a", ", parameters: {key: plain}", `"servers":[{"url":"https://other"}]`, "false <nil>"},
+		{"https://docs/a", "", apiKey + `"servers":[{"url":"https://other"}]`, "false <nil>"},
 		{"${ .url }", login, `"servers":[{"url":"https://listed"}]`, "true <nil>"},
 		{"${ .url }", login, `"servers":[{"url":"https://other"}]`, "the server other is not allowed"},
 		{"${ .url }", "", `"swagger":"2.0","host":"other"`, "the server other is not allowed"},

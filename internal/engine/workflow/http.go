@@ -21,9 +21,10 @@ type Request struct {
 	// Credentials, unless nil, are to be added when the request is sent.
 	Credentials *Credentials
 
-	files    fileSet
-	computed bool // the run's data has a say in the URL
-	fromTLS  bool // its OpenAPI document has come over https, perhaps after a redirect
+	files     fileSet
+	computed  bool // the run's data has a say in the URL
+	hasAPIKey bool // a parameter that reads no secret is an API key by its OpenAPI document
+	fromTLS   bool // its OpenAPI document has come over https, perhaps after a redirect
 }
 
 type httpCall struct {

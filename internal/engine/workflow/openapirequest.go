@@ -56,6 +56,9 @@ func (d *Document) Request(o *Operation) (*Request, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.hasAPIKey = slices.ContainsFunc(c.apiKeys(), func(key parameter) bool {
+		return slices.ContainsFunc(inHead, func(p parameter) bool { return strings.EqualFold(p.name, key.name) })
+	})
 	if err := c.setBody(r, inBody, undeclared); err != nil {
 		return nil, err
 	}

@@ -4,10 +4,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/letters"
 )
 
 // editRetaining is edit for a Sequence that retains at each step. Positions that it has lost leave after a minute.
@@ -75,6 +77,27 @@ func TestAReplayAfterAnEditSendsEachEventOnceFromTheNamedStep(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMoveRetained_KeepsThePayloadForAReplay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPayloadWorld(t)
+		defer w.stop()
+		ways := wayWorld{w.world}
+		ways.heal("a")
+		w.step("http://b", accept)
+		ways.editRetaining("ab", false)
+		w.publish("c0", w.large("1", make([]byte, 1<<20)))
+		w.sleep(time.Minute)
+		names, _ := w.store.Connect().SideLogs(t.Context())
+		at := slices.IndexFunc(names, func(name string) bool { return letters.RetainsFor(name, channel.Group{Log: "ns/c1", UID: "u1"}) })
+		if err := letters.MoveRetained(t.Context(), w.backend, w.room, names[at], 1, channel.Group{Log: "ns/c0", UID: "u0"}); err != nil {
+			t.Fatal(err)
+		}
+		w.replay(channel.ReplayChoice{Of: func(_ string, s *channel.Subscription) bool { return s.Part.Number == 1 }}, nil, 0)
+		w.sleep(time.Minute)
+		w.wantCalls("http://b", 2)
+	})
 }
 
 func TestAReplayAfterAnEditReachesEachBranchOnce(t *testing.T) {

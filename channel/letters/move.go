@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
 // Move brings the dead letters of a position that a flow has lost to their flow.Step.Home, and its retained events to the flow's
@@ -56,6 +57,25 @@ func (st *Store) moveRetained(s *flow.Step) error {
 		}))
 	}
 	return err
+}
+
+// MoveRetained does what Move does for one side log of retained events, where no dispatcher has its position any more. number
+// is that of the position, and first is the flow's first position.
+func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Checkroom, name string, number int, first sidelog.Group) error {
+	_, group, purpose, _ := backend.ParseSideLog(name)
+	p, _ := parsePart(purpose)
+	p.from = number
+	to := backend.SideLog(first.Log, first.UID, p.purpose())
+	if err := backend.EnsureSideLog(ctx, b, to); err != nil {
+		return err
+	}
+	return records.Carry(ctx, b, name, group, records.Options{}, func(ctx context.Context, rec *backend.Delivery) error {
+		r := records.Again(rec)
+		if err := payload.Reassign(ctx, room, name, to, r); err != nil {
+			return err
+		}
+		return b.Publish(ctx, to, r)
+	})
 }
 
 // retainedIn returns a retained record of s as a record for another channel, with its payload renewed. A record that cannot be

@@ -3,6 +3,7 @@ package payload
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -23,6 +24,18 @@ func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, re
 		return nil, err
 	}
 	return renewClaim(ctx, room, flow.HeaderValue(rec, claimHeader), ownerOf(log))
+}
+
+// Reassign is RenewRecord for a record without an enclosed answer that is copied to the log of another channel.
+func Reassign(ctx context.Context, room *claimcheck.Checkroom, from, to string, rec *backend.Record) error {
+	claim, err := RenewRecord(ctx, room, from, rec)
+	if claim == nil {
+		return err
+	}
+	claim.Owner, rec.Header = ownerOf(to), slices.Clone(rec.Header)
+	at := slices.IndexFunc(rec.Header, func(h backend.Header) bool { return h.Name == claimHeader })
+	rec.Header[at].Value, err = room.Header(*claim)
+	return err
 }
 
 // renewClaim fails only if it is worth another attempt.

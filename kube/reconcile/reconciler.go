@@ -440,11 +440,15 @@ func (w *work) deleteGroups(ctx context.Context) error {
 	for _, p := range w.c.Status.Positions {
 		uid := types.UID(p.GroupName())
 		gone := isGoing(p) && !f.lingering[uid]
+		var err error
 		if gone && p.State == v1alpha1.Moving {
-			var err error
-			if gone, err = w.hold(ctx, &p); err != nil {
-				return err
-			}
+			gone, err = w.hold(ctx, &p)
+		}
+		if gone && err == nil {
+			gone, err = w.saveRetained(ctx, &p)
+		}
+		if err != nil {
+			return err
 		}
 		if !gone {
 			stay = append(stay, p)

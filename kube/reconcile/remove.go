@@ -183,6 +183,11 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	for i := range w.c.Status.Positions {
+		if done, err := w.saveRetained(ctx, &w.c.Status.Positions[i]); !done {
+			return false, err
+		}
+	}
 	log := remover.Log{Name: w.log(), Left: func([]string) (int64, error) { return w.leftToDeliver(ctx) }}
 	if ends || late && w.holdTime() == 0 {
 		log.Drop = func() { w.tellDropped(ctx) }

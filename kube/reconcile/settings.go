@@ -12,6 +12,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
@@ -35,6 +36,7 @@ type Settings struct {
 	Spent map[string]spent
 
 	dropNotice func(context.Context) (channel.DropNotice, error) // may be nil
+	room       *claimcheck.Checkroom                             // nil until the payload stores are open
 	diskFull   bool
 	namesFlaw  string
 	stock      *sharedStock
@@ -59,6 +61,7 @@ func (s *System) Settings(ctx context.Context) (Settings, error) {
 	defer s.mu.Unlock()
 	return Settings{
 		Starting: !s.started, State: s.state, Problem: s.problem, Features: flags, Away: s.away(), Spent: s.spent, dropNotice: s.dropNotice,
+		room:      s.room.Load(),
 		namesFlaw: s.namesFlaw, stock: &s.stock, diskFull: s.diskFull,
 	}, nil
 }

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/process/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
@@ -141,6 +143,54 @@ func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (
 	}
 	parts, _, err := unstructured.NestedSlice(flow.Object, "spec", field)
 	return err == nil && part.Number >= len(parts), err
+}
+
+// saveRetained moves the retained events of a position that is about to be deleted to the first position of its flow, if that
+// lives, and reports whether it is done. Dispatchers have not moved them all if the flow was lengthened again at once.
+func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done bool, _ error) {
+	part := sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))
+	if w.c.Spec.Retain == "" || part.Number == 0 {
+		return true, nil
+	}
+	c, group, err := w.firstPosition(ctx, part)
+	if c == nil {
+		return err == nil, err
+	}
+	first := channel.Group{Log: watch.Key(c.Namespace, c.Name), UID: group}
+	names, err := w.admin.SideLogsOf(ctx, []string{w.log()})
+	if err == nil {
+		err = w.admin.Set(first.Log, placeOf(c.Status.Place, c.Spec.Ordering == v1alpha1.PerKey))
+	}
+	limited, cancel := context.WithTimeout(ctx, moveTime)
+	defer cancel()
+	for _, name := range names {
+		if err == nil && letters.RetainsFor(name, channel.Group{Log: w.log(), UID: p.GroupName()}) {
+			err = letters.MoveRetained(limited, w.admin, w.settings.room, name, part.Number, first)
+		}
+	}
+	if limited.Err() != nil && errors.Is(err, context.DeadlineExceeded) {
+		w.soon(drainPoll)
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// firstPosition returns the channel and the group of the first step, branch or filter of a flow, or nil if it was deleted.
+func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alpha1.SidestepChannel, group string, _ error) {
+	var all v1alpha1.SidestepChannelList
+	if err := w.Client.List(ctx, &all, client.InNamespace(w.c.Namespace), client.UnsafeDisableDeepCopy); err != nil {
+		return nil, "", err
+	}
+	part.Number = 0
+	for i := range all.Items {
+		c := &all.Items[i]
+		for _, p := range c.Status.Positions {
+			if c.DeletionTimestamp.IsZero() && c.Status.Place != nil && p.State == v1alpha1.Active && sequence.PartOf(c.Name, nameOf(&p.Subscriber)) == part {
+				return c, p.GroupName(), nil
+			}
+		}
+	}
+	return nil, "", nil
 }
 
 // adoptLost resumes held events whose flow is back without their position: dispatchers then take them to the steps

@@ -198,3 +198,21 @@ func TestLostPosition_StaysUntilItsRetainedEventsHaveMoved(t *testing.T) {
 		t.Error("it stays although the event has moved")
 	}
 }
+
+func TestLostPosition_KeepsItsRetainedEventsWhenItsFlowIsLengthenedAgain(t *testing.T) {
+	const part = "delivered-1761130800-10800-0"
+	c := greetStep(2)
+	c.Spec.Retain = "24h"
+	r := remove(t, c, greetObject(3), greetStep(0))
+	retained := backend.SideLog("n/greet-kn-sequence-2", "s2", part)
+	r.log("a", "n/greet-kn-sequence-0", "s0")
+	r.log("a", "n/greet-kn-sequence-2", "s2")
+	r.log("a", retained, "s2")
+	r.publish("a", retained)
+	if r.round(); len(r.round()) != 1 {
+		t.Error("it keeps Knative from making the step")
+	}
+	if n := r.lag(backend.SideLog("n/greet-kn-sequence-0", "s0", part+"-from-2"), "s0"); n != 1 {
+		t.Errorf("the first position has %d of its retained events, want 1", n)
+	}
+}

@@ -95,7 +95,7 @@ func New(c Config) (*Checkroom, error) {
 		slack:   cmp.Or(c.Slack, 10*time.Minute),
 		putting: map[string]int{},
 		cache:   newCache(c.Keep),
-		usage:   usage{wake: make(chan struct{}, 1)},
+		usage:   usage{wake: make(chan struct{}, 1), added: map[string]int64{}},
 	}
 	if macIsFast {
 		r.macs = newMACStore()
@@ -213,7 +213,7 @@ type Payload struct {
 }
 
 // Store writes a payload in one pass and returns the claim to it. When it fails, nothing is stored. It
-// returns a Store's errors, ErrTooLarge, ErrLength or ErrSlow, and errors of Rest and ctx unchanged.
+// returns a Store's errors, a QuotaError, ErrTooLarge, ErrLength or ErrSlow, and errors of Rest and ctx unchanged.
 //
 // Put, then publish, then answer: if the process dies in between, it leaves an unreferenced object,
 // which is swept when it expires.
@@ -279,7 +279,7 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	}
 	pr := newPayloadReader(src, p.Limit, p.Length, mac, cached)
 	defer pr.close()
-	pr.late = r.lateFor(&c)
+	pr.late, pr.charge = r.lateFor(&c), charge{usage: &r.usage, namespace: c.Namespace()}
 	start := r.now()
 	if err := r.putObject(ctx, rooms.stores[rooms.current], c.Object, pr); err != nil {
 		return Claim{}, err
@@ -287,6 +287,7 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	c = pr.complete(c)
 	r.macs.add(&c, pr.mac)
 	r.cache.add(&c, pr.cached)
+	pr.charge.end()
 	r.countStored(&c, start)
 	return c, nil
 }

@@ -124,6 +124,7 @@ type payloadReader struct {
 	length  int64          // that was announced; < 0 if none was
 	size    int64          // so far
 	late    func() bool
+	charge  charge
 	digests *digester
 	mac     *macWriter
 	trailer *bytes.Buffer // set when the payload has ended
@@ -147,6 +148,7 @@ func newPayloadReader(src io.Reader, limit, length int64, mac *macWriter, cached
 }
 
 func (r *payloadReader) close() {
+	r.charge.end()
 	r.src.stop()
 	r.mac.free()
 	r.cached.release()
@@ -217,7 +219,12 @@ func (r *payloadReader) more(most int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: more than %d bytes", ErrTooLarge, r.limit)
 	case r.length >= 0 && r.size > r.length, err == io.EOF && r.length >= 0 && r.size < r.length:
 		return nil, fmt.Errorf("%w: %d bytes, not %d", ErrLength, r.size, r.length)
-	case err == io.EOF:
+	case len(p) > 0:
+		if err := r.charge.add(int64(len(p)), max(0, r.length-r.size)); err != nil {
+			return nil, err
+		}
+	}
+	if err == io.EOF {
 		r.whole, r.blocks = r.digests.finish()
 		r.trailer = bytes.NewBuffer(r.digests.trailer)
 		return p, nil

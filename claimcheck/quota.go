@@ -7,12 +7,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // The payloads of one namespace may take as many bytes as are still free in the store, or as many
 // as SetQuota says. Ingress calls Room before it stores an event. Store itself ignores the quota,
-// because the answers of steps must get through.
+// because the answers of steps must get through; it stops only at the share, see share.go.
 //
 //	every 5 s: is more in use than free? --no--> any number is allowed
 //	                  |yes
@@ -65,6 +66,12 @@ type usage struct {
 	stored   int64            // since then
 	changed  bool             // something was stored or deleted since the last list began
 	listed   time.Time
+
+	alone    func() bool      // nil: there are no shares, as the store has no size or the quota is off
+	capacity int64            // the value of written at which the store is full
+	balance  int64            // all that this process has stored, less what it has deleted
+	added    map[string]int64 // the same since the last look, by namespace
+	writing  fair.Usage       // bytes of the puts under way
 }
 
 // SetQuota says how many bytes the payloads of each namespace may have. 0: as many as are still
@@ -127,7 +134,7 @@ func (r *Checkroom) Exceeded() (all []*QuotaError) {
 }
 
 // Watch keeps track of how much each namespace has, until ctx ends. alone reports whether there is
-// only one namespace, which may use all space. A second call meanwhile returns at once.
+// only one namespace, which may use all space; any goroutine may call it. A second call meanwhile returns at once.
 func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	u := &r.usage
 	u.mu.Lock()
@@ -140,7 +147,7 @@ func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	defer func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.watched, u.uses = false, nil
+		u.watched, u.uses, u.alone = false, nil, nil
 	}()
 	for {
 		start := time.Now()
@@ -172,7 +179,7 @@ func (r *Checkroom) look(ctx context.Context, alone func() bool) error {
 	rooms := r.rooms.Load()
 	store := rooms.stores[rooms.current]
 	u.mu.Lock()
-	limit := u.quota
+	limit, written := u.quota, u.written()
 	u.mu.Unlock()
 	used, free := int64(0), int64(math.MaxInt64)
 	if s, ok := store.(Spacious); ok {
@@ -182,6 +189,12 @@ func (r *Checkroom) look(ctx context.Context, alone func() bool) error {
 			return err
 		}
 	}
+	alone = sync.OnceValue(alone) // It may have to look at every channel.
+	u.mu.Lock()
+	if u.alone = nil; limit >= 0 && free < math.MaxInt64/2 {
+		u.alone, u.capacity = alone, free+written
+	}
+	u.mu.Unlock()
 	if limit == 0 {
 		if limit = free; used <= free || alone() {
 			limit = -1
@@ -239,6 +252,7 @@ func (u *usage) set(uses map[string]int64, limit, free int64) {
 	defer u.mu.Unlock()
 	u.uses, u.limit, u.free, u.stored = uses, limit, free, 0
 	u.listed = time.Now()
+	clear(u.added)
 }
 
 // add counts stored bytes, or deleted bytes if negative.
@@ -246,6 +260,8 @@ func (u *usage) add(namespace string, bytes int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.changed = true
+	u.balance += bytes
+	u.added[namespace] += bytes
 	if u.uses != nil {
 		u.uses[namespace] = max(0, u.uses[namespace]+bytes)
 	}

@@ -71,7 +71,7 @@ func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload)
 		return false
 	}
 	pr := newPayloadReader(p.reader(), p.Limit, p.Length, nil, cached)
-	pr.late = r.lateFor(&c)
+	pr.late, pr.charge = r.lateFor(&c), charge{usage: &r.usage, namespace: c.Namespace()}
 	start, received, whole := r.now(), make(chan struct{}), false
 	defer close(received)
 	put := func(from io.ReadCloser, err error) {

@@ -49,10 +49,14 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		} else if r.URL.Path == "/sink" {
 			delivered.Store(r.Header.Get("Ce-Id"), true)
+		} else if r.URL.Path == "/film" {
+			_, _ = w.Write(make([]byte, 10<<20))
+			return true
 		}
 		return down
 	})
 	file := "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata:\n  quotas: 'payloads: 20Mi'\n  run-history: 'maxBytes: 40Mi'\n" +
+		"  claim-check: 'store: nats://claims?max-bytes=134217728'\n" +
 		"  backend: nats\n  nats: '{url: \"nats://" + brokertest.Start(t).Address + "\", maxBytes: 192Mi, streams: 1}'\n"
 	author := func(namespace, name, metadata, tasks string) {
 		file += strings.Replace(workflowYAML(name, metadata, "do: ["+tasks+"]"), "default", namespace, 1)
@@ -62,6 +66,8 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 	author("quiet", "echo", sink("sink"), limited)
 	author("noisy", "echo", sink("dead"), limited)
 	author("noisy", "film", "sidestep.dev/keep: reference", "a: {wait: PT1H}")
+	author("quiet", "film", "sidestep.dev/keep: reference", "a: {wait: PT1H}")
+	author("noisy", "hoard", "", "a: {for: {in: '${ [range(15)] }'}, do: [b: {metadata: {sidestep.dev/keep: reference}, "+s.post("film", "1")+"}]}")
 	author("noisy", "loop", "sidestep.dev/channel: {history: {data: true}}", "a: {for: {in: '${ [range(200)] }'}, do: [b: {"+s.post("echo", ".")+"}]}")
 	for n := range definitions {
 		author("noisy", fmt.Sprint("large", n), "", fmt.Sprintf("a: {set: {rows: %s%d}}, b: {set: {}}", strings.Repeat("x", 100_000), n))
@@ -153,6 +159,16 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 	})
 	for _, name := range []string{"sidestep_lifecycle_events_lost_total", "sidestep_admin_requests_refused_total"} {
 		await.For(t, name+" to rise", func() bool { return i.metric(t, name) != "0" })
+	}
+
+	// One run keeps more answers than the payload store holds.
+	ask(http.MethodPost, "http://"+i.listen+"/noisy/hoard", item, "Content-Type", "application/json")
+	await.For(t, "a call to be repeated as its answer has found no room", func() bool {
+		keys := s.keysOf("/film")
+		return len(keys) > 1 && keys[len(keys)-1] == keys[len(keys)-2]
+	})
+	if status, text := ask(http.MethodPost, "http://"+i.listen+"/quiet/film", make([]byte, 15<<20), "Content-Type", "video/mp4"); status != http.StatusAccepted {
+		t.Errorf("the quiet namespace cannot store a payload: %d %s", status, text)
 	}
 
 	view()

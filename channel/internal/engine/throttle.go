@@ -11,6 +11,7 @@ import (
 
 // Small events pass the payload quota at ingress, but their answers may be large. To refuse an answer would repeat or lose its
 // call. So the events wait before the call, at the steps that have lately made payloads of small events, and ingress refuses more.
+// What gets past this meets the namespace's share of the store, where claimcheck does refuse answers.
 const (
 	// throttleQuotas is how many times its payload quota a namespace may have before those events wait.
 	throttleQuotas = 2

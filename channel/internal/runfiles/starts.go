@@ -1,6 +1,7 @@
 package runfiles
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 const (
 	// freeShare is the part of the free space that one process counts on.
 	freeShare = 3
-	// aloneAfter is how long after the last work a run begins although it does not seem to fit: its answers may be small. By
+	// aloneAfter is how long after its namespace's last work a run begins although it does not seem to fit: its answers may be small. By
 	// then the files of the runs before are deleted.
 	aloneAfter = time.Minute
 	// smallNeed is not worth a wait.
@@ -24,7 +25,7 @@ const (
 type Starts struct {
 	mu       sync.Mutex
 	expected fair.Usage
-	worked   time.Time
+	worked   map[string]time.Time // by namespace, for aloneAfter
 }
 
 // Begin reports whether a new run may begin. If so, it is as Resume.
@@ -34,7 +35,7 @@ func (s *Starts) Begin(namespace string, need, free int64) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	isAlone := s.expected.Total() == 0 && time.Since(s.worked) >= aloneAfter
+	isAlone := s.expected.Of(namespace) == 0 && time.Since(s.worked[namespace]) >= aloneAfter
 	s.expected.Add(namespace, need)
 	if !isAlone && !s.expected.Admits(namespace, max(0, free)/freeShare+1) {
 		s.expected.Add(namespace, -need)
@@ -54,6 +55,10 @@ func (s *Starts) add(namespace string, n int64) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.expected.Add(namespace, n)
-		s.worked = time.Now()
+		if s.worked == nil {
+			s.worked = map[string]time.Time{}
+		}
+		maps.DeleteFunc(s.worked, func(_ string, at time.Time) bool { return time.Since(at) >= aloneAfter })
+		s.worked[namespace] = time.Now()
 	}
 }

@@ -78,7 +78,7 @@ func (w *stint) reserveFiles() bool {
 		return true
 	}
 	w.fileRoom = e.Size() * int64(max(0, workflow.CountKeeps(w.definition)-1))
-	if w.room.starts.Begin(w.step.Channel.Namespace, w.fileRoom, w.room.Claims.Room().Free()) {
+	if w.room.starts.Begin(w.step.Channel.Namespace, w.fileRoom, w.room.Claims.Room().FreeFor(w.step.Channel.Namespace)) {
 		return true
 	}
 	w.room.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)

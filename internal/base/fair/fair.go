@@ -28,6 +28,25 @@ func (u *Usage) Total() int64 {
 	return u.total
 }
 
+// Of returns what a namespace has.
+func (u *Usage) Of(namespace string) int64 {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.byNamespace[namespace]
+}
+
+// Largest returns the namespace that has the most. It is the one to evict, where something can be taken back.
+func (u *Usage) Largest() (largest string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for namespace, n := range u.byNamespace {
+		if n > u.byNamespace[largest] {
+			largest = namespace
+		}
+	}
+	return largest
+}
+
 // Admits reports whether a namespace may have more.
 func (u *Usage) Admits(namespace string, limit int64) bool {
 	u.mu.Lock()

@@ -8,8 +8,11 @@ package breadth
 
 import (
 	"hash/maphash"
+	"maps"
 	"slices"
 	"sync"
+
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 )
 
 const (
@@ -21,20 +24,23 @@ const (
 	// alwaysCounted is the depth from which the first runs that are seen count, too. Otherwise runs that sleep between
 	// their starts could double again after each restart, and each time that they are forgotten.
 	alwaysCounted = 16
-	// generation is how many families are remembered at least, and half as many as at most.
+	// generation is how many families are remembered at least, and half as many as at most. The largest namespace loses its own.
 	generation = 4096
 )
 
 // Family names the runs of one workflow that follow from one accepted event.
-type Family struct{ Entry, Workflow string }
+type Family struct{ Namespace, Entry, Workflow string }
 
 // Counter counts starts. Its zero value is ready for use, by any goroutine.
 type Counter struct {
-	mu           sync.Mutex
-	recent, past map[Family]*count
+	mu       sync.Mutex
+	families map[Family]*count
+	usage    fair.Usage // of families
+	clock    int64      // counts the starts
 }
 
 type count struct {
+	used   int64    // the clock at the last start
 	top    int      // the least depth
 	row    []uint32 // hashes of the first deeper runs
 	starts int      // of all further ones
@@ -47,6 +53,8 @@ func (c *Counter) Start(f Family, run string, depth int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n, id := c.of(f), uint32(maphash.String(seed, run))
+	c.clock++
+	n.used = c.clock
 	switch n.top = min(n.top, depth); {
 	case depth == n.top && depth < alwaysCounted, slices.Contains(n.row, id):
 	case len(n.row) < Row:
@@ -58,16 +66,28 @@ func (c *Counter) Start(f Family, run string, depth int) bool {
 }
 
 func (c *Counter) of(f Family) *count {
-	n := c.recent[f]
-	if n != nil {
+	if n := c.families[f]; n != nil {
 		return n
 	}
-	if n = c.past[f]; n == nil {
-		n = &count{top: alwaysCounted}
+	if c.families == nil {
+		c.families = map[Family]*count{}
+	} else if len(c.families) >= 2*generation {
+		c.forgetOlderHalf(c.usage.Largest())
 	}
-	if c.recent == nil || len(c.recent) >= generation {
-		c.recent, c.past = make(map[Family]*count), c.recent
+	c.families[f] = &count{top: alwaysCounted}
+	c.usage.Add(f.Namespace, 1)
+	return c.families[f]
+}
+
+func (c *Counter) forgetOlderHalf(namespace string) {
+	var uses []int64
+	for f, n := range c.families {
+		if f.Namespace == namespace {
+			uses = append(uses, n.used)
+		}
 	}
-	c.recent[f] = n
-	return n
+	slices.Sort(uses)
+	half := (len(uses) + 1) / 2
+	maps.DeleteFunc(c.families, func(f Family, n *count) bool { return f.Namespace == namespace && n.used <= uses[half-1] })
+	c.usage.Add(namespace, -int64(half))
 }

@@ -12,7 +12,7 @@ func spread(t *testing.T, starts int, counter func() *Counter) (runs int) {
 		c, next := counter(), 0
 		for range level {
 			runs++
-			for n := 0; n < starts && c.Start(Family{"e", "w"}, strconv.Itoa(runs), depth); n++ {
+			for n := 0; n < starts && c.Start(Family{"ns", "e", "w"}, strconv.Itoa(runs), depth); n++ {
 				next++
 			}
 		}
@@ -29,7 +29,7 @@ func TestAWorkflowThatStartsItselfSeveralTimesComesToAnEnd(t *testing.T) {
 		if runs := spread(t, starts, func() *Counter { return c }); runs < Most || runs > 3*Most {
 			t.Errorf("with %d starts each there were %d runs", starts, runs)
 		}
-		if !c.Start(Family{"other", "w"}, "r", 3) || !c.Start(Family{"e", "other"}, "r", 3) {
+		if !c.Start(Family{"ns", "other", "w"}, "r", 3) || !c.Start(Family{"ns", "e", "other"}, "r", 3) {
 			t.Error("another event or workflow is refused, too")
 		}
 	}
@@ -43,13 +43,13 @@ func TestRowsAndWideLoopsAreNotLimited(t *testing.T) {
 	var c Counter
 	for depth := range Row {
 		for range 200 {
-			if !c.Start(Family{"e", "pages"}, strconv.Itoa(depth), depth) {
+			if !c.Start(Family{"ns", "e", "pages"}, strconv.Itoa(depth), depth) {
 				t.Fatalf("run %d of a row is refused", depth)
 			}
 		}
 	}
 	for run := range 3 * Most {
-		if !c.Start(Family{"e", "item"}, strconv.Itoa(run), 2) {
+		if !c.Start(Family{"ns", "e", "item"}, strconv.Itoa(run), 2) {
 			t.Fatalf("run %d of a loop is refused", run)
 		}
 	}
@@ -59,11 +59,22 @@ func TestABusyFamilyOutlastsManyOthersWhichAreForgotten(t *testing.T) {
 	var c Counter
 	spread(t, 2, func() *Counter { return &c })
 	for n := range 10 * generation {
-		if c.Start(Family{strconv.Itoa(n), "w"}, "r", 1); n%1000 == 0 && c.Start(Family{"e", "w"}, "r", 5) {
+		if c.Start(Family{"ns", strconv.Itoa(n), "w"}, "r", 1); n%1000 == 0 && c.Start(Family{"ns", "e", "w"}, "r", 5) {
 			t.Fatalf("it is forgotten after %d others", n)
 		}
 	}
-	if n := len(c.recent) + len(c.past); n > 2*generation {
+	if n := len(c.families); n > 2*generation {
 		t.Errorf("%d families are remembered", n)
+	}
+}
+
+func TestCounter_ForgetsTheFamiliesOfTheLargestNamespace(t *testing.T) {
+	var c Counter
+	spread(t, 2, func() *Counter { return &c })
+	for n := range 10 * generation {
+		c.Start(Family{strconv.Itoa(n % 3), strconv.Itoa(n), "w"}, "r", 1)
+	}
+	if forgotten := c.Start(Family{"ns", "e", "w"}, "r", 5); forgotten || len(c.families) > 2*generation {
+		t.Errorf("the quiet family is forgotten: %t; %d are remembered", forgotten, len(c.families))
 	}
 }

@@ -24,7 +24,8 @@ const (
 
 // Config of a Log.
 type Config struct {
-	Backend backend.Browser
+	Backend   backend.Browser
+	Namespace string
 	// Name is that of the side log, and Append stores a record there.
 	Name   string
 	Append func(context.Context, *backend.Record) error

@@ -177,3 +177,17 @@ func FuzzARecordIsReadAsItWasWritten(f *testing.F) {
 		}
 	})
 }
+
+func TestShareMarks_ShortensOnlyThoseOfTheNamespaceThatHasTooMany(t *testing.T) {
+	withBroker(t, func(b *broker) {
+		quiet, noisy, sibling := b.process(), b.process(), b.process()
+		b.oldestDue, quiet.Namespace = time.Now(), "quiet"
+		b.must(quiet.Finish(b.Context(), chainOf(quiet, 1).Stint, time.Now()))
+		sibling.trimming.marks = sharedMarks
+		ShareMarks([]*Log{quiet, noisy, sibling})
+		b.trimFor(quiet, 2*Linger)
+		if b.trimFor(noisy, 2*Linger); quiet.trimming.marks != 1 || noisy.trimming.marks != 0 {
+			b.Errorf("the quiet namespace has %d marks, the noisy one %d", quiet.trimming.marks, noisy.trimming.marks)
+		}
+	})
+}

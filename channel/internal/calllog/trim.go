@@ -9,6 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 )
 
 // The log is settled from its front, so that no broker has to keep holes. What is still needed there is copied to its end first,
@@ -25,13 +26,28 @@ const (
 	Remember = time.Hour
 	// mostMarks is how many marks stay beyond Linger for that, or for a stuck record.
 	mostMarks = 200_000
+	// sharedMarks is the same for all workflows together, with the reserve of package fair.
+	sharedMarks = 1_000_000
 )
 
 // trimming belongs to the caller of Trim.
 type trimming struct {
 	last, running time.Time // when the log was last read for it, and since when without a break
 	// front is the last record of that reading. Later ones are mostly of runs that are still at work.
-	front backend.Position
+	front   backend.Position
+	marks   int  // before the last Trim
+	crowded bool // the namespace has more than its share of sharedMarks
+}
+
+// ShareMarks decides for all logs of a process whether their next Trim keeps marks beyond Linger. No Trim may be under way.
+func ShareMarks(logs []*Log) {
+	var marks fair.Usage
+	for _, l := range logs {
+		marks.Add(l.Namespace, int64(l.trimming.marks))
+	}
+	for _, l := range logs {
+		l.trimming.crowded = !marks.Admits(l.Namespace, sharedMarks)
+	}
 }
 
 // Trim settles the records that nobody needs any more. It is called only while this process works on the workflow's records, and
@@ -39,7 +55,7 @@ type trimming struct {
 func (l *Log) Trim(ctx context.Context) error {
 	t := &l.trimming
 	var empty, expires bool
-	l.locked(func(x *index) { empty = x.bytes == 0 && len(x.marks)+len(x.runs) == 0 })
+	l.locked(func(x *index) { t.marks, empty = len(x.marks), x.bytes == 0 && len(x.marks)+len(x.runs) == 0 })
 	if empty && time.Since(t.last) < idleLook {
 		return nil
 	}
@@ -59,7 +75,7 @@ func (l *Log) Trim(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		l.locked(func(x *index) { x.expire(t.last, oldest) })
+		l.locked(func(x *index) { x.expire(t.last, oldest, t.crowded) })
 	}
 	return l.settle(ctx, front)
 }
@@ -71,13 +87,13 @@ func (l *Log) locked(f func(*index)) {
 }
 
 // expire forgets what no unsettled record can need. oldestDue is as in Config.
-func (x *index) expire(now, oldestDue time.Time) {
+func (x *index) expire(now, oldestDue time.Time, crowded bool) {
 	old := now.Add(-Linger).UnixMilli()
 	settled := old
 	if !oldestDue.IsZero() {
 		settled = min(old, oldestDue.UnixMilli())
 	}
-	tooMany := len(x.marks) > mostMarks
+	tooMany := crowded || len(x.marks) > mostMarks
 	maps.DeleteFunc(x.marks, func(_ Key, m mark) bool {
 		if tooMany {
 			return m.at < old && m.due < old

@@ -65,7 +65,7 @@ func (room *Room) callLogOf(s *flow.Step) *callLog {
 	}
 	l, named := new(callLog), &flow.Step{Channel: s.Channel, Subscription: s.Subscription} // s would keep its whole table in memory
 	l.Log = calllog.New(calllog.Config{
-		Backend: browser, Name: sidelog.Name(s, backend.CallLog),
+		Backend: browser, Namespace: s.Channel.Namespace, Name: sidelog.Name(s, backend.CallLog),
 		Append:    func(ctx context.Context, r *backend.Record) error { return room.appendTo(ctx, l, named, r) },
 		OldestDue: func(ctx context.Context) (time.Time, error) { return room.oldestDue(ctx, g) },
 	})
@@ -118,11 +118,15 @@ func (room *Room) TrimCallLogs(ctx context.Context) {
 	const atOnce = 16
 	for sleep.For(ctx, calllog.TrimEvery) {
 		view := room.Tables.Current()
-		for key := range room.callLogs.all.Range {
+		var logs []*calllog.Log
+		for key, l := range room.callLogs.all.Range {
 			if s := view.Step(key.(sidelog.Group).UID); s == nil || s.Channel.LogName() != key.(sidelog.Group).Log {
 				room.callLogs.all.Delete(key)
+			} else {
+				logs = append(logs, l.(*callLog).Log)
 			}
 		}
+		calllog.ShareMarks(logs)
 		var all errgroup.Group
 		all.SetLimit(atOnce)
 		for s := range view.Steps() {

@@ -489,5 +489,6 @@ func (w *stint) mayStart(effect *workflow.Effect) bool {
 	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {
 		return true
 	}
-	return w.room.breadth.Start(breadth.Family{Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}, w.key(""), depth)
+	family := breadth.Family{Namespace: w.step.Channel.Namespace, Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}
+	return w.room.breadth.Start(family, w.key(""), depth)
 }

@@ -26,6 +26,7 @@ var properties = map[string]func(fixture){
 	"the cap takes from the largest flow":  holdsTheCap,
 	"definitions count for their flow":     chargesDefinitions,
 	"gaps are told to whom they concern":   tellsGaps,
+	"gaps and forgotten keys are shared":   sharesGapsAndKeys,
 	"the schema migrates":                  migrates,
 	"a wrong query is refused":             refusesWrongQueries,
 }
@@ -286,4 +287,18 @@ func TestADroppedLetterKeepsItsLastDeathInEveryOrder(t *testing.T) {
 		r := f.run(first.Key)
 		f.same("its end", []any{r.Status, r.Ended, r.Error}, []any{history.Faulted, last.Ended, last.Error})
 	}
+}
+
+func sharesGapsAndKeys(f fixture) {
+	const most = 1000
+	f.db.SetMaxBytes(1 << 20)
+	gaps := []history.Gap{{Namespace: "quiet", From: noon.Add(-time.Hour), Until: noon}}
+	for n := range time.Duration(most + 10) {
+		gaps = append(gaps, history.Gap{Namespace: "noisy", From: noon.Add(-n * time.Second), Until: noon})
+	}
+	f.must(f.db.Write(f.Context(), &history.Batch{Gaps: gaps}))
+	f.must(f.db.writer.script(f.Context(), "INSERT INTO sidestep_forgotten SELECT CAST(began AS TEXT), namespace, flow, 0, 2 * began FROM sidestep_gaps"))
+	f.sweepAfter(0)
+	f.wantRows(most, "gaps", "forgotten")
+	f.wantRows(1, "gaps WHERE namespace = 'quiet'", "forgotten WHERE namespace = 'quiet'", "gaps WHERE began = ended")
 }

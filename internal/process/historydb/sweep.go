@@ -18,8 +18,11 @@ const (
 	// diskReserve is left free on the disk of a file, which may also hold events. A file may always have leastFile.
 	diskReserve = 512 << 20
 	leastFile   = 16 << 20
-	// rememberFor is how long gaps, and the keys of forgotten runs, are kept at least.
+	// rememberFor is how long gaps, and the keys of forgotten runs, are kept at least, unless they are too many.
 	rememberFor = 30 * 24 * time.Hour
+	// There may be one of each for every bytesPerRemembered of the cap, which takes a few percent of it, and always leastRemembered.
+	bytesPerRemembered = 8 << 10
+	leastRemembered    = 1000
 )
 
 // Forget implements history.Store.
@@ -94,7 +97,7 @@ func (db *DB) Sweep(ctx context.Context) error {
 			if more, err = db.trim(t, sweepBytes); more || err != nil {
 				return err
 			}
-			return t.tidy(now)
+			return t.tidy(now, max(leastRemembered, db.maxBytes.Load()/bytesPerRemembered))
 		})
 		if err != nil {
 			return err
@@ -103,7 +106,7 @@ func (db *DB) Sweep(ctx context.Context) error {
 	return db.finishErasing(ctx)
 }
 
-func (t *tx) tidy(now time.Time) error {
+func (t *tx) tidy(now time.Time, mostRemembered int64) error {
 	grace := history.DefinitionGrace.Microseconds()
 	// A run that has started after a definition's grace cannot follow it: the definition would have been written again.
 	err := t.exec(`DELETE FROM sidestep_definitions AS d WHERE written < ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
@@ -118,5 +121,21 @@ func (t *tx) tidy(now time.Time) error {
 	if err := t.exec("DELETE FROM sidestep_flows WHERE bytes = 0 AND coalesce(trimmed, 0) < ?", old); err != nil {
 		return err
 	}
-	return t.exec("DELETE FROM sidestep_forgotten WHERE expires < ?", now.UnixMicro())
+	if err := t.exec("DELETE FROM sidestep_forgotten WHERE expires < ?", now.UnixMicro()); err != nil {
+		return err
+	}
+	if err := t.keepAtMost(mostRemembered, "sidestep_gaps", "began, namespace, flow", "began"); err != nil {
+		return err
+	}
+	return t.keepAtMost(mostRemembered, "sidestep_forgotten", "run, namespace, flow", "expires")
+}
+
+// keepAtMost deletes the oldest rows of the namespaces that have the most in a table.
+func (t *tx) keepAtMost(most int64, table, key, timeColumn string) error {
+	var rows int64
+	if err := t.one("SELECT count(*) FROM "+table, nil, &rows); err != nil || rows <= most {
+		return err
+	}
+	return t.exec("DELETE FROM "+table+" WHERE ("+key+") IN (SELECT "+key+" FROM "+table+
+		" ORDER BY row_number() OVER (PARTITION BY namespace ORDER BY "+timeColumn+" DESC) DESC LIMIT ?)", rows-most)
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/engine/history"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
@@ -58,8 +59,9 @@ func (a archive) Forgotten(_ context.Context, c adminapi.Choice) error {
 
 // erasures hides erased runs among the recent calls, whose memory can only be overwritten.
 type erasures struct {
-	mu  sync.Mutex
-	all []erasure
+	mu    sync.Mutex
+	all   []erasure
+	usage fair.Usage // of all
 }
 
 type erasure struct {
@@ -76,8 +78,15 @@ const (
 func (e *erasures) add(c adminapi.Choice) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if len(c.Namespace)+len(c.Source)+len(c.ID) <= longestErased {
-		e.all = append(e.all[max(0, len(e.all)+1-mostErasures):], erasure{c.Namespace, c.Source, c.ID, time.Now()})
+	if len(c.Namespace)+len(c.Source)+len(c.ID) > longestErased {
+		return
+	}
+	e.all = append(e.all, erasure{c.Namespace, c.Source, c.ID, time.Now()})
+	if e.usage.Add(c.Namespace, 1); len(e.all) > mostErasures {
+		largest := e.usage.Largest()
+		oldest := slices.IndexFunc(e.all, func(x erasure) bool { return x.namespace == largest })
+		e.all = slices.Delete(e.all, oldest, oldest+1)
+		e.usage.Add(largest, -1)
 	}
 }
 

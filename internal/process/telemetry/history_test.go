@@ -404,3 +404,27 @@ func TestNamesOfTriggersAreRememberedWhole(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestHistory_KeepsTheHopsOfAQuietNamespace(t *testing.T) {
+	t.Parallel()
+	history := NewHistory(HistoryLimits{MaxBytes: MinHistoryBytes})
+	at := time.Now()
+	add := func(namespace string, hops int) {
+		for i := range hops {
+			at = at.Add(time.Millisecond)
+			history.add(&adminapi.Hop{Namespace: namespace, ID: fmt.Sprint(i), Start: at}, true)
+		}
+	}
+	for n := range 100 { // These take all lanes, and then fall silent.
+		add(fmt.Sprint(n), 100)
+	}
+	at = at.Add(2 * time.Hour)
+	add("noisy", 30_000)
+	began := at
+	add("quiet", 10)
+	add("noisy", 30_000)
+	quiet, noisy := history.Events(adminapi.Choice{Namespace: "quiet"}), history.Events(adminapi.Choice{Namespace: "noisy"})
+	if len(quiet.Events) != 10 || quiet.Since.After(began) || !noisy.Since.After(began) || quiet.Bytes > quiet.MaxBytes {
+		t.Errorf("%d quiet events in %d bytes; complete since %v, the noisy ones since %v", len(quiet.Events), quiet.Bytes, quiet.Since, noisy.Since)
+	}
+}

@@ -4,14 +4,26 @@ import (
 	"encoding/binary"
 	"iter"
 	"slices"
+	"time"
 )
 
-// ring keeps the last hops as bytes, which cost the garbage collector nothing.
+// ring keeps the last hops as bytes, which cost the garbage collector nothing. Each namespace has a lane, and the longest lane
+// loses its oldest chunk. Times are Unix times in nanoseconds.
 type ring struct {
-	most   int // chunks
-	chunks []chunk
-	lost   bool // something was forgotten
+	most, chunks int
+	lanes        map[string]*lane // "" is shared by the namespaces that have found the ring crowded
+	since        int64            // from when no hop is missing of the namespaces without a lane
 }
+
+type lane struct {
+	namespace   string
+	chunks      []chunk
+	began, last int64 // the ends of its first and its latest hop
+	since       int64 // from when no hop is missing; 0: none was forgotten
+}
+
+// idleLane is after how long a lane without new hops makes way in a crowded ring.
+const idleLane = int64(time.Hour)
 
 // chunk has some hops, one after the other. Its hops never change, so it can be read while more is added.
 type chunk []byte
@@ -25,14 +37,14 @@ func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	if r.most == 0 {
 		return nil
 	}
-	if n := len(r.chunks); n == 0 || cap(r.chunks[n-1])-len(r.chunks[n-1]) < len(hop)+before {
-		if n >= r.most {
-			gone = r.chunks[0]
-			r.drop(1)
-		}
-		r.chunks = append(r.chunks, make(chunk, 0, chunkBytes))
+	h := decoder(hop).head()
+	l := r.laneOf(h.namespace, h.end)
+	l.last = max(l.last, h.end)
+	if n := len(l.chunks); n == 0 || cap(l.chunks[n-1])-len(l.chunks[n-1]) < len(hop)+before {
+		l.chunks = append(l.chunks, make(chunk, 0, chunkBytes))
+		r.chunks++
 	}
-	c := &r.chunks[len(r.chunks)-1]
+	c := &l.chunks[len(l.chunks)-1]
 	*c = binary.LittleEndian.AppendUint64(*c, key)
 	length := uint64(len(hop)) << 1
 	if troubled {
@@ -40,23 +52,83 @@ func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	}
 	*c = binary.AppendUvarint(*c, length)
 	*c = append(*c, hop...)
+	if r.chunks > r.most {
+		return r.drop(h.end)
+	}
+	return nil
+}
+
+// isCrowded reports whether a further lane would leave too many chunks half empty.
+func (r *ring) isCrowded() bool { return len(r.lanes) > r.most/2 }
+
+func (r *ring) laneOf(namespace []byte, now int64) *lane {
+	l := r.lanes[string(namespace)]
+	if l == nil && r.isCrowded() {
+		l, namespace = r.lanes[""], nil
+	}
+	if l == nil {
+		l = &lane{namespace: string(namespace), began: now}
+		r.lanes[l.namespace] = l
+	}
+	return l
+}
+
+// drop forgets one chunk.
+func (r *ring) drop(now int64) (gone chunk) {
+	var from *lane
+	for _, l := range r.lanes {
+		if r.isCrowded() && now-l.last > idleLane {
+			from = l
+			break
+		}
+		if from == nil || len(l.chunks) > len(from.chunks) {
+			from = l
+		}
+	}
+	gone, from.chunks[0] = from.chunks[0], nil
+	from.chunks, from.since = from.chunks[1:], from.last
+	if r.chunks--; len(from.chunks) == 0 {
+		delete(r.lanes, from.namespace)
+	} else {
+		from.since = from.chunks[0].firstEnd()
+	}
+	if len(from.chunks) == 0 || from.namespace == "" {
+		r.since = max(r.since, from.since)
+	}
 	return gone
 }
 
-// drop forgets the oldest chunks.
-func (r *ring) drop(n int) {
-	clear(r.chunks[:n])
-	r.chunks = r.chunks[n:]
-	r.lost = true
+// completeSince returns from when no hop of a namespace is missing; "": of any.
+func (r *ring) completeSince(namespace string) int64 {
+	since := r.since
+	if namespace == "" {
+		for _, l := range r.lanes {
+			since = max(since, l.since)
+		}
+	} else if l := r.lanes[namespace]; l != nil {
+		since = max(l.since, min(since, l.began))
+	}
+	return since
 }
 
-// setMost changes how many chunks there may be, and drops the oldest chunks beyond that.
+// setMost changes how many chunks there may be, and drops the chunks beyond that.
 func (r *ring) setMost(most int) {
-	r.most = most
-	if n := len(r.chunks) - most; n > 0 {
-		r.drop(n)
-		r.chunks = slices.Clone(r.chunks) // without the room that the others had
+	if r.lanes == nil {
+		r.lanes = map[string]*lane{}
 	}
+	for r.most = most; r.chunks > most; {
+		r.drop(0)
+	}
+	for _, l := range r.lanes {
+		l.chunks = slices.Clone(l.chunks) // without the room that the others had
+	}
+}
+
+func (c chunk) firstEnd() int64 {
+	for e := range c.entries() {
+		return e.hop.head().end
+	}
+	return 0
 }
 
 // entry is a hop in a chunk.

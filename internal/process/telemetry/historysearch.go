@@ -32,8 +32,8 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	attempts := s.attempts(c.Namespace) // before the hops: an attempt that ends meanwhile is then among the hops
 	var rings [][]chunk
 	for i := range s.shards {
-		some, since := s.shards[i].all()
-		rings = append(rings, some[:]...)
+		some, since := s.shards[i].all(c.Namespace)
+		rings = append(rings, some...)
 		if since > seen.Since.UnixNano() {
 			seen.Since = time.Unix(0, since).UTC()
 		}

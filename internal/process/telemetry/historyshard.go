@@ -63,25 +63,26 @@ func (s *shard) keep(old chunk) {
 	}
 }
 
-// all returns the chunks of each ring, the newest ones first, and since when no hop is missing, as
+// all returns rows of chunks, in each the newest one first, and since when no hop of a namespace is missing, as
 // Unix time in nanoseconds; 0: none was forgotten yet.
-func (s *shard) all() (rings [3][]chunk, since int64) {
+func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i, r := range [...]*ring{&s.recent, &s.sampled, &s.troubled} {
-		rings[i] = slices.Clone(r.chunks)
-		slices.Reverse(rings[i])
-	}
-	if s.recent.lost && len(s.recent.chunks) > 0 {
-		for e := range s.recent.chunks[0].entries() {
-			return rings, e.hop.head().end
+	for _, r := range [...]*ring{&s.recent, &s.sampled, &s.troubled} {
+		for _, l := range r.lanes {
+			row := slices.Clone(l.chunks)
+			if slices.Reverse(row); r == &s.recent {
+				rows = append(rows, row)
+			} else { // These may have come from several lanes, and so out of order.
+				rows = slices.AppendSeq(rows, slices.Chunk(row, 1))
+			}
 		}
 	}
-	return rings, 0
+	return rows, s.recent.completeSince(namespace)
 }
 
 func (s *shard) size() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return shardCost + int64(len(s.recent.chunks)+len(s.troubled.chunks)+len(s.sampled.chunks))*chunkCost
+	return shardCost + int64(s.recent.chunks+s.troubled.chunks+s.sampled.chunks)*chunkCost
 }

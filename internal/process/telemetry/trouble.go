@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 )
 
@@ -31,13 +32,14 @@ type trouble struct {
 
 	mu      sync.Mutex
 	targets map[target]*failingTarget
-	waiting int // events known to wait, of all targets
-	lines   int // lines written by the present logDue
+	failing fair.Usage // of targets
+	waiting fair.Usage // events known to wait, of all targets
+	lines   int        // lines written by the present logDue
 	timer   *time.Timer
 	closed  bool
 }
 
-// Limits on the remembered trouble.
+// Limits on the remembered trouble, with the reserve of package fair.
 const (
 	// maxWaiting events are known one by one; more are not counted.
 	maxWaiting = 100_000
@@ -67,6 +69,7 @@ type target struct {
 
 // failingTarget is a target that fails, or did so not long ago.
 type failingTarget struct {
+	namespace string
 	what      string // "step caption of default/pics"
 	dest      string // its address
 	lost      Lost   // names alone
@@ -141,7 +144,7 @@ func (t *trouble) hop(h *channel.Hop) {
 		return
 	}
 	if s == nil {
-		if s = t.add(at); s == nil {
+		if s = t.add(at, h.Channel.Namespace); s == nil {
 			return
 		}
 	}
@@ -158,20 +161,17 @@ func (t *trouble) hop(h *channel.Hop) {
 	if _, ok := s.waiting[id]; h.Pause <= 0 {
 		t.forget(s, id)
 		s.final.fault, s.final.event = s.fault, s.event
-	} else if ok || t.waiting < maxWaiting {
-		if !ok {
-			t.waiting++
-		}
+	} else if ok || t.waiting.Take(s.namespace, 1, maxWaiting) {
 		s.waiting[id] = now.Add(h.Pause)
 	}
 }
 
 // add makes a target; nil if there are too many.
-func (t *trouble) add(at target) *failingTarget {
-	if t.closed || len(t.targets) >= maxFailingTargets {
+func (t *trouble) add(at target, namespace string) *failingTarget {
+	if t.closed || !t.failing.Take(namespace, 1, maxFailingTargets) {
 		return nil
 	}
-	s := &failingTarget{waiting: make(map[uint64]time.Time)}
+	s := &failingTarget{namespace: namespace, waiting: make(map[uint64]time.Time)}
 	t.targets[at] = s
 	t.open.Store(int64(len(t.targets)))
 	if t.timer == nil {
@@ -193,7 +193,7 @@ func (t *trouble) forget(s *failingTarget, id uint64) bool {
 		return false
 	}
 	delete(s.waiting, id)
-	t.waiting--
+	t.waiting.Add(s.namespace, -1)
 	return true
 }
 
@@ -228,10 +228,10 @@ func (t *trouble) removedStep(e *channel.End) *failingTarget {
 	at := target{e.UID, channel.FromOutside}
 	s := t.targets[at]
 	if s == nil {
-		if s = t.add(at); s == nil {
+		namespace, name, _ := strings.Cut(e.Log, "/")
+		if s = t.add(at, namespace); s == nil {
 			return nil
 		}
-		namespace, name, _ := strings.Cut(e.Log, "/")
 		flow, _ := adminapi.FlowOf(name)
 		s.what, s.final.fault = "the step", "was removed from "+namespace+"/"+cmp.Or(flow, name)
 		s.attrs, s.lost.Channel = []any{"channel", e.Log}, e.Log

@@ -99,7 +99,7 @@ func TestTroubleIsToldOnceAndWhenItIsOver(t *testing.T) {
 			"at=1m11s msg=step caption of default/pics refuses connections, for 1m11s now; 12 events wait; next try in 1s",
 			"at=6m1s msg=step caption of default/pics is well again after 6m1s: 12 events got through",
 		)
-		if n := len(r.trouble.targets) + r.trouble.waiting; n != 0 || r.trouble.timer != nil {
+		if n := len(r.trouble.targets) + int(r.trouble.waiting.Total()+r.trouble.failing.Total()); n != 0 || r.trouble.timer != nil {
 			t.Errorf("%d things are remembered an hour later", n)
 		}
 	})
@@ -238,17 +238,19 @@ func TestWhatIsRememberedOfTroubleIsBounded(t *testing.T) {
 	t.Parallel()
 	r := newTrouble(slog.New(slog.DiscardHandler))
 	defer r.close()
-	r.waiting = maxWaiting - 10 // as if so many waited elsewhere
 	h := sampleHop(0)
+	r.waiting.Add(h.Channel.Namespace, maxWaiting-10) // as if so many waited elsewhere
 	h.Result, h.Pause = &egress.Result{Err: errors.New("down")}, time.Minute
 	for i := range maxFailingTargets + 10 {
 		h.Subscription = &channel.Subscription{UID: fmt.Sprint(i)}
 		r.hop(h)
 	}
+	h.Channel = &channel.Channel{Namespace: "quiet"} // which still gets its place
+	r.hop(h)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.waiting != maxWaiting || len(r.targets) != maxFailingTargets {
-		t.Errorf("%d events and %d steps are remembered", r.waiting, len(r.targets))
+	if r.waiting.Total() != maxWaiting+1 || len(r.targets) != maxFailingTargets+1 {
+		t.Errorf("%d events and %d steps are remembered", r.waiting.Total(), len(r.targets))
 	}
 }
 

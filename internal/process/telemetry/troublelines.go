@@ -56,7 +56,8 @@ func (t *trouble) logDue() {
 		t.logFinal(s, now)
 		t.logState(s, now)
 		if s.old(now) {
-			t.waiting -= len(s.waiting)
+			t.waiting.Add(s.namespace, -int64(len(s.waiting)))
+			t.failing.Add(s.namespace, -1)
 			delete(t.targets, at)
 		}
 	}
@@ -154,7 +155,7 @@ func (t *trouble) waits(s *failingTarget, now time.Time) string {
 		at = "in " + brief(wait)
 	}
 	some := ""
-	if t.waiting >= maxWaiting {
+	if !t.waiting.Admits(s.namespace, maxWaiting) {
 		some = " or more"
 	}
 	return fmt.Sprintf("%s%s %s; next try %s", events(n), some, verb(n, "waits", "wait"), at)

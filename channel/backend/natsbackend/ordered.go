@@ -208,6 +208,7 @@ func (o *order) giveUp() {
 // recover fetches until this member holds all of the group's unacked records, and then delivers
 // them in log order.
 func (o *order) recover() bool {
+	search := deletedSearch{m: o.m, since: time.Now()}
 	for n := 0; o.ctx.Err() == nil && o.phase.Load() == recovering; n++ {
 		if n > 0 && !o.renew() {
 			return false
@@ -224,6 +225,7 @@ func (o *order) recover() bool {
 		if missing == 0 {
 			return true
 		}
+		search.advance(o.ctx, i)
 		if n > 1 {
 			// The missing records have yet to come back; until then the broker would send newer records.
 			sleep.For(o.ctx, o.m.b.config.AckWait/8)

@@ -1,6 +1,7 @@
 package natsbackend
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -100,5 +101,44 @@ func TestRetention_IsConvertedOnceOlderProcessesAreGoneAndBack(t *testing.T) {
 	staysInterest(t, b, "an older process was expected", func() {})
 	if d := receive(t, subscribe(t, b, log, "g", backend.Options{})); string(d.Data) != "before" {
 		t.Errorf("received %q, want the record from before the conversions", d.Data)
+	}
+}
+
+// Only nats-server 2.11 needs the search, and "make test-nats" shows there that it helps. This test shows that it does no harm.
+func TestDeletedSearch_AcksTheGapsAndNoStoredRecord(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, oneStream(brokertest.StartCluster(t)))
+	log, other := makeLog(t, b, false, "g"), makeLog(t, b, false, "g")
+	awaitRetention(t, b, jetstream.LimitsPolicy)
+	m := subscribe(t, b, log, "g", backend.Options{})
+	var stored []uint64
+	for between := range 4 {
+		for range between {
+			publish(t, b, other, "r")
+		}
+		publish(t, b, log, "r")
+		stored = append(stored, receive(t, m).Offset)
+	}
+	acks, err := b.nc.SubscribeSync("$JS.ACK.>")
+	if err != nil {
+		t.Fatal(err)
+	}
+	search := deletedSearch{m: m}
+	await.For(t, "the end of the walk", func() bool {
+		if i, err := b.consumerInfo(ctxOf(t), 0, m.consumer); err == nil {
+			search.advance(ctxOf(t), i)
+		}
+		return !search.since.IsZero()
+	})
+	for last := uint64(0); last != stored[3]-1; {
+		msg, err := acks.NextMsgWithContext(ctxOf(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if meta, _ := parseReply(msg.Subject); string(msg.Data) == "+ACK" {
+			if last = meta.sequence; slices.Contains(stored, last) {
+				t.Fatalf("the stored record %d was acked", last)
+			}
+		}
 	}
 }

@@ -40,7 +40,7 @@ build: ## build the programs into bin/
 PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
 # Their long tests start our programs, which are built without the race detector: it would watch only the tests.
 # The long tests of the interpreter only compute, in one goroutine. That of sidestep test compares with runs that have real timeouts.
-PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/engine/workflow ./internal/standalone/workflowtest
+PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/workflow ./internal/workflow/workflowtest
 
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
 # With more memory the compiler, the linker and the simulations need less processor time.
@@ -83,7 +83,7 @@ test-helm: ## follow the manual with Helm 4, which must be in PATH, on a real AP
 
 test-workflows: ## run the conformance kit and load the examples of the Open Workflow Specification: SPEC=FOLDER of a clone
 	@test -d "$(SPEC)/ctk/features" || { echo "say where the specification is: make test-workflows SPEC=FOLDER"; exit 2; }
-	SIDESTEP_WORKFLOW_SPEC=$(abspath $(SPEC)) $(GO) test -vet=off -count=1 -v -run 'ConformanceKit|ExamplesOfTheSpecification' ./internal/engine/workflow/
+	SIDESTEP_WORKFLOW_SPEC=$(abspath $(SPEC)) $(GO) test -vet=off -count=1 -v -run 'ConformanceKit|ExamplesOfTheSpecification' ./internal/workflow/
 
 test-bounds: ## feed a dispatcher generated workflows and inputs under a cap of 1 GiB (Linux, a quiet machine; an hour: FOR=10m for less, SEED=N for the first round)
 	SIDESTEP_BOUNDS_FOR=$(or $(FOR),1h) SIDESTEP_SEED=$(SEED) $(GO) test -vet=off -count=1 -timeout 0 -v -run GeneratedWorkflowsStay ./cmd/dispatcher/
@@ -112,7 +112,7 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 
 # The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; about two hours)
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 3h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/store/
+	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 3h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/natsserver/store/
 
 lint: ## format, vet, staticcheck, tidy and generated files
 	@bad=$$($(GO) run $(GOFUMPT) -l $$(git ls-files '*.go')); test -z "$$bad" || { echo "not formatted (gofumpt):"; echo "$$bad"; exit 1; }
@@ -185,7 +185,7 @@ bench-failover: ## kill one of three processes that share 20,000 logs on a broke
 
 bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 minutes; needs java and mvn); writes hack/bench/RESULTS.md, and the example of docs/capacity.md
 	$(GO) -C hack/bench run ./capacity -write $(CURDIR)/hack/bench/RESULTS.md
-	$(GO) generate ./internal/ops/capacity
+	$(GO) generate ./internal/admin/capacity
 
 bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and Knative Serving (about 15 minutes); writes hack/bench/RESULTS.md
 	CGO_ENABLED=0 $(GO) -C hack/bench run ./talk -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
@@ -194,7 +194,7 @@ bench-workflows: ## compare a workflow with the same calls as a Sequence, and le
 	$(GO) -C hack/bench run ./workflows -rounds $(ROUNDS) -sleepers 1000000 -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
 
 bench-history: ## time the queries of history among RUNS=10000000 runs, on DB=SQLite or PostgreSQL (about 5 minutes, and 7 GiB in TMPDIR)
-	SIDESTEP_RUNS=$(or $(RUNS),10000000) $(GO) test -vet=off -timeout 0 -run '^$$' -bench 'AmongMany/$(or $(DB),SQLite)' -benchtime 1x ./internal/process/historydb/
+	SIDESTEP_RUNS=$(or $(RUNS),10000000) $(GO) test -vet=off -timeout 0 -run '^$$' -bench 'AmongMany/$(or $(DB),SQLite)' -benchtime 1x ./internal/history/historydb/
 
 bench: ## the microbenchmarks, with allocations
 	$(GO) test -run '^$$' -bench . -benchmem ./channel/...

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"

@@ -6,8 +6,6 @@
 //	internal/runs       finding and cancelling runs
 //	internal/waits      joins, late answers and mailboxes: one way to wait for something from outside
 //	internal/limits     limits by key: whose call is next
-//	internal/links      the URLs for late answers, and the notes that say how each stands
-//	internal/rollback   the way back to a release without side logs
 //	internal/engine     fetch, call, retry, order, store, settle
 //
 // Each imports only packages below it in this list, and has a doc.go. A room declares what it needs as an interface, and

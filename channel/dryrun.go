@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // DryRun makes the calls of a workflow's run for "sidestep test". Its types are internal, so other programs cannot use it.

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 // TestEventsFindTheirStepAfterEditsOnRealBrokers is TestEventsFindTheirStepInAnySimulatedEdit on NATS and on Kafka.
@@ -35,7 +35,7 @@ func TestEventsFindTheirStepAfterEditsOnRealBrokers(t *testing.T) {
 			return natsbackend.Connect(t.Context(), natsbackend.Config{URL: nats, Prefix: prefix, Streams: 2})
 		},
 		"Kafka": func(t *testing.T, prefix string) (backend.Backend, error) {
-			return kafkabackend.Connect(t.Context(), kafkabackend.Config{Brokers: []string{kafkatest.Shared(t).Address}, Prefix: prefix})
+			return kafkabackend.Connect(t.Context(), kafkabackend.Config{Brokers: []string{kafkabroker.Shared(t).Address}, Prefix: prefix})
 		},
 	} {
 		for i := range histories {

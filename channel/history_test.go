@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/historytest"
 	flownames "github.com/sidestep-dev/sidestep/sequence"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"

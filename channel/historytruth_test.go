@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 const recordedSequence = `{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {namespace: ns, name: s}, spec: {

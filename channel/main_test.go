@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())
 	}
-	os.Exit(kafkatest.Run(m))
+	os.Exit(kafkabroker.RunTests(m))
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/recording"
-	"github.com/sidestep-dev/sidestep/channel/internal/rollback"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // The methods of a Dispatcher are those of the engine and the rooms.
@@ -269,7 +269,7 @@ func (d *Dispatcher) CallLogCounts() (recovered, unlogged uint64) { return d.wor
 // dead letters were written. Dispatchers that run subscriptions meanwhile have to be told: see
 // SetBesideOlderRelease. After an error it may be called again, and goes on from there.
 func (d *Dispatcher) RollBack(ctx context.Context, to Rollback) (waited, letters int, err error) {
-	return rollback.Run(ctx, &d.engine.Parts, to)
+	return engine.RollBack(ctx, &d.engine.Parts, to)
 }
 
 // HasHistory reports whether the runs that pass a channel go into history now.

@@ -27,7 +27,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
-	runhistory "github.com/sidestep-dev/sidestep/internal/engine/history"
+	runhistory "github.com/sidestep-dev/sidestep/internal/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
 	"github.com/sidestep-dev/sidestep/internal/testing/historytest"
 	flownames "github.com/sidestep-dev/sidestep/sequence"

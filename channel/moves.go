@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/internal/runfiles"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 

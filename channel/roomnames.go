@@ -5,8 +5,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
-	"github.com/sidestep-dev/sidestep/channel/internal/rollback"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
@@ -51,31 +49,31 @@ type (
 	Spent        = engine.Spent
 )
 
-// LinkState is described at [links.LinkState].
-type LinkState = links.LinkState
+// LinkState is described at [waits.LinkState].
+type LinkState = waits.LinkState
 
 // Constants that package [links] describes.
 const (
-	LinkOpen        = links.LinkOpen
-	LinkAnswered    = links.LinkAnswered
-	LinkCancelled   = links.LinkCancelled
-	LinkOver        = links.LinkOver
-	LateAnswerPath  = links.LateAnswerPath
-	LinkAttribute   = links.LinkAttribute
-	ChoiceAttribute = links.ChoiceAttribute
-	PlainAnswerType = links.PlainAnswerType
+	LinkOpen        = waits.LinkOpen
+	LinkAnswered    = waits.LinkAnswered
+	LinkCancelled   = waits.LinkCancelled
+	LinkOver        = waits.LinkOver
+	LateAnswerPath  = waits.LateAnswerPath
+	LinkAttribute   = waits.LinkAttribute
+	ChoiceAttribute = waits.ChoiceAttribute
+	PlainAnswerType = waits.PlainAnswerType
 )
 
 // Errors that package [links] describes.
 var (
-	ErrNoLink        = links.ErrNoLink
-	ErrLinkGone      = links.ErrLinkGone
-	ErrLinkAway      = links.ErrLinkAway
-	ErrLinkUnknown   = links.ErrLinkUnknown
-	ErrLinkAnswered  = links.ErrLinkAnswered
-	ErrLinkOver      = links.ErrLinkOver
-	ErrLinkCancelled = links.ErrLinkCancelled
-	ErrNoDeadline    = links.ErrNoDeadline
+	ErrNoLink        = waits.ErrNoLink
+	ErrLinkGone      = waits.ErrLinkGone
+	ErrLinkAway      = waits.ErrLinkAway
+	ErrLinkUnknown   = waits.ErrLinkUnknown
+	ErrLinkAnswered  = waits.ErrLinkAnswered
+	ErrLinkOver      = waits.ErrLinkOver
+	ErrLinkCancelled = waits.ErrLinkCancelled
+	ErrNoDeadline    = waits.ErrNoDeadline
 )
 
 // Types that package [waits] describes.
@@ -138,5 +136,5 @@ type Secrets = workflows.Secrets
 // ErrSecretsAway is described at [workflows.ErrSecretsAway].
 var ErrSecretsAway = workflows.ErrSecretsAway
 
-// Rollback is described at [rollback.Rollback].
-type Rollback = rollback.Rollback
+// Rollback is described at [engine.Rollback].
+type Rollback = engine.Rollback

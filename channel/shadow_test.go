@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
-	"github.com/sidestep-dev/sidestep/internal/engine/compare"
+	"github.com/sidestep-dev/sidestep/internal/compare"
 )
 
 // shadowCalls is a Sender for shadows, which all do the same.

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
@@ -91,7 +91,7 @@ func TestARunThatEndsThreeProcessesBecomesADeadLetterAndIsRedriven(t *testing.T)
 				time.Sleep(5 * time.Second)
 				first()
 				w.diesIn.Store(c.computing)
-				for n := range deaths.Most {
+				for n := range workflows.MaxCrashes {
 					if w.again(time.Minute); !w.dead.Load() {
 						t.Fatalf("the process lives after %d deaths", n)
 					}
@@ -127,7 +127,7 @@ func TestAnAnswerThatEndsEachProcessCondemnsItsRunHoweverMuchIsReplayed(t *testi
 		})
 		w.publish("w", inputOf("a", "{}"))
 		time.Sleep(time.Second)
-		for range deaths.Most + 1 {
+		for range workflows.MaxCrashes + 1 {
 			w.diesIn.Store(0)
 			w.again(time.Minute)
 		}

@@ -13,9 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // workflowChannel is a workflow with the Broker ns/b. Its targets are itself, and steps at http://NAME.
@@ -120,7 +120,7 @@ func TestAWorkflowThatStartsItselfTwiceComesToAnEnd(t *testing.T) {
 				trigger.Subscriber, trigger.Reply = nil, &channel.Destination{Channel: "ns/w"}
 				var runs atomic.Int64
 				w.step("http://count", func(*egress.Request) egress.Result {
-					if runs.Add(1) > 3*breadth.Most {
+					if runs.Add(1) > 3*workflows.MaxBreadth {
 						return status(400, "too many")(nil)
 					}
 					return egress.Result{Status: 202}
@@ -131,7 +131,7 @@ func TestAWorkflowThatStartsItselfTwiceComesToAnEnd(t *testing.T) {
 				for before := int64(-1); before != runs.Load(); time.Sleep(time.Minute) {
 					before = runs.Load()
 				}
-				if n := runs.Load(); n < breadth.Most || n > 2*breadth.Most || seen.n.Load() == 0 {
+				if n := runs.Load(); n < workflows.MaxBreadth || n > 2*workflows.MaxBreadth || seen.n.Load() == 0 {
 					t.Errorf("there were %d runs, and %d have met the limit", n, seen.n.Load())
 				}
 			})

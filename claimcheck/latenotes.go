@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/base/fair"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 const (
@@ -21,7 +21,7 @@ const (
 type lateNotes struct {
 	mu      sync.Mutex
 	notes   map[noteName]*lateNote
-	usage   fair.Usage // of notes
+	usage   budget.Usage // of notes
 	running bool
 }
 

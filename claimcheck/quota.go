@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/base/fair"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
@@ -71,7 +71,7 @@ type usage struct {
 	capacity int64            // the value of written at which the store is full
 	balance  int64            // all that this process has stored, less what it has deleted
 	added    map[string]int64 // the same since the last look, by namespace
-	writing  fair.Usage       // bytes of the puts under way
+	writing  budget.Usage     // bytes of the puts under way
 }
 
 // SetQuota says how many bytes the payloads of each namespace may have. 0: as many as are still

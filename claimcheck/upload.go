@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/base/spool"
 )
 
 // A sender is mostly quicker than the store. With a local copy between the two, the claim is known, and this process can
@@ -22,7 +22,7 @@ import (
 type Upload struct {
 	room   *Checkroom
 	claim  Claim
-	file   *spool.File // nil if the payload is cached
+	file   *disk.SpoolFile // nil if the payload is cached
 	cancel context.CancelFunc
 	done   chan struct{}
 	err    error // is set before done is closed
@@ -35,7 +35,7 @@ const uploadShare = 2
 // releases it. p.Same is ignored.
 //
 // After a failed put Begin waits like Store, until a put succeeds: else each repeat of a refused event would be worked on.
-func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *spool.Spool) (Claim, *Upload, error) {
+func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Claim, *Upload, error) {
 	p.Same = nil
 	u := &Upload{room: r, done: make(chan struct{})}
 	var cached *cachedPayload
@@ -167,7 +167,7 @@ type spooled struct {
 
 func (s spooled) Read(p []byte) (int, error) {
 	n, err := s.from.Read(p)
-	if errors.Is(err, spool.ErrUnreadable) {
+	if errors.Is(err, disk.ErrUnreadable) {
 		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	return n, err

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/base/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // DeduplicateAnnotation is ChannelSpec.Deduplicate for a Broker.
@@ -12,7 +12,7 @@ const DeduplicateAnnotation = "sidestep.dev/deduplicate"
 
 // ParseDeduplicate reads ChannelSpec.Deduplicate.
 func ParseDeduplicate(text string) (time.Duration, error) {
-	d, err := duration.Parse(text)
+	d, err := notation.ParseDuration(text)
 	if err != nil || d < time.Second || d > 7*24*time.Hour {
 		return 0, fmt.Errorf("want how long an id is remembered, from 1s to 168h (a week), such as 24h, got %q", text)
 	}

@@ -5,11 +5,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/internal/base/rate"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // MaxPlaces is the most that ParsePlaces takes: no server is sent more events at a time.
-const MaxPlaces = rate.MaxInFlight
+const MaxPlaces = notation.MaxInFlight
 
 // ParsePlaces reads how many events the steps of a Service take at a time.
 func ParsePlaces(s string) (int, error) {
@@ -22,7 +22,7 @@ func ParsePlaces(s string) (int, error) {
 
 // ParseRate reads how many events the steps of a Service take in a time, and returns it for a
 // second: "50", "50/s", "30/m" or "100/h".
-func ParseRate(s string) (float64, error) { return rate.Parse(s) }
+func ParseRate(s string) (float64, error) { return notation.ParseRate(s) }
 
 // ParseShare reads how many of all events are meant, and returns that as a part of 1: "10%", or "100%"
 // for all.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // answer is a complete response, whichever client read it.
@@ -82,7 +82,7 @@ func readStart(r io.Reader, length, most int64, filter bool) (start []byte, end 
 
 // resetAfterRefusal reports whether a body broke off because the server has refused the event without reading it to
 // its end, and has closed the connection. The status counts then, with the text that has come.
-func resetAfterRefusal(status int, err error) bool { return status > 299 && earlyanswer.IsReset(err) }
+func resetAfterRefusal(status int, err error) bool { return status > 299 && socket.IsReset(err) }
 
 // readable returns the beginning of a failing body as text for people. It is a copy, and
 // decompressed if the step used gzip without being asked to.

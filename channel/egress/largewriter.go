@@ -8,8 +8,7 @@ import (
 	"sync"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
-	"github.com/sidestep-dev/sidestep/internal/base/shortage"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // largeWriter is a connection that writes a body in larger parts than net/http, or without a copy
@@ -29,9 +28,9 @@ func (c *Client) dialFull(ctx context.Context, network, addr string) (net.Conn, 
 	if p != nil {
 		defer p.limiter.dialing()()
 	}
-	conn, err := shortage.Dial(ctx, c.Dial, network, addr)
+	conn, err := socket.Dial(ctx, c.Dial, network, addr)
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		return largeWriter{&lingeringConn{TCPConn: tcp, early: earlyanswer.Wrap(tcp)}}, err
+		return largeWriter{&lingeringConn{TCPConn: tcp, early: socket.WithEarlyAnswers(tcp)}}, err
 	}
 	return conn, err
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // sendLean makes one attempt on a kept connection, with fasthttp's parser. The connections are
@@ -116,7 +116,7 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 		return false, unsent
 	}
 	br := x.in.reader
-	if earlyanswer.IsReset(unsent) {
+	if socket.IsReset(unsent) {
 		// The system reports a reset only once: without this, half of an answer without a length would pass for whole.
 		br.Reset(io.MultiReader(cn, failing{unsent}))
 	} else {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // lingerStall is how long a step that has answered may read nothing before the rest of its request is given up.
@@ -18,7 +18,7 @@ const lingerStall = 3 * time.Second
 // the answer, but a step may accept an event first and read its data afterwards.
 type lingeringConn struct {
 	*net.TCPConn
-	early *earlyanswer.Conn // the same connection, until net/http has closed it
+	early *socket.EarlyAnswerConn // the same connection, until net/http has closed it
 
 	mu      sync.Mutex
 	writing bool // a body

@@ -12,8 +12,6 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/channel/internal/deadline"
-	"github.com/sidestep-dev/sidestep/internal/base/shortage"
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
@@ -23,7 +21,7 @@ type conn struct {
 	net.Conn
 	used     bool      // it has carried an exchange, so the server may have closed it while it was idle
 	since    time.Time // idle since
-	deadline deadline.Latest
+	deadline socket.Deadline
 
 	// Links to the other connections used for the same context, see aborts.
 	group      *abortGroup
@@ -86,7 +84,7 @@ func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	defer p.limiter.dialing()()
-	nc, err := shortage.Dial(ctx, p.dial, "tcp", p.addr)
+	nc, err := socket.Dial(ctx, p.dial, "tcp", p.addr)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDial, err)
 	}

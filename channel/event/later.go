@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/base/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // The extension attributes with which a sender delays the delivery of an event:
@@ -62,7 +62,7 @@ func (e *Event) schedule() error {
 		return nil
 	}
 	a := &e.Attributes[after]
-	d, err := duration.Parse(a.Value)
+	d, err := notation.ParseDuration(a.Value)
 	if err != nil || d < 0 {
 		return invalid("attribute %s %.64q: want a duration such as PT10M or 10m", deliverAfter, a.Value)
 	}

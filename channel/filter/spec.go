@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/sidestep-dev/sidestep/internal/base/wholematch"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // Spec is a filter as it is written in a Trigger. All its fields must match; the zero value wants
@@ -58,7 +58,7 @@ func (s *Spec) compile(depth int, keys *ReplyKeys) (condition, error) {
 			}
 			c := &comparison{name: name, want: m.values[name], as: m.as}
 			if m.dialect == "exact" && s.Patterns {
-				if p, _ := wholematch.Compile(c.want); p != nil { // any other text matches itself
+				if p, _ := notation.CompilePattern(c.want); p != nil { // any other text matches itself
 					c.as = func(value, _ string) bool { return p.Matches(value) }
 				}
 			}

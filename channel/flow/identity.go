@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // Identity returns a hash that the step keeps when its flow is edited, or deleted and made again. A step of a Sequence or

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/filter"
-	"github.com/sidestep-dev/sidestep/internal/base/wholematch"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // Listen is a filter with which the runs of a Workflow wait for events of its Broker. The Broker stores such events in the
@@ -65,7 +65,7 @@ func AnyOf(alternatives []map[string]string) (spec filter.Spec) {
 	for _, attributes := range alternatives {
 		var all filter.Spec
 		for _, name := range slices.Sorted(maps.Keys(attributes)) {
-			all.All = append(all.All, filter.Spec{Exact: map[string]string{name: attributes[name]}, Patterns: !wholematch.IsPlain(attributes[name])})
+			all.All = append(all.All, filter.Spec{Exact: map[string]string{name: attributes[name]}, Patterns: !notation.IsLiteral(attributes[name])})
 		}
 		spec.Any = append(spec.Any, all)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/percent"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // Run identifies everything that follows from one accepted event. Steps answer under new ids, a crash stores an event

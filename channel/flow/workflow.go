@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
-	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
+	"github.com/sidestep-dev/sidestep/internal/scope"
+	"github.com/sidestep-dev/sidestep/internal/webhook"
 )
 
 // Workflow is a step that the dispatcher interprets: a file of the Open Workflow Specification. A run keeps the Definition with

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
-	"github.com/sidestep-dev/sidestep/internal/base/spool"
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
 // overhead is about how much memory a request takes beside its body: for its header, the event and
@@ -242,7 +242,7 @@ func (x *exchange) store(e *event.Event, b *body) error {
 // beginStoring returns when the data has been read. If a step can use the time, the store may still be at work.
 func (x *exchange) beginStoring(e *event.Event, b *body, in event.Incoming) (p event.Payload, err error) {
 	claims, ok := x.Payloads.(*channel.Claims)
-	if !ok || x.atLink || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(spool.PartSize) {
+	if !ok || x.atLink || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(disk.PartSize) {
 		return x.Payloads.Store(x.request.Context(), in)
 	}
 	p, b.endStoring, err = claims.Begin(x.request.Context(), in)

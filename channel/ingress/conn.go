@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/internal/deadline"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // clientConn is a connection of a Server. The server sets four deadlines for each request, and most
@@ -19,7 +19,7 @@ type clientConn struct {
 	mu          sync.Mutex
 	reading     bool
 	readUntil   time.Time // as it was asked for
-	read, write deadline.Latest
+	read, write socket.Deadline
 }
 
 // Read implements net.Conn.

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // Defaults of a Handler.

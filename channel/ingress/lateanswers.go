@@ -15,9 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/choice"
-	"github.com/sidestep-dev/sidestep/internal/base/duration"
-	"github.com/sidestep-dev/sidestep/internal/base/spelling"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // A request says in the query of the link what it wants, as most systems that call back can be given nothing but a URL.
@@ -231,14 +229,14 @@ func linkRequestOf(query string) (want linkRequest, err error) {
 		}
 	}
 	want = linkRequest{choice: values.Get(channel.ChoiceAttribute), failed: given(failedParameter)}
-	if given(channel.ChoiceAttribute) && (!values.Has(channel.ChoiceAttribute) || !choice.Valid(want.choice)) {
-		return bad("the answer in the link: want " + choice.Rule)
+	if given(channel.ChoiceAttribute) && (!values.Has(channel.ChoiceAttribute) || !notation.IsChoice(want.choice)) {
+		return bad("the answer in the link: want " + notation.ChoiceRule)
 	}
 	if v := values.Get(failedParameter); v != "" && v != "true" {
 		return bad("want ?failed without a value, and the reason as the body")
 	}
 	if given(withinParameter) {
-		if want.within, err = duration.Parse(values.Get(withinParameter)); err != nil || want.within <= 0 {
+		if want.within, err = notation.ParseDuration(values.Get(withinParameter)); err != nil || want.within <= 0 {
 			return bad("within in the link: want a time such as 90s, 2h or 3d")
 		}
 	}
@@ -256,7 +254,7 @@ func meantParameter(name, value string) string {
 		return failedParameter
 	}
 	for _, known := range []string{channel.ChoiceAttribute, failedParameter, withinParameter} {
-		if len(name) <= len(known)+1 && spelling.Edits(name, known) <= 1 {
+		if len(name) <= len(known)+1 && notation.EditDistance(name, known) <= 1 {
 			return known
 		}
 	}

@@ -19,7 +19,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/base/shortage"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // Bounds on a client of a Server.
@@ -154,7 +154,7 @@ func writeText(ctx *fasthttp.RequestCtx, text string) {
 // Serve takes connections until Shutdown, and then returns nil; at once if
 // Shutdown came first. It closes l.
 func (s *Server) Serve(l net.Listener) error {
-	l = &listener{Listener: shortage.Clients(l, s.logger), lingering: &s.lingering}
+	l = &listener{Listener: socket.Clients(l, s.logger), lingering: &s.lingering}
 	defer l.Close()
 	s.mu.Lock()
 	stopped := s.stopped

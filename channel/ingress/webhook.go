@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
+	"github.com/sidestep-dev/sidestep/internal/webhook"
 )
 
 // challenge ends a post that only tests the address of a webhook. It is the text of the answer.

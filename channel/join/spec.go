@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/filter"
 
-	"github.com/sidestep-dev/sidestep/internal/base/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // Limits of a Spec.
@@ -42,7 +42,7 @@ type Spec struct {
 
 // ParseWithin reads Spec.Within.
 func ParseWithin(text string) (time.Duration, error) {
-	d, err := duration.Parse(text)
+	d, err := notation.ParseDuration(text)
 	if err == nil && (d < MinWithin || d > MaxWithin) {
 		err = fmt.Errorf("want 1s to 8760h (a year), got %q", text)
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // Delivered events are replayed as dead letters are redriven, past the channel's log, but they stay

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/base/spool"
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
 // Defaults of the limits.
@@ -46,7 +46,7 @@ type ClaimsConfig struct {
 // ingress and egress. Where no store is configured, a nil *Claims leaves all data in its event.
 type Claims struct {
 	room   *claimcheck.Checkroom
-	spool  *spool.Spool
+	spool  *disk.Spool
 	config atomic.Pointer[ClaimsConfig]
 }
 
@@ -61,7 +61,7 @@ func NewClaims(c ClaimsConfig) (*Claims, error) {
 	if c.Room == nil {
 		return nil, errors.New("configure claims: no checkroom")
 	}
-	claims := &Claims{room: c.Room, spool: spool.New(c.SpoolDir)}
+	claims := &Claims{room: c.Room, spool: disk.NewSpool(c.SpoolDir)}
 	if err := claims.set(c); err != nil {
 		return nil, err
 	}

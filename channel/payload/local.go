@@ -9,7 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/base/spool"
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
 // A step need not wait for the store if the process has its data:
@@ -18,7 +18,7 @@ import (
 //	                            '-----> store                                   '-- only for a record: Claims.Rehome --> store
 
 // Spool returns the room on the process's own disk.
-func (c *Claims) Spool() *spool.Spool { return c.spool }
+func (c *Claims) Spool() *disk.Spool { return c.spool }
 
 // Begin is Store, but may return while the payload is still being stored. No record may be published with it before
 // AwaitStored. The caller calls end when it has published the record, or has given up.
@@ -62,7 +62,7 @@ type Local struct {
 	input  event.Payload      // of the last step
 
 	mu    sync.Mutex
-	files []*spool.File
+	files []*disk.SpoolFile
 }
 
 // Adopt takes over the local copy of p, if p is Begun.
@@ -97,7 +97,7 @@ func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.P
 		src = io.MultiReader(src, in.Rest)
 	}
 	switch err := f.Fill(io.LimitReader(src, max(c.Limit(), c.Limit()+1))); {
-	case errors.Is(err, spool.ErrOverflow):
+	case errors.Is(err, disk.ErrOverflow):
 		all, _ := spooled{f}.Open(ctx) // a new file opens
 		defer all.Close()
 		in.Head, in.Rest = nil, all
@@ -143,7 +143,7 @@ func (l *Local) Release() {
 }
 
 // spooled is an answer that is only in the spool.
-type spooled struct{ file *spool.File }
+type spooled struct{ file *disk.SpoolFile }
 
 // Spooled reports whether the data of e is only in the spool.
 func Spooled(e *event.Event) bool {

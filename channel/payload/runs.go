@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A workflow's run has claims of its own, within its data: see channel/internal/runfiles.
+// A workflow's run has claims of its own, within its data: see channel/internal/workflows/runfiles.
 
 // RunRenewer renews the claims within a stored run, for a new record of c.
 type RunRenewer interface {

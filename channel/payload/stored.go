@@ -10,7 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/base/spool"
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
 // claimed is a payload in a store.
@@ -87,7 +87,7 @@ func Error(err error) error {
 		kind = event.ErrPayloadSlow
 	case errors.Is(err, claimcheck.ErrFull):
 		kind = event.ErrPayloadFull
-	case errors.Is(err, claimcheck.ErrUnavailable), errors.Is(err, spool.ErrUnreadable):
+	case errors.Is(err, claimcheck.ErrUnavailable), errors.Is(err, disk.ErrUnreadable):
 		kind = event.ErrPayloadUnavailable
 	default:
 		return err

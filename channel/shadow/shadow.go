@@ -33,7 +33,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/engine/compare"
+	"github.com/sidestep-dev/sidestep/internal/compare"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/internal/storeio"
-	"github.com/sidestep-dev/sidestep/internal/base/diskspace"
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
 // partialSuffix ends the names of files that are being written.
@@ -36,7 +36,7 @@ func Open(dir string) (claimcheck.Store, error) {
 	return f, nil
 }
 
-func openFolder(dir string, d disk) (*folder, error) {
+func openFolder(dir string, d fileSystem) (*folder, error) {
 	path, err := filepath.Abs(dir)
 	if err == nil {
 		err = os.MkdirAll(path, folderMode)
@@ -158,7 +158,7 @@ func (f *folder) List(ctx context.Context, prefix string) iter.Seq2[claimcheck.O
 
 // Space implements claimcheck.Spacious, for the whole disk.
 func (f *folder) Space(context.Context) (used, free int64, err error) {
-	if used, free, err = diskspace.Of(f.dir); err != nil {
+	if used, free, err = disk.Space(f.dir); err != nil {
 		return 0, 0, fmt.Errorf("see how full the disk of %s is: %w", f.dir, err)
 	}
 	return used, free, nil

@@ -21,7 +21,7 @@ import (
 // use without its payload.
 func OpenSynced(dir string) (claimcheck.Store, error) { return syncedFile(dir, system{}) }
 
-func syncedFile(dir string, d disk) (claimcheck.Store, error) {
+func syncedFile(dir string, d fileSystem) (claimcheck.Store, error) {
 	there := above(dir)
 	s, err := openFolder(dir, d)
 	if err != nil {
@@ -50,8 +50,8 @@ func above(dir string) string {
 	return dir
 }
 
-// disk is the file system calls of a writer. Tests replace it to cut its power.
-type disk interface {
+// fileSystem is the file system calls of a writer. Tests replace it to cut its power.
+type fileSystem interface {
 	// MakeFolder makes a folder whose parent is there. An existing folder is no error.
 	MakeFolder(path string) error
 	// Create makes a file that is not there yet.
@@ -77,7 +77,7 @@ type diskFile interface {
 //	x.123.tmp: write, sync --> rename to x --> sync the folder --> Put returns
 type writer struct {
 	dir  string
-	disk disk
+	disk fileSystem
 	// named are the folders whose own names are on the disk. Others may have made
 	// them, and not have synced them yet.
 	named sync.Map

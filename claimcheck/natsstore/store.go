@@ -17,7 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/base/diskspace"
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
 // Config says where the objects are and, if there is no such bucket yet, how to
@@ -92,7 +92,7 @@ func (s *store) Space(ctx context.Context) (used, free int64, err error) {
 		return used, most - used, nil
 	}
 	if s.config.Dir != "" {
-		return diskspace.Of(s.config.Dir)
+		return disk.Space(s.config.Dir)
 	}
 	if !s.limited {
 		return 0, math.MaxInt64, nil

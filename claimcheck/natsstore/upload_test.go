@@ -10,7 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
-	"github.com/sidestep-dev/sidestep/internal/base/spool"
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
 // The library checks the digest, which the Checkroom has made.
@@ -45,7 +45,7 @@ func TestEachWayIntoTheStoreMakesTheSameObject(t *testing.T) {
 		config := claimcheck.Config{Stores: map[string]claimcheck.Store{"main": s}, Current: "main", Keys: keys, Keep: way.cache}
 		room, err := claimcheck.New(config)
 		must(err)
-		disk := spool.New(t.TempDir())
+		disk := disk.NewSpool(t.TempDir())
 		disk.SetRoom(way.disk)
 		if _, _, err := room.Begin(t.Context(), claimcheck.Payload{Owner: "ns/c", Head: data[1:], Length: size}, disk); !errors.Is(err, claimcheck.ErrLength) {
 			t.Errorf("%s: a cut payload gave %v", name, err)

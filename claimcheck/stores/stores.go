@@ -19,12 +19,12 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 	"github.com/sidestep-dev/sidestep/with/s3"
 )
 
 // ErrURL: the URL is not one of a store.
-var ErrURL = payloadurl.ErrURL
+var ErrURL = payloadstores.ErrURL
 
 // Options for Open.
 type Options struct {
@@ -40,28 +40,28 @@ type Options struct {
 }
 
 // Check validates a URL, without opening anything.
-func Check(rawURL string) error { return payloadurl.Check(rawURL) }
+func Check(rawURL string) error { return payloadstores.CheckURL(rawURL) }
 
 // Open opens the store that a URL names.
 func Open(ctx context.Context, rawURL string, o Options) (claimcheck.Store, error) {
-	return payloadurl.Open(ctx, rawURL, payloadurl.Options{NATS: o.NATS, Existing: o.Existing, Sync: o.Sync, Buckets: s3.Open})
+	return payloadstores.OpenURL(ctx, rawURL, payloadstores.URLOptions{NATS: o.NATS, Existing: o.Existing, Sync: o.Sync, Buckets: s3.Open})
 }
 
 // ID names the place that a URL leads to: other credentials, or another part size, do not make it another store.
-func ID(rawURL string) (string, error) { return payloadurl.ID(rawURL) }
+func ID(rawURL string) (string, error) { return payloadstores.ID(rawURL) }
 
 // FolderURL is the URL of a folder with an absolute path: for C:\claims it is file:///C:/claims.
-func FolderURL(path string) string { return payloadurl.FolderURL(path) }
+func FolderURL(path string) string { return payloadstores.FolderURL(path) }
 
 // NeedsNATS reports whether Open needs Options.NATS for a URL.
-func NeedsNATS(rawURL string) bool { return payloadurl.NeedsNATS(rawURL) }
+func NeedsNATS(rawURL string) bool { return payloadstores.NeedsNATS(rawURL) }
 
 // TakesCredentials reports whether a URL may be given a file with credentials, and has none.
-func TakesCredentials(rawURL string) bool { return payloadurl.TakesCredentials(rawURL) }
+func TakesCredentials(rawURL string) bool { return payloadstores.TakesCredentials(rawURL) }
 
 // WithCredentials is a URL of the same store, with the credentials in a file.
-func WithCredentials(rawURL, file string) string { return payloadurl.WithCredentials(rawURL, file) }
+func WithCredentials(rawURL, file string) string { return payloadstores.WithCredentials(rawURL, file) }
 
 // WithAccountLimits is a URL of the same store, which asks its JetStream account how much room there is. The URL of
 // a store that is not on the connection of Options is returned as it is.
-func WithAccountLimits(rawURL string) string { return payloadurl.WithAccountLimits(rawURL) }
+func WithAccountLimits(rawURL string) string { return payloadstores.WithAccountLimits(rawURL) }

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/store"
+	"github.com/sidestep-dev/sidestep/internal/natsserver/store"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 

@@ -17,8 +17,8 @@ import (
 	"knative.dev/pkg/network"
 	ctrl "sigs.k8s.io/controller-runtime"
 
+	"github.com/sidestep-dev/sidestep/internal/natsserver/store"
 	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
-	"github.com/sidestep-dev/sidestep/internal/store"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/serve"
 )

@@ -8,8 +8,7 @@ import (
 	"net"
 	"path/filepath"
 
-	"github.com/sidestep-dev/sidestep/internal/process/historydb"
-	"github.com/sidestep-dev/sidestep/internal/process/historypod"
+	"github.com/sidestep-dev/sidestep/internal/history/historydb"
 	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
@@ -17,7 +16,7 @@ import (
 // Where the Secret sidestep-history is mounted, and the usage of the flags that say so.
 const (
 	historyCertificates      = "/etc/sidestep/history"
-	historyCertificatesUsage = "`FOLDER` with " + historypod.CertificateFile + " and " + historypod.TrustFile +
+	historyCertificatesUsage = "`FOLDER` with " + historydb.CertificateFile + " and " + historydb.TrustFile +
 		", by which dispatchers and the pod of history know each other"
 )
 
@@ -28,7 +27,7 @@ var historyCommand = cli.Command{
 }
 
 func runHistory(ctx context.Context, p cli.Program, args []string) (err error) {
-	var s historypod.Server
+	var s historydb.Server
 	f, finish := newFlags("history", "A SQLite database with the runs that dispatchers record, until SIGTERM.", p.Stderr)
 	data := f.String("data", "/data", "`FOLDER` of the database")
 	listen := f.String("listen", ":7443", "`ADDRESS` for dispatchers")

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/history"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 

@@ -11,7 +11,7 @@
 //	dispatcher rollback -f PATH [-f PATH ...]      convert the stored data for older releases
 //	dispatcher --version
 //
-// main only wires: the logic is in kube/serve, internal/store and internal/standalone.
+// main only wires: the logic is in kube/serve, internal/natsserver/store and internal/standalone.
 package main
 
 import (

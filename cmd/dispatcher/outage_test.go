@@ -11,7 +11,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -28,7 +27,7 @@ func startNATS(t testing.TB) outside {
 }
 
 func startKafka(t testing.TB) outside {
-	b := kafkatest.Start(t, kafkabroker.Options{})
+	b := kafkabroker.StartForTest(t, kafkabroker.Options{})
 	return outside{"  backend: kafka\n  kafka: |\n    brokers: [\"" + b.Address + "\"]\n", b.Kill, b.Again}
 }
 

@@ -19,7 +19,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
-	"github.com/sidestep-dev/sidestep/internal/testing/dear"
 )
 
 // Resident memory, in MiB. docs/workflows.md states the margin and the limit of check.
@@ -101,9 +100,9 @@ func startBoundsTrial(t *testing.T) *boundsTrial {
 			sleep.For(r.Context(), 500*time.Millisecond)
 		case "/answer":
 			w.Header().Set("Content-Type", "application/json")
-			_, _ = io.WriteString(w, dear.New(seed).Data(3<<20))
+			_, _ = io.WriteString(w, newCostlyGenerator(seed).Data(3<<20))
 		case "/document":
-			_, _ = io.WriteString(w, dear.New(seed).Document())
+			_, _ = io.WriteString(w, newCostlyGenerator(seed).Document())
 		}
 	}))
 	b := &boundsTrial{server: server.url(), outcomes: map[string]int{}}
@@ -155,7 +154,7 @@ func (b *boundsTrial) count(outcome string) {
 
 // round replaces the workflows, posts each a crowd of one input, and waits for all runs.
 func (b *boundsTrial) round(t *testing.T, seed uint64) {
-	g, file := dear.New(seed), b.greeter(seed)
+	g, file := newCostlyGenerator(seed), b.greeter(seed)
 	paths := []string{"/a/first", "/a/second", "/b/first"}
 	for _, path := range paths {
 		namespace, name, _ := strings.Cut(path[1:], "/")

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/capture"
+	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 )
 
 // An event fails in a flow, is captured, fails again in another process, and goes through once the step

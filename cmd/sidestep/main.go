@@ -1,7 +1,7 @@
 // Command sidestep writes, tests and runs workflows and event flows, and shows those of a dispatcher on this machine or of a cluster.
 // Under the name kubectl-sidestep it is the kubectl plugin "kubectl sidestep".
 //
-// main only wires: the verbs are in internal/ops/command and internal/standalone/cli, the way into a cluster is in kube/tunnel.
+// main only wires: the verbs are in internal/admin/command and internal/standalone/cli, the way into a cluster is in kube/tunnel.
 package main
 
 import (
@@ -11,8 +11,8 @@ import (
 	"syscall"
 
 	"github.com/sidestep-dev/sidestep/cmd/internal/clients"
+	"github.com/sidestep-dev/sidestep/internal/admin/command"
 	"github.com/sidestep-dev/sidestep/internal/base/version"
-	"github.com/sidestep-dev/sidestep/internal/ops/command"
 	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
 )

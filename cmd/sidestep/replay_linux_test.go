@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
 // visitors is a service that remembers who came: event ids, and whether they said that it was a replay.

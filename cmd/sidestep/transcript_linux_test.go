@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
 var update = flag.Bool("update", false, "write the transcripts anew")

@@ -17,8 +17,8 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/base/earlyanswer"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // ownPaths is how the paths of the sidecar itself begin, which never name a step.
@@ -53,7 +53,7 @@ func newPasser(s *Sidecar) *passer {
 			if err != nil {
 				return nil, err
 			}
-			return earlyanswer.Wrap(c), nil
+			return socket.WithEarlyAnswers(c), nil
 		},
 	}
 	once := kept.Clone()
@@ -174,7 +174,7 @@ type refusalText struct{ io.ReadCloser }
 
 func (r refusalText) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
-	if earlyanswer.IsReset(err) {
+	if socket.IsReset(err) {
 		err = io.EOF
 	}
 	return n, err

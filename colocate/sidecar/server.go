@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/base/shortage"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // Bounds on a client of a Server.
@@ -95,7 +95,7 @@ func (l debugLog) Printf(format string, args ...any) { l.Debug(fmt.Sprintf(forma
 // Serve takes connections until Shutdown, and then returns nil; at once if
 // Shutdown came first. It closes l, and may be called once.
 func (s *Server) Serve(l net.Listener) error {
-	wrapped := &listener{Listener: shortage.Clients(l, s.s.Logger), watch: s.watch, base: s.base, tls: serverTLS(s.s.Certificate)}
+	wrapped := &listener{Listener: socket.Clients(l, s.s.Logger), watch: s.watch, base: s.base, tls: serverTLS(s.s.Certificate)}
 	defer wrapped.Close()
 	s.mu.Lock()
 	stopped := s.stopped

@@ -3,7 +3,7 @@ package wire
 import (
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // KeysHeader has what a sidecar needs to give each step the Idempotency-Key that a dispatcher would give it:

@@ -390,7 +390,7 @@ func TestTypesFit(t *testing.T) {
 	if err != nil {
 		t.Skip("no npm on PATH: the types of the page are not checked")
 	}
-	c := exec.CommandContext(t.Context(), npm, "exec", "--yes", "--package=typescript@5.9.3", "--", "tsc", "-p", "../../internal/ops/page/static/tsconfig.json")
+	c := exec.CommandContext(t.Context(), npm, "exec", "--yes", "--package=typescript@5.9.3", "--", "tsc", "-p", "../../internal/admin/page/static/tsconfig.json")
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

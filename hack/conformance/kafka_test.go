@@ -16,15 +16,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-func TestMain(m *testing.M) { os.Exit(kafkatest.Run(m)) }
+func TestMain(m *testing.M) { os.Exit(kafkabroker.RunTests(m)) }
 
 // kafkaLog is a log on a real broker, and the topic that it is to other programs.
 func kafkaLog(t *testing.T) (b *kafkabackend.Backend, log, topic, address string) {
 	t.Helper()
-	address = kafkatest.Shared(t).Address
+	address = kafkabroker.Shared(t).Address
 	ctx := timed(t)
 	b, err := kafkabackend.Connect(ctx, kafkabackend.Config{Brokers: []string{address}, Prefix: "c-" + uuid.NewString()[:8]})
 	if err != nil {

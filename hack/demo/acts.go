@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
-	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
 // act is some events through one sample.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
 const module = "github.com/sidestep-dev/sidestep"

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
 // beChild is what the test binary does when a test starts it as a child.

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
-	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
 // playCrash is the last act: the dispatcher is killed in the middle of an order.

@@ -8,7 +8,7 @@
 //	                        addresses       ^   |                 v
 //	config/samples/pictures --post----------+   | /debug/hops   pictures/
 //	                                            v
-//	                                         journal --> internal/ops/timeline
+//	                                         journal --> internal/history/timeline
 //
 //	go run ./hack/demo                   six acts, and it ends
 //	go run ./hack/demo --stay            the same, and then stays up

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
 // kept is a line of the steps: a file that was written.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
 // limit bounds the demo once everything is built: it takes a few seconds.

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
 //go:embed order.yaml

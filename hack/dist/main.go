@@ -182,7 +182,7 @@ func (r *release) make(ctx context.Context, chosen []platform) error {
 // schemas copies the JSON Schemas, which editors can then load by their URLs.
 func (r *release) schemas() error {
 	for _, kind := range []string{"workflow", "test"} {
-		text, err := os.ReadFile(filepath.Join(r.root, "internal", "ops", "schemas", kind+".json"))
+		text, err := os.ReadFile(filepath.Join(r.root, "internal", "workflow", "schemas", kind+".json"))
 		if err == nil {
 			err = r.write(fmt.Sprintf("sidestep-%s-%s.schema.json", r.version, kind), text)
 		}

@@ -12,10 +12,9 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
-	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
-	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -104,7 +103,7 @@ func (p *process) ownClaims() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the folder for payloads: %w", err)
 	}
-	here := payloadurl.FolderURL(dir)
+	here := payloadstores.FolderURL(dir)
 	p.reconciler.mu.Lock()
 	defer p.reconciler.mu.Unlock()
 	p.state.OwnClaims = cmp.Or(p.state.OwnClaims, here) // it is saved with the first table

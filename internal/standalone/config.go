@@ -13,9 +13,9 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/process/backends"
-	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
-	"github.com/sidestep-dev/sidestep/internal/process/tracing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/history/runhistory"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -66,7 +66,7 @@ type Config struct {
 type Clients struct {
 	Kafka    backends.Kafka
 	Buckets  func(ctx context.Context, url string) (claimcheck.Store, error)
-	Traces   tracing.OTLP
+	Traces   telemetry.OTLP
 	SQLite   func(file string) (*sql.DB, error)
 	Postgres runhistory.Postgres
 }

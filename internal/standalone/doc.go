@@ -8,8 +8,8 @@
 //	                                               | the removals
 //	                                               +--> LocalPods, routing: Replica.SetPods
 //
-// The engine, its servers and the order of their end come from internal/process/replica, the backends are opened
-// by internal/process/backends and payload stores by internal/process/payloadstores: a dispatcher of a cluster has the same.
+// The engine, its servers and the order of their end come from internal/dispatcher/replica, the backends are opened
+// by internal/dispatcher/backends and payload stores by internal/dispatcher/payloadstores: a dispatcher of a cluster has the same.
 //
 // A Flow that a caller gives is run in place of files: package replay does so for one event.
 //
@@ -23,7 +23,7 @@
 // An object that was removed from the files drains first. A channel stays for as long as an event may need it, so a
 // deleted flow goes as a whole. If events are left after dispatch.drainOnDelete, it is held until the files name it
 // again, somebody decides (held.go), or a start with Config.DiscardRemoved. A position that a living flow has lost
-// drains until it is empty. internal/process/lifecycle decides, removal.go does it with internal/process/remover, and
+// drains until it is empty. internal/dispatcher/remover decides, removal.go does it with internal/dispatcher/remover, and
 // the deadlines in state.json say which state each removal has.
 // Where only a subscription was removed, and its channel stays, its events are moved to a log of
 // their own: leftovers.go.

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

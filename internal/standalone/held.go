@@ -15,9 +15,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
-	"github.com/sidestep-dev/sidestep/internal/process/remover"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
 // Events that could not be delivered to a removed channel or subscription, within
@@ -112,8 +111,8 @@ type tally struct {
 
 type counted struct {
 	events int64
-	state  lifecycle.State // of the removal at that time
-	next   time.Time       // when they are to be counted anew
+	state  remover.State // of the removal at that time
+	next   time.Time     // when they are to be counted anew
 	told   bool
 	// foreign are groups of other processes in its log, whose events count too. A deletion that they stop finds them.
 	foreign []string
@@ -188,7 +187,7 @@ func (t *tally) report(removals []removal, logger *slog.Logger) {
 		if still[r.key()] = known; known.state != r.state() {
 			continue
 		}
-		l, n := line{r.flow(), known.state == lifecycle.Held}, known.events+known.inner
+		l, n := line{r.flow(), known.state == remover.Held}, known.events+known.inner
 		if l.held {
 			sums[r.reason()] += n
 		}
@@ -246,7 +245,7 @@ func (l *reconciler) Removed(ctx context.Context) (all []adminapi.Removed, _ err
 	var names []string
 	held := make(map[string][]removal)
 	for _, r := range l.state.removals() {
-		if r.state() != lifecycle.Held {
+		if r.state() != remover.Held {
 			continue
 		}
 		if r.sub == nil && ctx.Err() == nil {
@@ -309,7 +308,7 @@ func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]r
 	defer l.mu.Unlock()
 	held := slices.DeleteFunc(l.state.removals(), func(r removal) bool {
 		_, name, _ := strings.Cut(r.flow(), " ")
-		return r.state() != lifecycle.Held || name != flow
+		return r.state() != remover.Held || name != flow
 	})
 	switch {
 	case len(held) == 0:
@@ -321,7 +320,7 @@ func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]r
 	}
 	needed := remover.FlowsOf(&l.state.Table).Needed(logsOf(held)...)
 	held = slices.DeleteFunc(l.state.removals(), func(r removal) bool {
-		return r.state() != lifecycle.Held || r.sub != nil || !needed[r.channel.LogName()]
+		return r.state() != remover.Held || r.sub != nil || !needed[r.channel.LogName()]
 	})
 	for _, r := range held {
 		for _, sub := range r.groups() {

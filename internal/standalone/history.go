@@ -3,8 +3,8 @@ package standalone
 import (
 	"path/filepath"
 
-	"github.com/sidestep-dev/sidestep/internal/process/historydb"
-	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
+	"github.com/sidestep-dev/sidestep/internal/history/historydb"
+	"github.com/sidestep-dev/sidestep/internal/history/runhistory"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -8,8 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
-	"github.com/sidestep-dev/sidestep/internal/process/remover"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
 // A deleted flow also drains, and is held, for the events that it has handed to inner flows. One that returns while the flow is
@@ -26,7 +25,7 @@ func (r removal) callsFlows() bool {
 // awaitsInnerFlows reports whether a removal, which was just counted, has events in inner flows.
 func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, error) {
 	known, pause := l.tally.of[r.key()], innerPoll
-	if r.state() == lifecycle.Held {
+	if r.state() == remover.Held {
 		pause = heldPoll
 	}
 	if known.inner == 0 || time.Since(known.searched) >= pause {

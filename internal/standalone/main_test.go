@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 // patience is for what must happen; what must not is not waited for.
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 		os.Exit(brokertest.Serve())
 	}
 	http.DefaultClient.Transport = new(http.Transport) // a test server that ends closes the connections of the default one
-	os.Exit(kafkatest.Run(m))
+	os.Exit(kafkabroker.RunTests(m))
 }
 
 // logbook is a slog.Handler that keeps lines.

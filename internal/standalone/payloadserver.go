@@ -10,8 +10,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
-	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
-	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -39,7 +39,7 @@ func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 			return c, err
 		}
 	}
-	return nil, fmt.Errorf("%w: a nats:// store needs the parameter url, as the backend is no JetStream", payloadurl.ErrURL)
+	return nil, fmt.Errorf("%w: a nats:// store needs the parameter url, as the backend is no JetStream", payloadstores.ErrURL)
 }
 
 // notePayloadServer is called for each step of a move, with the reconciler's lock held, and before the state is saved.
@@ -61,7 +61,7 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 // openPayloadServer opens the remembered server at a start unless it is away, or forgets it if no store is left there.
 func (b *brokers) openPayloadServer(ctx context.Context, c *manifest.Config) error {
 	spec := b.state.PayloadServer
-	if spec == nil || !slices.ContainsFunc(b.state.ClaimStores, payloadurl.NeedsNATS) {
+	if spec == nil || !slices.ContainsFunc(b.state.ClaimStores, payloadstores.NeedsNATS) {
 		b.state.PayloadServer = nil
 		return nil
 	}

@@ -6,8 +6,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
-	"github.com/sidestep-dev/sidestep/internal/process/remover"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
 // plan joins the table that the files describe with the previous table. A channel or subscription
@@ -157,11 +156,11 @@ type removal struct {
 }
 
 // state returns the state of r as its deadline in the state file says it.
-func (r removal) state() lifecycle.State {
+func (r removal) state() remover.State {
 	if r.until.Equal(forever) {
-		return lifecycle.Held
+		return remover.Held
 	}
-	return lifecycle.Draining
+	return remover.Draining
 }
 
 func (r removal) String() string {

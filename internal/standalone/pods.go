@@ -4,14 +4,14 @@ import (
 	"fmt"
 
 	"github.com/sidestep-dev/sidestep/colocate"
-	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // readSlipKey reads or makes the key that slips are signed with.
 func (p *process) readSlipKey() (err error) {
 	if p.SlipKey != "" {
-		if p.slipKey, err = slipkey.File(p.SlipKey); err != nil {
+		if p.slipKey, err = signing.SlipKeyFile(p.SlipKey); err != nil {
 			return err
 		}
 	}

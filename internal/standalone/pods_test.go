@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
-	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -112,7 +112,7 @@ func TestChainsRunInLocalPodsAsTheFilesSay(t *testing.T) {
 	s := newSite(t)
 	a, b := s.step("a"), s.step("b")
 	key := filepath.Join(t.TempDir(), "slip.pem")
-	if _, err := slipkey.File(key); err != nil {
+	if _, err := signing.SlipKeyFile(key); err != nil {
 		t.Fatal(err)
 	}
 	car := s.sidecarOf(key+".pub", a, b)
@@ -186,7 +186,7 @@ func TestALargePayloadGoesThroughAPod(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.step("a"), s.step("b"), s.step("c")
 	key := filepath.Join(t.TempDir(), "slip.pem")
-	if _, err := slipkey.File(key); err != nil {
+	if _, err := signing.SlipKeyFile(key); err != nil {
 		t.Fatal(err)
 	}
 	car := s.sidecarOf(key+".pub", a, b)

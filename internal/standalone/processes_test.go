@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
 // twoProcesses share a broker and a key.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
 // The files in testdata are those of released programs. Each had three events for a Sequence and for a
@@ -17,10 +17,10 @@ import (
 func TestRemovalsInStateFilesOfReleasesAreGoneOnWith(t *testing.T) {
 	t.Parallel()
 	const greet, last, to4 = "channel default/greet-kn-sequence-0", "channel default/greet-kn-sequence-1", "subscription default/to-4"
-	for file, want := range map[string]map[string]lifecycle.State{
-		"state-0cd4b3a-draining.json": {greet: lifecycle.Draining, last: lifecycle.Draining, to4: lifecycle.Draining},
-		"state-09972b2-draining.json": {greet: lifecycle.Draining, last: lifecycle.Draining, to4: lifecycle.Draining},
-		"state-09972b2-after.json":    {greet: lifecycle.Held, to4: lifecycle.Held},
+	for file, want := range map[string]map[string]remover.State{
+		"state-0cd4b3a-draining.json": {greet: remover.Draining, last: remover.Draining, to4: remover.Draining},
+		"state-09972b2-draining.json": {greet: remover.Draining, last: remover.Draining, to4: remover.Draining},
+		"state-09972b2-after.json":    {greet: remover.Held, to4: remover.Held},
 	} {
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()

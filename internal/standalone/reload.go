@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/process/settings"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/settings"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
@@ -47,7 +47,7 @@ func TestAnEditIsAppliedOnceItsPayloadStoreCanBeOpened(t *testing.T) {
 		t.Fatal(err)
 	}
 	store := filepath.Join(obstacle, "payloads")
-	s.write("config.yaml", configDataYAML("  claim-check: 'store: "+payloadurl.FolderURL(store)+"'\n"))
+	s.write("config.yaml", configDataYAML("  claim-check: 'store: "+payloadstores.FolderURL(store)+"'\n"))
 	r.awaitLog("not applied")
 	s.write("broken.yaml", "kind: [")
 	r.awaitLog("broken.yaml")
@@ -68,7 +68,7 @@ func TestAFlowThatIsAppliedWithoutItsNewStorageIsAnnounced(t *testing.T) {
 	}
 	for setting, data := range map[string]string{
 		"nats.url":    "  backend: nats\n  nats: 'url: nats://" + brokertest.FreeAddress(t) + "'\n",
-		"claim-check": "  claim-check: 'store: " + payloadurl.FolderURL(filepath.Join(obstacle, "payloads")) + "'\n",
+		"claim-check": "  claim-check: 'store: " + payloadstores.FolderURL(filepath.Join(obstacle, "payloads")) + "'\n",
 	} {
 		t.Run(setting, func(t *testing.T) {
 			t.Parallel()

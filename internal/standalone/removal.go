@@ -16,8 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
-	"github.com/sidestep-dev/sidestep/internal/process/remover"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
 // drainPoll is how often removals are looked at.
@@ -69,7 +68,7 @@ func (s *state) removalsThatCanEnd() []removal {
 	}
 	flows := remover.FlowsOf(&s.Table)
 	return slices.DeleteFunc(removals, func(r removal) bool {
-		return r.state() == lifecycle.Draining && flows.Lives(r.channel.LogName()) &&
+		return r.state() == remover.Draining && flows.Lives(r.channel.LogName()) &&
 			slices.ContainsFunc(r.groups(), func(sub *channel.Subscription) bool { return sub.Part.Parallel })
 	})
 }
@@ -83,7 +82,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	// Before the events are counted: else one may come, and its sender end, in between.
 	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
 	flows := remover.FlowsOf(&l.state.Table)
-	facts, errs := make([]lifecycle.Facts, len(removals)), make([]error, len(removals))
+	facts, errs := make([]remover.Facts, len(removals)), make([]error, len(removals))
 	var busy []string // channels that have events, or may get some
 	for _, c := range l.state.Table.Channels {
 		if !c.Draining {
@@ -92,12 +91,12 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	}
 	for i, r := range removals {
 		f, log := &facts[i], r.channel.LogName()
-		*f = lifecycle.Facts{Growing: observed[log] < epoch, Late: !time.Now().Before(r.until), Shared: r.sub != nil, Dropped: l.discard}
+		*f = remover.Facts{Growing: observed[log] < epoch, Late: !time.Now().Before(r.until), Shared: r.sub != nil, Dropped: l.discard}
 		if r.sub != nil && r.sub.Part.Parallel && flows.Lives(log) {
 			f.Late = false // its events may be for a branch that remains
 		}
 		var err error
-		if r.state() == lifecycle.Held && r.sub != nil {
+		if r.state() == remover.Held && r.sub != nil {
 			err = l.moveLeftovers(ctx, r, f)
 		} else if err = counting.Err(); err == nil {
 			err = l.count(counting, r, sides, f)
@@ -123,7 +122,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	if !endCount() {
 		return nil // the next look counts by the edited table
 	}
-	next := make(map[lifecycle.State][]removal)
+	next := make(map[remover.State][]removal)
 	for i, r := range removals {
 		if errs[i] == nil {
 			facts[i].Growing = facts[i].Growing || r.sub == nil && needed[r.channel.LogName()]
@@ -131,14 +130,14 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 			next[s] = append(next[s], r)
 		}
 	}
-	errs = append(errs, l.hold(ctx, append(next[lifecycle.Held], next[lifecycle.Moving]...)))
-	_, err := l.remove(ctx, next[lifecycle.Leaving], func(r removal) bool { return l.discard && l.tally.events(r) > 0 })
+	errs = append(errs, l.hold(ctx, append(next[remover.Held], next[remover.Moving]...)))
+	_, err := l.remove(ctx, next[remover.Leaving], func(r removal) bool { return l.discard && l.tally.events(r) > 0 })
 	return errors.Join(append(errs, err)...)
 }
 
 // isDropped reports whether r goes now, whatever events it has.
-func (r removal) isDropped(f lifecycle.Facts) bool {
-	return f.Dropped && (f.Late || r.state() == lifecycle.Held)
+func (r removal) isDropped(f remover.Facts) bool {
+	return f.Dropped && (f.Late || r.state() == remover.Held)
 }
 
 func logsOf(removals []removal) []string {
@@ -150,7 +149,7 @@ func logsOf(removals []removal) []string {
 }
 
 // moveLeftovers is count for a held subscription of a channel that stays.
-func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *lifecycle.Facts) error {
+func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *remover.Facts) error {
 	if err := l.makeLeftovers(ctx, r); err != nil { // an adopted subscription is held without them
 		return err
 	}
@@ -159,8 +158,8 @@ func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *lifecycle.
 }
 
 // count finds out whether a removal has events left, or gets more from a Broker or as leftovers.
-func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]string, error), f *lifecycle.Facts) (err error) {
-	held := r.state() == lifecycle.Held
+func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]string, error), f *remover.Facts) (err error) {
+	held := r.state() == remover.Held
 	switch {
 	case r.sub == nil && l.state.getsLeftovers(&l.state.Table, r.channel):
 		if f.Growing = true; held {
@@ -198,8 +197,8 @@ func (l *reconciler) handsOut(ctx context.Context, broker string) (bool, error) 
 func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 	var errs []error
 	removals = slices.DeleteFunc(removals, func(r removal) bool {
-		if r.state() == lifecycle.Held || r.sub == nil {
-			return r.state() == lifecycle.Held
+		if r.state() == remover.Held || r.sub == nil {
+			return r.state() == remover.Held
 		}
 		err := l.makeLeftovers(ctx, r)
 		errs = append(errs, err)
@@ -215,7 +214,7 @@ func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until time.Time) error {
 	var revived []*channel.Channel // a held channel that never had a record may lack its groups
 	for _, r := range removals {
-		if l.state.Deadlines[r.key()] = until; r.state() == lifecycle.Held {
+		if l.state.Deadlines[r.key()] = until; r.state() == remover.Held {
 			revived = append(revived, r.channel)
 		}
 	}
@@ -256,7 +255,7 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	var joins []channel.Group
 	var journaled int64
 	err = eachLag(ctx, l.backend, groups, withoutRetained(sides), func(g channel.Group, lag backend.Lag) {
-		if log, _, purpose, _ := backend.ParseSideLog(g.Log); purpose == sidelog.JoinJournal && lag.Records > 0 && r.state() == lifecycle.Held {
+		if log, _, purpose, _ := backend.ParseSideLog(g.Log); purpose == sidelog.JoinJournal && lag.Records > 0 && r.state() == remover.Held {
 			joins, journaled = append(joins, channel.Group{Log: log, UID: g.UID}), journaled+lag.Records
 		} else {
 			left += lag.Records
@@ -280,7 +279,7 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 		return 0, nil // a removal that broke off had come so far
 	}
 	left = all.Unsettled.Records - min(all.Journaled, journaled) + all.Kept.Records
-	if err != nil || left > 0 || all.Retained.Records == 0 || r.channel.Retain <= 0 || r.state() == lifecycle.Held {
+	if err != nil || left > 0 || all.Retained.Records == 0 || r.channel.Retain <= 0 || r.state() == remover.Held {
 		return left, err
 	}
 	for _, sub := range r.groups() {
@@ -357,7 +356,7 @@ func (l *reconciler) noteDeleted(r removal, dropped bool) {
 	case dropped && n > 0:
 		l.discarded.Add(float64(n))
 		l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
-	case r.sub == nil || r.state() != lifecycle.Held: // else its events have moved
+	case r.sub == nil || r.state() != remover.Held: // else its events have moved
 		l.logger.Info("removed", "what", r.String())
 	}
 }
@@ -388,7 +387,7 @@ func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone boo
 	log := remover.Log{Name: r.channel.LogName(), Left: func(groups []string) (int64, error) {
 		foreign = slices.DeleteFunc(groups, func(uid string) bool { return has(r.channel, uid) })
 		return l.left(ctx, r, foreign, func() ([]string, error) {
-			if r.state() != lifecycle.Held {
+			if r.state() != remover.Held {
 				return nil, nil // the engine's count lists them
 			}
 			return sideLogs(ctx, l.backend)

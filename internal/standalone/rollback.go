@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

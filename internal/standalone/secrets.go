@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/base/shortage"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // maxSecret bounds all keys of a secret, in bytes, as Kubernetes does.
@@ -28,7 +28,7 @@ func secretsIn(folder string) channel.Secrets {
 		switch failed := (*fs.PathError)(nil); {
 		case errors.Is(err, fs.ErrNotExist), err == nil && len(keys) == 0:
 			return nil, fmt.Errorf("make the folder %s, with a file for each key", where)
-		case shortage.Is(err):
+		case socket.IsShortage(err):
 			return nil, channel.ErrSecretsAway
 		case errors.As(err, &failed):
 			return nil, fmt.Errorf("read the folder %s: %w", where, failed.Err)

@@ -18,17 +18,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/page"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/ops/page"
-	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
-	"github.com/sidestep-dev/sidestep/internal/process/replica"
-	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
-	"github.com/sidestep-dev/sidestep/internal/process/schedule"
-	"github.com/sidestep-dev/sidestep/internal/process/settings"
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
-	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
-	"github.com/sidestep-dev/sidestep/internal/process/tracing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/schedule"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/settings"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/history/runhistory"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -49,8 +48,8 @@ type process struct {
 	history    *runhistory.Keeper
 	progress   *progress
 	scheduler  *schedule.Scheduler
-	successor  *successor      // nil: others have the same names, or nobody needs them later
-	tracer     *tracing.Tracer // nil: none
+	successor  *successor        // nil: others have the same names, or nobody needs them later
+	tracer     *telemetry.Tracer // nil: none
 	reloads    *prometheus.CounterVec
 	addresses  []manifest.Address // of the last set
 	printed    []manifest.Address
@@ -318,13 +317,13 @@ func (p *process) openTracer(ctx context.Context, undo *closers) (err error) {
 	}
 	t := p.set.Config.Tracing
 	if p.Clients.Traces == nil {
-		if t.Protocol != "" && t.Protocol != tracing.None {
+		if t.Protocol != "" && t.Protocol != telemetry.None {
 			p.Logger.Warn("this program was built without traces: use the whole dispatcher, or in a program of your own sidestep.Config.Traces")
 		}
 		return nil
 	}
-	c := tracing.Config{Protocol: t.Protocol, Endpoint: t.Endpoint, SamplingRate: t.SamplingRate}.WithEnvironment(os.Getenv)
-	if p.tracer, err = tracing.Open(ctx, c, p.Clients.Traces, tracing.Service, p.Logger); err != nil {
+	c := telemetry.TracingConfig{Protocol: t.Protocol, Endpoint: t.Endpoint, SamplingRate: t.SamplingRate}.WithEnvironment(os.Getenv)
+	if p.tracer, err = telemetry.OpenTracer(ctx, c, p.Clients.Traces, telemetry.Service, p.Logger); err != nil {
 		return err
 	}
 	undo.add(inTime(shutdownGrace, p.tracer.Shutdown))

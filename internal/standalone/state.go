@@ -13,8 +13,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
-	"github.com/sidestep-dev/sidestep/internal/process/backends"
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
 // stateFile holds the state that must outlive the process beside the logs themselves.

@@ -19,9 +19,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
-	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -157,7 +157,7 @@ func TestALostCopyOfTheStateIsWrittenAnew(t *testing.T) {
 // calls meet the faults of a plan. It also returns a client of the catalog, and the YAML that names the broker.
 func ownKafka(t *testing.T, settings string, plan faultbackend.Plan) (apart func(*Config), client *kafkabackend.Backend, yaml string) {
 	t.Helper()
-	address := kafkatest.Shared(t).Address
+	address := kafkabroker.Shared(t).Address
 	own := kafkabackend.Config{Brokers: []string{address}, Prefix: "test-" + rand.Text()}
 	apart = func(c *Config) {
 		c.Clients.Kafka = func(ctx context.Context, k *manifest.Kafka, instance string, logger *slog.Logger) (backend.Backend, error) {
@@ -180,7 +180,7 @@ func ownKafka(t *testing.T, settings string, plan faultbackend.Plan) (apart func
 
 func TestTheCopyOfTheStateOutlivesKafkasRetention(t *testing.T) {
 	t.Parallel()
-	address, ctx := kafkatest.Shared(t).Address, t.Context()
+	address, ctx := kafkabroker.Shared(t).Address, t.Context()
 	apart, b, config := ownKafka(t, "retention: 1m", faultbackend.Script())
 	s := newSite(t)
 	s.write("flow.yaml", sequenceYAML("flow", "Always", "http://127.0.0.1:9")+config) // nothing listens there

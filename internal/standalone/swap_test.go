@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 // configDataYAML is config-sidestep with these data.
@@ -119,7 +119,7 @@ func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 // kafkaAddress is that of a real broker, "" if there can be none here.
 func kafkaAddress(t *testing.T) (address string) {
 	t.Helper()
-	t.Run("is there a Kafka broker", func(t *testing.T) { address = kafkatest.Shared(t).Address })
+	t.Run("is there a Kafka broker", func(t *testing.T) { address = kafkabroker.Shared(t).Address })
 	return address
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 )
 
 // world is a reconciler on a backend in memory, in simulated time, with steps

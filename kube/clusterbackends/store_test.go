@@ -12,8 +12,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
-	"github.com/sidestep-dev/sidestep/internal/process/backends"
-	"github.com/sidestep-dev/sidestep/internal/store"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
+	"github.com/sidestep-dev/sidestep/internal/natsserver/store"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/kube/ring"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"

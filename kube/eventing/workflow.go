@@ -13,8 +13,8 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
-	language "github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/webhook"
+	language "github.com/sidestep-dev/sidestep/internal/workflow"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )

@@ -21,7 +21,7 @@ import (
 	"knative.dev/pkg/apis"
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
-	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/pods"
@@ -47,14 +47,14 @@ func ownAddress(t *testing.T) string {
 func (w *world) slipKeyFile() ed25519.PrivateKey {
 	w.t.Helper()
 	w.slipKey = filepath.Join(w.t.TempDir(), "current")
-	private, _, err := slipkey.Make()
+	private, _, err := signing.MakeSlipKey()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	if err := os.WriteFile(w.slipKey, private, 0o600); err != nil {
 		w.t.Fatal(err)
 	}
-	key, err := slipkey.Parse(private)
+	key, err := signing.ParseSlipKey(private)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -43,7 +43,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"

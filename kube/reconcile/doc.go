@@ -23,7 +23,7 @@
 // period, since Knative's controller loses an update now and then and puts it back;
 // then its group is deleted. A channel that is deleted takes nothing more, is
 // drained once nothing leads to it any more, leaves the tables, and then the
-// backend, behind a fence (internal/process/remover). A deleted flow drains and is held as a whole: wholeflows.go.
+// backend, behind a fence (internal/dispatcher/remover). A deleted flow drains and is held as a whole: wholeflows.go.
 //
 // # Goroutines
 //

@@ -10,7 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/sidestep-dev/sidestep/internal/base/spelling"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -46,7 +46,7 @@ func unknownFields(object map[string]any, t reflect.Type, path string) (unknown 
 		is, ok := known[name]
 		if !ok {
 			said := path + name
-			if near := spelling.Nearest(name, maps.Keys(known)); near != "" {
+			if near := notation.Nearest(name, maps.Keys(known)); near != "" {
 				said += " (did you mean " + near + "?)"
 			}
 			unknown = append(unknown, said)

@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/process/payloadstores"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"

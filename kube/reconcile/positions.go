@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
@@ -18,14 +18,14 @@ const grace = time.Minute
 
 // states maps the states of package lifecycle to a Position's.
 var states = [...]v1alpha1.PositionState{
-	lifecycle.Pending: v1alpha1.Pending, lifecycle.Active: v1alpha1.Active, lifecycle.Draining: v1alpha1.Draining,
-	lifecycle.Held: v1alpha1.Held, lifecycle.Moving: v1alpha1.Moving, lifecycle.Leaving: v1alpha1.Leaving,
+	remover.Pending: v1alpha1.Pending, remover.Active: v1alpha1.Active, remover.Draining: v1alpha1.Draining,
+	remover.Held: v1alpha1.Held, remover.Moving: v1alpha1.Moving, remover.Leaving: v1alpha1.Leaving,
 }
 
 // advance brings p to the state that follows from the facts, and reports whether that is another one.
-func advance(p *v1alpha1.Position, f lifecycle.Facts, now time.Time) bool {
+func advance(p *v1alpha1.Position, f remover.Facts, now time.Time) bool {
 	was := p.State
-	p.State = states[lifecycle.State(slices.Index(states[:], was)).Next(f)]
+	p.State = states[remover.State(slices.Index(states[:], was)).Next(f)]
 	switch {
 	case p.State == was:
 		return false
@@ -58,7 +58,7 @@ func positions(c *v1alpha1.SidestepChannel, now time.Time) (next []v1alpha1.Posi
 			continue
 		}
 		p := &next[at]
-		changed = advance(p, lifecycle.Facts{Named: true}, now) || changed
+		changed = advance(p, remover.Facts{Named: true}, now) || changed
 		if p.State != v1alpha1.Leaving && p.Subscriber.Generation != s.Generation {
 			p.Subscriber, p.Format = *s.DeepCopy(), ""
 			changed = true
@@ -66,7 +66,7 @@ func positions(c *v1alpha1.SidestepChannel, now time.Time) (next []v1alpha1.Posi
 	}
 	for i := range next {
 		if p := &next[i]; !wanted[p.Subscriber.UID] && p.Since == nil {
-			changed = advance(p, lifecycle.Facts{Left: true, Recent: true}, now) || changed
+			changed = advance(p, remover.Facts{Left: true, Recent: true}, now) || changed
 		}
 	}
 	return next, changed

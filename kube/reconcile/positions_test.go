@@ -10,7 +10,7 @@ import (
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 	"knative.dev/pkg/apis"
 
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
@@ -84,17 +84,17 @@ func TestPositionsFollowSpecSubscribers(t *testing.T) {
 func TestAPositionKnowsSinceWhenItsSubscriptionIsGone(t *testing.T) {
 	p := at(v1alpha1.Active, sub("a", 1), -1)
 	for _, step := range []struct {
-		facts lifecycle.Facts
+		facts remover.Facts
 		want  v1alpha1.PositionState
 		since bool
 	}{
-		{lifecycle.Facts{Left: true}, v1alpha1.Draining, true},
-		{lifecycle.Facts{Named: true}, v1alpha1.Active, false},
-		{lifecycle.Facts{Left: true, Recent: true}, v1alpha1.Draining, true},
-		{lifecycle.Facts{Recent: true}, v1alpha1.Held, true},
-		{lifecycle.Facts{Left: true, Late: true, Shared: true}, v1alpha1.Moving, true},
-		{lifecycle.Facts{}, v1alpha1.Leaving, true},
-		{lifecycle.Facts{Named: true}, v1alpha1.Leaving, true},
+		{remover.Facts{Left: true}, v1alpha1.Draining, true},
+		{remover.Facts{Named: true}, v1alpha1.Active, false},
+		{remover.Facts{Left: true, Recent: true}, v1alpha1.Draining, true},
+		{remover.Facts{Recent: true}, v1alpha1.Held, true},
+		{remover.Facts{Left: true, Late: true, Shared: true}, v1alpha1.Moving, true},
+		{remover.Facts{}, v1alpha1.Leaving, true},
+		{remover.Facts{Named: true}, v1alpha1.Leaving, true},
 	} {
 		was := p.State
 		if changed := advance(&p, step.facts, epoch); p.State != step.want || (p.Since != nil) != step.since || changed != (was != p.State) {

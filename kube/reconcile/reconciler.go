@@ -23,7 +23,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -401,7 +401,7 @@ func (w *work) retire(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		changed = advance(p, lifecycle.Facts{
+		changed = advance(p, remover.Facts{
 			Left: left > 0, Growing: growing, Recent: gone < grace, Late: late,
 			Shared: true, Dropped: w.holdTime() == 0,
 		}, w.now) || changed

@@ -13,8 +13,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/process/lifecycle"
-	"github.com/sidestep-dev/sidestep/internal/process/remover"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -130,10 +129,10 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	}
 	// Steps are deleted with their namespace: more attempts to deliver events to them would be in vain.
 	late = late || ends && w.stuck(left+broker.Records) && fed == "" && !open
-	next := lifecycle.Draining.Next(lifecycle.Facts{
+	next := remover.Draining.Next(remover.Facts{
 		Left: left > 0, Growing: (growing || together) && !late, Late: late, Shared: true, Dropped: ends || w.holdTime() == 0,
 	})
-	if next == lifecycle.Draining {
+	if next == remover.Draining {
 		switch {
 		case left > 0:
 			w.noteEventsLeft()
@@ -152,7 +151,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 		w.soon(lostPoll)
 		return false, nil
 	}
-	if next != lifecycle.Leaving {
+	if next != remover.Leaving {
 		left = 0 // holdAll sees to it
 	}
 	if left > 0 {

@@ -19,8 +19,8 @@ import (
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/admin/capacity"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/ops/scaling"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -61,7 +61,7 @@ type Scaler struct {
 	Now func() time.Time
 
 	// Only Start uses the fields below.
-	past   scaling.Past
+	past   capacity.Past
 	limits manifest.Dispatchers
 	seen   map[string]reported // by the name of the pod
 	teller string              // which says how many events wait
@@ -128,7 +128,7 @@ func (s *Scaler) Start(ctx context.Context) error {
 
 // forget begins anew: somebody else may have scaled meanwhile.
 func (s *Scaler) forget() {
-	s.past, s.seen, s.teller, s.told = scaling.Past{}, nil, "", ""
+	s.past, s.seen, s.teller, s.told = capacity.Past{}, nil, "", ""
 	s.wanted.Reset()
 	s.needed.Reset()
 }
@@ -162,8 +162,8 @@ func (s *Scaler) Look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var decision scaling.Decision
-	decision, s.past = scaling.Limits{Min: limits.Min, Max: limits.Max}.Decide(s.past, sample)
+	var decision capacity.Decision
+	decision, s.past = capacity.Limits{Min: limits.Min, Max: limits.Max}.Decide(s.past, sample)
 	s.wanted.WithLabelValues().Set(float64(decision.Number))
 	for reason, n := range decision.Needs {
 		s.needed.WithLabelValues(string(reason)).Set(n)
@@ -187,7 +187,7 @@ func (s *Scaler) Look(ctx context.Context) error {
 }
 
 // scale changes the number, unless somebody else did so meanwhile.
-func (s *Scaler) scale(ctx context.Context, d *appsv1.Deployment, from int, to *scaling.Decision) error {
+func (s *Scaler) scale(ctx context.Context, d *appsv1.Deployment, from int, to *capacity.Decision) error {
 	scale := &autoscalingv1.Scale{
 		ObjectMeta: metav1.ObjectMeta{Namespace: d.Namespace, Name: d.Name, ResourceVersion: d.ResourceVersion},
 		Spec:       autoscalingv1.ScaleSpec{Replicas: int32(to.Number)},
@@ -273,9 +273,9 @@ func ownsField(m metav1.ManagedFieldsEntry, name string) bool {
 }
 
 // sample asks the dispatchers for their load since the last time.
-func (s *Scaler) sample(ctx context.Context, number int) (scaling.Sample, error) {
+func (s *Scaler) sample(ctx context.Context, number int) (capacity.Sample, error) {
 	now := s.now()
-	sample := scaling.Sample{At: now, Number: number, Waiting: -1}
+	sample := capacity.Sample{At: now, Number: number, Waiting: -1}
 	replicas, err := s.Dispatchers.replicas(ctx)
 	if err != nil {
 		return sample, fmt.Errorf("list dispatchers: %w", err)
@@ -300,7 +300,7 @@ func (s *Scaler) sample(ctx context.Context, number int) (scaling.Sample, error)
 			sample.Waiting = max(sample.Waiting, is.Waiting)
 		}
 		if took := now.Sub(was.at).Seconds(); took > 0 && now.Sub(was.first) > startsFor {
-			sample.Reports = append(sample.Reports, scaling.Report{
+			sample.Reports = append(sample.Reports, capacity.Report{
 				Cores: (is.Processor - was.Processor).Seconds() / took, Events: (is.Ended - was.Ended) / took, Places: is.Places,
 			})
 		}

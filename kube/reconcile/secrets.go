@@ -16,8 +16,8 @@ import (
 	"knative.dev/pkg/network"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
-	"github.com/sidestep-dev/sidestep/internal/store"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
+	"github.com/sidestep-dev/sidestep/internal/natsserver/store"
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 

@@ -16,8 +16,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 	"sigs.k8s.io/yaml"
 
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
-	"github.com/sidestep-dev/sidestep/internal/store"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
+	"github.com/sidestep-dev/sidestep/internal/natsserver/store"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
-	"github.com/sidestep-dev/sidestep/internal/process/backends"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -157,7 +157,7 @@ func TestSlipsAreTrustedByTheirPublicHalvesAlone(t *testing.T) {
 	r, s := Slips(), new(corev1.Secret)
 	turn(t, r, s, 0)
 	turn(t, r, s, r.Age)
-	if _, err := slipkey.Parse(s.Data[Current]); err != nil {
+	if _, err := signing.ParseSlipKey(s.Data[Current]); err != nil {
 		t.Error(err)
 	}
 	trusted, err := r.Trusted(s)

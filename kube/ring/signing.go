@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
 // The entries of the Secret with the keys that sign records. SigningKey is the key that signs, for

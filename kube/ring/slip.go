@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
 // Slips returns the ring of the key that dispatchers sign slips with. A change is heard of within about
@@ -15,12 +15,12 @@ import (
 func Slips() *Ring {
 	return &Ring{
 		Make: func(time.Time) ([]byte, error) {
-			private, _, err := slipkey.Make()
+			private, _, err := signing.MakeSlipKey()
 			return private, err
 		},
 		Public: publicSlipKey,
 		Usable: func(key []byte, _ time.Time) error {
-			_, err := slipkey.Parse(key)
+			_, err := signing.ParseSlipKey(key)
 			return err
 		},
 		Age:     90 * 24 * time.Hour,
@@ -29,7 +29,7 @@ func Slips() *Ring {
 }
 
 func publicSlipKey(key []byte) ([]byte, error) {
-	private, err := slipkey.Parse(key)
+	private, err := signing.ParseSlipKey(key)
 	if err != nil {
 		return nil, err
 	}

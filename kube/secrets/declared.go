@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
+	"github.com/sidestep-dev/sidestep/internal/webhook"
 )
 
 // Declared returns the names of the Secrets in a workflow's definition, which is JSON.

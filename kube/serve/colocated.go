@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/sidestep-dev/sidestep/internal/process/replica"
-	"github.com/sidestep-dev/sidestep/internal/process/slipkey"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
@@ -40,7 +40,7 @@ func (c *colocation) key() (ed25519.PrivateKey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read slip key: %w", err)
 	}
-	key, err := slipkey.Parse(b)
+	key, err := signing.ParseSlipKey(b)
 	if err != nil {
 		return nil, fmt.Errorf("read slip key %s: %w", c.keyFile, err)
 	}

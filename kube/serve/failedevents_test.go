@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/client-go/tools/events"
 
-	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 

@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/sidestep-dev/sidestep/internal/process/historypod"
-	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
+	"github.com/sidestep-dev/sidestep/internal/history/historydb"
+	"github.com/sidestep-dev/sidestep/internal/history/runhistory"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/with/postgres"
 )
@@ -15,7 +15,7 @@ import (
 // openHistory prepares the database of runs, and waits for nothing.
 func (p *process) openHistory() {
 	p.history = &runhistory.Keeper{
-		Default: historypod.NewClient(p.History, p.HistoryCertificates), Postgres: postgres.Open, Secrets: p.mirror.Keep, Logger: p.Logger,
+		Default: historydb.NewClient(p.History, p.HistoryCertificates), Postgres: postgres.Open, Secrets: p.mirror.Keep, Logger: p.Logger,
 	}
 	p.useHistory()
 	p.history.Register(p.registry)

@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/process/replica"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 

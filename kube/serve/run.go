@@ -32,13 +32,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/process/replica"
-	"github.com/sidestep-dev/sidestep/internal/process/runhistory"
-	"github.com/sidestep-dev/sidestep/internal/process/schedule"
-	"github.com/sidestep-dev/sidestep/internal/process/settings"
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
-	"github.com/sidestep-dev/sidestep/internal/process/telemetry"
-	"github.com/sidestep-dev/sidestep/internal/process/tracing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/schedule"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/settings"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/history/runhistory"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 	"github.com/sidestep-dev/sidestep/kube/direct"
@@ -107,7 +106,7 @@ type process struct {
 	watcher    *watch.Watcher
 	eventTypes *eventTypes
 	colocation colocation
-	tracer     *tracing.Tracer // nil: none
+	tracer     *telemetry.Tracer // nil: none
 	replica    *replica.Replica
 	failures   *failureRecorder
 	router     *direct.Router

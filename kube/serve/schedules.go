@@ -2,7 +2,7 @@ package serve
 
 import (
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/process/schedule"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/schedule"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 

@@ -30,7 +30,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/process/signing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -9,14 +9,14 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/sidestep-dev/sidestep/internal/process/tracing"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/with/otlp"
 )
 
 // newTracer returns the tracer that Knative's config-observability asks for when the process
 // starts, as in all parts of Knative. Events go on without spans where it cannot be had.
-func (p *process) newTracer(ctx context.Context) *tracing.Tracer {
+func (p *process) newTracer(ctx context.Context) *telemetry.Tracer {
 	t, err := p.openTracer(ctx)
 	if err != nil {
 		p.Logger.Error("there will be no traces until the next start", "error", err)
@@ -24,7 +24,7 @@ func (p *process) newTracer(ctx context.Context) *tracing.Tracer {
 	return t
 }
 
-func (p *process) openTracer(ctx context.Context) (*tracing.Tracer, error) {
+func (p *process) openTracer(ctx context.Context) (*telemetry.Tracer, error) {
 	cm := new(corev1.ConfigMap)
 	err := p.cache.Get(ctx, types.NamespacedName{Namespace: p.Namespace, Name: watch.ObservabilityName}, cm)
 	if apierrors.IsNotFound(err) {
@@ -37,8 +37,8 @@ func (p *process) openTracer(ctx context.Context) (*tracing.Tracer, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := tracing.Config{
+	c := telemetry.TracingConfig{
 		Protocol: all.Tracing.Protocol, Endpoint: all.Tracing.Endpoint, SamplingRate: all.Tracing.SamplingRate,
 	}
-	return tracing.Open(ctx, c.WithEnvironment(os.Getenv), otlp.Exporter, tracing.Service, p.Logger)
+	return telemetry.OpenTracer(ctx, c.WithEnvironment(os.Getenv), otlp.Exporter, telemetry.Service, p.Logger)
 }

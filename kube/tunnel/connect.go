@@ -18,8 +18,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/ops/command"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/command"
 )
 
 // dispatchers are the pods that are asked.

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/capture"
+	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 )
 
 // objects implements capture.Source: it returns the cluster's objects, as far as the user may read them.

@@ -9,7 +9,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/capture"
+	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 )
 
 func TestAFlowIsReadFromTheClusterWithTheUsersRights(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // One dispatcher counts a limit, so it has to run all steps and workflows that use it. A workflow may use several limits. These are then

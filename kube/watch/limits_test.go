@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/config/tables"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 )
 
 func TestAllWhoShareALimitGoByOneLease(t *testing.T) {

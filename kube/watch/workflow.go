@@ -9,8 +9,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/engine/webhook"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/webhook"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 

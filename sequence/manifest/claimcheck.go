@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 )
 
 // ClaimCheck is the data key claim-check: where payloads are kept that are too
@@ -46,8 +46,8 @@ func claimCheck(v value, c *ClaimCheck) {
 	v.object(fields{
 		"store": func(v value) {
 			c.Store = v.word("a URL")
-			if err := payloadurl.Check(c.Store); isString(v.node) && err != nil {
-				v.problem("bad URL: %s", strings.TrimPrefix(err.Error(), payloadurl.ErrURL.Error()+": "))
+			if err := payloadstores.CheckURL(c.Store); isString(v.node) && err != nil {
+				v.problem("bad URL: %s", strings.TrimPrefix(err.Error(), payloadstores.ErrURL.Error()+": "))
 			}
 		},
 		"secret":             secret(&c.Secret, "the store's parameter credentials-file"),
@@ -57,7 +57,7 @@ func claimCheck(v value, c *ClaimCheck) {
 		"maxEventBytes":      func(v value) { c.MaxEventBytes = byteCount(v, 1) },
 		"maxStructuredBytes": func(v value) { c.MaxStructuredBytes = byteCount(v, 1) },
 	})
-	if c.Secret != "" && !payloadurl.TakesCredentials(c.Store) {
+	if c.Secret != "" && !payloadstores.TakesCredentials(c.Store) {
 		v.problem("secret goes with a store that takes credentials, and has no credentials-file of its own")
 	}
 	if c.MaxEventBytes < c.Threshold {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
-	"github.com/sidestep-dev/sidestep/internal/base/duration"
-	"github.com/sidestep-dev/sidestep/internal/config/tables"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 )
 
 // The backends of this version.
@@ -67,7 +67,7 @@ type Quotas struct {
 	Log, Payloads int64
 }
 
-// Tracing is the tracing part of config-observability: see internal/process/tracing.
+// Tracing is the tracing part of config-observability: see internal/dispatcher/telemetry.
 type Tracing struct {
 	Protocol, Endpoint string
 	SamplingRate       float64
@@ -451,17 +451,17 @@ func (v value) embedded(decode func(value)) {
 // goDuration reads a duration as ParseDuration does, or 0.
 func goDuration(v value, least time.Duration) time.Duration {
 	if v.node.Kind != yaml.ScalarNode {
-		v.problem("%v, got %s", duration.ErrGo, v.kind())
+		v.problem("%v, got %s", notation.ErrGoDuration, v.kind())
 		return least
 	}
 	d, err := ParseDuration(v.node.Value)
 	switch {
 	case err != nil && strings.Trim(v.node.Value, "0123456789.") == "":
-		v.problem("%v, at least %v, got %s: name the unit", duration.ErrGo, least, v.kind())
-	case err != nil && !errors.Is(err, duration.ErrGo):
+		v.problem("%v, at least %v, got %s: name the unit", notation.ErrGoDuration, least, v.kind())
+	case err != nil && !errors.Is(err, notation.ErrGoDuration):
 		v.problem("%v", err)
 	case err != nil || d < least:
-		v.problem("%v, at least %v, got %q", duration.ErrGo, least, v.text())
+		v.problem("%v, at least %v, got %q", notation.ErrGoDuration, least, v.text())
 	default:
 		return d
 	}

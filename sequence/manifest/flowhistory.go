@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	runhistory "github.com/sidestep-dev/sidestep/internal/engine/history"
+	runhistory "github.com/sidestep-dev/sidestep/internal/history"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/base/duration"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 var errQuantity = errors.New("want a number of bytes such as 256Mi or 0.5Gi")
@@ -70,7 +70,7 @@ func octal(s string) bool { return len(s) > 1 && s[0] == '0' && '0' <= s[1] && s
 
 // ParseDuration reads a duration as people write it in settings: 500ms, 1m30s, 7d, and
 // PT1M, as in a delivery. It may be negative.
-func ParseDuration(s string) (time.Duration, error) { return duration.Parse(s) }
+func ParseDuration(s string) (time.Duration, error) { return notation.ParseDuration(s) }
 
 // writeISO formats d as an ISO 8601 duration, as in a delivery spec.
 func writeISO(d time.Duration) string {

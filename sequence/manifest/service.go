@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/internal/config/tables"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 )
 
 // The annotations of a Service that need more than tables.Annotations.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/config/tables"
-	"github.com/sidestep-dev/sidestep/internal/engine/trap"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
+	"github.com/sidestep-dev/sidestep/internal/trap"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 

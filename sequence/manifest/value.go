@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/sidestep-dev/sidestep/internal/base/spelling"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // value is a YAML node with its position. Its methods report problems and go on, so that one run
@@ -352,7 +352,7 @@ func suggestion(key string, known fields) string {
 
 // didYouMean suggests the nearest known word, ignoring case.
 func didYouMean(word string, known iter.Seq[string]) string {
-	best := spelling.Nearest(word, known)
+	best := notation.Nearest(word, known)
 	for k := range known {
 		if strings.EqualFold(k, word) {
 			best = k
@@ -366,4 +366,4 @@ func didYouMean(word string, known iter.Seq[string]) string {
 
 // oneEdit reports whether one letter added, left out or exchanged makes a of b. Words of one or two letters
 // are too short to tell.
-func oneEdit(a, b string) bool { return min(len(a), len(b)) > 2 && spelling.Edits(a, b) == 1 }
+func oneEdit(a, b string) bool { return min(len(a), len(b)) > 2 && notation.EditDistance(a, b) == 1 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
-	"github.com/sidestep-dev/sidestep/internal/config/payloadurl"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 )
 
 // opener opens a bucket by its name. It is nil in a build without the tag of its kind of bucket.
@@ -18,7 +18,7 @@ type opener func(ctx context.Context, bucket string) (claimcheck.Store, error)
 
 // Open opens the store of an s3:// or mem:// URL. With the build tags gcs and azure it also opens gs:// and azblob://.
 func Open(ctx context.Context, rawURL string) (claimcheck.Store, error) {
-	if err := payloadurl.Check(rawURL); err != nil { // also refuses the schemes of missing build tags
+	if err := payloadstores.CheckURL(rawURL); err != nil { // also refuses the schemes of missing build tags
 		return nil, err
 	}
 	u, err := url.Parse(rawURL)
@@ -40,5 +40,5 @@ func Open(ctx context.Context, rawURL string) (claimcheck.Store, error) {
 	case "mem":
 		return blobstore.Memory(), nil
 	}
-	return nil, fmt.Errorf("%w: %s:// is no bucket", payloadurl.ErrURL, u.Scheme)
+	return nil, fmt.Errorf("%w: %s:// is no bucket", payloadstores.ErrURL, u.Scheme)
 }

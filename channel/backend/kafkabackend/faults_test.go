@@ -17,7 +17,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -312,7 +311,7 @@ func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
 		t.Skip("it starts a broker of its own")
 	}
 	t.Parallel()
-	broker := kafkatest.Start(t, kafkabroker.Options{})
+	broker := kafkabroker.StartForTest(t, kafkabroker.Options{})
 	b := connectTo(t, Config{Brokers: []string{broker.Address}, Partitions: 2})
 	log := makeLog(t, b, false, "g")
 	ctx, cancel := context.WithCancel(t.Context())

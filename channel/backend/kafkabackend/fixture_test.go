@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 // patience bounds what must happen.
@@ -26,9 +26,9 @@ func ctxOf(t testing.TB) context.Context {
 }
 
 // sharedBroker returns the real broker that the tests of this package share.
-func sharedBroker(t testing.TB) *kafkatest.Broker {
+func sharedBroker(t testing.TB) *kafkabroker.TestBroker {
 	t.Helper()
-	return kafkatest.Shared(t)
+	return kafkabroker.Shared(t)
 }
 
 func newPrefix() string { return "t-" + strings.ToLower(rand.Text()[:12]) }

@@ -11,8 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/capacity"
-	"github.com/sidestep-dev/sidestep/internal/ops/scaling"
+	"github.com/sidestep-dev/sidestep/internal/admin/capacity"
 )
 
 // seedOfLoad repeats one history of the tests in this file.
@@ -556,25 +555,25 @@ func TestAFleetScalesToTheCalculatedSize(t *testing.T) {
 		l.Cores = 1 // of which the policy uses as much as the plan
 		f := newFleet(t, seed, l, 2)
 		need := int(math.Ceil(f.plan.Dispatchers.Busy / capacity.Busy))
-		limits := scaling.Limits{Min: 2, Max: 10 * need}
-		var past scaling.Past
+		limits := capacity.Limits{Min: 2, Max: 10 * need}
+		var past capacity.Past
 		number := 2
 		scale := func(most time.Duration) {
 			const every = 15 * time.Second
 			for range int(most / every) {
 				f.run(every)
-				s := scaling.Sample{At: time.UnixMilli(f.topic.clock), Number: number, Waiting: int64(f.behind().Seconds() * f.plan.Load.Events)}
+				s := capacity.Sample{At: time.UnixMilli(f.topic.clock), Number: number, Waiting: int64(f.behind().Seconds() * f.plan.Load.Events)}
 				for _, d := range f.all {
 					if f.left(d) {
 						d.up = false
 					}
 					if d.up && d.entered {
 						took := float64(beats(every)) * beatOfFleet.Seconds()
-						s.Reports = append(s.Reports, scaling.Report{Cores: d.used / took, Events: d.ended / took})
+						s.Reports = append(s.Reports, capacity.Report{Cores: d.used / took, Events: d.ended / took})
 					}
 					d.used, d.ended = 0, 0
 				}
-				var d scaling.Decision
+				var d capacity.Decision
 				d, past = limits.Decide(past, s)
 				for ; number < d.Number; number++ {
 					f.start()

@@ -13,7 +13,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -32,17 +31,17 @@ func TestPartitions(t *testing.T) {
 }
 
 func newBroker(t testing.TB) backendtest.Harness {
-	b := kafkatest.Shared(t)
+	b := kafkabroker.Shared(t)
 	restart := false
 	if b.Ours() && strings.Contains(t.Name(), "/alone/") {
-		b, restart = kafkatest.Start(t, kafkabroker.Options{}), true
+		b, restart = kafkabroker.StartForTest(t, kafkabroker.Options{}), true
 	}
 	h := newHarness(b.Address)
 	if restart {
 		h.Restart, h.Empty = b.Restart, b.Empty
 	}
 	h.Facts.Patience = 2 * time.Minute
-	h.Facts.Leaks = append(h.Facts.Leaks, kafkatest.SharedRuns())
+	h.Facts.Leaks = append(h.Facts.Leaks, kafkabroker.SharedRuns())
 	return h
 }
 

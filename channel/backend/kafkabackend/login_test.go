@@ -23,7 +23,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -67,7 +66,7 @@ func TestTokensAreRenewedWhileEventsFlow(t *testing.T) {
 	t.Parallel()
 	const lifetime = 10 * time.Second
 	ca, keystore := certificate(t)
-	broker := kafkatest.Start(t, kafkabroker.Options{
+	broker := kafkabroker.StartForTest(t, kafkabroker.Options{
 		Secure:     &kafkabroker.Secure{Keystore: keystore, User: "sidestep", Password: "geheim"},
 		Properties: map[string]string{"connections.max.reauth.ms": "3600000"},
 	})

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-func TestMain(m *testing.M) { os.Exit(kafkatest.Run(m)) }
+func TestMain(m *testing.M) { os.Exit(kafkabroker.RunTests(m)) }

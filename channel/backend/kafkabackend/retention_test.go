@@ -14,7 +14,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -64,7 +63,7 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 	}
 	t.Parallel()
 	const n, each = 60, 100 << 10
-	broker := kafkatest.Start(t, kafkabroker.Options{Properties: map[string]string{
+	broker := kafkabroker.StartForTest(t, kafkabroker.Options{Properties: map[string]string{
 		"log.retention.bytes": "1048576", "log.segment.bytes": "1048576", "log.retention.ms": "100000000",
 		"log.retention.check.interval.ms": "200", "log.initial.task.delay.ms": "1",
 	}})

@@ -16,7 +16,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -195,7 +194,7 @@ func TestTheDocumentedRightsAreWhatIsNeeded(t *testing.T) {
 	}
 	t.Parallel()
 	ca, keystore := certificate(t)
-	broker := kafkatest.Start(t, kafkabroker.Options{
+	broker := kafkabroker.StartForTest(t, kafkabroker.Options{
 		Secure: &kafkabroker.Secure{Keystore: keystore, User: "sidestep", Password: "geheim"},
 		Properties: map[string]string{
 			"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS",

@@ -11,7 +11,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -45,7 +44,7 @@ func TestPositionsOutliveTheBrokersMemory(t *testing.T) {
 		t.Skip("it starts a broker of its own, and waits for a minute")
 	}
 	t.Parallel()
-	broker := kafkatest.Start(t, kafkabroker.Options{Properties: map[string]string{
+	broker := kafkabroker.StartForTest(t, kafkabroker.Options{Properties: map[string]string{
 		"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "500",
 	}})
 	c := Config{Brokers: []string{broker.Address}, Prefix: newPrefix()}

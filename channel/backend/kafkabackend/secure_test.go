@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/testing/brokertest/kafkatest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -57,7 +56,7 @@ func file(t *testing.T, text string) string {
 func TestBrokersThatWantTLSAndAPasswordGetThem(t *testing.T) {
 	t.Parallel()
 	ca, keystore := certificate(t)
-	broker := kafkatest.Start(t, kafkabroker.Options{Secure: &kafkabroker.Secure{Keystore: keystore, User: "sidestep", Password: "geheim"}})
+	broker := kafkabroker.StartForTest(t, kafkabroker.Options{Secure: &kafkabroker.Secure{Keystore: keystore, User: "sidestep", Password: "geheim"}})
 	good := Config{
 		Brokers: []string{broker.SecureAddress}, TLS: true, CAFile: ca,
 		UserFile: file(t, "sidestep\n"), PasswordFile: file(t, "geheim\n"), RequestTimeout: 20 * time.Second,

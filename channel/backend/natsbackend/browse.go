@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/base/natsserver"
+	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
 // A side log has one group, and a record is removed when the group settles it. So all records

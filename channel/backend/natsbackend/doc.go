@@ -25,7 +25,7 @@
 //     settled records: trim.go, deletions.go
 //   - connections and logins: dial.go, credentials.go
 //   - the embedded server: server.go; workarounds for its faults after a kill: repair.go,
-//     tombstones/, anchor.go, lastmessage.go; its memory and its shared syncs: internal/base/natsserver
+//     tombstones/, anchor.go, lastmessage.go; its memory and its shared syncs: internal/natsserver
 //   - losses on the server: emptied.go, purged.go, deletedconsumers.go
 //   - quotas: quota.go, usage.go
 //

@@ -15,8 +15,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"github.com/sidestep-dev/sidestep/internal/base/natsserver"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
 // ServerConfig of an embedded JetStream server. Dir is required.

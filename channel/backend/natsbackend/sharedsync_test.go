@@ -9,7 +9,7 @@ import (
 )
 
 // TestSharedSyncs is the conformance suite on a server whose confirmations and deliveries wait for a shared sync.
-// The power is cut in internal/store.
+// The power is cut in internal/natsserver/store.
 func TestSharedSyncs(t *testing.T) {
 	if os.Getenv("SIDESTEP_LONG") == "" {
 		t.Skip("set SIDESTEP_LONG=1")

@@ -5,7 +5,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/choice"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // Senders must not skip an approval. A flow of another namespace counts as a sender, although its events do not pass ingress.
@@ -19,12 +19,12 @@ func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.
 		return e
 	}
 	if b := eng.Tables.Current().Broker(c.LogName()); b != nil && b.HasApproval() {
-		return e.Drop(choice.Attribute)
+		return e.Drop(notation.ChoiceAttribute)
 	}
 	return e
 }
 
-func hasAnswer(e *event.Event) bool { return e.Get(choice.Attribute) != "" }
+func hasAnswer(e *event.Event) bool { return e.Get(notation.ChoiceAttribute) != "" }
 
 // forwardsSendersAnswer reports whether the event that s hands to a Broker may still have the answer that its sender wrote.
 func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *event.Event) bool {
@@ -38,7 +38,7 @@ func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *
 // carriedPast returns the attributes that wait while s calls a flow. An approval in that flow replaces the answer, even by none.
 func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
-		e = e.Drop(choice.Attribute)
+		e = e.Drop(notation.ChoiceAttribute)
 	}
 	return new(event.Event).Inherit(e, s.Channel.Carry).Attributes
 }

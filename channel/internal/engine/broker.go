@@ -13,8 +13,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/circle"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
@@ -100,7 +98,7 @@ func namesOf(triggers []*flow.Step) []backend.Header {
 }
 
 // acceptForTriggers stores an event from outside that was sent to a Broker.
-func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, broker *flow.Channel, e *event.Event, bid *once.Bid) (*flow.Route, error) {
+func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, broker *flow.Channel, e *event.Event, bid *Bid) (*flow.Route, error) {
 	v := eng.Hold()
 	defer v.Release()
 	b := v.Broker(broker.LogName())
@@ -249,9 +247,9 @@ func (eng *Engine) answersBroker(s *flow.Step, repliesLeft int) {
 		return
 	}
 	eng.Logger.Warn("Triggers answer each other in a circle, each event up to 255 times: have a step answer with another type, or narrow a filter",
-		"broker", circle.Broker(s), "triggers", strings.Join(triggers, ", "))
+		"broker", cycleBroker(s), "triggers", strings.Join(triggers, ", "))
 	if o, ok := eng.Observer.(flow.CircleObserver); ok {
-		o.Circled(circle.Broker(s), triggers)
+		o.Circled(cycleBroker(s), triggers)
 	}
 }
 

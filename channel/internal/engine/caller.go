@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
-	"github.com/sidestep-dev/sidestep/internal/base/reason"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // AnswersLost returns how many answers could not be stored for their callers.
@@ -73,7 +73,7 @@ func (an *answerer) failCaller(s *flow.Step, res egress.Result) {
 		f.Step = "(removed)" // s has only taken its number
 	}
 	if res.Err != nil {
-		f.Reason = reason.Of(res.Status, res.Err.Error(), string(res.Body))
+		f.Reason = history.Reason(res.Status, res.Err.Error(), string(res.Body))
 	}
 	if res.Status != 0 {
 		f.Text = strings.ToValidUTF8(string(res.Body), "")

@@ -14,7 +14,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
@@ -279,9 +278,9 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	case snd.r.work.Err() != nil:
 		o = EndAs(flow.GivenBack)
 	case res.Again, errors.Is(res.Err, errPaused), snd.ticket != nil && egress.FoundNoPlace(&res):
-	case errors.Is(res.Err, once.ErrFinished):
+	case errors.Is(res.Err, ErrFinished):
 		o = EndAs(flow.Repeated)
-	case errors.Is(res.Err, once.ErrUnderWay):
+	case errors.Is(res.Err, ErrUnderWay):
 		o.Verdict = OthersAway
 	case intent.Waits():
 		eng.SayStoreAway(s.UID, IntentNeed, res.Err)
@@ -299,7 +298,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	intent.End(&res, o.Verdict == StoreAway || o.Retry != nil && o.Retry.Tried.Attempts == snd.at.Tried.Attempts)
 	res.Attempts = h.Attempt
 	h.Took, h.Result, h.Reference = time.Since(h.Start), &res, referred
-	if !errors.Is(res.Err, once.ErrFinished) && !errors.Is(res.Err, once.ErrUnderWay) {
+	if !errors.Is(res.Err, ErrFinished) && !errors.Is(res.Err, ErrUnderWay) {
 		eng.EndHop(h, span)
 		snd.hops.noteSent(h)
 	} else if span != nil { // the copy that has made the call reports it

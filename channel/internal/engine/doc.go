@@ -66,7 +66,7 @@
 //   - the answer for a caller: caller.go, and pendinganswers.go while the payload store is away;
 //     a flow as a step of another one: nested.go
 //   - a paused step: pause.go; an edited flow: edited.go, by flow/way.go and package lineage;
-//     a deleted flow: checkStep in checks.go, internal/process/lifecycle and internal/process/remover
+//     a deleted flow: checkStep in checks.go, internal/dispatcher/remover and internal/dispatcher/remover
 //   - settings and quotas that change while events flow: tune.go; reports for operators: status.go
 //   - a panic: contain.go; a flow that is most likely a mistake: traps.go; saying that the payload store is away: warnings.go
 //

@@ -12,9 +12,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/circle"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/shadow"
@@ -43,7 +40,7 @@ type Engine struct {
 
 	shadows  *shadow.Set
 	backlogs sidelog.BacklogLimits
-	circles  circle.Finder
+	circles  cycleFinder
 	making   singleflight.Group // of logs that the broker has lost, by name
 	horizon  horizon
 	attempts attempts
@@ -64,7 +61,7 @@ type Engine struct {
 	running                   sync.WaitGroup // runners
 	cleaning                  sync.WaitGroup // discards
 
-	intents *once.Intents // nil without Claims
+	intents *Intents // nil without Claims
 }
 
 // ErrStopped is the cause with which work in flight is cancelled when an Engine stops. Unsettled
@@ -74,7 +71,7 @@ var ErrStopped = errors.New("dispatcher stopped")
 // New makes an Engine with an empty table. The rooms are made of its Parts, and then Start is called.
 func New(c Config) (*Engine, error) {
 	eng := &Engine{
-		Parts:   Parts{Config: c, limit: c.Backend.Limits().MaxRecordBytes, Shares: growth.NewShares(c.Budget)},
+		Parts:   Parts{Config: c, limit: c.Backend.Limits().MaxRecordBytes, Shares: NewShares(c.Budget)},
 		runners: make(map[string]*runner),
 		full:    make(map[string]error),
 	}
@@ -106,7 +103,7 @@ func New(c Config) (*Engine, error) {
 	}
 	if eng.Claims != nil {
 		eng.Names.Room = eng.Claims.Room()
-		eng.intents = once.NewIntents(eng.Claims.Room())
+		eng.intents = newIntents(eng.Claims.Room())
 		eng.Answers = &callers.Notes{Codec: &eng.Codec}
 		eng.Callers = callers.New(eng.Answers, eng.Budget)
 	}

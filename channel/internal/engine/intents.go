@@ -11,8 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // IntentNeed says for what an event waits if the intent of its call cannot be stored: see SayStoreAway.
@@ -24,7 +23,7 @@ type Intent struct {
 	Logged bool
 
 	sender   *sender
-	note     once.Intent
+	note     intentNote
 	patience time.Duration // of other copies of the event
 	stored   bool          // by this task
 	err      error         // why the attempt was not sent
@@ -48,8 +47,8 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	if in.lease != nil {
 		lease = in.lease.ID() // with another lease the event may be a join of more parts
 	}
-	return &Intent{sender: snd, patience: min(eng.Timeout(s), Patience), note: once.Intent{
-		IntentName: once.IntentName{
+	return &Intent{sender: snd, patience: min(eng.Timeout(s), Patience), note: intentNote{
+		IntentName: IntentName{
 			Namespace: s.Channel.Namespace,
 			Attempt:   scope.Of(run.Entry, key, run.LastWait, strconv.Itoa(run.Redrives), strconv.Itoa(number)),
 		},
@@ -81,7 +80,7 @@ func (i *Intent) store(ctx context.Context) error {
 		i.note.Deadline = time.Now().Add(i.patience)
 	}
 	i.err = i.sender.r.eng.intents.Store(ctx, &i.note)
-	if i.stored = i.err == nil; i.Waits() && !errors.Is(i.err, once.ErrUnderWay) {
+	if i.stored = i.err == nil; i.Waits() && !errors.Is(i.err, ErrUnderWay) {
 		i.err = fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, i.err)
 	}
 	return i.err
@@ -89,7 +88,7 @@ func (i *Intent) store(ctx context.Context) error {
 
 // Waits reports whether the attempt was not made and is to be tried later, as the payload store is away or a copy is making it.
 func (i *Intent) Waits() bool {
-	return i != nil && i.err != nil && !errors.Is(i.err, once.ErrCutOff) && !errors.Is(i.err, once.ErrFinished)
+	return i != nil && i.err != nil && !errors.Is(i.err, ErrCutOff) && !errors.Is(i.err, ErrFinished)
 }
 
 // End is called by the task's goroutine with the result of the attempt. again: the server has not acted, and the next attempt

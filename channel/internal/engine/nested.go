@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // A flow can be a step of another one (Subscription.Calls). Nothing waits for it: the event's Context says where to
@@ -54,7 +53,7 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 		return t.withoutOuterStep(s, answer)
 	}
 	if t.r.isForeign(outer) && to.Call != "" {
-		t.chain.returned = &once.Bid{
+		t.chain.returned = &Bid{
 			Namespace: outer.Channel.Namespace, Name: to.Call, Entry: scope.Of(t.in.view().Position()...), At: time.Now(), Window: returnWindow,
 		}
 	}

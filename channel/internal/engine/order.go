@@ -10,7 +10,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/keyqueue"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
@@ -39,10 +38,10 @@ type order struct {
 	asking sync.Mutex // held while the backend is asked whether there are any queues
 
 	mu        sync.Mutex
-	changed   sync.Cond        // storing is 0, or replacing has ended
-	storing   int              // events that are being stored with their numbers
-	replacing bool             // the queues, as soon as storing is 0
-	keyQueues *keyqueue.Queues // nil: not known
+	changed   sync.Cond  // storing is 0, or replacing has ended
+	storing   int        // events that are being stored with their numbers
+	replacing bool       // the queues, as soon as storing is 0
+	keyQueues *keyQueues // nil: not known
 }
 
 func newOrder(main *runner, purpose string) *order {
@@ -104,13 +103,13 @@ func (o *order) able() bool {
 	return known
 }
 
-func (o *order) holds(l *keyqueue.Queues) bool {
+func (o *order) holds(l *keyQueues) bool {
 	term, _ := o.term()
 	return term != 0 && l.Term == term
 }
 
 // begin returns the queues if they are ours and known, and keeps them until end is called.
-func (o *order) begin() *keyqueue.Queues {
+func (o *order) begin() *keyQueues {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if l := o.keyQueues; !o.replacing && l != nil && l.Known.Load() && o.holds(l) {
@@ -121,7 +120,7 @@ func (o *order) begin() *keyqueue.Queues {
 }
 
 // beginFor is begin for a task of r.
-func (o *order) beginFor(r *runner) *keyqueue.Queues {
+func (o *order) beginFor(r *runner) *keyQueues {
 	if !r.sideLog {
 		return o.begin()
 	}
@@ -146,7 +145,7 @@ func (o *order) end() {
 }
 
 // replace waits until no event is being stored, and sets the queues to f's result.
-func (o *order) replace(f func(*keyqueue.Queues) *keyqueue.Queues) {
+func (o *order) replace(f func(*keyQueues) *keyQueues) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for o.replacing {
@@ -168,7 +167,7 @@ func (o *order) replace(f func(*keyqueue.Queues) *keyqueue.Queues) {
 
 // await is beginFor, but waits until the queues are known. If it returns nil, r's received records
 // are to be given back.
-func (o *order) await(r *runner) *keyqueue.Queues {
+func (o *order) await(r *runner) *keyQueues {
 	backoff := sleep.Backoff{First: time.Millisecond, Max: subscribePause}
 	for r.session.Err() == nil {
 		if l := o.beginFor(r); l != nil || r.sideLog {
@@ -196,7 +195,7 @@ func (o *order) ask(ctx context.Context) bool {
 }
 
 // learn returns the queues, which may have to be read from the side log before they are known.
-func (o *order) learn(ctx context.Context) (*keyqueue.Queues, error) {
+func (o *order) learn(ctx context.Context) (*keyQueues, error) {
 	term, _ := o.term()
 	if term == 0 {
 		return nil, ErrNotOurs
@@ -212,9 +211,9 @@ func (o *order) learn(ctx context.Context) (*keyqueue.Queues, error) {
 			return l, nil
 		}
 	}
-	var next *keyqueue.Queues
+	var next *keyQueues
 	err := errReopen
-	o.replace(func(now *keyqueue.Queues) *keyqueue.Queues {
+	o.replace(func(now *keyQueues) *keyQueues {
 		if now != l {
 			return now
 		}
@@ -223,7 +222,7 @@ func (o *order) learn(ctx context.Context) (*keyqueue.Queues, error) {
 		if err = backend.IgnoreNotFound(err); err != nil {
 			return now
 		}
-		next = keyqueue.New(term, o.main.eng.Nonces.Next(), lag.Records == 0)
+		next = newKeyQueues(term, o.main.eng.Nonces.Next(), lag.Records == 0)
 		return next
 	})
 	if err == nil && !next.Known.Load() {
@@ -234,8 +233,8 @@ func (o *order) learn(ctx context.Context) (*keyqueue.Queues, error) {
 }
 
 // forget drops the queues, so that they are read from the side log again.
-func (o *order) forget(l *keyqueue.Queues) {
-	o.replace(func(now *keyqueue.Queues) *keyqueue.Queues {
+func (o *order) forget(l *keyQueues) {
+	o.replace(func(now *keyQueues) *keyQueues {
 		if now == l {
 			return nil
 		}
@@ -382,27 +381,27 @@ func (r *runner) isCancelled(e *event.Event) bool {
 }
 
 // enter stores the event behind the others of its key, unless it is the first. It ends the hold on l.
-func (q *queueEntry) enter(l *keyqueue.Queues) (first bool, err error) {
+func (q *queueEntry) enter(l *keyQueues) (first bool, err error) {
 	defer q.r.order.end()
 	rank := q.rankIn(l)
-	if rank == keyqueue.Behind {
+	if rank == rankBehind {
 		err = q.storeLast(l)
 	}
-	return rank == keyqueue.First, err
+	return rank == rankFirst, err
 }
 
-func (q *queueEntry) rankIn(l *keyqueue.Queues) keyqueue.Rank {
+func (q *queueEntry) rankIn(l *keyQueues) keyRank {
 	if q.r.sideLog {
 		return l.RankOf(q.in.rec.Key, q.number)
 	}
 	if q.number = l.Follow(q.in.rec.Key); q.number == 0 {
-		return keyqueue.First
+		return rankFirst
 	}
-	return keyqueue.Behind
+	return rankBehind
 }
 
 // storeLast stores the event as it came, at the end of the side log.
-func (q *queueEntry) storeLast(l *keyqueue.Queues) error {
+func (q *queueEntry) storeLast(l *keyQueues) error {
 	v := q.r.eng.Hold()
 	defer v.Release()
 	s := v.Step(q.r.uid)
@@ -439,14 +438,14 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	case err == nil:
 		o.wake()
 	case q.r.sideLog:
-		l.Put(q.in.rec.Key, q.number, time.Unix(0, keyqueue.Never))
+		l.Put(q.in.rec.Key, q.number, time.Unix(0, neverDue))
 	default:
 		l.Remove(q.in.rec.Key, q.number)
 	}
 	return err
 }
 
-func (q *queueEntry) storeInQueue(s *flow.Step, l *keyqueue.Queues, e, answer *event.Event, p *flow.Progress) error {
+func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress) error {
 	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, l.Header(q.number))
 	if err == nil && !q.r.order.holds(l) {
 		return ErrNotOurs // the new leader may have read the queues already: the record stays

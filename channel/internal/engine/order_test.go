@@ -10,7 +10,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/keyqueue"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
@@ -30,7 +29,7 @@ func TestNothingThatWaitsGoesOnWhileTheLogIsNotRead(t *testing.T) {
 	main := &runner{log: "ns/c", source: "ns/c", keyTasks: new(keyTasks)}
 	main.order = newOrder(main, sidelog.Queues(0))
 	side := &runner{eng: idleEngine(t), log: "ns/c", source: main.order.log(), sideLog: true, keyTasks: new(keyTasks), order: main.order, session: context.Background()}
-	side.keyQueues = keyqueue.New(1, "a", true)
+	side.keyQueues = newKeyQueues(1, "a", true)
 	e := &task{r: side, in: input{rec: &backend.Delivery{Record: backend.Record{Key: "k"}}}, queue: queueEntry{number: 7}}
 	if ending, ended := e.enterKeyQueue(); !ended || ending != flow.GivenBack {
 		t.Errorf("it ended: %t, %v; want it to be given back", ended, ending)
@@ -66,8 +65,8 @@ func TestWhoeverNeedsTheQueuesSleepsUntilTheyAreReplaced(t *testing.T) {
 		main := &runner{eng: idleEngine(t), log: "ns/c", source: "ns/c", session: t.Context()}
 		o := newOrder(main, sidelog.Queues(0))
 		o.opened(leading{})
-		o.keyQueues = keyqueue.New(1, "a", true)
-		go o.replace(func(l *keyqueue.Queues) *keyqueue.Queues {
+		o.keyQueues = newKeyQueues(1, "a", true)
+		go o.replace(func(l *keyQueues) *keyQueues {
 			time.Sleep(time.Minute)
 			return l
 		})

@@ -15,9 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
 	"github.com/sidestep-dev/sidestep/channel/internal/lineage"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -52,8 +50,8 @@ type Parts struct {
 	Discards *payload.Discards
 	Sides    *sidelog.Logs
 	Letters  *letters.Store
-	Shares   *growth.Shares
-	Names    once.Names
+	Shares   *Shares
+	Names    Names
 	Versions lineage.Order
 	Answers  *callers.Notes // nil without Claims
 	Callers  *callers.Calls // nil without Claims

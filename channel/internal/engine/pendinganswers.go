@@ -10,7 +10,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/pending"
 )
 
 // While the payload store is away, answers for callers wait in a side log. If they waited in their tasks, they would fill the
@@ -90,7 +89,7 @@ func (an *answerer) storeAnswer() error {
 	if !r.answerWaits(r.putAnswer(o)) {
 		return nil
 	}
-	rec, err := pending.Encode(r.work, &r.eng.Codec, o)
+	rec, err := encodePendingAnswer(r.work, &r.eng.Codec, o)
 	if err != nil {
 		return err
 	}
@@ -110,7 +109,7 @@ func (r *runner) publishPending(rec *backend.Record) error {
 			s = end.Step
 		}
 	}
-	return r.eng.Sides.Publish(r.work, s, pending.Purpose, &backend.Record{Header: rec.Header, Data: rec.Data, Dedup: r.eng.Nonces.Next()})
+	return r.eng.Sides.Publish(r.work, s, PendingPurpose, &backend.Record{Header: rec.Header, Data: rec.Data, Dedup: r.eng.Nonces.Next()})
 }
 
 // storePending is all the work of a task whose record is a pending answer. An answer that still has to wait goes to the end of
@@ -122,7 +121,7 @@ func (t *task) storePending() {
 			return event.ErrPayloadUnavailable // it is left for a process that has a payload store
 		}
 		r.eng.Answers.MarkBehind()
-		o, err := pending.Decode(&r.eng.Codec, rec)
+		o, err := DecodePendingAnswer(&r.eng.Codec, rec)
 		if err == nil {
 			err = r.putAnswer(o)
 		}

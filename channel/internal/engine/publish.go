@@ -15,7 +15,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -53,7 +52,7 @@ func (eng *Engine) Publish(ctx context.Context, c *flow.Channel, e *event.Event)
 }
 
 // enter stores an event that has its run. The Route is nil unless a Broker has accepted the event.
-func (eng *Engine) enter(ctx context.Context, c *flow.Channel, e *event.Event, bid *once.Bid) (*flow.Route, error) {
+func (eng *Engine) enter(ctx context.Context, c *flow.Channel, e *event.Event, bid *Bid) (*flow.Route, error) {
 	if eng.Tracer == nil {
 		return eng.accept(ctx, c, e, bid)
 	}
@@ -75,7 +74,7 @@ func EndPublish(h *flow.Hop, err error) {
 	}
 }
 
-func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, bid *once.Bid) (route *flow.Route, err error) {
+func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, bid *Bid) (route *flow.Route, err error) {
 	left := PublishHorizon
 	if !c.Broker {
 		err = eng.acceptIn(ctx, &left, c, e, true, bid.AppendTo(nil)...)
@@ -117,7 +116,7 @@ func (eng *Engine) acceptIn(
 	r.Dedup = eng.Nonces.Next()
 	eng.addEntry(c, &r)
 	var ahead *headStart
-	if eng.HeadStart != nil && once.Of(&r) == nil && !eng.rooms.Waits.IsHeard(c, &r) { // only a stored record may take a name
+	if eng.HeadStart != nil && BidOf(&r) == nil && !eng.rooms.Waits.IsHeard(c, &r) { // only a stored record may take a name
 		ahead = eng.headStart(c, e, &r)
 	}
 	if err = payload.AwaitStored(ctx, e.Payload); ahead != nil {

@@ -8,11 +8,10 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // An event that is posted twice is one run if its channel has Deduplicate, or if both posts have one token. Each post is
@@ -41,7 +40,7 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 	if err != nil {
 		return nil, err
 	}
-	var first *once.Bid
+	var first *Bid
 	if bid != nil {
 		first, err = eng.Names.First(ctx, bid)
 	}
@@ -68,7 +67,7 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 }
 
 // beginRun returns an event from outside with its run, and with the bid that its records are to have, or nil.
-func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*event.Event, *once.Bid) {
+func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*event.Event, *Bid) {
 	run := flow.ContextOf(e)
 	if run.Run.Entry != "" {
 		return e, nil // another dispatcher has passed it on
@@ -78,15 +77,15 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 	run.Run.Way = c.Way()
 	run.Run.UnsignedLifecycle, run.Run.SenderReplay = eng.Signer.IsUnsignedLifecycle(e), e.Get(letters.ReplayAttribute) != ""
 	run.Run.SenderAnswer = hasAnswer(e)
-	var bid *once.Bid
+	var bid *Bid
 	switch {
 	case eng.Claims == nil: // see Room
 	case c.Deduplicates():
-		bid = &once.Bid{Name: scope.Of(c.Name, e.Source, e.ID), Window: c.Deduplicate}
+		bid = &Bid{Name: scope.Of(c.Name, e.Source, e.ID), Window: c.Deduplicate}
 		run.Caller.Named = run.Caller.ID != "" // so that the answer is stored, for a repeat
 	case run.Caller.Named:
 		// Nobody has asked that an outage of the payload store stop this flow. But the branches of a join have to agree.
-		bid = &once.Bid{Name: scope.Of(c.Name, e.Source, e.ID, run.Caller.ID), Window: claimcheck.NoteTTL, Optional: c.Join == nil}
+		bid = &Bid{Name: scope.Of(c.Name, e.Source, e.ID, run.Caller.ID), Window: claimcheck.NoteTTL, Optional: c.Join == nil}
 	}
 	if bid != nil {
 		digest := flow.Digest(e)
@@ -107,7 +106,7 @@ func (eng *Engine) roomForNames(c *flow.Channel) error {
 // endRepeat ends the task of a record whose name another record has taken. It waits while the payload store is away: to
 // go on could charge an order twice.
 func (t *task) endRepeat() (_ flow.Ending, ended bool) {
-	bid := once.Of(&t.in.rec.Record)
+	bid := BidOf(&t.in.rec.Record)
 	if bid == nil || t.r.eng.Claims == nil {
 		return 0, false
 	}
@@ -126,7 +125,7 @@ func (t *task) endRepeat() (_ flow.Ending, ended bool) {
 }
 
 // PublishOnce stores e as a new run in c. Of all runs that bid for one name, the first goes on. bid gets the run's Entry.
-func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *once.Bid) error {
+func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *Bid) error {
 	if err := eng.Room(c); err != nil {
 		return err
 	}
@@ -139,7 +138,7 @@ func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Ev
 }
 
 // Forward stores e, which belongs to a run at the step s, in c. repliesLeft is as in Chain.
-func (eng *Engine) Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, bid *once.Bid, repliesLeft int) error {
+func (eng *Engine) Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, bid *Bid, repliesLeft int) error {
 	if err := eng.roomFor(s, c); err != nil {
 		return err
 	}

@@ -12,9 +12,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
-	"github.com/sidestep-dev/sidestep/channel/internal/keyqueue"
-	"github.com/sidestep-dev/sidestep/channel/internal/pending"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
@@ -87,12 +84,12 @@ type runner struct {
 	warnedInMemory atomic.Bool   // it was logged that they cannot wait in side logs
 	unstuck        chan struct{} // wakes the fetching goroutine
 	err            atomic.Pointer[error]
-	keyTasks       *keyTasks        // nil unless the channel is ordered
-	order          *order           // nil unless events with a key can wait in a side log
-	keyQueues      *keyqueue.Queues // of the side log that order has
-	mayBeDue       atomic.Bool      // there may be something in it to be read
-	broker         bool             // the channel is a Broker's
-	inbox          bool             // a room reads it: see inbox.go
+	keyTasks       *keyTasks   // nil unless the channel is ordered
+	order          *order      // nil unless events with a key can wait in a side log
+	keyQueues      *keyQueues  // of the side log that order has
+	mayBeDue       atomic.Bool // there may be something in it to be read
+	broker         bool        // the channel is a Broker's
+	inbox          bool        // a room reads it: see inbox.go
 	starts         headStarts
 	shares         shares
 	tasks          sync.WaitGroup
@@ -315,7 +312,7 @@ func (r *runner) charge(n int64) error {
 // holdsItsShare reports whether the subscription has its share of the budget, with the memory that its tasks have grown by.
 func (r *runner) holdsItsShare() bool {
 	held := r.held.Load()
-	return held > growth.FreeShare && held+r.eng.Shares.Held(r.namespace, r.uid) > r.eng.Budget.Free()
+	return held > FreeShare && held+r.eng.Shares.Held(r.namespace, r.uid) > r.eng.Budget.Free()
 }
 
 // errNotDue: the next record is due so late that no goroutine waits for it.
@@ -325,7 +322,7 @@ var errNotDue = errors.New("not due yet")
 // are due later, or only a little sooner.
 func (r *runner) awaitDue(rec *backend.Delivery) error {
 	due := flow.Due(&rec.Record)
-	if pending.IsAnswer(&rec.Record) {
+	if IsPendingAnswer(&rec.Record) {
 		due = r.eng.answerWrites.due(rec)
 	}
 	r.eng.overdue.Read(r.uid, rec)

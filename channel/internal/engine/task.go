@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
-	"github.com/sidestep-dev/sidestep/channel/internal/pending"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -84,7 +82,7 @@ type chainState struct {
 	Chain
 	r         *runner
 	ranFirst  [8]string // the first backing array of Ran
-	returned  *once.Bid // of a flow that has returned to another namespace, for the next record; nil for nearly all
+	returned  *Bid      // of a flow that has returned to another namespace, for the next record; nil for nearly all
 	mayRepeat bool      // some step may have run more than once
 	// stepwise: each step is called by its address, and gets its event only when that is whole. A pod was lost with
 	// this record, an event was needed that had not been kept, or the event is replayed.
@@ -100,7 +98,7 @@ func (t *task) run() {
 	if job := t.in.job; job != nil && job.Done != nil {
 		defer job.Done()
 	}
-	if t.r.sideLog && pending.IsAnswer(&t.in.rec.Record) {
+	if t.r.sideLog && IsPendingAnswer(&t.in.rec.Record) {
 		t.storePending()
 		return
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
@@ -70,8 +69,8 @@ type Workspace interface {
 func (t Task) Workspace() *Workspace { return &t.t.workspace }
 
 // Holder returns a new holder of memory in the share that s has of the budget.
-func (t Task) Holder(s *flow.Step) *growth.Holder {
-	return &growth.Holder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
+func (t Task) Holder(s *flow.Step) *Holder {
+	return &Holder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
 }
 
 // Grow waits for n more bytes of the budget. The caller then passes them to Charge.

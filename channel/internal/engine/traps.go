@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/choice"
-	"github.com/sidestep-dev/sidestep/internal/engine/trap"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/trap"
 )
 
 // loggedTraps are the traps that the log has named. Each is named once, when the first event meets it.
@@ -63,7 +63,7 @@ func (eng *Engine) trapsOfAnswer(s *flow.Step, answer *event.Event) {
 	case answer == nil:
 	case trap.Has(s, trap.StepsNeverRun):
 		eng.logTrap(s, trap.StepsNeverRun, answer)
-	case answer.Get(choice.Attribute) != "" && trap.Has(s, trap.ChoiceLost):
+	case answer.Get(notation.ChoiceAttribute) != "" && trap.Has(s, trap.ChoiceLost):
 		eng.logTrap(s, trap.ChoiceLost, answer)
 	}
 }

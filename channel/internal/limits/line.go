@@ -9,7 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/base/rate"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // Rule is what a limit allows each key. 0 is any number.
@@ -81,7 +81,7 @@ func LineAt(caller string, t *egress.Target, e *event.Event) Line {
 	if whole, fraction, _ := strings.Cut(key, "."); fraction != "" && strings.Trim(fraction, "0") == "" && isInteger(whole) {
 		key = whole // 1042.0 is 1042. An attribute does not say whether it was a number.
 	}
-	return Line{Name: name, Key: rate.Key(key), Caller: caller}
+	return Line{Name: name, Key: notation.LimitKey(key), Caller: caller}
 }
 
 func isInteger(text string) bool {

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/base/fair"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // Room has the limits of one process. Its methods may be called from any goroutine.
@@ -26,7 +26,7 @@ type Room struct {
 	rules  map[Name]Rule
 	limits map[Name]*limit // that have keys
 
-	keys, overflow fair.Usage // see maxKeys
+	keys, overflow budget.Usage // see maxKeys
 }
 
 // Declared yields the limits that the tasks of a workflow name.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // Many runs share a record: whatever gathers while one write lasts is the next record.

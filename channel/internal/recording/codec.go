@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // A record of the backlog is a row of items. Each has a tag, its length in four bytes, and its fields as varints and texts.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // fill gives every field a value of its own, so that one that the coder lacks is noticed.

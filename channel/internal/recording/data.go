@@ -12,10 +12,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/letters"
-	"github.com/sidestep-dev/sidestep/internal/base/reason"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // Limits of texts from outside, in bytes.
@@ -87,7 +86,7 @@ func sizeOf(d *history.Data) (size int) {
 
 // isPrivate reports whether an attribute is a signed link, with which anybody could answer a step or read a payload.
 func isPrivate(name string) bool {
-	return name == links.LinkAttribute || strings.HasSuffix(name, "dataref")
+	return name == waits.LinkAttribute || strings.HasSuffix(name, "dataref")
 }
 
 // DataOf is Data for an event, which may be nil. Of data in the payload store it has only the size.
@@ -138,7 +137,7 @@ func errorOf(res *egress.Result) *history.Error {
 	if res.Err != nil {
 		text = res.Err.Error()
 	}
-	e.Type, e.Status, e.Title = string(cause), res.Status, cut(reason.Of(res.Status, text, ""), longestText)
+	e.Type, e.Status, e.Title = string(cause), res.Status, cut(history.Reason(res.Status, text, ""), longestText)
 	switch {
 	case res.Status >= http.StatusMultipleChoices:
 		e.Detail = cut(string(res.Body), longestText)

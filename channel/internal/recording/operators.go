@@ -8,7 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // outwards yields an event at its step, and then at each step of an outer flow that waits for it.

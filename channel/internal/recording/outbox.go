@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/base/fair"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
@@ -42,7 +42,7 @@ var (
 
 // usage is that of all outboxes with one purpose.
 type usage struct {
-	bytes fair.Usage
+	bytes budget.Usage
 	limit atomic.Int64
 	lost  atomic.Uint64
 }

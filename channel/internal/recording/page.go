@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // The values of history.Entry.Seq. Neither clocks nor the order of writes can say which status is the last: a stored event may

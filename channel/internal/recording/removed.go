@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // The events of a removed flow are deleted with its logs, and no task sees them go. So once a flow has left the table, also as

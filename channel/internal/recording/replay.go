@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // After a crash a workflow's stint is replayed from its call log, perhaps by the task of another record. Its steps are on the run's

@@ -10,10 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
-	"github.com/sidestep-dev/sidestep/internal/base/fair"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // Room records the runs of one process. It implements engine.Recorder.
@@ -34,8 +33,8 @@ type Room struct {
 	feeding  *budget.Budget // of the batches that are being written to a Store; namespaces take turns
 
 	entries, events usage
-	queued          fair.Usage // bytes of entries that wait to be written
-	sending         fair.Usage // bytes of lifecycle events that were read, and wait for their sinks
+	queued          budget.Usage // bytes of entries that wait to be written
+	sending         budget.Usage // bytes of lifecycle events that were read, and wait for their sinks
 	firstFit        sync.Once
 	writeErrors     atomic.Uint64
 

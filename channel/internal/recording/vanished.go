@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // A run may end unrecorded: in a gap, at a dispatcher without history, or by the backend's retention. So the unfinished runs are

@@ -16,10 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/base/fair"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // A log cannot give up one record. So the cancellation is stored by itself (cancellations.go), and each task looks for it:
@@ -139,7 +138,7 @@ func (room *Room) putCancellation(ctx context.Context, namespace string, places 
 	if c := room.known.of(first.Run.Entry, first.Step, first.context); c != nil {
 		return c, nil
 	}
-	others, all := 0, new(fair.Usage)
+	others, all := 0, new(budget.Usage)
 	for _, c := range room.known.byName() {
 		all.Add(c.Namespace, 1)
 		if c.Namespace == namespace {
@@ -194,8 +193,8 @@ func (room *Room) tellCancelled(ctx context.Context, places []StoredRun) (err er
 	told := make(map[flow.Caller]bool)
 	for i := range places {
 		r := &places[i]
-		err = errors.Join(err, links.In(room.Claims).Cancel(ctx, r.Step, r.context.Late.Key))
-		links.In(room.Claims).Close(ctx, r.Step, r.links, links.LinkCancelled)
+		err = errors.Join(err, waits.LinkIn(room.Claims).Cancel(ctx, r.Step, r.context.Late.Key))
+		waits.LinkIn(room.Claims).Close(ctx, r.Step, r.links, waits.LinkCancelled)
 		if caller := r.context.Caller; caller.ID != "" && !told[caller] {
 			told[caller] = true
 			_, failed := room.Answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: engine.CancelledAt(cmp.Or(r.stepName(), waits.RemovedBranch))})
@@ -281,9 +280,9 @@ func (room *Room) awaitsStore(t Task, s *flow.Step) bool {
 
 // Ended tells the links of an event that its run is cancelled.
 func (room *Room) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
-	notes := links.In(room.Claims)
+	notes := waits.LinkIn(room.Claims)
 	_ = notes.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
-	if keys := links.OfRun(e); keys != "" && room.Signer.IsStoredRun(s.Channel, e) {
-		notes.Close(ctx, s, keys, links.LinkCancelled)
+	if keys := waits.LinkOfRun(e); keys != "" && room.Signer.IsStoredRun(s.Channel, e) {
+		notes.Close(ctx, s, keys, waits.LinkCancelled)
 	}
 }

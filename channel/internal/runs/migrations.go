@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/base/fair"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // Migration says that some runs of a workflow get another definition when they next wake. Like a Cancellation it is a notice, which
@@ -132,7 +132,7 @@ func (room *Room) renameTasks(r *StoredRun) {
 // PutMigration stores m for the runs of s that have these values of $workflow.id.
 func (room *Room) PutMigration(ctx context.Context, s *flow.Step, m Migration, ids []string) error {
 	m.Workflow = s.FullName()
-	var all fair.Usage
+	var all budget.Usage
 	for _, other := range room.migrations.all() {
 		all.Add(namespaceOf(other.Workflow), 1)
 	}

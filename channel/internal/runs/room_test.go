@@ -7,7 +7,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/engine/enginetest"
+	"github.com/sidestep-dev/sidestep/channel/internal/enginetest"
 )
 
 // fakeEngine does background work at once.

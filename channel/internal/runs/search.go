@@ -20,8 +20,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -131,7 +131,7 @@ func (room *Room) addLatestDeadlines(ctx context.Context, all []StoredRun) {
 		r := &all[i]
 		if key, ok := join.ParseKey(r.Key); ok && r.Waits == ForAnswer && room.Claims != nil && ctx.Err() == nil {
 			reading.Go(func() error {
-				n, err := links.In(room.Claims).Wait(ctx, key)
+				n, err := waits.LinkIn(room.Claims).Wait(ctx, key)
 				if err == nil && n != nil && n.Until.Sub(r.Until) > time.Second {
 					r.Until = n.Until
 				}
@@ -293,7 +293,7 @@ func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ 
 
 // isRepeat reports whether a record will be settled unseen when its turn comes. Without the payload store it is taken for a run.
 func (q *runSearch) isRepeat(ctx context.Context, rec *backend.Delivery) bool {
-	bid := once.Of(&rec.Record)
+	bid := engine.BidOf(&rec.Record)
 	if bid == nil || q.room.Claims == nil || q.storeAway.Load() {
 		return false
 	}

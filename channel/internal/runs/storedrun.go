@@ -10,7 +10,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -30,7 +29,7 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 	steps := flow.RecordedSteps(&entered)
 	part, isPart := join.PartOf(&rec.Record)
 	if part.Role == join.RunRole {
-		r.links = links.OfRun(e)
+		r.links = waits.LinkOfRun(e)
 	}
 	if isPart && part.Role != join.LimitedRole {
 		steps = flow.Steps(r.context.Late.Steps)

@@ -12,7 +12,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -32,7 +31,7 @@ type Link struct {
 	// Channel has the wait, and Step is the step's name.
 	Channel *flow.Channel
 	Step    string
-	State   links.LinkState
+	State   LinkState
 	// Text is the step's text for the link's page.
 	Text string
 
@@ -41,20 +40,20 @@ type Link struct {
 	key     join.Key
 	host    *flow.Step
 	within  time.Duration // the step's AnswersWithin
-	wait    *links.Wait   // may be nil
+	wait    *LinkWait     // may be nil
 }
 
 // OpenLink returns the Link of a path that begins with LateAnswerPath.
 func (room *Room) OpenLink(ctx context.Context, path string) (*Link, error) {
 	if room.Claims == nil {
-		return nil, links.ErrNoLink
+		return nil, ErrNoLink
 	}
-	token, err := room.Claims.Room().ParseToken(strings.TrimPrefix(path, links.LateAnswerPath))
+	token, err := room.Claims.Room().ParseToken(strings.TrimPrefix(path, LateAnswerPath))
 	if err != nil || len(token) < keyLength {
-		return nil, links.ErrNoLink
+		return nil, ErrNoLink
 	}
 	l, err := room.linkOf(ctx, token)
-	if err == nil && l.State == links.LinkOpen {
+	if err == nil && l.State == LinkOpen {
 		err = room.checkRun(ctx, l)
 	}
 	if err != nil {
@@ -70,42 +69,42 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 	l = &Link{token: token}
 	l.key, _ = join.ParseKey(token[:keyLength]) // it is signed
 	// The wait note is read first, as it is closed after the verdict was stored.
-	if l.wait, err = links.In(room.Claims).Wait(ctx, l.key); err != nil {
+	if l.wait, err = LinkIn(room.Claims).Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
-	v, over := room.Tables.Current(), l.wait.IsOver() || l.wait == nil && links.NeedsWaitNote(token[:keyLength])
+	v, over := room.Tables.Current(), l.wait.IsOver() || l.wait == nil && NeedsWaitNote(token[:keyLength])
 	if l.host = l.wait.Host(v); l.host == nil && (over || l.wait == nil) {
 		l.host = v.Step(token[keyLength:])
 	}
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // a note without a log is that of a dropped event
-		return nil, links.ErrLinkGone
+		return nil, ErrLinkGone
 	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
-		verdict, err := links.In(room.Claims).VerdictIn(ctx, l.wait.Namespace(), l.key)
-		if err == nil && verdict.State == links.LinkAnswered {
-			return nil, links.ErrLinkAnswered
+		verdict, err := LinkIn(room.Claims).VerdictIn(ctx, l.wait.Namespace(), l.key)
+		if err == nil && verdict.State == LinkAnswered {
+			return nil, ErrLinkAnswered
 		}
-		return nil, cmp.Or(err, links.ErrLinkGone)
+		return nil, cmp.Or(err, ErrLinkGone)
 	case l.host != nil && l.host.Channel.Moved:
 		return nil, flow.ErrLogMoved
 	case l.host == nil, !over && room.isUnowned(ctx, v, l.wait):
-		return nil, links.ErrLinkAway
+		return nil, ErrLinkAway
 	}
-	verdict, err := links.In(room.Claims).Verdict(ctx, l.host, l.key)
+	verdict, err := LinkIn(room.Claims).Verdict(ctx, l.host, l.key)
 	if err != nil {
 		return nil, err
 	}
 	if room.Runs.CancelledWaits()[l.key.String()] { // a cancellation is remembered for longer than a verdict
-		verdict.State = links.LinkCancelled
+		verdict.State = LinkCancelled
 	}
-	if l.State = verdict.State; l.State == links.LinkUnused || l.State == links.LinkOpen && over {
-		l.State = links.LinkOver
+	if l.State = verdict.State; l.State == LinkUnused || l.State == LinkOpen && over {
+		l.State = LinkOver
 	}
 	l.Channel, l.Step, l.within = l.host.Channel, l.host.StepName(), l.host.AnswersWithin
 	if l.wait == nil {
 		return l, nil
 	}
-	if l.State == links.LinkOpen {
+	if l.State == LinkOpen {
 		l.Text, l.choices = l.wait.Text, strings.Join(l.wait.Choices, ",")
 	}
 	if step, _ := l.host.For(l.wait.Steps); step != nil && !l.wait.Displaced && l.wait.Mailbox == "" {
@@ -118,7 +117,7 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 
 // isUnowned reports whether a wait is in a group that no subscription reads. A new subscription of the same name would take its
 // answer in vain. wait may be nil.
-func (room *Room) isUnowned(ctx context.Context, v *flow.View, wait *links.Wait) bool {
+func (room *Room) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
 	if wait == nil || v.Step(wait.UID) != nil {
 		return false
 	}
@@ -129,14 +128,14 @@ func (room *Room) isUnowned(ctx context.Context, v *flow.View, wait *links.Wait)
 // Err returns ErrLinkAnswered or ErrLinkOver unless the link is open.
 func (l *Link) Err() error {
 	switch l.State {
-	case links.LinkOpen:
+	case LinkOpen:
 		return nil
-	case links.LinkAnswered:
-		return links.ErrLinkAnswered
-	case links.LinkCancelled:
-		return links.ErrLinkCancelled
+	case LinkAnswered:
+		return ErrLinkAnswered
+	case LinkCancelled:
+		return ErrLinkCancelled
 	}
-	return links.ErrLinkOver
+	return ErrLinkOver
 }
 
 // Early reports whether the step has yet to say 202. An answer is then stored, and dropped if the step does not.
@@ -153,19 +152,19 @@ func (l *Link) Choices() []string {
 // Choice returns the answer that lets the event go on as the step got it, with the attribute ChoiceAttribute unless
 // choice is "".
 func (l *Link) Choice(choice string) *event.Event {
-	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: links.LateAnswerPath, Type: links.ChoiceType, Data: []byte(choice)}
+	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: ChoiceType, Data: []byte(choice)}
 }
 
 // Plain returns the answer for data that was posted without a CloudEvent.
 func (l *Link) Plain(contentType string, data []byte) *event.Event {
 	return &event.Event{
-		SpecVersion: "1.0", ID: l.key.String(), Source: links.LateAnswerPath, Type: links.PlainAnswerType, DataContentType: contentType, Data: data,
+		SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: PlainAnswerType, DataContentType: contentType, Data: data,
 	}
 }
 
 // Answer is TryAnswer, but it returns nil for an answer that comes too late, too.
 func (room *Room) Answer(ctx context.Context, l *Link, e *event.Event) error {
-	if err := room.TryAnswer(ctx, l, e); !errors.Is(err, links.ErrLinkAnswered) && !errors.Is(err, links.ErrLinkOver) {
+	if err := room.TryAnswer(ctx, l, e); !errors.Is(err, ErrLinkAnswered) && !errors.Is(err, ErrLinkOver) {
 		return err
 	}
 	return nil
@@ -220,32 +219,32 @@ func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit 
 	switch v, err := room.awaitVerdict(ctx, l, part.Subject); {
 	case err != nil:
 		return err
-	case v.State != links.LinkAnswered:
-		return links.ErrLinkOver
+	case v.State != LinkAnswered:
+		return ErrLinkOver
 	case v.Answer != part.Subject:
-		return links.ErrLinkAnswered
+		return ErrLinkAnswered
 	}
 	return nil
 }
 
 // awaitVerdict returns the verdict on a link for which an answer was just stored.
-func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (links.Verdict, error) {
-	notes, backoff := links.In(room.Claims), sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
+func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (LinkVerdict, error) {
+	notes, backoff := LinkIn(room.Claims), sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
 	j := room.terms.led(l.host.UID)
 	inVain := l.host.Paused || j != nil && j.inbox.IsFull()
 	for end := time.Now().Add(verdictWait); !inVain && time.Now().Before(end) && backoff.Wait(ctx); {
-		if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != links.LinkOpen {
+		if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != LinkOpen {
 			return v, err
 		}
 	}
 	subject, err := room.inboxes.firstAnswer(ctx, room.Backend, sidelog.Name(l.host, sidelog.JoinInbox), l.key, answer)
 	if err != nil {
-		return links.Verdict{}, fmt.Errorf("look for an earlier answer: %w", err)
+		return LinkVerdict{}, fmt.Errorf("look for an earlier answer: %w", err)
 	}
-	if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != links.LinkOpen {
+	if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != LinkOpen {
 		return v, err
 	}
-	first := links.Verdict{State: links.LinkAnswered, Answer: subject}
+	first := LinkVerdict{State: LinkAnswered, Answer: subject}
 	return first, notes.PutVerdict(ctx, l.host, l.key, first)
 }
 
@@ -256,9 +255,9 @@ func (room *Room) GiveTime(ctx context.Context, l *Link, within time.Duration) (
 		return until, err
 	}
 	if l.wait == nil || l.wait.Until.IsZero() {
-		return until, links.ErrNoDeadline
+		return until, ErrNoDeadline
 	}
-	notes, longer := links.In(room.Claims), *l.wait
+	notes, longer := LinkIn(room.Claims), *l.wait
 	if longer.Until = time.Now().Add(min(within, l.within)); !longer.Until.After(l.wait.Until) {
 		return l.wait.Until, nil
 	}
@@ -270,7 +269,7 @@ func (room *Room) GiveTime(ctx context.Context, l *Link, within time.Duration) (
 	case ended != nil: // the leader may have closed the note just before
 		return until, cmp.Or(notes.DeleteWait(ctx, l.key), ended)
 	case l.wait.IsOver(): // the leader may have read the note just before
-		return until, links.ErrLinkOver
+		return until, ErrLinkOver
 	}
 	return longer.Until, err
 }

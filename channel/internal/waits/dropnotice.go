@@ -15,8 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
-	"github.com/sidestep-dev/sidestep/channel/internal/pending"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -58,8 +57,8 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 	telling, ctx := errgroup.WithContext(ctx)
 	telling.SetLimit(noticesAtOnce)
 	err = n.eachRecord(ctx, g, func(rec *backend.Record) {
-		if pending.IsAnswer(rec) { // its flow had ended, so the caller gets the real answer
-			if owed, err := pending.Decode(answers.Codec, rec); err == nil {
+		if engine.IsPendingAnswer(rec) { // its flow had ended, so the caller gets the real answer
+			if owed, err := engine.DecodePendingAnswer(answers.Codec, rec); err == nil {
 				telling.Go(func() (err error) {
 					defer panics.AsError(&err)
 					if _, err = answers.Put(ctx, owed); errors.Is(err, event.ErrPayloadGone) {
@@ -75,7 +74,7 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 		var ofRun join.Keys
 		if p, _ := join.PartOf(rec); p.Role == join.RunRole {
 			if e, err := event.FromRecord(rec); err == nil {
-				ofRun = links.OfRun(e)
+				ofRun = LinkOfRun(e)
 			}
 		}
 		if !hasLink && ofRun == "" && run.Caller.ID == "" {
@@ -84,10 +83,10 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 		telling.Go(func() (err error) {
 			defer panics.AsError(&err)
 			if hasLink {
-				err = links.In(n.Claims).PutOver(ctx, key, run.Late.Key, new(links.Wait))
+				err = LinkIn(n.Claims).PutOver(ctx, key, run.Late.Key, new(LinkWait))
 			}
 			for key := range ofRun.All() {
-				err = errors.Join(err, links.In(n.Claims).DeleteWait(ctx, key))
+				err = errors.Join(err, LinkIn(n.Claims).DeleteWait(ctx, key))
 			}
 			if err == nil && run.Caller.ID != "" {
 				_, err = answers.Put(ctx, &callers.Owed{Caller: run.Caller, Answer: failure})
@@ -148,8 +147,8 @@ func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*
 
 // wakeDropped is WakeCaller for a flow whose events are dropped after its removal.
 func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure callers.Answer) error {
-	key := links.KeyOf(caller)
-	note, err := links.In(n.Claims).Wait(ctx, key)
+	key := LinkKey(caller)
+	note, err := LinkIn(n.Claims).Wait(ctx, key)
 	if err != nil || note == nil || note.IsOver() {
 		return err
 	}

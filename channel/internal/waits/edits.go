@@ -11,7 +11,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -155,7 +154,7 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 // writes that into the wait note, and the other follows the note. Hosts are removed from the end of a flow, so a wait
 // never returns to a journal that has marked it.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
-	p, notes := &pieces[0], links.In(j.room.Claims)
+	p, notes := &pieces[0], LinkIn(j.room.Claims)
 	if len(pieces) > 1 {
 		return nil, nil // it is complete
 	}
@@ -180,7 +179,7 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 		n.MoveTo(to, steps)
 		err = notes.PutWait(j.ctx, p.Key, n, max(time.Until(n.Until), to.AnswersWithin))
 	default:
-		n = cmp.Or(n, new(links.Wait))
+		n = cmp.Or(n, new(LinkWait))
 		n.MoveTo(to, steps)
 	}
 	if !p.IsAnswer() {

@@ -6,7 +6,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
@@ -60,13 +59,13 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 	case !j.holds():
 		return nil, engine.ErrNotOurs
 	case first:
-		return nil, links.In(room.Claims).PutVerdict(t.Context(), host, p.Key, links.Verdict{State: links.LinkAnswered, Answer: p.Subject})
+		return nil, LinkIn(room.Claims).PutVerdict(t.Context(), host, p.Key, LinkVerdict{State: LinkAnswered, Answer: p.Subject})
 	}
 	if moved, err := t.followMovedWait(host, p); moved || err != nil { // it may have left just now
 		return nil, err
 	}
 	v, err := j.verdict(host, p.Key)
-	if err != nil || v.State != links.LinkAnswered || v.Answer != "" && v.Answer != p.Subject { // else it may be a copy of the first
+	if err != nil || v.State != LinkAnswered || v.Answer != "" && v.Answer != p.Subject { // else it may be a copy of the first
 		t.Payloads().Withdraw(p.event.Payload)
 	}
 	return nil, err
@@ -75,7 +74,7 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 // followMovedWait hands an answer on if an edit has moved its wait away from host, and reports whether it has.
 func (t visit) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
 	room := t.room
-	n, err := links.In(room.Claims).Wait(t.Context(), p.Key)
+	n, err := LinkIn(room.Claims).Wait(t.Context(), p.Key)
 	to := n.Host(room.Tables.Current())
 	if err != nil || to == nil || to.UID == host.UID {
 		return false, err
@@ -88,12 +87,12 @@ func (t visit) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ e
 }
 
 // verdict returns the verdict on a link that takes no more answers. It notes one if a former leader has not got that far.
-func (j *term) verdict(host *flow.Step, key join.Key) (links.Verdict, error) {
-	notes := links.In(j.room.Claims)
+func (j *term) verdict(host *flow.Step, key join.Key) (LinkVerdict, error) {
+	notes := LinkIn(j.room.Claims)
 	leased := j.Claimed(key)
 	v, err := notes.Verdict(j.ctx, host, key)
 	switch {
-	case err != nil, v.State != links.LinkOpen:
+	case err != nil, v.State != LinkOpen:
 		return v, err
 	case leased:
 		return v, errNotYet
@@ -104,14 +103,14 @@ func (j *term) verdict(host *flow.Step, key join.Key) (links.Verdict, error) {
 	}
 	for _, r := range recs {
 		if p, _ := join.PartOf(r); p.IsAnswer() {
-			v = links.Verdict{State: links.LinkAnswered, Answer: p.Subject}
+			v = LinkVerdict{State: LinkAnswered, Answer: p.Subject}
 		}
 	}
-	if v.State == links.LinkOpen {
+	if v.State == LinkOpen {
 		if !j.Closed(key) {
 			return v, errNotYet // its lease was given back meanwhile, or has just begun
 		}
-		v.State = links.LinkOver
+		v.State = LinkOver
 	}
 	return v, notes.PutVerdict(j.ctx, host, key, v)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/base/reason"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // This file has a task's work at a join. The outcome of a Parallel's branch is a part, and so is an
@@ -201,7 +201,7 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 				p.Name, p.branches = RemovedBranch, "" // s only has the number of the event's step
 			}
 			if p.goesOn = true; res.Err != nil {
-				p.Reason = reason.Of(res.Status, res.Err.Error(), string(res.Body))
+				p.Reason = history.Reason(res.Status, res.Err.Error(), string(res.Body))
 			}
 			return s, p
 		case run.Returns == "":

@@ -13,12 +13,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/choice"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // A step with AnswersWithin gets a link with each event. If it says 202, the event and the answer that somebody
@@ -32,14 +31,14 @@ import (
 
 // stepLink is the link of one attempt at a step. It implements engine.StepLink.
 type stepLink struct {
-	links.URL
-	links.Offer
+	LinkURL
+	Offer
 	holder visit
 	step   *flow.Step
 }
 
 func (l *stepLink) Attach(req *egress.Request) {
-	if l.URL.Attach(req); req.Target.IDPerLink {
+	if l.LinkURL.Attach(req); req.Target.IDPerLink {
 		req.Event.ID = fmt.Sprintf("%s.%.8s", req.Event.ID, l.Key) // the event is a copy by now
 	}
 }
@@ -58,14 +57,14 @@ func (room *Room) OfferLink(task Task, s *flow.Step) (engine.StepLink, error) {
 	}
 	l.Wait.Task, l.Wait.Within = s.StepName(), s.AnswersWithin
 	l.Wait.PlaceAt(s)
-	if err := links.In(room.Claims).Offer(t.Context(), t.View(), s, &l.Offer, s.AnswersWithin); err != nil {
+	if err := LinkIn(room.Claims).Offer(t.Context(), t.View(), s, &l.Offer, s.AnswersWithin); err != nil {
 		return nil, err
 	}
 	if !known {
-		run.Late.Key = strings.ToUpper(l.Key.String()) // see links.NeedsWaitNote
+		run.Late.Key = strings.ToUpper(l.Key.String()) // see NeedsWaitNote
 		t.SetEvent(run.On(t.At().Event))
 	}
-	l.URL = links.New(room.Parts, s, run.Late.Key)
+	l.LinkURL = NewOffer(room.Parts, s, run.Late.Key)
 	return l, nil
 }
 
@@ -78,15 +77,15 @@ func (room *Room) CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *
 	}
 	// Before a flow's first approval, only the sender can have made a choice. Channel.Carry must not take it past that step.
 	if v := room.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
-		e = e.Drop(links.ChoiceAttribute)
+		e = e.Drop(ChoiceAttribute)
 	}
 	written := late.Key
 	if key, ok := join.ParseKey(written); ok && room.Claims != nil {
-		notes := links.In(room.Claims)
+		notes := LinkIn(room.Claims)
 		// If a copy of the event waits, the link is that copy's.
 		if n, err := notes.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
-			if err != nil || notes.DeleteWait(ctx, key) != nil || !links.NeedsWaitNote(written) {
-				_ = notes.PutVerdict(ctx, s, key, links.Verdict{State: links.LinkUnused}) // it is tried again in the background
+			if err != nil || notes.DeleteWait(ctx, key) != nil || !NeedsWaitNote(written) {
+				_ = notes.PutVerdict(ctx, s, key, LinkVerdict{State: LinkUnused}) // it is tried again in the background
 			}
 		}
 	}
@@ -100,11 +99,11 @@ func (room *Room) closeFailedLink(ctx context.Context, s *flow.Step, e *event.Ev
 	if !offered || room.Claims == nil {
 		return room.CloseLink(ctx, s, e)
 	}
-	notes := links.In(room.Claims)
+	notes := LinkIn(room.Claims)
 	n, _ := notes.Wait(ctx, key) // without the store the link stays as it is
 	v, _ := notes.Verdict(ctx, s, key)
 	e = room.CloseLink(ctx, s, e)
-	if v.State == links.LinkAnswered && (n == nil || n.Until.IsZero()) { // else a copy of the event has the answer
+	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // else a copy of the event has the answer
 		e = flow.RunOf(e).NextRound().On(e)
 	}
 	return e
@@ -120,11 +119,11 @@ func withoutLink(e *event.Event) *event.Event {
 // Promised returns the event at hand as the part that waits for the answer that its step has promised by a 202.
 func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	t, s := l.holder, l.step
-	within, err := links.ReadTerms(t.room.Parts, s, s.AnswersWithin, res, &l.Wait)
+	within, err := ReadTerms(t.room.Parts, s, s.AnswersWithin, res, &l.Wait)
 	if err != nil {
 		return engine.RefusedAt("", res.Status, err)
 	}
-	links.In(t.room.Claims).FollowMove(t.Context(), l.Key, &l.Wait, t.View())
+	LinkIn(t.room.Claims).FollowMove(t.Context(), l.Key, &l.Wait, t.View())
 	host := l.Wait.Host(t.View())
 	if host == nil {
 		host = s
@@ -135,7 +134,7 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	part.Reason, l.Wait.Until = strings.Join(l.Wait.Choices, ","), part.Deadline
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = flow.RunOf(t.At().Event).Entry, part.Since
-		_ = links.In(t.room.Claims).PutWait(t.Context(), l.Key, &l.Wait, within) // without the note the join still checks the answer, only later
+		_ = LinkIn(t.room.Claims).PutWait(t.Context(), l.Key, &l.Wait, within) // without the note the join still checks the answer, only later
 	}
 	run := t.room.TakenBy(s, t.At().Event)
 	run.Late.Steps, run.Late.Replies = string(l.Wait.Steps), strconv.Itoa(t.Chain().RepliesLeft)
@@ -150,9 +149,9 @@ func (t visit) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 	if accepted.Outcome == join.Missing || t.room.Claims == nil {
 		return true, nil
 	}
-	notes, v := links.In(t.room.Claims), links.Verdict{State: links.LinkAnswered, Answer: posted.Subject}
+	notes, v := LinkIn(t.room.Claims), LinkVerdict{State: LinkAnswered, Answer: posted.Subject}
 	if posted.Outcome == join.Missing {
-		v = links.Verdict{State: links.LinkOver}
+		v = LinkVerdict{State: LinkOver}
 	}
 	if c.Reason == join.TimedOut {
 		n, err := notes.Wait(t.Context(), c.Key)
@@ -186,11 +185,11 @@ func (t visit) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 		t.tellJoined(s, w, cmp.Or(o.Answer, e))
 	}
 	if o.Answer != nil {
-		e = e.Drop(links.ChoiceAttribute) // the event's sender must not make the choice, not by Channel.Carry either
+		e = e.Drop(ChoiceAttribute) // the event's sender must not make the choice, not by Channel.Carry either
 	}
 	// The link is spent. If e becomes a dead letter, even after an answer, its redrive needs a new link and a new key.
 	e = flow.RunOf(e).AfterWait(accepted.Key).NextRound().On(e)
-	if s.Channel.Trigger != nil && o.Answer != nil && (posted.Outcome == join.Missing || posted.Event.Type == links.ChoiceType) {
+	if s.Channel.Trigger != nil && o.Answer != nil && (posted.Outcome == join.Missing || posted.Event.Type == ChoiceType) {
 		run := flow.ContextOf(e)
 		run.ChosenAt += " " + s.UID
 		e = run.On(e)
@@ -205,7 +204,7 @@ func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) e
 	case why == join.Full:
 		return engine.RefusedAt("", 0, &join.IncompleteError{Reason: why, Whole: w})
 	case posted.Outcome == join.Missing && why == join.Released:
-		return engine.AnsweredWith(e.Drop(links.ChoiceAttribute))
+		return engine.AnsweredWith(e.Drop(ChoiceAttribute))
 	case posted.Outcome == join.Missing:
 		return engine.RefusedAt("", 0, noAnswerError(accepted.Deadline.Sub(accepted.Since)))
 	case posted.IsFailure():
@@ -213,18 +212,18 @@ func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) e
 	case posted.Outcome == join.Lost:
 		return engine.RefusedAt("", 0, fmt.Errorf("%w: %s", egress.ErrReply, posted.Reason))
 	}
-	chosen, isChoice := string(posted.Event.Data), posted.Event.Type == links.ChoiceType
+	chosen, isChoice := string(posted.Event.Data), posted.Event.Type == ChoiceType
 	switch {
-	case isChoice && (posted.Event.Payload != nil || !choice.Valid(chosen)): // an older release has let an event of our type in
-		return engine.RefusedAt("", 0, fmt.Errorf("%w: the type %s is Sidestep's own", egress.ErrReply, links.ChoiceType))
+	case isChoice && (posted.Event.Payload != nil || !notation.IsChoice(chosen)): // an older release has let an event of our type in
+		return engine.RefusedAt("", 0, fmt.Errorf("%w: the type %s is Sidestep's own", egress.ErrReply, ChoiceType))
 	case accepted.Reason != "" && (!isChoice || !slices.Contains(strings.Split(accepted.Reason, ","), chosen)):
 		return engine.RefusedAt("", 0, fmt.Errorf("%w: it is none of the choices %s", egress.ErrReply, accepted.Reason))
 	case isChoice && chosen == "":
-		return engine.AnsweredWith(e.Drop(links.ChoiceAttribute))
+		return engine.AnsweredWith(e.Drop(ChoiceAttribute))
 	case isChoice:
-		return engine.AnsweredWith(e.With(event.Attribute{Name: links.ChoiceAttribute, Value: chosen}))
+		return engine.AnsweredWith(e.With(event.Attribute{Name: ChoiceAttribute, Value: chosen}))
 	}
-	answer := payload.WithoutOriginLink(s.Channel, posted.Event.Drop(links.LinkAttribute))
+	answer := payload.WithoutOriginLink(s.Channel, posted.Event.Drop(LinkAttribute))
 	answer.Continue(e)
 	return engine.AnsweredWith(answer)
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 )
@@ -24,12 +23,12 @@ func TestAnEventWithoutRoomToWaitIsNotSaidToHaveTimedOut(t *testing.T) {
 
 // Release c0a5202b stored any event that was posted to a link.
 func TestAStoredAnswerOfTheTypeOfAChoiceMakesNoLargeAttribute(t *testing.T) {
-	e, posted := &event.Event{ID: "1"}, &event.Event{Type: links.ChoiceType, Data: []byte(strings.Repeat("x", 200_000))}
+	e, posted := &event.Event{ID: "1"}, &event.Event{Type: ChoiceType, Data: []byte(strings.Repeat("x", 200_000))}
 	w := join.Assemble([]join.Piece{
 		{Part: join.AcceptedPart(join.Key{}, e.ID, time.Now(), time.Hour), Event: e},
 		{Part: join.AnswerPart(join.Key{}, "2", time.Now(), time.Hour), Event: posted},
 	}, nil)
 	if o := lateOutcome(nil, w, join.Complete, e); o.Verdict != engine.Failed {
-		t.Errorf("it goes on with %d bytes in its attribute", len(o.Answer.Get(links.ChoiceAttribute)))
+		t.Errorf("it goes on with %d bytes in its attribute", len(o.Answer.Get(ChoiceAttribute)))
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
@@ -96,7 +95,7 @@ func (room *Room) checkRun(ctx context.Context, l *Link) error {
 	case <-limited.Done():
 	}
 	if err == nil && !found { // another answer may have ended the run meanwhile
-		if now, err := room.linkOf(ctx, l.token); err != nil || now.State != links.LinkOpen {
+		if now, err := room.linkOf(ctx, l.token); err != nil || now.State != LinkOpen {
 			return err
 		}
 	}
@@ -107,7 +106,7 @@ func (room *Room) checkRun(ctx context.Context, l *Link) error {
 		age.extend(l.wait.Promised)
 	case err == nil:
 		age.hasLost = true
-		return links.ErrLinkLost
+		return ErrLinkLost
 	case age.hasLost, errors.Is(err, flow.ErrLogMoved):
 		return errors.Join(err, backend.ErrUnavailable)
 	case limited.Err() != nil && ctx.Err() == nil:

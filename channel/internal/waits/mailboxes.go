@@ -13,7 +13,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
@@ -105,7 +104,7 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	var o engine.Outcome
 	switch c.Reason {
 	case join.Dropped:
-		links.In(t.room.Claims).Close(t.Context(), s, links.OfRun(e), links.LinkOver)
+		LinkIn(t.room.Claims).Close(t.Context(), s, LinkOfRun(e), LinkOver)
 		o = engine.Outcome{Verdict: engine.Dropped}
 	case join.Full:
 		o = engine.RefusedAt("", 0, &join.IncompleteError{Reason: c.Reason, Whole: whole})
@@ -141,8 +140,8 @@ func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Tim
 
 // WakeCaller sends the answer of a flow to the workflow's run that has called it, if that has stopped waiting in memory.
 func (room *Room) WakeCaller(task Task, owed *callers.Owed) error {
-	t, key := visit{Task: task, room: room}, links.KeyOf(owed.Caller)
-	n, err := links.In(room.Claims).Wait(t.Context(), key)
+	t, key := visit{Task: task, room: room}, LinkKey(owed.Caller)
+	n, err := LinkIn(room.Claims).Wait(t.Context(), key)
 	if err != nil || n == nil || n.IsOver() {
 		return err
 	}
@@ -160,7 +159,7 @@ func (room *Room) WakeCaller(task Task, owed *callers.Owed) error {
 }
 
 // answerMail returns the answer of a flow as a part for the mailbox that a note names.
-func answerMail(n *links.Wait, key join.Key, a callers.Answer) *pendingPart {
+func answerMail(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	mailbox, _ := join.ParseKey(n.Mailbox)
 	now := time.Now()
 	p := &pendingPart{event: noAnswer(key), stored: true}
@@ -180,11 +179,11 @@ func answerMail(n *links.Wait, key join.Key, a callers.Answer) *pendingPart {
 
 // noAnswer returns the event of mail that has no answer in it.
 func noAnswer(key join.Key) *event.Event {
-	return &event.Event{SpecVersion: "1.0", ID: key.String(), Source: links.LateAnswerPath, Type: links.PlainAnswerType}
+	return &event.Event{SpecVersion: "1.0", ID: key.String(), Source: LateAnswerPath, Type: PlainAnswerType}
 }
 
 // sendToRemoved stores an answer in the inbox of a workflow without its step. A removed workflow finds it if it comes back.
-func sendToRemoved(ctx context.Context, b backend.Backend, n *links.Wait, key join.Key, a callers.Answer) error {
+func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join.Key, a callers.Answer) error {
 	p := answerMail(n, key, a)
 	publish := func() error {
 		rec := event.ToRecord(p.event)
@@ -207,9 +206,9 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *links.Wait, key jo
 
 // storeAnswerForRun is storeAnswer for the link of a workflow's call. The verdict alone says which answer is the first.
 func (t visit) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
-	notes, first := links.In(t.room.Claims), links.Verdict{State: links.LinkAnswered, Answer: p.Subject}
+	notes, first := LinkIn(t.room.Claims), LinkVerdict{State: LinkAnswered, Answer: p.Subject}
 	v, err := notes.Verdict(t.Context(), host, p.Key)
-	if err == nil && v.State == links.LinkOpen {
+	if err == nil && v.State == LinkOpen {
 		v, err = first, notes.PutVerdict(t.Context(), host, p.Key, first)
 	}
 	if err != nil || v != first {

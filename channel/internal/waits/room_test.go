@@ -15,8 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/engine/enginetest"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/enginetest"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
@@ -55,11 +54,11 @@ func TestAPromisedEventAndItsFirstAnswerMeetInTheInboxUnderOneKey(t *testing.T) 
 			t.Fatalf("the task goes on with %+v", o)
 		}
 
-		link, err := room.OpenLink(t.Context(), strings.TrimPrefix(req.Event.Get(links.LinkAttribute), "http://dispatcher"))
+		link, err := room.OpenLink(t.Context(), strings.TrimPrefix(req.Event.Get(LinkAttribute), "http://dispatcher"))
 		if err != nil || !slices.Equal(link.Choices(), []string{"yes", "no"}) {
 			t.Fatalf("the link is %+v, %v", link, err)
 		}
-		for _, want := range []error{nil, links.ErrLinkAnswered} {
+		for _, want := range []error{nil, ErrLinkAnswered} {
 			if err := room.TryAnswer(t.Context(), link, link.Choice("yes")); !errors.Is(err, want) {
 				t.Errorf("an answer gets %v, want %v", err, want)
 			}

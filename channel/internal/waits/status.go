@@ -8,7 +8,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -95,7 +94,7 @@ func (room *Room) withLatestDeadline(ctx context.Context, w *join.Whole) error {
 	if !w.IsLateAnswer() || room.Claims == nil {
 		return nil
 	}
-	n, err := links.In(room.Claims).Wait(ctx, w.First.Key)
+	n, err := LinkIn(room.Claims).Wait(ctx, w.First.Key)
 	if err == nil && n != nil && n.Until.Sub(w.First.Deadline) > time.Second {
 		w.First.Deadline = n.Until
 	}

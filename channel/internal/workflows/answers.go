@@ -12,9 +12,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // This file brings late answers to a workflow's run. A call with a link may promise an answer, as a step does; and a flow
@@ -32,7 +32,7 @@ type promise struct {
 
 // linkKey returns the key under which the run waits for the late answer to an effect.
 func (w *stint) linkKey(e *workflow.Effect) join.Key {
-	return links.KeyOf(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
+	return waits.LinkKey(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
 }
 
 // callerOf returns the caller that a workflow's call with an Idempotency-Key is to the flow that has a log. It is the
@@ -45,8 +45,8 @@ func callerOf(log string, run flow.Run, key string) flow.Caller {
 }
 
 // Wait returns the note that leads the call's late answer to its run.
-func (c *call) waitNote() *links.Wait {
-	n := &links.Wait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
+func (c *call) waitNote() *waits.LinkWait {
+	n := &waits.LinkWait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
 	n.PlaceAt(c.step)
 	return n
 }
@@ -57,12 +57,12 @@ func (c *call) makeWithLink(ctx context.Context) {
 		c.refuse(workflow.ConfigurationError("late answers need a payload store"))
 		return
 	}
-	l := &links.Offer{Key: c.linkKey, Wait: *c.waitNote()}
-	if err := links.In(c.room.Claims).Offer(ctx, c.room.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
+	l := &waits.Offer{Key: c.linkKey, Wait: *c.waitNote()}
+	if err := waits.LinkIn(c.room.Claims).Offer(ctx, c.room.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
 		c.putOff(err) // without its note a link leads nowhere
 		return
 	}
-	c.link = links.New(c.room.Parts, c.step, strings.ToUpper(l.Key.String()))
+	c.link = waits.NewOffer(c.room.Parts, c.step, strings.ToUpper(l.Key.String()))
 	c.dispatch(ctx)
 	c.outcome.ContentType = c.withoutLink(c.outcome.ContentType)
 	for _, fields := range []map[string]string{c.outcome.Header, c.outcome.Attributes} {
@@ -82,7 +82,7 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = c.entry, time.Now()
-		_ = links.In(c.room.Claims).PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
+		_ = waits.LinkIn(c.room.Claims).PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
 	}
 	c.promise = &promise{l.Wait.Until, l.Wait.Choices}
 }
@@ -91,16 +91,16 @@ func (c *call) makeWithLink(ctx context.Context) {
 func (c *call) withoutLink(value string) string { return string(c.link.Mask([]byte(value))) }
 
 // readPromise reports whether the call has promised an answer, and within what time. terms gets its other terms.
-func (c *call) readPromise(terms *links.Wait) (within time.Duration, promised bool) {
-	if !links.IsPromise(&c.result) {
+func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promised bool) {
+	if !waits.IsPromise(&c.result) {
 		return 0, false
 	}
 	if c.effect.Request != nil {
-		for _, name := range links.TermFields {
+		for _, name := range waits.TermFields {
 			c.result.Fields = append(c.result.Fields, c.outcome.Header[name])
 		}
 	}
-	within, err := links.ReadTerms(c.room.Parts, c.step, c.effect.AnswersWithin, &c.result, terms)
+	within, err := waits.ReadTerms(c.room.Parts, c.step, c.effect.AnswersWithin, &c.result, terms)
 	if err != nil {
 		c.outcome = workflow.Outcome{Err: workflow.AnswerError(http.StatusBadGateway, "Invalid terms", err.Error())}
 		return 0, false
@@ -140,7 +140,7 @@ func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers
 
 // noteWait stores the note by which a flow finds the run's mailbox, or puts the call off.
 func (c *call) noteWait(ctx context.Context) bool {
-	if err := links.In(c.room.Claims).PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
+	if err := waits.LinkIn(c.room.Claims).PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
 		c.putOff(err)
 		return false
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // Each call has its own attempts, which are stored in the run. The engine counts them, by the rules for a step. The flow.Progress
@@ -73,7 +73,7 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 const storePauseMost = 30 * time.Second
 
 func isStoreAway(err error) bool {
-	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, links.ErrLinkUnknown)
+	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, waits.ErrLinkUnknown)
 }
 
 // mayTryAgain reports whether the call has failed in a way that its Retries are for. Without these it must be a way that a rollout

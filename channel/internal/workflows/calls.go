@@ -12,13 +12,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // call is one attempt at an effect of a workflow. Beside other calls it has a goroutine, which touches nothing of
@@ -36,8 +35,8 @@ type call struct {
 
 	// These are for a call whose answer may come late: see answers.go.
 	mailbox, linkKey join.Key
-	link             links.URL // without a Text for most calls
-	noted            bool      // there may be a note under linkKey
+	link             waits.LinkURL // without a Text for most calls
+	noted            bool          // there may be a note under linkKey
 	promise          *promise
 	putOffSince      time.Time // zero for the first attempt
 
@@ -206,7 +205,7 @@ func (w *stint) settle(c *call) {
 		if e.File == nil { // else the answer may be that file
 			c.discard(c.outcome.File)
 		}
-	case errors.Is(res.Err, once.ErrFinished):
+	case errors.Is(res.Err, engine.ErrFinished):
 		w.isCopy = true
 	case again != nil:
 		w.tryAgain(c, again)
@@ -332,12 +331,12 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 
 func (c *call) takeAnswer(ctx context.Context, e *event.Event) {
 	if c.keepsAnswer() {
-		c.outcome.Message = messageOf(e.Drop(links.LinkAttribute), nil)
+		c.outcome.Message = messageOf(e.Drop(waits.LinkAttribute), nil)
 		c.outcome.File, c.result.Err = c.takeFile(ctx, e)
 		return
 	}
 	data, err := readData(ctx, e, workflow.MaxData, &c.memory)
-	c.outcome.Message, c.result.Err = messageOf(e.Drop(links.LinkAttribute), data), err
+	c.outcome.Message, c.result.Err = messageOf(e.Drop(waits.LinkAttribute), data), err
 }
 
 // callFlow is a caller of a flow, as a request with a token is. A later call with the same key gets the same answer.
@@ -390,7 +389,7 @@ func (c *call) callFlow(ctx context.Context, log string) {
 
 // enter stores the event in the first channel of a flow, where it is one run for each caller.
 func (c *call) enter(ctx context.Context, inner *flow.Channel, e *event.Event, caller flow.Caller) error {
-	bid := &once.Bid{
+	bid := &engine.Bid{
 		Namespace: inner.Namespace, Name: caller.ID, Entry: c.room.Nonces.Next(),
 		At: cmp.Or(c.putOffSince, time.Now()).Truncate(time.Millisecond), Window: claimcheck.NoteTTL,
 	}

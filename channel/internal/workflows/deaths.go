@@ -6,9 +6,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // This file tells package deaths what a task is about to compute, and where that comes from.
@@ -24,7 +23,7 @@ const (
 func (t visit) computerFor(purpose string, s *flow.Step, e *event.Event) (c computer, err error) {
 	room, in := t.room, t.Input()
 	from := in.Origin()
-	origin := deaths.Origin{Log: in.Log, Window: in.Window, Due: from.Due, Again: from.Again}
+	origin := suspectOrigin{Log: in.Log, Window: in.Window, Due: from.Due, Again: from.Again}
 	c = room.computerOf(s)
 	if c.entry = flow.RunOf(e).Entry; room.deaths == nil || in.Ahead || !room.deaths.Suspects(origin) {
 		return c, nil
@@ -38,7 +37,7 @@ func (t visit) computerFor(purpose string, s *flow.Step, e *event.Event) (c comp
 	case err != nil:
 		room.Logger.Error("a run ends the process, and is given up", append(about, "error", err)...)
 	case c.suspect != nil && c.suspect.Deaths() > 0:
-		room.Logger.Warn("a process has died while it computed nothing but this run", append(about, "deaths", c.suspect.Deaths(), "most", deaths.Most)...)
+		room.Logger.Warn("a process has died while it computed nothing but this run", append(about, "deaths", c.suspect.Deaths(), "most", MaxCrashes)...)
 	}
 	return c, err
 }

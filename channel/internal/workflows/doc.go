@@ -1,4 +1,4 @@
-// Package workflows runs a workflow as a kind of step. The language and its interpreter are internal/engine/workflow.
+// Package workflows runs a workflow as a kind of step. The language and its interpreter are internal/workflow.
 //
 //	room.go      what the room needs, and what all runs share (cache.go)
 //	stint.go     a run, from when it is read until it ends or is stored; naps.go: its short waits

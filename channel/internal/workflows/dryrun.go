@@ -19,10 +19,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // DryRun makes the calls of one run for "sidestep test", without a network, a store or a real clock. Hosts, logins, masks, OpenAPI and
@@ -59,7 +58,7 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 	room.now, room.dry = clock, true
 	room.programs.put("", p.Text, p, 0)
 	step := &flow.Step{Subscription: &subscription, Channel: c}
-	holder := &growth.Holder{Shares: growth.NewShares(parts.Budget), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
+	holder := &engine.Holder{Shares: engine.NewShares(parts.Budget), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
 	d.stint = &stint{
 		visit: visit{room: room}, computer: room.computerOf(step), step: step, run: run,
 		memory: &runMemory{Holder: holder, turn: make(chan struct{}, 1)},
@@ -104,7 +103,7 @@ func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt
 	c.memory.release()
 	a := &DryAttempt{Takes: server.took, Status: c.result.Status, Err: c.result.Err, stint: w, call: c}
 	if e.AnswersWithin > 0 {
-		var terms links.Wait
+		var terms waits.LinkWait
 		a.within, a.Promised = c.readPromise(&terms)
 		a.Choices = terms.Choices
 	}
@@ -216,7 +215,7 @@ func (s *dryServer) Send(_ context.Context, sent *egress.Request, _ engine.Link)
 	case res.Status >= http.StatusMultipleChoices:
 		res.Refusal, res.Err = response, cmp.Or(res.Err, egress.ErrStatus)
 	case res.Status == http.StatusAccepted && s.effect.AnswersWithin > 0:
-		for _, name := range links.TermFields {
+		for _, name := range waits.TermFields {
 			res.Fields = append(res.Fields, response.Header[name])
 		}
 	case len(response.Body) > 0 || response.Header["ce-type"] != "":

@@ -7,9 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // Sort returns a part for each name that the filters of the workflow s give an event of its Broker.
@@ -38,7 +37,7 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 	for _, l := range s.Workflow.Listens {
 		var f *workflow.Filter
 		var names []string
-		c.computeLong(func(leave turns.Leave) {
+		c.computeLong(func(leave leaveCPU) {
 			if f, err = t.room.filter(s.Channel.Namespace, l.Filter); err != nil {
 				return
 			}

@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // This file tells the run's page what only a stint knows. Package recording sees by itself how the run ends. A stint of a
@@ -163,7 +163,7 @@ func (w *stint) recordMail(task string, l *workflow.Mail) {
 	case l.Failure != nil:
 		step.Status, step.Error = l.Failure.Status, w.page.ErrorOf(&egress.Result{Err: l.Failure})
 	case l.Choice != nil:
-		step.Output = w.page.Data("text/plain", []byte(*l.Choice), map[string]string{"type": links.ChoiceType})
+		step.Output = w.page.Data("text/plain", []byte(*l.Choice), map[string]string{"type": waits.ChoiceType})
 	}
 	w.page.Add(l.For+l.Event, step)
 }

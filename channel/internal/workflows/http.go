@@ -10,8 +10,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/internal/engine/trap"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/trap"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // destinationOf checks that a request is allowed, and returns its URL as it may be shown.

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // A call with a limit is ready once it has a ticket. Until then it waits in its line: in memory while the run has other calls under way, and

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/engine/trap"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/trap"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // Secrets returns the keys and values of a secret that is granted to the workflows of a namespace. name is in lower case. It is

@@ -9,15 +9,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // runMemory charges the data of a task's run to the workflow's share of the budget: see package growth. It is the task's
 // engine.Workspace, and so outlasts short waits.
 type runMemory struct {
-	*growth.Holder
+	*engine.Holder
 	loggedTask
 	forRun *computer // nil before the first stint
 	input  takenInput

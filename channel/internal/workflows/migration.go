@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // A log cannot replace a record, and a second record would be a second run. So Migrate (migrate.go) changes no run: it stores a

@@ -6,7 +6,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // A run that sleeps is saved, and restored when it wakes. A loop with a short wait would so pay for all its data in each

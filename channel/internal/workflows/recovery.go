@@ -10,12 +10,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/calllog"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows/calllog"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // No record says for certain whether it has been at work. A stint finds that out with its first commit, before any effect: it is

@@ -12,16 +12,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
-	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
-	"github.com/sidestep-dev/sidestep/channel/internal/runfiles"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
-	"github.com/sidestep-dev/sidestep/channel/internal/turns"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 	"github.com/sidestep-dev/sidestep/channel/payload"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // Room runs the workflows of one process.
@@ -35,11 +30,11 @@ type Room struct {
 	now     func() time.Time // the clock of the code that a Simulation shares
 	dry     bool             // it is that of a DryRun
 
-	turns     *turns.Queue
+	turns     *cpuQueue
 	gate      workflow.Gate
 	compiling singleflight.Group
-	breadth   breadth.Counter
-	deaths    *deaths.Watch // nil without Claims
+	breadth   breadthCounter
+	deaths    *crashWatch // nil without Claims
 	programs  cache[string, workflow.Program]
 	filters   cache[string, workflow.Filter]
 	documents cache[documentName, workflow.Document]
@@ -55,8 +50,8 @@ type Room struct {
 
 // Engine starts other flows, and describes the methods.
 type Engine interface {
-	Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, bid *once.Bid, repliesLeft int) error
-	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *once.Bid) error
+	Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, bid *engine.Bid, repliesLeft int) error
+	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *engine.Bid) error
 }
 
 // Runs finds runs, and knows which are cancelled or migrated. Package runs describes the methods.
@@ -87,7 +82,7 @@ type Task interface {
 
 	// Memory for the run.
 	Workspace() *engine.Workspace
-	Holder(*flow.Step) *growth.Holder
+	Holder(*flow.Step) *engine.Holder
 
 	// Its files.
 	Payloads() *payload.Tracker
@@ -109,13 +104,13 @@ type visit struct {
 
 // New returns a Room. secrets may be nil.
 func New(parts *engine.Parts, e Engine, runs Runs, secrets Secrets) *Room {
-	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, now: time.Now, turns: turns.New(min(2*runtime.GOMAXPROCS(0), mostComputing))}
+	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, now: time.Now, turns: newCPUQueue(min(2*runtime.GOMAXPROCS(0), mostComputing))}
 	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
 	room.definitions.most = definitionsKept
 	room.callLogs.opened = time.Now()
 	room.gate = make(workflow.Gate, max(parts.Budget.Total()/budgetOfAPlace, 1))
 	if parts.Claims != nil {
-		room.deaths = deaths.New(parts.Claims.Room(), room.turns, parts.Logger)
+		room.deaths = newCrashWatch(parts.Claims.Room(), room.turns, parts.Logger)
 		parts.Codec.Runs = room.storedRuns()
 	}
 	return room

@@ -15,17 +15,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/engine/enginetest"
-	"github.com/sidestep-dev/sidestep/channel/internal/growth"
+	"github.com/sidestep-dev/sidestep/channel/internal/enginetest"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // fakeTask is a task whose calls all get 503.
 type fakeTask struct {
 	*enginetest.Task
 	unused
-	shares    *growth.Shares
+	shares    *engine.Shares
 	workspace engine.Workspace
 	attempts  []int // their numbers
 }
@@ -39,8 +38,8 @@ func (t *fakeTask) Passes(string) {}
 
 func (t *fakeTask) Notes() engine.Notes { return nil }
 
-func (t *fakeTask) Holder(s *flow.Step) *growth.Holder {
-	return &growth.Holder{Shares: t.shares, Step: s.UID, Beside: new(atomic.Int64)}
+func (t *fakeTask) Holder(s *flow.Step) *engine.Holder {
+	return &engine.Holder{Shares: t.shares, Step: s.UID, Beside: new(atomic.Int64)}
 }
 
 func (t *fakeTask) Begin(_ *flow.Step, _, _, _ string, number int) engine.Attempt {

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
-	"github.com/sidestep-dev/sidestep/channel/internal/once"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/internal/base/scope"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
 // scheduledType is the type of the event that starts a scheduled run. Its id is the time.
@@ -27,7 +27,7 @@ func (room *Room) StartScheduled(ctx context.Context, log string, due, next time
 		SpecVersion: "1.0", ID: at, Source: "/" + log, Type: scheduledType, Attributes: []event.Attribute{{Name: "time", Value: at}},
 		DataContentType: "application/json", Data: []byte(`{"time":"` + at + `"}`),
 	}
-	return room.engine.PublishOnce(ctx, c, e, &once.Bid{
+	return room.engine.PublishOnce(ctx, c, e, &engine.Bid{
 		Namespace: c.Namespace, Name: scope.Of(c.Name, at),
 		At: due.Truncate(time.Millisecond), Window: min(max(next.Sub(due), time.Second), claimcheck.NoteTTL),
 	})

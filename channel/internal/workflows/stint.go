@@ -12,14 +12,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/breadth"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/recording"
-	"github.com/sidestep-dev/sidestep/channel/internal/turns"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // A workflow is one step, whose work is an interpreter. Its run stays in memory while it works, and writes only the
@@ -67,8 +64,8 @@ type stint struct {
 	definition string // for a run that begins
 	fileRoom   int64  // see runfiles.Starts
 
-	leave  turns.Leave // the turn in which the run computes
-	cutOff bool        // the end of the task has interrupted that turn
+	leave  leaveCPU // the turn in which the run computes
+	cutOff bool     // the end of the task has interrupted that turn
 
 	calls       map[*workflow.Effect]*call // under way
 	results     chan *call
@@ -134,7 +131,7 @@ func (w *stint) work() (o engine.Outcome) {
 		o = w.turn()
 	}
 	if o.Verdict == engine.Cancelled {
-		links.In(room.Claims).Close(t.Context(), s, w.links, links.LinkCancelled)
+		waits.LinkIn(room.Claims).Close(t.Context(), s, w.links, waits.LinkCancelled)
 	}
 	w.recordFiles(&o)
 	if o.Place.Event != nil && o.Verdict != engine.Failed && !w.flushPage() {
@@ -172,7 +169,7 @@ func (w *stint) open() engine.Outcome {
 		w.page.Open(w.run.Bookmark())
 	}
 	if w.run.Began = w.taskBegins; w.At().Event.Type == flow.StoredRunType {
-		w.links = links.OfRun(w.At().Event)
+		w.links = waits.LinkOfRun(w.At().Event)
 		w.restoreAttempts()
 	}
 	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // a call under way keeps its body
@@ -299,7 +296,7 @@ func (w *stint) end(step workflow.Step) engine.Outcome {
 		return o
 	}
 	if ended != "" {
-		links.In(w.room.Claims).Close(w.Context(), w.step, ended, links.LinkOver)
+		waits.LinkIn(w.room.Claims).Close(w.Context(), w.step, ended, waits.LinkOver)
 	}
 	switch {
 	case step.Fault != nil:
@@ -408,12 +405,12 @@ func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.
 const deliverAtAttribute = "deliverat"
 
 func (w *stint) stored() *event.Event {
-	e := w.At().Event.Without(deliverAtAttribute, links.RunAttribute, triedAttribute, unsureAttribute, endedAttribute)
+	e := w.At().Event.Without(deliverAtAttribute, waits.RunAttribute, triedAttribute, unsureAttribute, endedAttribute)
 	if e.Type != flow.StoredRunType {
 		e = e.Without(waits.WakesAttribute) // a sender may have set it
 	}
 	if w.links != "" {
-		e = e.With(event.Attribute{Name: links.RunAttribute, Value: string(w.links)})
+		e = e.With(event.Attribute{Name: waits.RunAttribute, Value: string(w.links)})
 	}
 	return w.save(flow.AtTasks(e, w.tasks...))
 }
@@ -477,7 +474,7 @@ func (w *stint) eventOf(effect *workflow.Effect) (*event.Event, error) {
 		return nil, workflow.LimitError("events have started each other %d times: is there a circle?", engine.MaxReplies)
 	}
 	if !w.mayStart(effect) {
-		return nil, workflow.LimitError("runs of this workflow have started each other with more than %d events: does it start itself twice?", breadth.Most)
+		return nil, workflow.LimitError("runs of this workflow have started each other with more than %d events: does it start itself twice?", MaxBreadth)
 	}
 	e.Continue(w.At().Event)
 	return flow.RunOf(w.At().Event).Within(w.step.Identity(), effect.Key).On(e), nil
@@ -489,6 +486,6 @@ func (w *stint) mayStart(effect *workflow.Effect) bool {
 	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {
 		return true
 	}
-	family := breadth.Family{Namespace: w.step.Channel.Namespace, Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}
+	family := runFamily{Namespace: w.step.Channel.Namespace, Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}
 	return w.room.breadth.Start(family, w.key(""), depth)
 }

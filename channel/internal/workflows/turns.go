@@ -5,9 +5,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/deaths"
-	"github.com/sidestep-dev/sidestep/channel/internal/turns"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // All that works on a run's data is computing, and is done in a turn: see package turns.
@@ -33,18 +31,18 @@ func (room *Room) RunsHeldUp() (forTurn, forMemory int) {
 
 // computer computes for one run. Any goroutine may use it.
 type computer struct {
-	turns   *turns.Queue
-	owner   turns.Owner
-	entry   string          // of the run; "" outside a task
-	suspect *deaths.Suspect // nil unless a process may have died with the run
+	turns   *cpuQueue
+	owner   cpuOwner
+	entry   string        // of the run; "" outside a task
+	suspect *crashSuspect // nil unless a process may have died with the run
 }
 
 func (room *Room) computerOf(s *flow.Step) computer {
 	return computer{turns: room.turns, owner: ownerOf(s)}
 }
 
-func ownerOf(s *flow.Step) turns.Owner {
-	return turns.Owner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}
+func ownerOf(s *flow.Step) cpuOwner {
+	return cpuOwner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}
 }
 
 // compute runs f, which must wait for nothing, when it is the run's turn.
@@ -57,7 +55,7 @@ func (c *computer) compute(f func()) {
 }
 
 // computeLong is compute for work that gives way.
-func (c *computer) computeLong(f func(turns.Leave)) {
+func (c *computer) computeLong(f func(leaveCPU)) {
 	if c.suspect != nil {
 		c.suspect.Long(f)
 	} else {
@@ -67,7 +65,7 @@ func (c *computer) computeLong(f func(turns.Leave)) {
 
 // pause lets others compute. Any number of runs may be in a pause, so what they hold is charged, and they go on only
 // while their share of the budget has room, or once patience has ended.
-func (m *runMemory) pause(patience context.Context, leave turns.Leave, p workflow.Pause) {
+func (m *runMemory) pause(patience context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
 		if p.Await != nil {
@@ -90,7 +88,7 @@ func (w *stint) patience() context.Context {
 // withRun is compute for work in which the run may give way. It returns false if the end of the task has cut that off.
 func (w *stint) withRun(f func()) (whole bool) {
 	w.cutOff = false
-	w.computeLong(func(leave turns.Leave) {
+	w.computeLong(func(leave leaveCPU) {
 		if w.leave = leave; w.run != nil && w.run.GiveWay == nil { // once for each run, as a method value allocates
 			w.run.Gate, w.run.GiveWay = w.room.gate, w.giveWay
 		}

@@ -15,11 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/links"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
-	"github.com/sidestep-dev/sidestep/internal/engine/workflow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // A run that waits for an answer or an event is stored in its mailbox, in the journal of the workflow's join: see
@@ -131,7 +130,7 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 	}
 	w.run.Extend(time.Now(), func(wait workflow.Wait) (until time.Time) {
 		if err == nil {
-			until, err = links.In(t.room.Claims).LatestDeadline(t.Context(), s, wait.Name)
+			until, err = waits.LinkIn(t.room.Claims).LatestDeadline(t.Context(), s, wait.Name)
 		}
 		return until
 	})
@@ -159,10 +158,10 @@ func (w *stint) mailOf(ctx context.Context, p *join.Piece, memory *reservation) 
 		_ = json.Unmarshal(data, &failure) // package waits has written it
 		l.Failure = errorOfFlow(&failure)
 	case p.Outcome == join.Empty:
-	case p.Role == join.AnswerRole && p.Event.Type == links.ChoiceType:
+	case p.Role == join.AnswerRole && p.Event.Type == waits.ChoiceType:
 		l.Choice = new(string(data))
 	default:
-		l.Message = messageOf(p.Event.Drop(links.LinkAttribute), data)
+		l.Message = messageOf(p.Event.Drop(waits.LinkAttribute), data)
 		l.File = file
 	}
 	return l, nil
@@ -170,7 +169,7 @@ func (w *stint) mailOf(ctx context.Context, p *join.Piece, memory *reservation) 
 
 // readMail returns the data of a part, or its file, or both.
 func (w *stint) readMail(ctx context.Context, p *join.Piece, memory *reservation) (data []byte, file *workflow.File, err error) {
-	isAnswer := p.Role == join.AnswerRole && p.Event.Type != links.ChoiceType && !slices.Contains([]join.Outcome{join.Lost, join.Failed, join.Empty}, p.Outcome)
+	isAnswer := p.Role == join.AnswerRole && p.Event.Type != waits.ChoiceType && !slices.Contains([]join.Outcome{join.Lost, join.Failed, join.Empty}, p.Outcome)
 	if wantsData, wantsFile := w.run.WantsAnswer(string(p.Keys)); isAnswer && wantsFile {
 		if file, err = w.files().Copy(ctx, p.Event); file == nil || !wantsData || file.Size > workflow.MaxData {
 			return nil, file, err

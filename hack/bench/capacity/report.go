@@ -30,7 +30,7 @@ func (k kind) compare(with kind) int {
 // measured has a cost for each round.
 type measured map[kind][]cost
 
-// report is the table that internal/ops/capacity reads: the columns are known there.
+// report is the table that internal/admin/capacity reads: the columns are known there.
 func (m measured) report(o options, on machine.Machine, others float64) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "`make bench-capacity` writes this section. Do not edit it.\n\n"+

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // compareBuilds returns a table of this build's processor time for a run, as a share of each other build's.

@@ -10,7 +10,7 @@
 // Package ingress waits for it before it reads a client's request, and package channel before it
 // takes a record from a log. A step's answer is in memory already, and is added with Force. The parts
 // of a join are read by a task that holds its record already, and are added with Grow. The runs of
-// workflows have shares of their own: see channel/internal/growth.
+// workflows have shares of their own: see channel/internal/engine.
 //
 // The data that a client is still sending is an Upload, for which stricter rules hold.
 //

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
 )
 

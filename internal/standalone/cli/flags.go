@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/base/spelling"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -66,7 +66,7 @@ func nearFlag(f *flag.FlagSet, err error) string {
 	}
 	var flags []string
 	f.VisitAll(func(known *flag.Flag) { flags = append(flags, known.Name) })
-	near := spelling.Nearest(name, slices.Values(flags))
+	near := notation.Nearest(name, slices.Values(flags))
 	if len(near) < 2 { // any short word is near a single letter
 		return ""
 	}

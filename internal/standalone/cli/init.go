@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/sidestep-dev/sidestep/internal/ops/schemas"
+	"github.com/sidestep-dev/sidestep/internal/workflow/schemas"
 )
 
 // Init is the command "init".

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/sidestep-dev/sidestep/internal/standalone/workflowtest"
+	"github.com/sidestep-dev/sidestep/internal/workflow/workflowtest"
 )
 
 // Test is the command "test".

@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/internal/ops/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/ops/capture"
-	"github.com/sidestep-dev/sidestep/internal/ops/terminal"
-	"github.com/sidestep-dev/sidestep/internal/ops/timeline"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/capture"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
 // Outcomes in a report for programs.

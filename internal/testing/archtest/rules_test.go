@@ -2,7 +2,6 @@ package archtest
 
 import (
 	"slices"
-	"strings"
 )
 
 // module is the path that all of ours begin with.
@@ -35,25 +34,11 @@ var (
 		"channel/backend/natsbackend/...", "channel/backend/swapbackend/...", "channel/backend/backendtest/...",
 	}
 	dataPlane = []string{"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/...", "with/..."}
-	// floors are the folders of internal/, from the lowest up.
-	floors = []string{
-		"internal/base/...", "internal/engine/...", "internal/config/...", "internal/ops/...", "internal/process/...",
-		"internal/standalone/...", "internal/store/...", "internal/testing/...",
-	}
 )
-
-// floorRule keeps a floor of internal/ from importing those above it.
-func floorRule(floor int) rule {
-	return rule{
-		name:    strings.TrimSuffix(floors[floor], "/...") + " imports no floor above it",
-		instead: "move what is needed down, or the package up",
-		of:      floors[floor : floor+1], never: floors[floor+1:],
-	}
-}
 
 // rooms are the engine and the packages around it, from the lowest up.
 var rooms = []string{
-	"channel/internal/engine", "channel/internal/rollback", "channel/internal/links", "channel/internal/limits", "channel/internal/waits",
+	"channel/internal/engine", "channel/internal/limits", "channel/internal/waits",
 	"channel/internal/runs", "channel/internal/recording", "channel/internal/workflows",
 }
 
@@ -67,16 +52,30 @@ func roomRule(room int) rule {
 }
 
 var rules = []rule{
-	floorRule(0), floorRule(1), floorRule(2), floorRule(3), floorRule(4), floorRule(5), floorRule(6),
 	{
-		name:    "the lowest floor knows nothing of events",
-		instead: "move the package to internal/engine, or higher",
-		of:      floors[:1], deep: true, never: []string{"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "with/..."},
+		name:    "internal/base knows nothing of events",
+		instead: "move the package to the folder of its subject",
+		of:      []string{"internal/base/..."}, deep: true, never: dataPlane, unless: []string{"internal/base/..."},
 	},
 	{
-		name:    "the engine stands on the two lowest floors alone",
-		instead: "move what it needs to internal/base or internal/engine",
-		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/..."}, deep: true, never: floors[2:],
+		name:    "the engine knows the workflow language and history's entries, but not the process around it",
+		instead: "declare an interface in channel, and implement it in internal/dispatcher",
+		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/...", "channel/internal/enginetest"}, deep: true,
+		never: []string{"internal/..."}, unless: []string{
+			"internal/base/...", "internal/compare", "internal/history", "internal/natsserver", "internal/scope", "internal/trap",
+			"internal/webhook", "internal/workflow",
+		},
+	},
+	{
+		name:    "the admin API, history and the workflow language do not import the dispatcher's parts",
+		instead: "hand in what is needed from internal/dispatcher/replica",
+		of:      []string{"internal/admin/...", "internal/history/...", "internal/workflow/..."}, never: []string{"internal/dispatcher/..."},
+	},
+	{
+		name:    "only our NATS server and the NATS backend import nats-server",
+		instead: "put it into internal/natsserver",
+		of:      []string{"..."}, except: []string{"internal/natsserver/...", "channel/backend/natsbackend", "internal/testing/brokertest"},
+		never: []string{"github.com/nats-io/nats-server/..."},
 	},
 	{
 		name:    "the data plane has no Kubernetes in its import graph",
@@ -114,12 +113,12 @@ var rules = []rule{
 		of:      []string{"channel/backend/..."}, deep: true, never: []string{
 			"channel", "channel/event/...", "channel/egress/...", "channel/ingress/...",
 			"sequence/...", "claimcheck/...", "colocate/...", "internal/...",
-		}, unless: []string{"internal/base/sleep", "internal/base/natsserver", "internal/testing/await"},
+		}, unless: []string{"internal/base/sleep", "internal/natsserver", "internal/testing/await"},
 	},
 	{
 		name:    "the changes to the NATS server know nothing of ours",
 		instead: "the embedded server and the store both use them: hand in what they need",
-		of:      []string{"internal/base/natsserver"}, deep: true, never: dataPlane, unless: []string{"internal/base/sleep"},
+		of:      []string{"internal/natsserver"}, deep: true, never: dataPlane, unless: []string{"internal/base/sleep"},
 	},
 	{
 		name:    "sleep, which the backends may import, needs nothing of ours",
@@ -141,7 +140,7 @@ var rules = []rule{
 		name:    "the engine knows neither a backend nor who calls it",
 		instead: "declare the interface in channel, and let internal/standalone or cmd put in what fits",
 		of:      []string{"channel"}, deep: true, never: slices.Concat(backends, []string{
-			"channel/ingress/...", "kube/...", "sequence/...", "internal/standalone/...", "internal/process/telemetry/...",
+			"channel/ingress/...", "kube/...", "sequence/...", "internal/standalone/...", "internal/dispatcher/telemetry/...",
 			"colocate/...",
 		}),
 	},
@@ -154,44 +153,44 @@ var rules = []rule{
 		name:    "who places chains in pods does not know the sidecar, nor where its map came from",
 		instead: "what both sides must agree on is colocate/wire; the rest goes into colocate.Map",
 		of:      []string{"colocate"}, deep: true, never: []string{
-			"colocate/sidecar/...", "sequence/...", "kube/...", "internal/standalone/...", "internal/process/telemetry/...",
+			"colocate/sidecar/...", "sequence/...", "kube/...", "internal/standalone/...", "internal/dispatcher/telemetry/...",
 		},
 	},
 	{
 		name:    "what the parts of the engine talk about knows none of them",
 		instead: "keep channel/flow to the table, and to what is said of an event; move what does something up to channel",
 		of:      []string{"channel/flow"}, deep: true, never: slices.Concat(backends, []string{
-			"channel", "channel/ingress/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/standalone/...", "internal/process/telemetry/...",
+			"channel", "channel/ingress/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/standalone/...", "internal/dispatcher/telemetry/...",
 		}),
 	},
 	{
 		name:    "the parts of the Dispatcher do not know it",
 		instead: "ask the engine through a small interface, as letters.Engine does",
 		of:      []string{"channel/payload", "channel/letters", "channel/sidelog", "channel/shadow", "channel/internal/..."}, deep: true,
-		except: []string{"channel/internal/engine/enginetest"},
+		except: []string{"channel/internal/enginetest"},
 		never:  slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
 	},
-	roomRule(0), roomRule(1), roomRule(2), roomRule(3), roomRule(4), roomRule(5),
+	roomRule(0), roomRule(1), roomRule(2), roomRule(3), roomRule(4),
 	{
 		name:    "the engine imports nothing of workflows or joins",
 		instead: "put it into a room, and ask that through engine.Rooms",
-		of:      rooms[:1], never: []string{"channel/join", "internal/engine/workflow", "channel/internal/deaths", "channel/internal/turns"},
+		of:      rooms[:1], never: []string{"channel/join", "internal/workflow"},
 	},
 	{
 		name:    "only the room of workflows knows their language",
 		instead: "ask through an interface, as waits.Recipient does",
-		of:      rooms[:len(rooms)-1], deep: true, never: []string{"internal/engine/workflow"},
+		of:      rooms[:len(rooms)-1], deep: true, never: []string{"internal/workflow"},
 	},
 	{
 		name:    "only package channel and the rooms import the engine or a room",
 		instead: "use the released names of package channel",
-		of:      []string{"channel/..."}, except: append([]string{"channel", "channel/internal/engine/enginetest"}, rooms...), never: rooms,
+		of:      []string{"channel/..."}, except: append([]string{"channel", "channel/internal/enginetest"}, rooms...), never: rooms,
 	},
 	{
 		name:    "event and egress do not know the engine",
 		instead: "move the type down to channel/event or channel/egress, not the logic up",
 		of:      []string{"channel/event", "channel/egress"}, deep: true,
-		never: []string{"channel", "channel/ingress/...", "sequence/...", "internal/standalone/...", "internal/process/telemetry/..."},
+		never: []string{"channel", "channel/ingress/...", "sequence/...", "internal/standalone/...", "internal/dispatcher/telemetry/..."},
 	},
 	{
 		name:    "the data plane's way of an event does not know where its table came from",
@@ -203,19 +202,19 @@ var rules = []rule{
 		instead: "read files, and decode YAML, in sequence/manifest",
 		of:      []string{"sequence"}, only: []string{
 			"cmp", "crypto/md5", "encoding/hex", "errors", "fmt", "iter", "maps", "math", "math/big",
-			"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "internal/base/duration", "internal/base/rate",
+			"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "internal/base/notation",
 		},
 	},
 	{
-		name:    "who reads a duration needs nothing of ours",
-		instead: "keep internal/base/duration a leaf",
-		of:      []string{"internal/base/duration"}, deep: true, only: []string{std},
+		name:    "reading durations and rates needs nothing of ours",
+		instead: "keep internal/base/notation a leaf",
+		of:      []string{"internal/base/notation"}, deep: true, only: []string{std},
 	},
 	{
 		name:    "sequence and its manifests do not know how events travel",
 		instead: "they make a channel.Table; the rest is for internal/standalone",
 		of:      []string{"sequence/..."}, deep: true, never: slices.Concat(backends, []string{
-			"channel/ingress/...", "internal/standalone/...", "internal/process/telemetry/...",
+			"channel/ingress/...", "internal/standalone/...", "internal/dispatcher/telemetry/...",
 		}),
 	},
 	{
@@ -225,14 +224,14 @@ var rules = []rule{
 	},
 	{
 		name:    "what a dispatcher offers to who runs it can be asked for by a small program",
-		instead: "keep internal/ops/adminapi to types that need nothing: internal/process/replica does what they ask for",
-		of:      []string{"internal/ops/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/duration", "internal/base/fair", "internal/base/rate", "internal/base/reason", "internal/engine/history", "sequence"},
+		instead: "keep internal/admin/adminapi to types that need nothing: internal/dispatcher/replica does what they ask for",
+		of:      []string{"internal/admin/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/notation", "internal/base/budget", "internal/history", "sequence"},
 	},
 	{
 		name:    "the commands that ask a dispatcher do not know the engine",
-		instead: "let a dispatcher find it out, and ask for it through internal/ops/adminapi",
-		of:      []string{"internal/ops/command", "kube/tunnel"}, deep: true, never: []string{
-			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/process/replica/...", "internal/process/telemetry/...",
+		instead: "let a dispatcher find it out, and ask for it through internal/admin/adminapi",
+		of:      []string{"internal/admin/command", "kube/tunnel"}, deep: true, never: []string{
+			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/dispatcher/replica/...", "internal/dispatcher/telemetry/...",
 			"k8s.io/client-go/kubernetes/...", "sigs.k8s.io/controller-runtime/...", "knative.dev/...",
 			"github.com/nats-io/...", "github.com/twmb/...", "github.com/prometheus/...", "github.com/aws/...", "gocloud.dev/...",
 		}, unless: []string{"channel/address", "channel/letters/listed", "sequence"}, // which need nothing, and say how things are named and shown
@@ -245,28 +244,28 @@ var rules = []rule{
 	{
 		name:    "the store knows nothing of channels",
 		instead: "it keeps what a backend puts into it: that is channel/backend/natsbackend's to know",
-		of:      []string{"internal/store"}, deep: true, never: []string{
+		of:      []string{"internal/natsserver/store"}, deep: true, never: []string{
 			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "kube/...",
 		},
 	},
 	{
 		name:    "payload stores do not know where the configuration comes from",
 		instead: "hand in URLs, and a Ledger that keeps them",
-		of:      []string{"internal/process/payloadstores"}, deep: true, never: slices.Concat(backends, []string{
-			"channel/...", "sequence/...", "kube/...", "internal/standalone/...", "internal/process/replica/...",
+		of:      []string{"internal/dispatcher/payloadstores"}, deep: true, never: slices.Concat(backends, []string{
+			"channel/...", "sequence/...", "kube/...", "internal/standalone/...", "internal/dispatcher/replica/...",
 		}),
 	},
 	{
 		name:    "a replica does not know where its table comes from",
 		instead: "apply it from outside: kube/watch and internal/standalone do",
-		of:      []string{"internal/process/replica"}, deep: true, never: slices.Concat(backends, []string{
+		of:      []string{"internal/dispatcher/replica"}, deep: true, never: slices.Concat(backends, []string{
 			"sequence/...", "kube/...", "internal/standalone/...",
 		}), unless: []string{"sequence"}, // which is pure, and knows the names of channels
 	},
 	{
 		name:    "the controller and the dispatcher share objects and their translation, and no more",
 		instead: "move what both need to kube/watch or kube/clusterbackends",
-		of:      []string{"kube/reconcile"}, never: []string{"kube/serve/...", "internal/process/replica/..."},
+		of:      []string{"kube/reconcile"}, never: []string{"kube/serve/...", "internal/dispatcher/replica/..."},
 	},
 	{
 		name:    "the protocol between dispatcher and sidecar needs neither",
@@ -274,14 +273,14 @@ var rules = []rule{
 		of:      []string{"colocate/wire"}, deep: true, never: []string{
 			"channel", "channel/ingress/...", "claimcheck/...", "sequence/...", "internal/...", "colocate",
 			"colocate/sidecar/...", "colocate/balance/...", "kube/...",
-		}, unless: []string{"internal/base/duration", "internal/base/earlyanswer", "internal/base/gunzip", "internal/base/panics", "internal/base/scope", "internal/base/shortage", "internal/base/sleep", "internal/base/socket"},
+		}, unless: []string{"internal/base/notation", "internal/base/socket", "internal/base/gunzip", "internal/base/panics", "internal/scope", "internal/base/sleep"},
 	},
 	{
 		name:    "the sidecar is small",
 		instead: "let the dispatcher decide, and say it in a slip",
 		of:      []string{"colocate/sidecar", "cmd/sidecar"}, deep: true, never: []string{
 			"channel", "channel/ingress/...", "claimcheck/...", "sequence/...", "colocate/balance/...", "kube/...",
-			"internal/standalone/...", "internal/process/telemetry/...",
+			"internal/standalone/...", "internal/dispatcher/telemetry/...",
 			"github.com/nats-io/...", "github.com/segmentio/...", "github.com/twmb/...", "github.com/prometheus/...",
 			"github.com/aws/...", "gocloud.dev/...", "go.opentelemetry.io/...", "google.golang.org/...",
 			"github.com/cloudevents/...", "k8s.io/...", "sigs.k8s.io/...", "knative.dev/...",
@@ -290,8 +289,8 @@ var rules = []rule{
 	{
 		name:    "the workflow interpreter has no I/O, and does not know the engine",
 		instead: "return an Effect, and perform it in channel/internal/workflows",
-		of:      []string{"internal/engine/workflow"}, never: slices.Concat(dataPlane, []string{"os/...", "net/http/...", "log/...", "math/rand/...", "crypto/rand"}),
-		unless: []string{"channel/address", "internal/base/duration", "internal/base/rate", "internal/base/spelling", "internal/base/version", "internal/base/wholematch"},
+		of:      []string{"internal/workflow"}, never: slices.Concat(dataPlane, []string{"os/...", "net/http/...", "log/...", "math/rand/...", "crypto/rand"}),
+		unless: []string{"channel/address", "internal/base/notation", "internal/base/version"},
 	},
 	{
 		name:    "budget needs nothing of ours",
@@ -330,7 +329,7 @@ var rules = []rule{
 	{
 		name:    "kafkabroker needs nothing of ours but a port",
 		instead: "keep internal/testing/kafkabroker to starting and ending a process",
-		of:      []string{"internal/testing/kafkabroker"}, deep: true, only: []string{std, "internal/testing/freeport"},
+		of:      []string{"internal/testing/kafkabroker"}, deep: true, only: []string{std, "internal/testing/freeport", "go.uber.org/goleak/..."},
 	},
 	{
 		name:    "only commands run a standalone process",
@@ -343,13 +342,13 @@ var rules = []rule{
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"internal/testing/historytest", "internal/testing/postgrestest",
-			"channel/internal/engine/enginetest", "claimcheck/storetest/...", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // which asks whether it is in a test binary
+			"channel/internal/enginetest", "claimcheck/storetest/...", "internal/testing/kafkabroker", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // which asks whether it is in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await", "internal/testing/envoy",
 			"internal/testing/historytest", "internal/testing/postgrestest",
-			"channel/internal/engine/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
+			"channel/internal/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},
 }

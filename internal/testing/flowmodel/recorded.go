@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/internal/engine/history"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // Recorder is a System that keeps the history of runs, as Options.Recorded asks.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/internal/process/historydb"
+	"github.com/sidestep-dev/sidestep/internal/history/historydb"
 	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
 

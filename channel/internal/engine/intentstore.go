@@ -1,0 +1,208 @@
+package engine
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/scope"
+)
+
+// An intent is a note which says that one attempt at an unrepeatable call is about to be sent. Only the task that creates the
+// note may send it. docs/design/runs.md has the reasons and the bounds.
+//
+//	Store --> the call --+--> its answer is stored --> Finish --> the record is settled --> DeleteLater
+//	                     '--> the server has not acted --> Withdraw
+
+const (
+	// intentTTL is how long an intent stays if its process ends before it has deleted it.
+	intentTTL = 30 * 24 * time.Hour
+	// intentLinger is how long an intent outlasts its record, for copies of that record and for frozen processes.
+	intentLinger = time.Hour
+	// maxLingering and maxUnsent bound the memory of Intents.
+	maxLingering = 200_000
+	maxUnsent    = 10_000
+	// deletesAtOnce lets the deletions keep up with the calls on a store with slow requests.
+	deletesAtOnce = 32
+)
+
+// Errors of Intents.Store for an attempt that has been begun before.
+var (
+	ErrCutOff   error = cutOffError{}
+	ErrUnderWay       = errors.New("a copy of the event is making this call")
+	ErrFinished       = errors.New("a copy of the event has made this call, and has gone on")
+)
+
+// cutOffError is a timeout, so that retries and catches treat it as one.
+type cutOffError struct{}
+
+func (cutOffError) Timeout() bool { return true }
+
+func (cutOffError) Error() string {
+	return "outcome unknown: a dispatcher was interrupted during this call, which is not repeatable; " +
+		"ask the service whether it has acted before you redrive"
+}
+
+// IntentName identifies an attempt. It is the same for each copy of the event.
+type IntentName struct{ Namespace, Attempt string }
+
+func (n IntentName) note() string { return claimcheck.OncePrefix + "intent-" + scope.Key(n.Attempt) }
+
+// intentNote is the text of the note. It is a stored format.
+type intentNote struct {
+	IntentName `json:"-"`
+	// Token tells the task that has created the note from all others.
+	Token string `json:"token"`
+	// Record is a hash of the position of the task's record. Tasks of other records wait for the outcome until Deadline.
+	Record   string    `json:"record"`
+	Deadline time.Time `json:"deadline,omitzero"`
+	// Route is a hash of what decides where the answer goes. A Finished intent ends only the copies that have the same Route.
+	Route    string `json:"route"`
+	Finished bool   `json:"finished,omitempty"`
+}
+
+func (i *intentNote) encode() []byte {
+	text, _ := json.Marshal(i) // it has only texts and a time
+	return text
+}
+
+// Intents keeps intents in the payload store. Its methods may be called from any goroutine.
+type Intents struct {
+	room  *claimcheck.Checkroom
+	added chan struct{} // capacity 1: lingering has grown
+
+	mu        sync.Mutex
+	lingering []lingeringIntent // the oldest first
+	// unsent has the tokens of intents that a failed request to the store may have left there, although no server has acted.
+	unsent     map[IntentName]string
+	lastUnsent time.Time
+}
+
+type lingeringIntent struct {
+	IntentName
+	until time.Time
+}
+
+// newIntents returns Intents that delete nothing until Run is called.
+func newIntents(room *claimcheck.Checkroom) *Intents {
+	return &Intents{room: room, added: make(chan struct{}, 1)}
+}
+
+// Store returns nil if the caller may make the attempt. Errors other than those above are the payload store's.
+func (s *Intents) Store(ctx context.Context, i *intentNote) error {
+	ctx, cancel := context.WithTimeout(ctx, nameTimeout)
+	defer cancel()
+	i.Token = s.takeToken(i.IntentName)
+	text, err := s.room.FirstNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL, func([]byte) bool { return true })
+	if err != nil {
+		s.keepToken(i)
+		return fmt.Errorf("store the intent of a call that is not repeatable: %w", err)
+	}
+	var first intentNote
+	switch err := json.Unmarshal(text, &first); {
+	case err != nil:
+	case first.Token == i.Token:
+		return nil
+	case first.Finished && first.Route == i.Route:
+		return ErrFinished
+	case first.Record != i.Record && time.Now().Before(first.Deadline):
+		return ErrUnderWay
+	}
+	return ErrCutOff
+}
+
+// Withdraw deletes an intent of the caller's own, so that the attempt can be made again. It does so also while the process stops.
+func (s *Intents) Withdraw(ctx context.Context, i *intentNote) {
+	if s.delete(context.WithoutCancel(ctx), i.IntentName) != nil {
+		s.keepToken(i)
+	}
+}
+
+// Finish notes that the answer to the attempt is safe. If that fails, a copy of the event takes the outcome for unknown.
+func (s *Intents) Finish(ctx context.Context, i *intentNote) {
+	ctx, cancel := context.WithTimeout(ctx, nameTimeout)
+	defer cancel()
+	i.Finished = true
+	_ = s.room.PutLastingNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL) // it tries on in the background
+}
+
+func (s *Intents) takeToken(name IntentName) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if token, kept := s.unsent[name]; kept {
+		delete(s.unsent, name)
+		return token
+	}
+	return rand.Text()
+}
+
+func (s *Intents) keepToken(i *intentNote) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.lastUnsent) > intentLinger { // other processes have taken over the events of an earlier outage
+		s.unsent = make(map[IntentName]string)
+	}
+	if len(s.unsent) < maxUnsent {
+		s.unsent[i.IntentName], s.lastUnsent = i.Token, time.Now()
+	}
+}
+
+// DeleteLater has Run delete an intent whose record is settled.
+func (s *Intents) DeleteLater(name IntentName) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.lingering) < 2*maxLingering { // else Run cannot keep up, and the intent expires
+		s.lingering = append(s.lingering, lingeringIntent{name, time.Now().Add(intentLinger)})
+	}
+	select {
+	case s.added <- struct{}{}:
+	default:
+	}
+}
+
+// Run deletes the intents of DeleteLater until ctx ends.
+func (s *Intents) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		due, left := s.takeDue()
+		var deleting sync.WaitGroup
+		for _, name := range due {
+			deleting.Go(func() {
+				if s.delete(ctx, name) != nil {
+					s.DeleteLater(name)
+					sleep.For(ctx, time.Second)
+				}
+			})
+		}
+		switch deleting.Wait(); {
+		case len(due) > 0:
+		case left > 0:
+			sleep.For(ctx, 10*time.Second)
+		default:
+			select {
+			case <-s.added:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+func (s *Intents) takeDue() (due []IntentName, left int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(due) < deletesAtOnce && len(s.lingering) > 0 && (len(s.lingering) > maxLingering || time.Now().After(s.lingering[0].until)) {
+		due, s.lingering = append(due, s.lingering[0].IntentName), s.lingering[1:]
+	}
+	return due, len(s.lingering)
+}
+
+func (s *Intents) delete(ctx context.Context, name IntentName) error {
+	ctx, cancel := context.WithTimeout(ctx, nameTimeout)
+	defer cancel()
+	return s.room.DeleteNote(ctx, name.Namespace, name.note())
+}

@@ -1,0 +1,93 @@
+package engine
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+)
+
+// A side log is read by one reader after the other, each of which stores anew what is not due. Events
+// come in, and some are stored twice. Whatever the order of its records, those of a key are done one
+// after the other, and each once, unless a reader finds what the one before it has done.
+func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		l := newKeyQueues(1, "0", true)
+		var log []backend.Record
+		store := func(key, id string, number uint64) {
+			log = append(log, backend.Record{Key: key, Data: []byte(id), Header: []backend.Header{l.Header(number)}})
+			if r.IntN(5) == 0 {
+				log = append(log, log[len(log)-1])
+			}
+		}
+		accepted, done := map[string][]string{}, map[string][]string{}
+		for step := 0; step < 200 || len(log) > 0; step++ {
+			if step < 200 {
+				key, id := fmt.Sprint(r.IntN(4)), fmt.Sprint(step)
+				accepted[key] = append(accepted[key], id)
+				number := l.Follow(key)
+				if number == 0 {
+					number = l.Put(key, 0, time.Time{})
+				}
+				store(key, id, number)
+			}
+			if step%50 == 49 && step < 200 && seed%2 > 0 { // another one takes over
+				l = newKeyQueues(1, fmt.Sprint(step), false)
+				for own := false; !own; {
+					var number uint64
+					if number, own = l.Enter(&log[0]); !own {
+						rec := log[0]
+						rec.Header = []backend.Header{l.Header(number)}
+						log = append(log[1:], rec)
+					}
+				}
+				l.Known.Store(true)
+			}
+			for range r.IntN(3) {
+				if len(log) == 0 {
+					break
+				}
+				rec := log[0]
+				log = log[1:]
+				number, _ := l.Enter(&rec)
+				switch l.RankOf(rec.Key, number) {
+				case rankBehind:
+					log = append(log, rec)
+				case rankFirst:
+					if r.IntN(3) == 0 { // it has to wait once more
+						store(rec.Key, string(rec.Data), l.Put(rec.Key, number, time.Time{}))
+						continue
+					}
+					done[rec.Key] = append(done[rec.Key], string(rec.Data))
+					l.Remove(rec.Key, number)
+				case rankDone:
+				}
+			}
+		}
+		for key, want := range accepted {
+			if seed%2 > 0 {
+				done[key] = firsts(done[key])
+			}
+			if !slices.Equal(done[key], want) {
+				t.Fatalf("seed %d: key %s: done were %v, want %v", seed, key, done[key], want)
+			}
+		}
+		if events, due := l.Left(); events != 0 || due != neverDue {
+			t.Fatalf("seed %d: %d events are left, due at %d", seed, events, due)
+		}
+	}
+}
+
+// firsts leaves out what was there before.
+func firsts(all []string) (once []string) {
+	for _, id := range all {
+		if !slices.Contains(once, id) {
+			once = append(once, id)
+		}
+	}
+	return once
+}

@@ -1,0 +1,167 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+)
+
+const mib = 1 << 20
+
+func holderOf(s *Shares, namespace, step string) *Holder {
+	return &Holder{Shares: s, Namespace: namespace, Step: step, Beside: new(atomic.Int64)}
+}
+
+// growBy grows by n bytes: announced, or as a run does that computes them.
+func growBy(ctx context.Context, h *Holder, n int64, announced bool) error {
+	if announced {
+		return h.Grow(ctx, n)
+	}
+	for !h.MayGrow() {
+		if err := h.Grow(ctx, 0); err != nil {
+			return err
+		}
+	}
+	h.Grown(n)
+	return nil
+}
+
+// fill has holders of a step take 2 MiB each, one after the other, and keep them until the test ends.
+func fill(t *testing.T, s *Shares, namespace, step string, beside int64, announced bool) {
+	for range 200 {
+		go func() {
+			h := holderOf(s, namespace, step)
+			if h.Beside.Store(beside); growBy(t.Context(), h, 2*mib, announced) == nil {
+				<-t.Context().Done()
+				h.Grown(-2 * mib)
+			}
+		}()
+		synctest.Wait()
+	}
+}
+
+func TestAStepLeavesRoomForItsNeighboursAndANamespaceForOthers(t *testing.T) {
+	for _, announced := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := NewShares(budget.New(256 * mib))
+			for _, c := range []struct {
+				namespace, step string
+				want            int64
+			}{{"a", "1", 128}, {"a", "2", 64}, {"a", "3", 0}, {"b", "1", 32}} {
+				fill(t, s, c.namespace, c.step, 0, announced)
+				if got := s.Held(c.namespace, c.step) / mib; got < c.want-2 || got > c.want+2 {
+					t.Errorf("announced %v: step %s of %s holds %d MiB, want %d", announced, c.step, c.namespace, got, c.want)
+				}
+			}
+		})
+	}
+}
+
+func TestWhatAStepHoldsOtherwiseCountsTowardsItsShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := budget.New(256 * mib)
+		b.Force(60 * mib)
+		s := NewShares(b)
+		if fill(t, s, "a", "1", 60*mib, true); b.Used() != 128*mib {
+			t.Errorf("%d MiB are in use", b.Used()/mib)
+		}
+	})
+}
+
+func TestAWaiterGoesOnWhenOthersGiveBytesBackToTheBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := budget.New(100 * mib)
+		s := NewShares(b)
+		holderOf(s, "a", "1").Grown(10 * mib)
+		b.Force(90 * mib)
+		h := holderOf(s, "a", "1")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := h.Grow(ctx, mib); !errors.Is(err, context.DeadlineExceeded) || b.Used() != 100*mib || s.Waiting() != 0 {
+			t.Errorf("Grow returned %v, with %d bytes in use", err, b.Used())
+		}
+		time.AfterFunc(time.Minute, func() { b.Release(90 * mib) })
+		if err := h.Grow(t.Context(), mib); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
+	for seed := range uint64(12) {
+		synctest.Test(t, func(t *testing.T) {
+			const rounds, mostGrowth = 4, 5 * mib
+			b := budget.New([]int64{1, 16, 256}[seed%3] * mib)
+			s := NewShares(b)
+			var computing sync.Mutex // as turns do, it bounds how many grow by unknown amounts at once
+			var all sync.WaitGroup
+			for n := range uint64(100) {
+				all.Go(func() {
+					random := rand.New(rand.NewPCG(seed, n))
+					h, held := holderOf(s, fmt.Sprint(n%(1+seed/3)), fmt.Sprint(n%2)), int64(0)
+					for range rounds {
+						more := 1 + random.Int64N(mostGrowth)
+						announced := random.IntN(2) == 0
+						for grown := announced && h.Grow(t.Context(), more) == nil; !grown; {
+							computing.Lock()
+							if grown = h.MayGrow(); grown {
+								h.Grown(more)
+							}
+							if computing.Unlock(); !grown {
+								_ = h.Grow(t.Context(), 0)
+							}
+						}
+						if held += more; b.Used() > b.Total()+FreeShare+2*rounds*mostGrowth {
+							t.Errorf("seed %d: %d of %d MiB are in use", seed, b.Used()/mib, b.Total()/mib)
+						}
+						time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
+					}
+					h.Grown(-held)
+				})
+			}
+			if all.Wait(); b.Used() != 0 || len(s.byName) != 0 || s.all.waiting != 0 {
+				t.Errorf("seed %d: %d bytes and %d shares are left", seed, b.Used(), len(s.byName))
+			}
+		})
+	}
+}
+
+func TestOneHolderBeyondTheBudgetLeavesRoomForSmallOnes(t *testing.T) {
+	t.Parallel()
+	b := budget.New(256 * mib)
+	s := NewShares(b)
+	large, neighbour, small := holderOf(s, "a", "1"), holderOf(s, "a", "2"), holderOf(s, "b", "1")
+	if large.Grown(300 * mib); !b.TryAcquire(mib) || !small.MayGrow() || neighbour.MayGrow() {
+		t.Errorf("%d MiB are free; another namespace may grow: %t, the same one: %t", b.Free()/mib, small.MayGrow(), neighbour.MayGrow())
+	}
+	if large.Grown(100 * mib); small.MayGrow() {
+		t.Error("another namespace may grow however much is held")
+	}
+	if large.Grown(-400 * mib); b.Used() != mib {
+		t.Errorf("%d bytes are used, want only those that were acquired", b.Used())
+	}
+}
+
+func TestALargeWaiterHoldsUpOnlyItsOwnStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewShares(budget.New(256 * mib))
+		holderOf(s, "c", "1").Grown(100 * mib)
+		go func() { _ = holderOf(s, "a", "1").Grow(t.Context(), 200*mib) }()
+		synctest.Wait()
+		for _, c := range [][2]string{{"a", "1"}, {"a", "2"}, {"b", "1"}} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			if err := holderOf(s, c[0], c[1]).Grow(ctx, 5*mib); (err != nil) != (c == [2]string{"a", "1"}) {
+				t.Errorf("%v has got %v", c, err)
+			}
+			cancel()
+		}
+	})
+}

@@ -1,0 +1,244 @@
+package runfiles
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
+)
+
+// Store has the files of one workflow's runs. Any goroutine may use it.
+type Store struct {
+	Claims  *payload.Claims // nil: there is no payload store
+	Channel *flow.Channel
+	Memory  Memory // only for new files
+	// WaitsForQuota has Put fail with event.ErrPayloadFull beyond inputQuotas. It is for the input of a run that has not begun.
+	WaitsForQuota bool
+}
+
+// Memory is charged for buffers, as a growth.Holder is.
+type Memory interface {
+	Grow(ctx context.Context, n int64) error
+	Grown(n int64)
+}
+
+// Usable returns a *workflow.Error unless there is a payload store.
+func (s Store) Usable() error {
+	if s.Claims == nil {
+		return workflow.ConfigurationError("%s needs a payload store: set claim-check.store", workflow.KeepKey)
+	}
+	return nil
+}
+
+// filesBeyondQuota is how many files a run may have before the quota can stop it. Accepted runs have to end, or a full
+// namespace would stay full; but no loop may fill the store.
+const filesBeyondQuota = 16
+
+// inputQuotas is how many times its quota a namespace may have with the files of inputs. The compressed inputs that wait may fill
+// the quota once, and the first of them must still find room to be inflated.
+const inputQuotas = 2
+
+// Admit returns a *workflow.Error if a run with so many files may not get another.
+func (s Store) Admit(files int) error {
+	if files >= filesBeyondQuota {
+		if err := s.Claims.Admit(s.Channel.Namespace, -1); err != nil {
+			return workflow.LimitError("the run has %d references, and there is no room for more: %v", files, err)
+		}
+	}
+	return s.Usable()
+}
+
+// Data is what becomes a file.
+type Data struct {
+	io.Reader
+	// Length is negative if it is not known.
+	Length                int64
+	ContentType, Encoding string
+	// Partial is set for a range of the encoded data, which cannot be inflated.
+	Partial bool
+}
+
+// Put stores data, and inflates it if it is in gzip. Other compressions are a *workflow.Error, as a file has no encoding.
+// Without bytes and content type there is no file.
+func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
+	const gzipMagic = "\x1f\x8b"
+	from := bufio.NewReader(d)
+	head, err := from.Peek(len(gzipMagic))
+	inflates := gunzip.Is(d.Encoding) && string(head) == gzipMagic // else a proxy has inflated it
+	switch d.Reader = from; {
+	case err != nil && !errors.Is(err, io.EOF):
+		return nil, err
+	case len(head) == 0 && d.ContentType == "":
+		return nil, nil
+	case len(head) > 0 && (workflow.IsOtherCompression(d.Encoding) || d.Partial && gunzip.Is(d.Encoding)):
+		return nil, workflow.EncodingError(d.Encoding)
+	case inflates:
+		if d.Reader, err = gzip.NewReader(from); err != nil {
+			return nil, err
+		}
+		d.Length = -1
+	}
+	buffers := s.Claims.Memory(d.Length)
+	if err := s.Memory.Grow(ctx, buffers); err != nil {
+		return nil, err
+	}
+	defer s.Memory.Grown(-buffers)
+	src := source{Reader: d.Reader}
+	rest := io.NopCloser(&src)
+	if s.WaitsForQuota {
+		rest = s.Claims.Room().Meter(s.Channel.Namespace, &src, inputQuotas)
+	} else if inflates {
+		rest = s.Claims.Room().Meter(s.Channel.Namespace, &src, 0)
+	}
+	defer rest.Close()
+	p, err := s.Claims.Store(ctx, event.Incoming{Owner: s.Channel.LogName(), ContentType: d.ContentType, Rest: rest, Length: d.Length})
+	if errors.Is(err, event.ErrPayloadTooLarge) {
+		if quota, is := errors.AsType[*claimcheck.QuotaError](err); is {
+			return nil, workflow.LimitError("the data is larger than the %d bytes that its namespace may store: raise quotas.payloads", quota.Quota)
+		}
+		return nil, workflow.LimitError("the data is larger than %d bytes: raise claim-check.maxEventBytes", s.Claims.Limit())
+	} else if src.err != nil && errors.Is(err, src.err) {
+		return nil, fmt.Errorf("the data is cut off or damaged after %d bytes: %w", src.n, src.err)
+	} else if err != nil {
+		return nil, err
+	}
+	return s.fileOf(p, d.ContentType)
+}
+
+// source remembers its failure, for which the store is not to blame.
+type source struct {
+	io.Reader
+	n   int64
+	err error
+}
+
+func (s *source) Read(p []byte) (int, error) {
+	n, err := s.Reader.Read(p)
+	if s.n += int64(n); err != io.EOF { // not errors.Is: a wrapped io.EOF is a failure
+		s.err = err
+	}
+	return n, err
+}
+
+// Take returns the data of an event as a file. If that is stored already, it is not copied: the caller then has to keep the event's
+// record from deleting it.
+func (s Store) Take(ctx context.Context, e *event.Event) (*workflow.File, error) {
+	compressed := gunzip.Is(e.ContentEncoding()) || workflow.IsOtherCompression(e.ContentEncoding())
+	if claim, _, stored := payload.ClaimOf(e.Payload); stored && claim.Namespace() == s.Channel.Namespace && !compressed {
+		return s.fileOf(e.Payload, e.DataContentType)
+	}
+	return s.put(ctx, e)
+}
+
+// Copy is Take for an event whose record may delete its data at any time.
+func (s Store) Copy(ctx context.Context, e *event.Event) (*workflow.File, error) {
+	if _, shared, _ := payload.ClaimOf(e.Payload); shared { // only the sweeper deletes that
+		return s.Take(ctx, e)
+	}
+	return s.put(ctx, e)
+}
+
+func (s Store) put(ctx context.Context, e *event.Event) (*workflow.File, error) {
+	if err := s.Usable(); err != nil {
+		return nil, err
+	}
+	if n := len(e.Data); s.WaitsForQuota && n > 4 && gunzip.Is(e.ContentEncoding()) {
+		// gzip ends with its inflated size, so an input that has to wait need not be inflated at each attempt.
+		size := int64(binary.LittleEndian.Uint32(e.Data[n-4:]))
+		err := s.Claims.Admit(s.Channel.Namespace, size)
+		if full, is := errors.AsType[*claimcheck.QuotaError](err); is && size <= full.Quota && (full.Used+size)/inputQuotas > full.Quota {
+			return nil, err
+		}
+	}
+	d := Data{Reader: bytes.NewReader(e.Data), Length: e.Size(), ContentType: e.DataContentType, Encoding: e.ContentEncoding()}
+	if e.Payload != nil {
+		from, err := e.Payload.Open(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer from.Close()
+		d.Reader = from
+	}
+	return s.Put(ctx, d)
+}
+
+func (s Store) fileOf(p event.Payload, contentType string) (*workflow.File, error) {
+	claim, shared, _ := payload.ClaimOf(p)
+	if len(contentType) <= claimcheck.MaxContentType {
+		claim.ContentType = contentType
+	}
+	f := &workflow.File{Size: claim.Size, ContentType: claim.ContentType, SHA256: hex.EncodeToString(claim.SHA256[:]), Shared: shared}
+	return f, s.setClaim(f, claim)
+}
+
+// setClaim writes the owner beside the claim, as the runs of a removed workflow are held in another channel.
+func (s Store) setClaim(f *workflow.File, claim claimcheck.Claim) error {
+	header, err := s.Claims.Room().Header(claim)
+	if err == nil {
+		f.Claim = claim.Owner + " " + header
+	}
+	return err
+}
+
+func (s Store) claimOf(f *workflow.File) (claimcheck.Claim, error) {
+	if err := s.Usable(); err != nil {
+		return claimcheck.Claim{}, err
+	}
+	owner, header, _ := strings.Cut(f.Claim, " ")
+	claim, err := s.Claims.Room().ParseHeader(header, owner)
+	if err != nil || claim.Namespace() != s.Channel.Namespace {
+		return claim, Lost(cmp.Or(err, claimcheck.ErrOwner))
+	}
+	return claim, nil
+}
+
+// Lost is the error of a task whose file cannot be read any more.
+func Lost(why error) *workflow.Error {
+	return &workflow.Error{Type: workflow.ErrorType("runtime"), Status: 500, Title: "Data lost", Detail: fmt.Sprintf("%.400v", why)}
+}
+
+// Payload returns the data of a file. lent is as in Claims.Claimed.
+func (s Store) Payload(f *workflow.File, lent bool) (event.Payload, error) {
+	claim, err := s.claimOf(f)
+	if err != nil {
+		return nil, err
+	}
+	return s.Claims.Claimed(claim, lent), nil
+}
+
+// Is reports whether a file, which may be nil, is the payload p.
+func (s Store) Is(f *workflow.File, p event.Payload) bool {
+	if f == nil {
+		return false
+	}
+	claim, err := s.claimOf(f)
+	return err == nil && claim.Object == payload.Object(p)
+}
+
+// SignedURL is that of workflow.FileStore. The run keeps the data meanwhile, and KeepLinked does so afterwards.
+func (s Store) SignedURL(f *workflow.File, from time.Time, life time.Duration) (url string, until time.Time, _ error) {
+	claim, err := s.claimOf(f)
+	switch {
+	case err != nil:
+		return "", until, err
+	case s.Claims.LinkBase() == "":
+		return "", until, errors.New("this program serves no links to payloads")
+	}
+	until = from.Add(cmp.Or(life, s.Claims.LinkTTL()))
+	return s.Claims.LinkBase() + s.Claims.Room().SignLink(claim, until), until, nil
+}

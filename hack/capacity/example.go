@@ -1,0 +1,28 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/capacity"
+)
+
+// example is the load that the page begins with.
+var example = capacity.Load{
+	Events: 5000, Size: 4 << 10, Steps: 5, Channels: 2000, Mode: capacity.Always, Broker: capacity.NATS, Cores: 2, Zones: 1, Copies: 1,
+	Disk: capacity.DefaultDisk,
+}
+
+// withExample returns the page with the model's plan for the example between its markers.
+func withExample(page []byte) ([]byte, error) {
+	const name = "capacity-example"
+	plan, err := example.Plan()
+	if err != nil {
+		return nil, err
+	}
+	was, err := part(string(page), name)
+	if err != nil {
+		return nil, err
+	}
+	const begin = "<!-- " + name + ":begin -->"
+	return []byte(strings.Replace(string(page), begin+was, begin+"\n```\n"+plan.Text()+"```\n", 1)), nil
+}

@@ -1,0 +1,230 @@
+package adminapi
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+)
+
+const (
+	// poolBytes is the limit of each pool, to which package fair adds a reserve for other namespaces.
+	poolBytes = 64 << 20
+	// maxAnswerBytes is far above a page of any list. A larger answer is refused, not cut.
+	maxAnswerBytes = 64 << 20
+
+	// A request reserves so much of its pool while its answer is made. This also limits the requests at a time.
+	runReservation    = 32 << 20
+	listReservation   = 16 << 20
+	smallReservation  = 4 << 20
+	actionReservation = 1 << 20
+
+	// Up to maxQueued requests wait for room, for maxQueueTime, and look for it every queuePoll.
+	maxQueued    = 256
+	maxQueueTime = 10 * time.Second
+	queuePoll    = 20 * time.Millisecond
+
+	// AnswerTimeout is how long a client may take to read a whole answer. It has writeTimeout for each chunkBytes of it.
+	AnswerTimeout = 2 * time.Minute
+	chunkBytes    = 64 << 10
+)
+
+var (
+	errBusy = &Error{
+		Status: http.StatusServiceUnavailable,
+		Text:   "busy: too many requests are being answered, or their clients read slowly; ask again in a moment",
+	}
+	errAnswerTooLarge = bad("the answer has more than %d MiB: choose a namespace or flow, or a lower limit; ask for /metrics in gzip", maxAnswerBytes>>20)
+)
+
+// Limiter bounds the memory that the requests to one admin server take, and shares it among namespaces. The zero value is ready.
+type Limiter struct {
+	// There are several pools so that readers of large runs do not hold up the lists, and no reader an action or the metrics.
+	runs, lists, actions, forgets, metrics budget.Usage
+
+	queued  budget.Usage
+	refused atomic.Uint64
+}
+
+type limiterKey struct{}
+
+// Wrap puts the routes of next that use Limited under l. Only a route knows the namespace that its caller has been admitted to.
+func (l *Limiter) Wrap(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), limiterKey{}, l)))
+	})
+}
+
+// Refused counts the requests that have found no room.
+func (l *Limiter) Refused() uint64 { return l.refused.Load() }
+
+// LimitedHandler is Limited for a route that belongs to no namespace.
+func LimitedHandler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Limited(w, r, Choice{}, next.ServeHTTP) })
+}
+
+// Limited serves a request within the share of the chosen namespace, or refuses it. A server without a Limiter serves all.
+func Limited(w http.ResponseWriter, r *http.Request, c Choice, serve http.HandlerFunc) {
+	l, _ := r.Context().Value(limiterKey{}).(*Limiter)
+	if l == nil {
+		serve(w, r)
+		return
+	}
+	out := &pacedWriter{ResponseWriter: w}
+	// The server writes the end of the answer after the handler has returned.
+	defer out.extend()
+	if r.URL.Path == SendPath { // Ingress has its own limits for senders, who may wait for minutes.
+		serve(out, r)
+		return
+	}
+	held := l.reservationFor(r, &c)
+	if !l.await(r.Context(), held) {
+		l.refuse(out, errBusy)
+		return
+	}
+	defer held.resize(0)
+	switch held.pool {
+	case &l.actions, &l.forgets:
+		serve(out, r)
+	default:
+		made := &bufferedAnswer{header: w.Header(), status: http.StatusOK, held: held}
+		if serve(made, r); made.err != nil {
+			w.Header().Del("Content-Encoding")
+			l.refuse(out, made.err)
+			return
+		}
+		out.until = time.Now().Add(AnswerTimeout)
+		made.send(out)
+	}
+}
+
+func (l *Limiter) refuse(w http.ResponseWriter, why error) {
+	if why == errBusy {
+		l.refused.Add(1)
+		w.Header().Set("Retry-After", "5")
+	}
+	answer(w, why)
+}
+
+// reservation is the part of a pool that one request has.
+type reservation struct {
+	pool      *budget.Usage
+	namespace string
+	bytes     int64
+}
+
+func (held *reservation) resize(bytes int64) {
+	held.pool.Add(held.namespace, bytes-held.bytes)
+	held.bytes = bytes
+}
+
+func (l *Limiter) reservationFor(r *http.Request, c *Choice) *reservation {
+	data, _ := wantsData(r) // The route reports a wrong value.
+	switch path := r.URL.Path; {
+	case path == ForgetPath: // It reads the runs that it erases.
+		return &reservation{&l.forgets, c.Namespace, listReservation}
+	case r.Method == http.MethodPost:
+		return &reservation{&l.actions, c.Namespace, actionReservation}
+	case path == "/metrics": // Scrapers have no namespace, so they share by their addresses.
+		host, _, _ := net.SplitHostPort(r.RemoteAddr)
+		return &reservation{&l.metrics, host, listReservation}
+	case path == RecordedPath, path == WhyPath:
+		return &reservation{&l.runs, c.Namespace, runReservation}
+	case data, c.Limit > DefaultLimit, path == EventsPath && c.ID == "", path == CountsPath:
+		return &reservation{&l.lists, c.Namespace, listReservation}
+	}
+	return &reservation{&l.lists, c.Namespace, smallReservation}
+}
+
+// await takes a reservation, and reports whether there was room for it in time.
+func (l *Limiter) await(ctx context.Context, held *reservation) bool {
+	take := func() bool { return held.pool.Take(held.namespace, held.bytes, poolBytes) }
+	if take() {
+		return true
+	}
+	if !l.queued.Take(held.namespace, 1, maxQueued) {
+		return false
+	}
+	defer l.queued.Add(held.namespace, -1)
+	ctx, cancel := context.WithTimeout(ctx, maxQueueTime)
+	defer cancel()
+	for poll := time.Tick(queuePoll); !take(); {
+		select {
+		case <-poll:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// bufferedAnswer is made whole before it is sent. So a slow client holds only its bytes, and not all that they were made from.
+type bufferedAnswer struct {
+	header http.Header
+	status int
+	chunks [][]byte
+	size   int64
+	held   *reservation
+	err    error
+}
+
+func (a *bufferedAnswer) Header() http.Header    { return a.header }
+func (a *bufferedAnswer) WriteHeader(status int) { a.status = status }
+
+func (a *bufferedAnswer) Write(p []byte) (int, error) {
+	a.size += int64(len(p))
+	switch growth := a.size - a.held.bytes; {
+	case a.err != nil:
+	case a.size > maxAnswerBytes:
+		a.err = errAnswerTooLarge
+	case growth > 0 && a.held.pool.Total()+growth > 2*poolBytes:
+		a.err = errBusy
+	default:
+		a.held.resize(max(a.size, a.held.bytes))
+		a.chunks = append(a.chunks, bytes.Clone(p))
+		return len(p), nil
+	}
+	return 0, a.err
+}
+
+func (a *bufferedAnswer) send(w http.ResponseWriter) {
+	a.held.resize(a.size + chunkBytes) // The connection has buffers, too.
+	w.WriteHeader(a.status)
+	for _, chunk := range a.chunks {
+		if _, err := w.Write(chunk); err != nil {
+			return // The server closes the connection, so the client knows that the answer is incomplete.
+		}
+	}
+}
+
+// pacedWriter gives up a client that stalls, or that is still reading at until, if that is set.
+type pacedWriter struct {
+	http.ResponseWriter
+	until time.Time
+}
+
+func (w *pacedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w *pacedWriter) extend() {
+	deadline := time.Now().Add(writeTimeout)
+	if !w.until.IsZero() && w.until.Before(deadline) {
+		deadline = w.until
+	}
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline) // If the connection is gone, the write says so.
+}
+
+func (w *pacedWriter) Write(p []byte) (written int, _ error) {
+	for chunk := range slices.Chunk(p, chunkBytes) {
+		w.extend()
+		n, err := w.ResponseWriter.Write(chunk)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}

@@ -1,0 +1,234 @@
+package adminapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/sidestep-dev/sidestep/internal/history"
+)
+
+// The routes of the history of runs. Every dispatcher gives the same answers.
+const (
+	ReachPath     = "/api/v1/history"        // one Reach
+	SummariesPath = "/api/v1/history/runs"   // one history.Summary a line
+	CountsPath    = "/api/v1/history/counts" // one history.Count a line
+	RecordedPath  = "/api/v1/history/run"    // one Recorded
+	ForgetPath    = "/api/v1/history/forget" // one Forgotten
+	// ForgottenPath has a process hide its recent calls of a run that another one has erased.
+	ForgottenPath = "/api/v1/history/forgotten"
+	// WhyPath answers with one Seen: what history, the store and recent calls together say of an id.
+	WhyPath = "/api/v1/history/why"
+)
+
+// Reach says whether history can be asked, and what it lacks.
+type Reach struct {
+	history.Extent
+	// Off is why there is no database, and Away why it does not answer.
+	Off  string `json:"off,omitempty"`
+	Away string `json:"away,omitempty"`
+}
+
+// Recorded has the runs with one id, the latest first. If history is off or away it has none, and Reach says so.
+type Recorded struct {
+	Runs []RecordedRun `json:"runs"`
+	// More runs have the id than are told.
+	More bool `json:"more,omitempty"`
+	// Next, as Choice.After, asks for the runs that were too large for this page.
+	Next  string `json:"next,omitempty"`
+	Reach Reach  `json:"reach"`
+}
+
+// RecordedRun is a run without the texts of its definitions, which may have logins.
+type RecordedRun struct {
+	history.Run
+	// NextEntries, as Choice.After, asks for a page of this run's entries: the first if its middle is omitted, else the next.
+	NextEntries string `json:"nextEntries,omitempty"`
+	// Whole is set by a client that has read those pages, and wants no call left out.
+	Whole bool `json:"-"`
+	// Tasks are those of the last definition that a workflow's run has followed.
+	Tasks []Task `json:"tasks,omitempty"`
+	// HasData: its data is kept, whether or not it was asked for.
+	HasData bool `json:"hasData,omitempty"`
+	// Env and Secrets come with its data, for a test: the run's $env, and made-up values for the keys that it reads of secrets.
+	Env     map[string]string            `json:"env,omitempty"`
+	Secrets map[string]map[string]string `json:"secrets,omitempty"`
+	// SeesBytes: it may matter to the workflow how the JSON of an answer is written.
+	SeesBytes bool `json:"seesBytes,omitempty"`
+}
+
+// Forgotten says what was erased.
+type Forgotten struct {
+	Runs []history.Summary `json:"runs"`
+	// Answers counts the answers that were kept for callers.
+	Answers int `json:"answers"`
+	// Files counts the files of workflows that are gone from the payload store.
+	Files int `json:"files,omitempty"`
+	// Remains says in words what is left of the runs.
+	Remains []string `json:"remains"`
+}
+
+// DamagedFile says where erased runs may remain while history.Extent.Damaged is set.
+const DamagedFile = "the damaged database that was set aside: delete history.db.damaged"
+
+// MayForget returns why the runs with an id cannot be erased, or nil.
+func MayForget(id string, runs []history.Summary, damaged bool) error {
+	refuse := func(status int, format string, v ...any) error {
+		return &Error{Status: status, Text: fmt.Sprintf(format, v...)}
+	}
+	if len(runs) == 0 && damaged {
+		return refuse(http.StatusNotFound, "history has no run %.80q, but it may be in %s", id, DamagedFile)
+	}
+	if len(runs) == 0 {
+		return refuse(http.StatusNotFound, "history has no run %.80q", id)
+	}
+	for i := range runs {
+		switch r, first := &runs[i], &runs[0]; {
+		case r.Namespace != first.Namespace:
+			return refuse(http.StatusConflict, "runs in %s and in %s have this id, and none was erased: say which namespace", first.Namespace, r.Namespace)
+		case r.Source != first.Source:
+			return refuse(http.StatusConflict, "runs from %.80q and from %.80q have this id, and none was erased: say which source", first.Source, r.Source)
+		case r.Status == history.Unfinished:
+			return refuse(http.StatusConflict, "%.80q is unfinished in %s, and nothing was erased: wait for its end, or cancel it first", id, r.Flow)
+		}
+	}
+	return nil
+}
+
+// OfID returns the choice of all that has the chosen name, in whichever flow.
+func (c Choice) OfID() Choice { return Choice{Namespace: c.Namespace, ID: c.ID, Source: c.Source} }
+
+// Archive has the history of runs. An *Error that it returns sets the answer's status.
+type Archive interface {
+	Reach(ctx context.Context, c Choice) (Reach, error)
+	// Summaries lists the chosen runs, the latest start first.
+	Summaries(ctx context.Context, c Choice, f RunFilter) ([]history.Summary, error)
+	Counts(ctx context.Context, c Choice, f RunFilter, by history.Grouping) ([]history.Count, error)
+	// Recorded returns the runs with the chosen ID, with their data if that is wanted.
+	Recorded(ctx context.Context, c Choice, data bool) (Recorded, error)
+	// Forget erases the runs with the chosen ID. They must have one sender, and must all have ended.
+	Forget(ctx context.Context, c Choice) (Forgotten, error)
+	// Forgotten hides the recent calls of the runs with the chosen Namespace, Source and ID.
+	Forgotten(ctx context.Context, c Choice) error
+}
+
+// ArchiveHandler serves ReachPath and the routes beneath it. A nil guard admits every caller.
+func ArchiveHandler(a Archive, why func(ctx context.Context, c Choice, data bool) (Seen, error), guard Guard) http.Handler {
+	h := &handler{guard: guard}
+	mux := http.NewServeMux()
+	mux.Handle("GET "+ReachPath, h.read(ofHistory(func(r *http.Request, c Choice) ([]Reach, error) {
+		return alone(a.Reach(r.Context(), c))
+	})))
+	mux.Handle("GET "+SummariesPath, h.read(ofHistory(func(r *http.Request, c Choice) ([]history.Summary, error) {
+		f, err := ParseRunFilter(r.URL.Query())
+		if _, tooMany := pageOf(r, &c); err != nil || tooMany != nil {
+			return nil, cmp.Or(err, tooMany)
+		}
+		return a.Summaries(r.Context(), c, f)
+	}), append(filterParameters(), after)...))
+	mux.Handle("GET "+CountsPath, h.read(ofHistory(func(r *http.Request, c Choice) ([]history.Count, error) {
+		f, err := ParseRunFilter(r.URL.Query())
+		if err != nil {
+			return nil, err
+		}
+		by, err := parseGrouping(r.URL.Query(), &f)
+		if err != nil {
+			return nil, err
+		}
+		return a.Counts(r.Context(), c, f, by)
+	}), append(filterParameters(), "every", "by")...))
+	mux.Handle("GET "+RecordedPath, h.read(ofID(a.Recorded), "data", runParameter, after))
+	mux.Handle("GET "+WhyPath, h.read(ofID(why), "data", runParameter, after))
+	mux.Handle("POST "+ForgetPath, h.act(ofID(func(ctx context.Context, c Choice, _ bool) (Forgotten, error) { return a.Forget(ctx, c) })))
+	mux.Handle("POST "+ForgottenPath, h.act(ofID(func(ctx context.Context, c Choice, _ bool) (struct{}, error) {
+		return struct{}{}, a.Forgotten(ctx, c)
+	})))
+	return mux
+}
+
+// ofHistory refuses the parameters that history cannot choose by: to ignore them would choose too much.
+func ofHistory[T any](ask func(*http.Request, Choice) ([]T, error)) route {
+	return func(w http.ResponseWriter, r *http.Request, c Choice) error {
+		if c.Subscription+c.Reason+c.Type != "" || c.OlderThan != 0 {
+			return bad("history does not choose by subscription, reason, type or older-than: use flow, id, source, status, label, since or until")
+		}
+		all, err := ask(r, c)
+		if err == nil {
+			lines(w, all)
+		}
+		return err
+	}
+}
+
+func ofID[T any](ask func(ctx context.Context, c Choice, data bool) (T, error)) route {
+	return ofHistory(func(r *http.Request, c Choice) ([]T, error) {
+		data, err := wantsData(r)
+		if err != nil || c.ID == "" {
+			return nil, cmp.Or(err, bad("say which run by id, and perhaps by source, flow and namespace"))
+		}
+		return alone(ask(r.Context(), c, data))
+	})
+}
+
+func alone[T any](one T, err error) ([]T, error) { return []T{one}, err }
+
+// single makes a call whose answer is one line.
+func single[T any](ctx context.Context, c *Client, method, path string, q url.Values) (one T, _ error) {
+	all, err := list[T](ctx, c, method, path, q)
+	if len(all) == 0 {
+		return one, cmp.Or(err, io.ErrUnexpectedEOF)
+	}
+	return all[0], err
+}
+
+// Reach implements Archive.
+func (c *Client) Reach(ctx context.Context, choice Choice) (Reach, error) {
+	return single[Reach](ctx, c, http.MethodGet, ReachPath, choice.Query())
+}
+
+// Summaries implements Archive.
+func (c *Client) Summaries(ctx context.Context, choice Choice, f RunFilter) ([]history.Summary, error) {
+	return list[history.Summary](ctx, c, http.MethodGet, SummariesPath, f.addTo(choice.Query()))
+}
+
+// Counts implements Archive.
+func (c *Client) Counts(ctx context.Context, choice Choice, f RunFilter, by history.Grouping) ([]history.Count, error) {
+	q := f.addTo(choice.Query())
+	if by.Every != 0 {
+		q.Set("every", by.Every.String())
+	}
+	if by.Version {
+		q.Set("by", "version")
+	}
+	return list[history.Count](ctx, c, http.MethodGet, CountsPath, q)
+}
+
+// Recorded implements Archive. It reads all pages.
+func (c *Client) Recorded(ctx context.Context, choice Choice, data bool) (Recorded, error) {
+	q := choice.Query()
+	q.Set("data", strconv.FormatBool(data))
+	var runs []RecordedRun
+	for {
+		page, err := single[Recorded](ctx, c, http.MethodGet, RecordedPath, q)
+		if runs = append(runs, page.Runs...); err != nil || page.Next == "" {
+			page.Runs = runs
+			return page, err
+		}
+		q.Set(after, page.Next)
+	}
+}
+
+// Forget implements Archive.
+func (c *Client) Forget(ctx context.Context, choice Choice) (Forgotten, error) {
+	return single[Forgotten](ctx, c, http.MethodPost, ForgetPath, choice.Query())
+}
+
+// Forgotten implements Archive.
+func (c *Client) Forgotten(ctx context.Context, choice Choice) error {
+	_, err := single[struct{}](ctx, c, http.MethodPost, ForgottenPath, choice.Query())
+	return err
+}

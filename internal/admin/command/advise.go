@@ -1,0 +1,225 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+)
+
+// The least savings that are worth a change: time per event, and bytes per hour.
+const (
+	worthTime  = 100 * time.Microsecond
+	worthBytes = 100 << 20
+)
+
+// advice is to run steps that follow one another in one pod, with the savings that the measurements promise.
+type advice struct {
+	Flow  string   `json:"flow"`
+	Steps []string `json:"steps"`
+	// Between is the time between an answer and the call of the next step, and Network the network's
+	// part of that: of all steps together, for half of the events.
+	Between time.Duration `json:"betweenNs"`
+	Network time.Duration `json:"networkNs"`
+	// Rate is how many events a second go this way, and BytesPerHour the traffic that would leave the network.
+	Rate         float64 `json:"rate"`
+	BytesPerHour int64   `json:"bytesPerHour"`
+	// Busy is how many events each step works on at a time, on average.
+	Busy []float64 `json:"busy"`
+
+	steps []*flowStep
+}
+
+func (a *app) adviseCommand() *cobra.Command {
+	patch := false
+	c := &cobra.Command{
+		Use:   "advise [FLOW]",
+		Short: "Say which steps should share a pod, and what that saves",
+		Long: "Says which steps of a flow should share a pod, what that saves by what was\n" +
+			"measured in the last minutes, and what it costs in scaling. --patch prints how.",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: a.completeSteps,
+		RunE: func(c *cobra.Command, args []string) error {
+			if patch && len(args) == 0 {
+				return usagef("say which flow: %s --patch", c.UseLine())
+			}
+			f, choice, err := a.connectTo(c, args)
+			if err != nil {
+				return err
+			}
+			all, err := a.advise(c.Context(), f, choice)
+			switch {
+			case err != nil:
+				return err
+			case patch:
+				return a.printPatches(c.Context(), f, all)
+			case a.asJSON():
+				return printJSON(a, all...)
+			}
+			a.printAdvice(f, all)
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&patch, "patch", false, "print what to apply for that, and nothing else")
+	return c
+}
+
+// advise asks the dispatchers, and returns the most valuable advice first.
+func (a *app) advise(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]advice, error) {
+	steps, err := a.flowSteps(ctx, f, choice)
+	if err != nil {
+		return nil, err
+	}
+	choice.Limit = adminapi.MaxListed
+	seen, err := a.seen(ctx, f, choice)
+	if err != nil {
+		return nil, err
+	}
+	return adviceOn(steps, seen.Events), nil
+}
+
+// link has the measurements between two steps that may share a pod.
+type link struct {
+	from, to *flowStep
+	between  []time.Duration
+	bytes    int64 // of all of these events
+}
+
+// adviceOn finds steps in a row that could share a pod, and do not.
+func adviceOn(steps []flowStep, events []adminapi.Event) []advice {
+	at := make(map[string]*flowStep, len(steps))
+	for i := range steps {
+		at[steps[i].Subscription] = &steps[i]
+	}
+	links := make(map[*flowStep]*link) // by the first step
+	follows := make(map[*flowStep]bool)
+	for i := range steps {
+		from := &steps[i]
+		to := at[from.Next]
+		if from.Next == "" || to == nil || to.Calls == 0 || 2*to.InPod > to.Calls {
+			continue
+		}
+		if l := measured(from, to, events); l != nil {
+			links[from], follows[to] = l, true
+		}
+	}
+	var all []advice
+	for i := range steps {
+		if first := &steps[i]; links[first] != nil && !follows[first] {
+			if one := sumLinks(first, links); one.Between+one.Network >= worthTime || one.BytesPerHour >= worthBytes {
+				all = append(all, one)
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b advice) int { return int(b.Between + b.Network - a.Between - a.Network) })
+	return all
+}
+
+// measured returns the measurements between two steps, from events sorted newest first. It is nil
+// if none went from one to the other, or the last one did so within a pod.
+func measured(from, to *flowStep, events []adminapi.Event) *link {
+	l := &link{from: from, to: to}
+	for i := range events {
+		var answered *adminapi.Hop
+		for j := range events[i].Hops {
+			h := &events[i].Hops[j]
+			if h.Leg != adminapi.ToStep || h.Attempt != 1 {
+				continue
+			}
+			switch h.Namespace + "/" + h.Subscription {
+			case from.Subscription:
+				if answered = nil; !h.Failed() {
+					answered = h
+				}
+			case to.Subscription:
+				if h.Travel == adminapi.InPod && len(l.between) == 0 {
+					return nil
+				}
+				if answered != nil && h.Travel != adminapi.InPod && !h.Start.Before(answered.End()) {
+					l.between = append(l.between, h.Start.Sub(answered.End()))
+					l.bytes += h.Bytes
+				}
+				answered = nil
+			}
+		}
+	}
+	if len(l.between) == 0 {
+		return nil
+	}
+	slices.Sort(l.between)
+	return l
+}
+
+// sumLinks adds up the links from a step on.
+func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
+	one := advice{Flow: flowName(&first.Step), Rate: first.Rate}
+	add := func(s *flowStep) {
+		one.steps, one.Steps = append(one.steps, s), append(one.Steps, stepName(&s.Step))
+		one.Busy = append(one.Busy, s.Rate*s.Took.Seconds())
+	}
+	add(first)
+	for l := links[first]; l != nil && len(one.steps) <= len(links); l = links[l.to] {
+		add(l.to)
+		n := int64(len(l.between))
+		one.Between += l.between[n/2]
+		one.Network += l.to.RoundTrip
+		// An answer goes to the dispatcher, and from there to the next step.
+		one.BytesPerHour += int64(2 * float64(l.bytes/n) * l.to.Rate * 3600)
+	}
+	return one
+}
+
+func (a *app) printAdvice(f *Fleet, all []advice) {
+	s := a.screen
+	if len(all) == 0 {
+		s.Printf("Nothing is to be gained by other pods, as far as the last events tell.\n")
+		return
+	}
+	for i := range all {
+		one := &all[i]
+		if i > 0 {
+			s.Printf("\n")
+		}
+		flow := terminal.Text(f.short(one.Flow))
+		s.Printf("%s\n", s.Bold(s.Cut(flow+": "+inWords(one.Steps)+" in one pod", s.Width)))
+		s.Printf("  up to %s less for an event: %s between steps, %s of network\n",
+			s.Green(terminal.Brief(one.Between+one.Network)), terminal.Brief(one.Between), terminal.Brief(one.Network))
+		s.Printf("  %s an hour less on the network, at %.1f events a second\n", terminal.Size(one.BytesPerHour), one.Rate)
+		var busy []string
+		for _, n := range one.Busy {
+			busy = append(busy, fmt.Sprintf("%.1f", n))
+		}
+		s.Printf("  %s\n", s.Cut("but they scale together: they work on "+inWords(busy)+" events at a time", s.Width-2))
+		s.Printf("  How:  %s\n", terminal.Text(a.next("advise "+words(f.short(one.Flow))+" --patch")))
+	}
+}
+
+// inWords joins words as "a, b and c".
+func inWords(all []string) string {
+	if n := len(all); n > 1 {
+		return strings.Join(all[:n-1], ", ") + " and " + all[n-1]
+	}
+	return strings.Join(all, "")
+}
+
+// printPatches prints how to follow advice.
+func (a *app) printPatches(ctx context.Context, f *Fleet, all []advice) error {
+	if len(all) == 0 {
+		return errors.New("there is nothing to change: other pods would gain nothing, as far as the last events tell")
+	}
+	for i := range all {
+		text, err := a.patch(ctx, f, &all[i])
+		if err != nil {
+			return fmt.Errorf("%s cannot share a pod yet: %w", inWords(all[i].Steps), err)
+		}
+		a.screen.Printf("%s", lines(text))
+	}
+	return nil
+}

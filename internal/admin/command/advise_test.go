@@ -1,0 +1,114 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+// measuredFlow is a dispatcher that has sent 20 events through three steps, a second apart.
+func measuredFlow(t *testing.T, edit func(steps []adminapi.Step, active []adminapi.Activity)) *Fleet {
+	t.Helper()
+	names := []string{"resize", "caption", "frame"}
+	steps := make([]adminapi.Step, 3)
+	active := make([]adminapi.Activity, 3)
+	for i, name := range names {
+		steps[i] = adminapi.Step{
+			Flow: "shop/photos", Kind: "Sequence", Channel: "shop/c" + name, Subscription: "shop/" + name,
+			Destination: "http://" + name + ".shop.svc.cluster.local/", RoundTrip: 300 * time.Microsecond,
+		}
+		if i > 0 {
+			steps[i-1].Next = steps[i].Subscription
+		}
+		active[i] = adminapi.Activity{Subscription: steps[i].Subscription, Seconds: 60, Calls: 600, Took: time.Duration(60*(3-i)) * time.Second}
+	}
+	if edit != nil {
+		edit(steps, active)
+	}
+	var events []adminapi.Event
+	for i := range 20 {
+		var e adminapi.Event
+		at := time.Now().Add(time.Duration(i-60) * time.Second)
+		for _, name := range names {
+			e.Hops = append(e.Hops, adminapi.Hop{
+				Start: at, Took: 100 * time.Millisecond, ID: fmt.Sprint(i), Leg: adminapi.ToStep, Travel: adminapi.Stored, Attempt: 1, Status: 200,
+				Namespace: "shop", Channel: "c" + name, Subscription: name, Bytes: 1 << 20,
+			})
+			at = at.Add(102 * time.Millisecond)
+		}
+		events = append(events, e)
+	}
+	answers := map[string][]any{adminapi.EventsPath: {adminapi.Seen{Events: events}}}
+	for i := range steps {
+		answers[adminapi.FlowsPath] = append(answers[adminapi.FlowsPath], steps[i])
+		answers[adminapi.ActivityPath] = append(answers[adminapi.ActivityPath], active[i])
+	}
+	return &Fleet{Namespace: "shop", Dispatchers: []Dispatcher{served(t, "", answers)}}
+}
+
+func TestAdviceIsWhatWasMeasured(t *testing.T) {
+	t.Parallel()
+	out, notes, status := run(t, "kubectl-sidestep", measuredFlow(t, nil), "advise", "photos", "-o", "json")
+	var got advice
+	if err := json.Unmarshal([]byte(out), &got); err != nil || status != 0 {
+		t.Fatalf("%d, %v: %s%s", status, err, out, notes)
+	}
+	if fmt.Sprint(got.Steps) != "[resize caption frame]" || got.Between != 4*time.Millisecond || got.Network != 600*time.Microsecond ||
+		got.BytesPerHour != 4<<20*10*3600 || fmt.Sprintf("%.0f", got.Busy) != "[3 2 1]" {
+		t.Errorf("the advice is %+v", got)
+	}
+	out, _, _ = run(t, "kubectl-sidestep", measuredFlow(t, nil), "advise")
+	for _, want := range []string{
+		"photos: resize, caption and frame in one pod", "up to 4.6 ms less for an event", "140.6 GiB an hour less", "they work on 3.0, 2.0 and 1.0 events at a time", "kubectl sidestep advise photos --patch",
+	} {
+		if !strings.Contains(out, want) {
+			t.Errorf("%q is not in\n%s", want, out)
+		}
+	}
+}
+
+func TestThereIsNoAdviceWhereNothingIsGained(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		edit func(steps []adminapi.Step, active []adminapi.Activity)
+		want string
+	}{
+		"steps in a pod already": {func(_ []adminapi.Step, active []adminapi.Activity) { active[1].InPod, active[2].InPod = 600, 600 }, "Nothing is to be gained"},
+		"steps that cannot":      {func(steps []adminapi.Step, _ []adminapi.Activity) { steps[0].Next, steps[1].Next = "", "" }, "Nothing is to be gained"},
+		"some of them":           {func(steps []adminapi.Step, _ []adminapi.Activity) { steps[0].Next = "" }, "photos: caption and frame in one pod"},
+	} {
+		out, notes, status := run(t, "kubectl-sidestep", measuredFlow(t, tt.edit), "advise")
+		if status != 0 || !strings.Contains(out, tt.want) {
+			t.Errorf("%s: %d, %s%s", name, status, out, notes)
+		}
+	}
+}
+
+func TestAPatchIsTheClustersOrALocalPod(t *testing.T) {
+	t.Parallel()
+	f := measuredFlow(t, nil)
+	f.Together = func(_ context.Context, services []string) (string, error) { return fmt.Sprintln(services), nil }
+	if out, notes, _ := run(t, "kubectl-sidestep", f, "advise", "photos", "--patch"); out != "[shop/resize shop/caption shop/frame]\n" {
+		t.Errorf("on a cluster it is %q, %s", out, notes)
+	}
+	local := measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) {
+		for i := range steps {
+			steps[i].Destination, steps[i].Name = fmt.Sprintf("http://127.0.0.1:910%d", i), strings.TrimPrefix(steps[i].Subscription, "shop/")
+		}
+	})
+	out, notes, _ := run(t, "kubectl-sidestep", local, "advise", "photos", "--patch")
+	if !strings.Contains(out, "--allow 9100,9101,9102 ") || !strings.Contains(out, "  - {service: frame, port: 9102}\n") {
+		t.Errorf("here it is %q, %s", out, notes)
+	}
+	if _, notes, status := run(t, "kubectl-sidestep", measuredFlow(t, nil), "advise", "photos", "--patch"); status == 0 || !strings.Contains(notes, "declare a Service") {
+		t.Errorf("of steps without a Service it says %d, %s", status, notes)
+	}
+	if _, notes, status := run(t, "kubectl-sidestep", local, "advise", "--patch"); status != exitUsage || !strings.Contains(notes, "say which flow") {
+		t.Errorf("without a flow it says %d, %s", status, notes)
+	}
+}

@@ -1,0 +1,371 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+)
+
+// Exit statuses.
+const (
+	exitOK    = 0
+	exitError = 1 // also: the requested thing does not exist
+	exitUsage = 2 // nothing was done
+)
+
+// DefaultAddress is where dispatcher standalone has its admin address.
+const DefaultAddress = "127.0.0.1:9090"
+
+// Program is how the command was started.
+type Program struct {
+	// Args without the program's name, which is Name: a kubectl plugin's begins with "kubectl-".
+	Name string
+	Args []string
+	// Version is printed by --version.
+	Version        string
+	In             io.Reader
+	Stdout, Stderr io.Writer
+	// Connect reaches clusters.
+	Connect Connect
+	Local   []Local
+}
+
+// Local is a command that works on files. It needs the engine, so the caller of Run brings it along.
+type Local struct {
+	Name, About string
+	// Run reads its own flags, prints its errors under the program's name, and returns the exit status.
+	Run func(ctx context.Context, program string, args []string) int
+}
+
+// Run runs the command in the arguments, and returns the exit status.
+func Run(ctx context.Context, p Program) int {
+	a := &app{Program: p, status: exitOK, screen: terminal.New(p.Stdout, false), notes: terminal.New(p.Stderr, false)}
+	a.plugin = strings.HasPrefix(filepath.Base(p.Name), "kubectl-")
+	root := a.root()
+	root.SetArgs(p.Args)
+	root.SetIn(p.In)
+	root.SetOut(p.Stdout)
+	root.SetErr(p.Stderr)
+	err := root.ExecuteContext(ctx)
+	if a.fleet != nil && a.fleet.Close != nil {
+		a.fleet.Close()
+	}
+	var usage usageError
+	switch {
+	case err == nil:
+		return a.status
+	case errors.As(err, &usage):
+		a.fail(err.Error())
+		return exitUsage
+	case ctx.Err() != nil && errors.Is(err, context.Canceled):
+		a.fail("stopped")
+		return exitError
+	}
+	a.fail(a.explain(err))
+	return exitError
+}
+
+// lines applies terminal.Text to each line of a text.
+func lines(s string) string {
+	all := strings.Split(s, "\n")
+	for i := range all {
+		all[i] = terminal.Text(all[i])
+	}
+	return strings.Join(all, "\n")
+}
+
+// fail prints an error.
+func (a *app) fail(text string) {
+	a.notes.Printf("%s\n", fit(a.name()+": "+lines(text), a.notes.Width))
+}
+
+// fit breaks lines that are too long: after a semicolon, or else between words. An indented line is a
+// command, and stays whole to be copied.
+func fit(text string, width int) string {
+	var out []string
+	for _, line := range strings.Split(text, "\n") {
+		if strings.HasPrefix(line, "  ") {
+			out = append(out, line)
+			continue
+		}
+		for terminal.Columns(line) > width {
+			head, tail, found := strings.Cut(line, "; ")
+			if !found || terminal.Columns(head) >= width {
+				break
+			}
+			out, line = append(out, head+";"), tail
+		}
+		at := 0
+		for i, word := range strings.Split(line, " ") {
+			n := terminal.Columns(word)
+			switch {
+			case i == 0:
+				out = append(out, word)
+				at = n
+				continue
+			case at+1+n > width:
+				out = append(out, "  "+word)
+				at = 2 + n
+				continue
+			}
+			out[len(out)-1] += " " + word
+			at += 1 + n
+		}
+	}
+	return strings.Join(out, "\n")
+}
+
+// app is one run of the command.
+type app struct {
+	Program
+	plugin  bool
+	screen  *terminal.Screen // for answers
+	notes   *terminal.Screen // for progress and warnings
+	cluster Cluster
+	address string
+	output  string
+	fleet   *Fleet
+	status  int                                    // the exit status, unless there is an error
+	flags   interface{ Changed(name string) bool } // the flags of all commands
+}
+
+// name returns the program's name as the user has typed it.
+func (a *app) name() string {
+	if a.plugin {
+		return "kubectl sidestep"
+	}
+	return "sidestep"
+}
+
+// next returns a command to type next: with the flags that say which cluster or process is meant,
+// if there were any.
+func (a *app) next(line string) string {
+	line = a.name() + " " + line
+	c := &a.cluster
+	for _, flag := range []struct{ name, short, value string }{
+		{"address", "--address ", a.address},
+		{"kubeconfig", "--kubeconfig ", c.Kubeconfig},
+		{"context", "--context ", c.Context},
+		{"system-namespace", "--system-namespace ", c.System},
+		{"service-account", "--service-account ", c.ServiceAccount},
+		{"namespace", "-n ", c.Namespace},
+	} {
+		if a.flags.Changed(flag.name) {
+			line += " " + flag.short + words(flag.value)
+		}
+	}
+	if c.All {
+		line += " -A"
+	}
+	return line
+}
+
+func (a *app) root() *cobra.Command {
+	root := group(&cobra.Command{
+		Use:   "sidestep",
+		Short: "Write, test, run and watch workflows and event flows",
+		Long: "Sidestep runs durable workflows and Knative event flows. This program writes,\n" +
+			"tests and runs them on this machine, and looks into those that run here or,\n" +
+			"with -n, -A, --context or --kubeconfig, on a cluster.",
+		Version:           a.Version,
+		SilenceErrors:     true,
+		SilenceUsage:      true,
+		PersistentPreRunE: func(*cobra.Command, []string) error { return a.check() },
+	})
+	root.SetUsageTemplate(usageTemplate)
+	if a.plugin {
+		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl sidestep"}
+	}
+	root.SetVersionTemplate("{{.Version}}\n")
+	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		return usagef("%w; \"%s --help\" lists the flags", err, c.CommandPath())
+	})
+	f := root.PersistentFlags()
+	a.flags = f
+	f.StringVar(&a.address, "address", DefaultAddress, "admin `address` of a dispatcher on this machine")
+	f.StringVarP(&a.output, "output", "o", "text", "`format`: text, or json with one object a line")
+	f.StringVarP(&a.cluster.Namespace, "namespace", "n", "", "`namespace` of the flows, on a cluster")
+	f.BoolVarP(&a.cluster.All, "all-namespaces", "A", false, "flows of all namespaces of a cluster")
+	f.StringVar(&a.cluster.Kubeconfig, "kubeconfig", "", "`file` that says how to reach the cluster")
+	f.StringVar(&a.cluster.Context, "context", "", "`context` of the kubeconfig")
+	f.StringVar(&a.cluster.System, "system-namespace", "knative-eventing", "`namespace` of the dispatchers")
+	f.StringVar(&a.cluster.ServiceAccount, "service-account", "",
+		"`name` of a ServiceAccount to act as, if the kubeconfig has no token")
+	section(root, "Write and run, on this machine", append(a.localCommands(), a.wrapCommand())...)
+	section(root, "Send and watch", a.flowsCommand(), a.sendCommand(), a.eventsCommand(), a.whyCommand(), a.runsCommand(), a.joinsCommand(), a.uiCommand())
+	section(root, "Repair", a.cancelCommand(), a.forgetCommand(), a.captureCommand(), a.deadCommand(), a.migrateCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false),
+		a.releaseCommand(), a.removedCommand())
+	section(root, "Plan", a.shadowCommand(), a.adviseCommand(), a.capacityCommand())
+	plainUse(root)
+	return root
+}
+
+// section adds commands under a heading of the help.
+func section(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title})
+	for _, c := range commands {
+		c.GroupID = title
+		root.AddCommand(c)
+	}
+}
+
+func (a *app) localCommands() (all []*cobra.Command) {
+	for _, l := range a.Local {
+		run := func(c *cobra.Command, args []string) { a.status = l.Run(c.Root().Context(), a.name(), args) }
+		c := &cobra.Command{Use: l.Name, Short: strings.ToUpper(l.About[:1]) + l.About[1:], DisableFlagParsing: true, Run: run}
+		c.SetHelpFunc(func(c *cobra.Command, _ []string) { run(c, []string{"--help"}) })
+		all = append(all, c)
+	}
+	return all
+}
+
+// plainUse has no "[flags]" behind each command: all have some.
+func plainUse(c *cobra.Command) {
+	c.DisableFlagsInUseLine = true
+	for _, sub := range c.Commands() {
+		plainUse(sub)
+	}
+}
+
+func (a *app) check() error {
+	if a.output != "text" && a.output != "json" {
+		return usagef("-o is %q: want text or json", a.output)
+	}
+	return nil
+}
+
+// onCluster reports whether a cluster is meant, rather than a process that listens here.
+func (a *app) onCluster(c *cobra.Command) bool {
+	f := c.Flags()
+	return !f.Changed("address") && (a.plugin || f.Changed("namespace") || f.Changed("all-namespaces") || f.Changed("kubeconfig") || f.Changed("context"))
+}
+
+// connect reaches the dispatchers that the flags name.
+func (a *app) connect(c *cobra.Command) (f *Fleet, err error) {
+	switch {
+	case !a.onCluster(c):
+		f, err = local(a.address, a.cluster.Namespace)
+	case a.Connect == nil:
+		return nil, usagef("this program was built without what it takes to reach a cluster: give an --address")
+	default:
+		f, err = a.Connect(c.Context(), a.cluster)
+	}
+	a.fleet = f
+	return f, err
+}
+
+// group sets up a command that only has subcommands.
+func group(c *cobra.Command) *cobra.Command {
+	c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
+	c.SuggestionsMinimumDistance = 2
+	c.Args = func(c *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		if near := c.SuggestionsFor(args[0]); len(near) > 0 {
+			return usagef("there is no command %q; did you mean \"%s %s\"?", args[0], c.CommandPath(), near[0])
+		}
+		return usagef("there is no command %q; \"%s --help\" lists them", args[0], c.CommandPath())
+	}
+	return c
+}
+
+// usageTemplate is cobra's, in 80 columns.
+const usageTemplate = `Usage:
+  {{if .HasAvailableSubCommands}}{{.CommandPath}} COMMAND{{else}}{{.UseLine}}{{end}}
+{{- if .HasAvailableSubCommands}}
+{{- range $group := .Groups}}
+
+{{.Title}}:
+{{- range $.Commands}}{{if eq .GroupID $group.ID}}
+  {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}
+{{- end}}
+
+{{if .Groups}}Other commands{{else}}Commands{{end}}:
+{{- range .Commands}}{{if and (not .GroupID) (or .IsAvailableCommand (eq .Name "help"))}}
+  {{rpad .Name .NamePadding}} {{.Short}}{{end}}{{end}}
+{{- end}}
+{{- if .HasAvailableLocalFlags}}
+
+Flags:
+{{.LocalFlags.FlagUsagesWrapped 80 | trimTrailingWhitespaces}}
+{{- end}}
+{{- if .HasAvailableInheritedFlags}}
+
+Flags of all commands:
+{{.InheritedFlags.FlagUsagesWrapped 80 | trimTrailingWhitespaces}}
+{{- end}}
+
+Exit status: 0, 1 if something failed or is not there, 2 if it was misspelt.
+`
+
+// explain returns an error's text with its remedy.
+func (a *app) explain(err error) string {
+	var dial *net.OpError
+	if errors.As(err, &dial) && dial.Op == "dial" && a.fleet != nil && a.fleet.Close == nil {
+		return fmt.Sprintf("no dispatcher answers at %s (%v).\n"+
+			"Start one:              sidestep standalone -f FILE\n"+
+			"or say where it is:     %s --address HOST:PORT ...\n"+
+			"or ask a cluster's:     %s -n NAMESPACE ...", a.address, dial.Err, a.name(), a.name())
+	}
+	return reason(err)
+}
+
+// reason returns an error without the address of a dispatcher in a cluster, which nobody can use.
+func reason(err error) string {
+	var call *url.Error
+	if errors.As(err, &call) && !errors.Is(err, io.EOF) {
+		return call.Err.Error()
+	}
+	return err.Error()
+}
+
+// skipped says that one of several dispatchers did not answer.
+func (a *app) skipped(d Dispatcher, err error) {
+	a.notes.Printf("%s: %s does not answer, and what it alone knows is missing: %s\n", a.name(), d.Name, terminal.Text(reason(err)))
+}
+
+// asJSON reports whether the answer is for a program.
+func (a *app) asJSON() bool { return a.output == "json" }
+
+// printJSON writes each value on a line.
+func printJSON[T any](a *app, all ...T) error {
+	out := json.NewEncoder(a.Stdout)
+	out.SetEscapeHTML(false)
+	for _, v := range all {
+		if err := out.Encode(v); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isTerminal reports whether a person can answer a question.
+func isTerminal(r io.Reader) bool {
+	f, ok := r.(*os.File)
+	return ok && terminal.Is(f)
+}
+
+// filters adds the flags that choose among events.
+func filters(c *cobra.Command, choice *adminapi.Choice) {
+	f := c.Flags()
+	f.StringVar(&choice.Type, "type", "", "only events of this CloudEvents type")
+	f.StringVar(&choice.Source, "source", "", "only events from this source")
+	f.Func("older-than", "only what happened at least this `duration` ago: 30m, 12h, 7d", func(s string) (err error) {
+		choice.OlderThan, err = notation.ParseDuration(s)
+		return err
+	})
+}

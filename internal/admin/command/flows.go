@@ -1,0 +1,340 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// flowStep is a step, with its activity in the last minute.
+type flowStep struct {
+	adminapi.Step
+	Rate     float64       `json:"rate"` // calls a second
+	Calls    int64         `json:"calls"`
+	Failed   int64         `json:"failed"`
+	InPod    int64         `json:"inPod"`
+	Took     time.Duration `json:"tookNs"` // of a call, on average
+	Pod      string        `json:"pod,omitempty"`
+	LastFail string        `json:"lastFailure,omitempty"`
+}
+
+func (a *app) flowsCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "flows [FLOW [STEP]]",
+		Short: "List flows and their steps: rate, errors, what waits",
+		Long: "Lists flows and their steps, with what they did in the last minute:\n\n" +
+			"  RATE    calls of the step     LAG     events that it has, or that wait for it\n" +
+			"  FAILED  how many of them did  OLDEST  how long the first of them has waited\n" +
+			"  TAKES   time of a call        DEAD    dead letters in the store",
+		Args:              cobra.MaximumNArgs(2),
+		ValidArgsFunction: a.completeSteps,
+		RunE: func(c *cobra.Command, args []string) error {
+			f, choice, err := a.connectTo(c, args)
+			if err != nil {
+				return err
+			}
+			all, err := a.flowSteps(c.Context(), f, choice)
+			if err != nil {
+				return err
+			}
+			if a.asJSON() {
+				return printJSON(a, all...)
+			}
+			a.printFlows(f, all)
+			return nil
+		},
+	}
+}
+
+// flowSteps joins steps with their activity.
+func (a *app) flowSteps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]flowStep, error) {
+	steps, err := a.steps(ctx, f, choice)
+	if err != nil {
+		return nil, err
+	}
+	active, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Activity, error) {
+		return d.Activity(ctx, choice)
+	})
+	if err != nil {
+		return nil, err
+	}
+	all := make([]flowStep, len(steps))
+	at := make(map[string]*flowStep, len(steps))
+	for i := range steps {
+		all[i].Step = steps[i]
+		at[steps[i].Subscription] = &all[i]
+	}
+	for _, some := range active {
+		for _, one := range some {
+			if s := at[one.Subscription]; s != nil {
+				s.add(&one)
+			}
+		}
+	}
+	for i := range all {
+		if s := &all[i]; s.Calls > 0 {
+			s.Took /= time.Duration(s.Calls)
+		}
+	}
+	return all, nil
+}
+
+// add adds one dispatcher's activity; Took is the sum until all are there.
+func (s *flowStep) add(one *adminapi.Activity) {
+	s.Rate += float64(one.Calls) / one.Seconds
+	s.Calls += one.Calls
+	s.Failed += one.Failed
+	s.InPod += one.InPod
+	s.Took += one.Took
+	s.Pod, s.LastFail = cmp.Or(one.Pod, s.Pod), cmp.Or(one.Problem, s.LastFail)
+}
+
+// hangsFrom is how long a step has an event before that is worth a remark.
+const hangsFrom = 5 * time.Second
+
+// numbers is how wide all columns after the name are.
+const numbers = 52
+
+func (a *app) printFlows(f *Fleet, all []flowStep) {
+	s := a.screen
+	if len(all) == 0 {
+		s.Printf("There is no flow%s.\n", inNamespace(f))
+		return
+	}
+	name := min(s.Width, 110) - numbers
+	s.Printf("%s\n", s.Dim(fmt.Sprintf("%s  %7s  %6s  %8s  %7s  %7s  %5s", s.Pad("FLOW", name), "RATE", "FAILED", "TAKES", "LAG", "OLDEST", "DEAD")))
+	last, shared := "", sharedProblem(all)
+	for i := range all {
+		step := &all[i]
+		if flow := flowName(&step.Step); flow != last {
+			last = flow
+			s.Printf("%s\n", s.Bold(terminal.Text(f.short(flow)))+s.Dim(strings.TrimRight("  "+step.Kind, " ")))
+		}
+		if step.Subscription == "" {
+			s.Printf("  %s\n", s.Dim("no step: its events are done at once"))
+			continue
+		}
+		if onlyHandsOut(&step.Step) && step.Problem == shared {
+			continue
+		}
+		s.Printf("%s\n", strings.TrimRight(a.flowRow(step, name), " "))
+		if step.Paused {
+			resume := a.next("resume " + words(f.short(flowName(&step.Step)), stepName(&step.Step)))
+			s.Printf("    paused; to have it go on:\n    %s\n", terminal.Text(resume)) // whole, to be copied
+		}
+		if step.Shadow != "" {
+			compare := a.next("shadow " + words(f.short(flowName(&step.Step)), stepName(&step.Step)))
+			s.Printf("    %s gets the same events; to compare them:\n    %s\n", terminal.Text(timeline.Place(step.Shadow)), terminal.Text(compare))
+		}
+		if step.Problem != shared {
+			s.Printf("    %s\n", terminal.Text("problem: "+step.Problem)) // in full: it may name the remedy
+		}
+		for _, note := range remarks(step) {
+			s.Printf("    %s\n", a.uncut(terminal.Text(note), 4))
+		}
+	}
+	told := make(map[string]bool)
+	for i := range all {
+		if circle := all[i].Circle; circle != "" && !told[circle] {
+			told[circle] = true
+			s.Printf("\n%s\n", s.Red(terminal.Text("Triggers answer each other in a circle: "+circle)))
+			s.Printf("Have a step answer with another type, or narrow a filter.\n")
+		}
+		if flow := flowName(&all[i].Step); all[i].Full != "" && !told[all[i].Full] {
+			told[all[i].Full] = true
+			if slices.ContainsFunc(all, func(o flowStep) bool { return o.Full == all[i].Full && flowName(&o.Step) != flow }) {
+				flow += " and others"
+			}
+			s.Printf("\n%s\n", s.Red(terminal.Text("senders to "+f.short(flow)+" get 503: "+all[i].Full)))
+		}
+	}
+	if shared != "" {
+		s.Printf("\n%s\n", s.Red(terminal.Text("problem of all steps: "+shared)))
+	}
+}
+
+// onlyHandsOut reports whether a subscription merely hands events to the branches of a Parallel or to the Triggers of a
+// Broker, and has nothing to show. Nobody has written it as a step.
+func onlyHandsOut(s *adminapi.Step) bool {
+	front := (s.Kind == sequence.ParallelKind || s.Kind == sequence.BrokerKind) && sequence.IsEntrance(s.Channel)
+	return front && s.Destination == "" && !s.Paused && s.Here()+s.Later+s.DeadLetters == 0
+}
+
+// sharedProblem returns the Problem of several steps if all have the same, as when the backend does not
+// answer, and otherwise "".
+func sharedProblem(all []flowStep) string {
+	if len(all) < 2 || slices.ContainsFunc(all, func(s flowStep) bool { return s.Problem != all[0].Problem }) {
+		return ""
+	}
+	return all[0].Problem
+}
+
+func (a *app) flowRow(step *flowStep, name int) string {
+	s := a.screen
+	rate, failed, took, oldest, dead := "-", "-", "-", "-", "-"
+	if step.Calls > 0 {
+		rate, took = rateOf(step.Calls, step.Rate), terminal.Brief(step.Took)
+		failed = fmt.Sprintf("%.0f %%", 100*float64(step.Failed)/float64(step.Calls))
+	}
+	if step.Oldest != nil && step.Here() > 0 {
+		oldest = terminal.Age(time.Since(*step.Oldest))
+	}
+	if step.DeadLetters > 0 {
+		dead = short(step.DeadLetters)
+	}
+	paint := func(on bool, colour func(string) string, text string) string {
+		if on {
+			return colour(text)
+		}
+		return text
+	}
+	return fmt.Sprintf("  %s  %7s  %s  %8s  %s  %7s  %s", s.Pad(stepName(&step.Step), name-2), rate,
+		paint(step.Failed > 0, s.Red, fmt.Sprintf("%6s", failed)), took,
+		paint(step.Paused, s.Yellow, fmt.Sprintf("%7s", short(step.Here()))), oldest,
+		paint(step.DeadLetters > 0, s.Yellow, fmt.Sprintf("%5s", dead)))
+}
+
+// remarks returns the notes on a step that its numbers do not show.
+func remarks(step *flowStep) (all []string) {
+	if step.Removed {
+		all = append(all, "left over from an edit or a deletion: this row goes when its events have moved on")
+	}
+	if since := step.AttemptSince; since != nil && time.Since(*since) >= hangsFrom {
+		hangs := fmt.Sprintf("has %s since %s", plural(step.Attempts, "event", "events"), terminal.Age(time.Since(*since)))
+		if step.AttemptUntil != nil {
+			hangs += " without an answer; the timeout ends in " + terminal.Age(max(0, time.Until(*step.AttemptUntil)))
+		}
+		all = append(all, hangs)
+	}
+	if l := step.Limit; l != nil {
+		all = append(all, "gets "+limits(l)+" at most")
+	}
+	if waiting := min(step.Waiting, step.Here()-step.Attempts); waiting > 0 { // without the events that a step has just now
+		all = append(all, plural(waiting, "event waits for its", "events wait for their")+" next attempt")
+	}
+	if step.Later > 0 {
+		all = append(all, plural(step.Later, "event is", "events are")+" to be delivered later")
+	}
+	if step.UnansweredFormer {
+		all = append(all, plural(step.Unanswered, "run waits", "runs wait")+" here from before an edit: \"runs\" says for which step")
+	} else if step.Unanswered > 0 {
+		all = append(all, plural(step.Unanswered, "run waits", "runs wait")+" for a late answer")
+	}
+	if step.Limited > 0 {
+		all = append(all, plural(step.Limited, "run waits", "runs wait")+" for a limit")
+	}
+	if step.Unjoined > 0 {
+		all = append(all, plural(step.Unjoined, "run waits", "runs wait")+" in the join")
+	}
+	if step.CallsFlow != "" {
+		all = append(all, "is the flow "+step.CallsFlow)
+	}
+	if step.LastFail != "" {
+		all = append(all, "last call: "+step.LastFail)
+	}
+	if step.InPod > 0 {
+		all = append(all, fmt.Sprintf("%.0f %% of calls in one pod with other steps, %s", 100*float64(step.InPod)/float64(step.Calls), step.Pod))
+	}
+	return all
+}
+
+// limits formats a limit as "4 events at a time and 30 a minute".
+func limits(l *adminapi.Limit) string {
+	var all []string
+	if l.InFlight > 0 {
+		all = append(all, plural(int64(l.InFlight), "event", "events")+" at a time")
+	}
+	if l.Rate > 0 {
+		all = append(all, rateInWords(l.Rate))
+	}
+	if l.By != "" {
+		return cmp.Or(strings.Join(all, " and "), "a fair share") + " for each " + l.By
+	}
+	return strings.Join(all, " and ")
+}
+
+// rateInWords formats a rate as "50 a second", or as "100 an hour" where that is the number that
+// somebody wrote.
+func rateInWords(rate float64) string {
+	units := []struct {
+		name    string
+		seconds float64
+	}{{"a second", 1}, {"a minute", 60}, {"an hour", 3600}}
+	for _, unit := range units {
+		if n := rate * unit.seconds; math.Round(n) >= 1 && math.Abs(n-math.Round(n)) < 1e-6 {
+			return fmt.Sprintf("%.0f %s", n, unit.name)
+		}
+	}
+	return strconv.FormatFloat(rate, 'g', 3, 64) + " a second"
+}
+
+func inNamespace(f *Fleet) string {
+	if f.Namespace == "" {
+		return ""
+	}
+	return " in namespace " + f.Namespace
+}
+
+// rateOf writes the calls of the last minute. A few are counted, so that one call is one.
+func rateOf(calls int64, rate float64) string {
+	if calls < 60 {
+		return fmt.Sprintf("%d/min", calls)
+	}
+	return perSecond(rate)
+}
+
+func perSecond(rate float64) string {
+	if rate < 100 {
+		return fmt.Sprintf("%.1f/s", rate)
+	}
+	return short(int64(rate)) + "/s"
+}
+
+// short formats a number in at most six characters.
+func short(n int64) string {
+	switch {
+	case n < 100_000:
+		return fmt.Sprint(n)
+	case n < 10_000_000:
+		return fmt.Sprintf("%.0fk", float64(n)/1e3)
+	}
+	return fmt.Sprintf("%.0fM", float64(n)/1e6)
+}
+
+func plural(n int64, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, many)
+}
+
+// words quotes arguments for a shell.
+func words(all ...string) string {
+	for i, w := range all {
+		switch {
+		case terminal.Text(w) != w: // with characters that nobody can type
+			w = strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(w)
+			all[i] = "$'" + terminal.Text(w) + "'"
+		case w == "" || strings.ContainsFunc(w, special):
+			all[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+// special reports whether a shell may take a character for something else.
+func special(r rune) bool {
+	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./:,+@%=", r))
+}

@@ -1,0 +1,256 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
+)
+
+// historyFlags are the flags with which "runs" asks history. Each is the parameter of its name.
+type historyFlags struct {
+	given url.Values
+	count bool
+}
+
+func addHistoryFlags(c *cobra.Command) *historyFlags {
+	h := &historyFlags{given: make(url.Values)}
+	for name, usage := range map[string]string{
+		"status":      "runs in history with this `status`: " + strings.Join(adminapi.RunStatuses(), ", "),
+		"since":       "only runs that started since this `time`: 2h, today, yesterday, 2026-01-31",
+		"until":       "only runs that started before this `time`",
+		"label":       "only runs with this label, as `NAME=VALUE`; may be repeated",
+		"slower-than": "only runs that took longer than this `duration`",
+	} {
+		c.Flags().Func(name, usage, func(value string) error {
+			h.given.Add(name, value)
+			return nil
+		})
+	}
+	c.Flags().BoolVar(&h.count, "count", false, "count the runs in history by status")
+	_ = c.RegisterFlagCompletionFunc("status", cobra.FixedCompletions(adminapi.RunStatuses(), cobra.ShellCompDirectiveNoFileComp))
+	return h
+}
+
+func (h *historyFlags) any() bool { return h.count || len(h.given) > 0 }
+
+// runsInHistory is "runs" with historyFlags.
+func (a *app) runsInHistory(ctx context.Context, f *Fleet, args []string, c adminapi.Choice, h *historyFlags) error {
+	if len(args) > 1 || c.Reason+c.Task+c.Type != "" || c.OlderThan != 0 {
+		return usagef("a step, --reason, --task, --type and --older-than choose among waiting runs; " +
+			"they do not go with --status, --since, --until, --label, --slower-than or --count")
+	}
+	h.given.Set("status", strings.Join(h.given["status"], ","))
+	filter, err := adminapi.ParseRunFilter(h.given)
+	if err != nil {
+		return usagef("--%w", err)
+	}
+	all := &mergedFleet{a, f}
+	if unknown := a.chosen(ctx, f, args, &c); unknown != nil { // history outlasts its flow
+		c.Flow = args[0]
+		if some, _ := all.Summaries(ctx, adminapi.Choice{Flow: c.Flow, Limit: 1}, adminapi.RunFilter{}); len(some) == 0 {
+			return unknown
+		}
+	}
+	if h.count {
+		err = all.countRuns(ctx, c, filter)
+	} else {
+		err = all.listRuns(ctx, c, filter)
+	}
+	if err != nil {
+		return err
+	}
+	reach, _ := all.Reach(ctx, adminapi.Choice{Flow: c.Flow, Channel: c.Channel}) // the runs are of use without it
+	a.warn(lacks(&reach, &filter))
+	return nil
+}
+
+func (a *app) warn(notes []string) {
+	for _, text := range notes {
+		a.fail(text)
+	}
+}
+
+// mostGaps are named.
+const mostGaps = 3
+
+// lacks says what history does not have of the time that a filter chooses.
+func lacks(r *adminapi.Reach, f *adminapi.RunFilter) (all []string) {
+	if r.Away != "" {
+		return []string{r.Away}
+	}
+	if r.Trimmed.After(f.Since) {
+		all = append(all, fmt.Sprintf("history is capped at %s: runs that started before %s may be deleted", terminal.Size(r.MaxBytes), clock(r.Trimmed)))
+	}
+	gaps := slices.DeleteFunc(slices.Clone(r.Gaps), func(g history.Gap) bool {
+		return g.Until.Before(f.Since) || !f.Until.IsZero() && g.From.After(f.Until)
+	})
+	for _, g := range gaps[:min(len(gaps), mostGaps)] {
+		from := "before"
+		if g.From.Unix() > 0 {
+			from = "from " + clock(g.From) + " to"
+		}
+		text := fmt.Sprintf("the history of %s has a gap %s %s: %s", cmp.Or(g.Flow, "all flows"), from, clock(g.Until), g.Reason)
+		all = append(all, strings.TrimSuffix(text, ": "))
+	}
+	if more := len(gaps) - mostGaps; more > 0 {
+		all = append(all, "history has "+terminal.Count(more, "earlier gap"))
+	}
+	return all
+}
+
+func (u *mergedFleet) countRuns(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter) error {
+	c.After = ""
+	found, err := u.Counts(ctx, c, f, history.Grouping{})
+	if err != nil {
+		return err
+	}
+	var counts []history.Count // also those of 0
+	total := history.Count{Status: "in all"}
+	for _, status := range history.Statuses() {
+		if len(f.Statuses) > 0 && !slices.Contains(f.Statuses, status) {
+			continue
+		}
+		n := history.Count{Status: status}
+		if at := slices.IndexFunc(found, func(n history.Count) bool { return n.Status == status }); at >= 0 {
+			n = found[at]
+		} else if status == history.Unknown && len(f.Statuses) == 0 {
+			continue // most installations never have one
+		}
+		counts, total.Runs = append(counts, n), total.Runs+n.Runs
+	}
+	if u.asJSON() {
+		return printJSON(u.app, counts...)
+	}
+	if len(counts) > 1 {
+		counts = append(counts, total)
+	}
+	for _, n := range counts {
+		u.screen.Printf("%*d  %s\n", len(fmt.Sprint(total.Runs)), n.Runs, n.Status)
+	}
+	return nil
+}
+
+// listRuns prints each page as it comes: the limit may be millions.
+func (u *mergedFleet) listRuns(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter) error {
+	most, listed := cmp.Or(c.Limit, adminapi.DefaultLimit), 0
+	for {
+		c.Limit = min(most-listed, adminapi.MaxListed)
+		some, err := u.Summaries(ctx, c, f)
+		if err == nil && u.asJSON() {
+			err = printJSON(u.app, some...)
+		} else if len(some) > 0 {
+			u.printSummaries(some, listed == 0)
+		}
+		if err != nil {
+			return err
+		}
+		if listed += len(some); len(some) < c.Limit || listed == most {
+			break
+		}
+		c.After = some[len(some)-1].Cursor
+	}
+	switch s := u.screen; {
+	case u.asJSON():
+	case listed == 0:
+		s.Printf("History has no such run%s.\n%s\n", inNamespace(u.fleet), s.Dim(whichHaveHistory))
+	case listed == most:
+		s.Printf("... and perhaps more: --count counts them, and --limit %d shows as many\n", 10*most)
+	default:
+		s.Printf("\n%s\n", s.Dim("All of one: "+u.next("why ID")))
+	}
+	return nil
+}
+
+const whichHaveHistory = "Workflows have history by default, and other flows if they set \"history\"."
+
+func (a *app) printSummaries(all []history.Summary, heading bool) {
+	s := a.screen
+	id, flow := len("ID"), len("FLOW")
+	for i := range all {
+		id, flow = max(id, terminal.Columns(terminal.Text(all[i].ID))), max(flow, len(a.flowOfRun(&all[i])))
+	}
+	id = min(id, 64)
+	if heading {
+		s.Printf("%s\n", s.Dim(fmt.Sprintf("%-12s  %-*s  %-*s  %-10s  %8s  %s", "STARTED", id, "ID", flow, "FLOW", "STATUS", "TOOK", "ABOUT")))
+	}
+	for i := range all {
+		r, took, paint := &all[i], "-", s.Yellow
+		if d, known := r.Took(); known {
+			took = terminal.Brief(d)
+		}
+		if !r.Ended.IsZero() && r.Status != history.Unknown {
+			if paint = s.Red; r.Status == history.Completed {
+				paint = s.Green
+			}
+		}
+		about := s.Cut(terminal.Text(labelsOf(r)), 80)
+		if r.Error != nil {
+			about += "  " + strings.TrimPrefix(r.Error.Task+": "+timeline.Failure(r.Error), ": ")
+		}
+		s.Printf("%s\n", strings.TrimSpace(fmt.Sprintf("%-12s  %s  %s  %s  %8s  %s", clock(r.Started), s.Pad(terminal.Text(r.ID), id),
+			s.Pad(a.flowOfRun(r), flow), paint(s.Pad(terminal.Text(string(r.Status)), 10)), took, terminal.Text(strings.TrimSpace(about)))))
+	}
+}
+
+func (a *app) flowOfRun(r *history.Summary) string {
+	return terminal.Text(a.fleet.short(r.Namespace + "/" + r.Flow))
+}
+
+func labelsOf(r *history.Summary) string {
+	var all []string
+	for _, name := range slices.Sorted(maps.Keys(r.Labels)) {
+		all = append(all, name+"="+r.Labels[name])
+	}
+	return strings.Join(all, " ")
+}
+
+// anyWithHistory is one, but also passes over the dispatchers of a release without history.
+func anyWithHistory[T any](f *Fleet, ask func(Dispatcher) (T, error)) (answer T, err error) {
+	for _, d := range f.Dispatchers {
+		if answer, err = ask(d); !unreached(err) && !adminapi.IsMissing(err) {
+			break
+		}
+	}
+	return answer, err
+}
+
+// Reach implements adminapi.Archive.
+func (u *mergedFleet) Reach(ctx context.Context, c adminapi.Choice) (adminapi.Reach, error) {
+	reach, err := anyWithHistory(u.fleet, func(d Dispatcher) (adminapi.Reach, error) { return d.Reach(ctx, u.in(c)) })
+	if adminapi.IsMissing(err) {
+		return adminapi.Reach{Off: olderRelease}, nil
+	}
+	return reach, err
+}
+
+const olderRelease = "history is off: the dispatchers are of a release without it"
+
+// Summaries implements adminapi.Archive.
+func (u *mergedFleet) Summaries(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter) ([]history.Summary, error) {
+	return anyWithHistory(u.fleet, func(d Dispatcher) ([]history.Summary, error) { return d.Summaries(ctx, u.in(c), f) })
+}
+
+// Counts implements adminapi.Archive.
+func (u *mergedFleet) Counts(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter, by history.Grouping) ([]history.Count, error) {
+	return anyWithHistory(u.fleet, func(d Dispatcher) ([]history.Count, error) { return d.Counts(ctx, u.in(c), f, by) })
+}
+
+// Recorded implements adminapi.Archive.
+func (u *mergedFleet) Recorded(ctx context.Context, c adminapi.Choice, data bool) (adminapi.Recorded, error) {
+	found, err := anyWithHistory(u.fleet, func(d Dispatcher) (adminapi.Recorded, error) { return d.Recorded(ctx, u.in(c), data) })
+	if adminapi.IsMissing(err) {
+		return adminapi.Recorded{Reach: adminapi.Reach{Off: olderRelease}}, nil
+	}
+	return found, err
+}

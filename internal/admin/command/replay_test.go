@@ -1,0 +1,31 @@
+package command
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+// The template of a flow says nothing to channels that exist on a cluster.
+func TestAFlowThatKeepsNothingIsToldHowToKeep(t *testing.T) {
+	t.Parallel()
+	answers := map[string][]any{
+		adminapi.DeliveredPath: nil, adminapi.EventsPath: {adminapi.Seen{}}, adminapi.ActivityPath: nil,
+		adminapi.FlowsPath: {adminapi.Step{Flow: "shop/photos", Kind: "Sequence", Channel: "shop/photos-kn-sequence-0", Subscription: "shop/photos-kn-sequence-0"}},
+	}
+	cluster := &Fleet{Dispatchers: []Dispatcher{served(t, "", answers)}, Close: func() {}}
+	_, notes, status := run(t, "kubectl-sidestep", cluster, "replay", "photos")
+	if want := "\n  kubectl -n shop patch sidestepchannel photos-kn-sequence-0 --type merge -p '{\"spec\":{\"retain\":\"24h\"}}'\nWrite retain: 24h into its channelTemplate, too"; status != exitError || !strings.Contains(notes, want) {
+		t.Errorf("on a cluster: %d, %s\nwant %s", status, notes, want)
+	}
+	_, notes, status = run(t, "sidestep", &Fleet{Dispatchers: cluster.Dispatchers}, "replay", "photos", "-n", "shop")
+	if status != exitError || !strings.Contains(notes, "channelTemplate") {
+		t.Errorf("of files: %d, %s", status, notes)
+	}
+	answers[adminapi.FlowsPath] = []any{adminapi.Step{Flow: "shop/hub", Kind: "Broker", Channel: "shop/bill-kn-trigger", Subscription: "shop/bill"}}
+	_, notes, status = run(t, "kubectl-sidestep", cluster, "replay", "hub")
+	if status != exitError || !strings.Contains(notes, "what Brokers deliver is not kept") {
+		t.Errorf("of a Broker: %d, %s", status, notes)
+	}
+}

@@ -1,0 +1,169 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
+)
+
+// Why returns what history, the store and recent calls together say of an id.
+func (u *mergedFleet) Why(ctx context.Context, c adminapi.Choice, data bool) (adminapi.Seen, error) {
+	return u.whyWith(ctx, c, data, false)
+}
+
+// whyWith is Why. With all it leaves out no call of a long run.
+func (u *mergedFleet) whyWith(ctx context.Context, c adminapi.Choice, data, all bool) (adminapi.Seen, error) {
+	seen, unsearched := u.located(ctx, u.fleet, u.in(c).OfID())
+	recorded, err := u.Recorded(ctx, c, data)
+	if unsearched != nil && len(recorded.Runs) == 0 {
+		return seen, unsearched
+	}
+	if u.trouble(unsearched); err != nil {
+		recorded.Reach.Away = "history cannot be asked: " + reason(err)
+	}
+	for i := 0; all && i < len(recorded.Runs); i++ {
+		if err := u.readWhole(ctx, c, &recorded.Runs[i], data); err != nil {
+			return seen, err
+		}
+	}
+	timeline.WithRecorded(&seen, &recorded)
+	return seen, nil
+}
+
+// readWhole gives a run that was found by c all its entries, if it has only both ends.
+func (u *mergedFleet) readWhole(ctx context.Context, c adminapi.Choice, run *adminapi.RecordedRun, data bool) error {
+	if run.Whole = true; run.NextEntries != "" {
+		run.Entries, run.Omitted = nil, 0
+	}
+	for run.NextEntries != "" {
+		c.After = run.NextEntries
+		page, err := u.Recorded(ctx, c, data)
+		if err != nil || len(page.Runs) == 0 {
+			return fmt.Errorf("the middle of this long run cannot be read: %w", cmp.Or(err, errors.New(page.Reach.Off+page.Reach.Away)))
+		}
+		next := &page.Runs[0]
+		run.Summary, run.Entries, run.NextEntries = next.Summary, append(run.Entries, next.Entries...), next.NextEntries
+	}
+	run.NumberAttempts()
+	return nil
+}
+
+// toldNow is a line of "why -o json".
+type toldNow struct {
+	adminapi.Now
+	Run  *adminapi.ToldRun `json:"run,omitempty"`
+	Hops []adminapi.Hop    `json:"hops,omitempty"`
+}
+
+// withRun gives the first of the places the run in history, if e is one.
+func withRun(places []adminapi.Now, e *adminapi.Event) []toldNow {
+	all := make([]toldNow, len(places))
+	for i := range all {
+		if all[i].Now = places[i]; i == 0 && e != nil && e.Run != nil {
+			all[i].Run, all[i].Hops = e.Run, e.Hops
+		}
+	}
+	return all
+}
+
+// aboutRun returns the fields that history adds to a run's place.
+func (a *app) aboutRun(r *adminapi.ToldRun) [][2]string {
+	text := strings.TrimSpace(a.flowOfRun(&r.Summary) + " " + r.Version)
+	if took, known := r.Took(); known {
+		text += fmt.Sprintf(", %s after %s", r.Status, terminal.Brief(took))
+	}
+	failure := ""
+	if e := r.Error; e != nil && e.Type != "" {
+		if failure = e.Type; e.Status != 0 {
+			failure += fmt.Sprintf(", status %d", e.Status)
+		}
+	}
+	return [][2]string{{"error", failure}, {"run of", text}, {"labels", labelsOf(&r.Summary)}}
+}
+
+// printData prints what a run and each of its calls got and gave.
+func (a *app) printData(e *adminapi.Event) {
+	if a.asJSON() {
+		return
+	}
+	if e.Run == nil || !e.Run.HasData {
+		a.screen.Printf("\nHistory has no data of it: a flow keeps that with \"history: {data: true}\".\n")
+		return
+	}
+	a.printDatum("input", e.Run.Input)
+	for i := range e.Hops {
+		h := &e.Hops[i]
+		name := cmp.Or(h.Task, h.Step)
+		if h.Attempt > 1 {
+			name += fmt.Sprintf(", attempt %d,", h.Attempt)
+		}
+		a.printDatum(name+" got", h.Input)
+		a.printDatum(name+" "+cmp.Or(h.Ending, fmt.Sprint("gave ", h.Status)), h.Output)
+	}
+	a.printDatum("output", e.Run.Output)
+}
+
+func (a *app) printDatum(name string, d *history.Data) {
+	if d == nil {
+		return
+	}
+	s, body := a.screen, d.Body
+	about := terminal.Size(max(d.Size, int64(len(body))))
+	if d.Cut {
+		about = "the first " + terminal.Size(int64(len(body))) + " of " + about
+		for len(d.Body)-len(body) < utf8.UTFMax-1 && !utf8.Valid(body) { // the cut may be within a letter
+			body = body[:len(body)-1]
+		}
+	}
+	s.Printf("\n  %s  %s\n", s.Bold(terminal.Text(name)), s.Dim(strings.TrimSpace(about+" "+terminal.Text(d.ContentType))))
+	if !utf8.Valid(body) {
+		s.Printf("    It is no text: -o json has it in base64.\n")
+	} else if len(body) > 0 {
+		s.Printf("    %s\n", strings.ReplaceAll(lines(strings.TrimRight(string(body), "\n")), "\n", "\n    "))
+	}
+}
+
+// doubtsOf says what history may lack of the runs that were told.
+func (a *app) doubtsOf(id string, seen *adminapi.Seen) []string {
+	reach := adminapi.Reach{Away: seen.Reach.Away}
+	for _, g := range seen.Reach.Gaps {
+		if slices.ContainsFunc(seen.Events, func(e adminapi.Event) bool {
+			r := e.Run
+			return r != nil && (g.Flow == "" || g.Flow == r.Flow) && !g.Until.Before(r.Started) && (r.Ended.IsZero() || r.Status == history.Unknown || !g.From.After(r.Ended))
+		}) {
+			reach.Gaps = append(reach.Gaps, g)
+		}
+	}
+	all := lacks(&reach, new(adminapi.RunFilter))
+	if seen.More {
+		all = append(all, "more runs have this id:\n  "+a.next("runs --status all --id "+words(id)))
+	}
+	return all
+}
+
+// notFound says what may have become of an id that neither history nor the store has.
+func notFound(f *Fleet, id string, seen *adminapi.Seen) error {
+	text := fmt.Sprintf("no run %q is unfinished%s, and none was seen since %s.\n", id, inNamespace(f), clock(seen.Since))
+	r := seen.Reach
+	if r.Oldest.IsZero() {
+		text += "It ended before that, was dropped, has expired, or was never accepted.\n"
+	} else {
+		text += "History reaches back to " + clock(r.Oldest) + ", and does not have it.\n" +
+			"It is older, was erased, ran in a flow without history, or was never accepted.\n"
+	}
+	for _, note := range append(lacks(r, new(adminapi.RunFilter)), r.Off) {
+		if note != "" {
+			text += "Note that " + note + ".\n"
+		}
+	}
+	return errors.New(text + "A sender that got no 2xx has to send again.")
+}

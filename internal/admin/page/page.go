@@ -1,0 +1,187 @@
+package page
+
+import (
+	"crypto/rand"
+	"crypto/subtle"
+	"embed"
+	"encoding/json"
+	"net"
+	"net/http"
+	"net/netip"
+	"path"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+//go:embed static/*.html static/*.css static/*.js static/*.svg
+var static embed.FS
+
+// Prefix is where all of the page is but its beginning, which is at "/".
+const Prefix = "/page/"
+
+const (
+	sessionPath = Prefix + "session"
+	tokenHeader = "Sidestep-Page"
+
+	keyParameter = "key"
+)
+
+// policy has a browser load and call nothing but this server, and show the page in no frame.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+const otherName = "call this address by its IP address, as localhost, or by the name that it listens at (--admin NAME:PORT): " +
+	"any other name could be a stranger's, whose page would then read what is here"
+
+// Page is the page of one admin server.
+type Page struct {
+	// Payloads may be seen in a browser.
+	Payloads bool
+	// Place names the subject of the page in a few words: a cluster, or "" for this process.
+	Place string
+	// Name is the host name that the admin server listens at; "": it has an IP address or none.
+	Name string
+	// Key is the secret that a browser must send, first in the Link and then in a cookie; "": none is needed.
+	Key string
+
+	token string
+}
+
+// New makes a page with a token of its own.
+func New(place string, payloads bool) *Page {
+	return &Page{Payloads: payloads, Place: place, token: rand.Text()}
+}
+
+// Link returns the URL to open in a browser on this machine, given the address of the admin server.
+func (p *Page) Link(admin string) string {
+	host, port, err := net.SplitHostPort(admin)
+	if ip, bad := netip.ParseAddr(host); err == nil && (host == "" || bad == nil && ip.IsUnspecified()) {
+		admin = net.JoinHostPort("127.0.0.1", port)
+	}
+	if p.Key != "" {
+		return "http://" + admin + "/?" + keyParameter + "=" + p.Key
+	}
+	return "http://" + admin + "/"
+}
+
+// Wrap returns a handler that serves the page, and passes other requests on to next, the admin server. It
+// refuses requests with a foreign host name or without the Key, except for probes and metrics, which tell
+// nothing of events.
+func (p *Page) Wrap(next http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /{$}", own(func(w http.ResponseWriter, r *http.Request) { serveFile(w, r, "index.html") }))
+	mux.HandleFunc("GET "+Prefix+"{file}", own(func(w http.ResponseWriter, r *http.Request) { serveFile(w, r, r.PathValue("file")) }))
+	mux.HandleFunc("GET "+sessionPath, own(p.session))
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case p.mine(r):
+			r = r.Clone(r.Context())
+			r.Header.Del("Origin") // for which the routes refuse all pages
+			r.Header.Set(adminapi.CommandHeader, "yes")
+		case !p.Payloads && fromBrowser(r) && hasPayloads(r.URL.Path) && r.URL.Query().Has("data"):
+			refuse(w, "browsers are not shown payloads here: start the program with --show-payloads, or use the command sidestep")
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/metrics", "/healthz", "/readyz":
+			next.ServeHTTP(w, r)
+			return
+		}
+		switch {
+		case !p.IsNamed(r.Host) && !byProgram(r):
+			refuse(w, otherName)
+		case p.Key != "" && !p.enter(w, r):
+		default:
+			mux.ServeHTTP(w, r)
+		}
+	})
+}
+
+// enter reports whether a request has the cookie with the Key. If not, it answers the request: the Link gets
+// the cookie, and all others are refused.
+func (p *Page) enter(w http.ResponseWriter, r *http.Request) bool {
+	_, port, _ := net.SplitHostPort(r.Host)
+	name := "sidestep-" + port // browsers send the cookies of all ports of a host
+	if r.Method == http.MethodGet && r.URL.Path == "/" && isSame(r.URL.Query().Get(keyParameter), p.Key) {
+		http.SetCookie(w, &http.Cookie{Name: name, Value: p.Key, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode})
+		// No redirect: after a click in another page, such as a terminal in the browser, the cookie would not be sent.
+		own(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Refresh", "0; url=/") })(w, r)
+		return false
+	}
+	for _, c := range r.CookiesNamed(name) {
+		if isSame(c.Value, p.Key) {
+			return true
+		}
+	}
+	refuse(w, "open the whole link that the command has printed, with its "+keyParameter+": this page is for the user who started it")
+	return false
+}
+
+func isSame(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+
+// hasPayloads reports whether a route shows payloads if it is asked to.
+func hasPayloads(path string) bool {
+	return path == adminapi.DeadLettersPath || path == adminapi.ShadowsPath || path == adminapi.RunsPath ||
+		path == adminapi.RecordedPath || path == adminapi.WhyPath
+}
+
+// own adds the security headers of the page's own files to the answers of serve.
+func own(serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		h.Set("Content-Security-Policy", policy)
+		h.Set("X-Content-Type-Options", "nosniff")
+		h.Set("Referrer-Policy", "no-referrer")
+		h.Set("Cross-Origin-Resource-Policy", "same-origin")
+		h.Set("Cross-Origin-Opener-Policy", "same-origin")
+		h.Set("Cache-Control", "no-store")
+		serve(w, r)
+	}
+}
+
+func serveFile(w http.ResponseWriter, r *http.Request, name string) {
+	http.ServeFileFS(w, r, static, path.Join("static", name))
+}
+
+// session gives the script its token and settings. Other pages cannot read it.
+func (p *Page) session(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(map[string]any{ // or else the browser has left
+		"token": p.token, "payloads": p.Payloads, "place": p.Place,
+	})
+}
+
+// mine reports whether the page's own script has made a request.
+func (p *Page) mine(r *http.Request) bool {
+	origin, token := r.Header.Values("Origin"), r.Header.Get(tokenHeader)
+	return len(origin) == 1 && (origin[0] == "http://"+r.Host || origin[0] == "https://"+r.Host) && p.IsNamed(r.Host) && isSame(token, p.token)
+}
+
+// fromBrowser reports whether a browser has made a request: it says so itself, and no script can
+// have it say otherwise.
+func fromBrowser(r *http.Request) bool {
+	return r.Header.Get("Sec-Fetch-Mode") != "" || strings.HasPrefix(r.Header.Get("User-Agent"), "Mozilla/")
+}
+
+// IsNamed reports whether a host, with or without a port, certainly means this server: an IP address,
+// localhost, or the server's own name. Any other name could be a stranger's that resolves to this server (DNS
+// rebinding), and the stranger's page would have the same origin.
+func (p *Page) IsNamed(host string) bool {
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		host = name
+	}
+	_, err := netip.ParseAddr(strings.Trim(host, "[]"))
+	return err == nil || strings.EqualFold(host, "localhost") || p.Name != "" && strings.EqualFold(host, p.Name)
+}
+
+// byProgram reports whether a request is from a program such as the command sidestep, which sends no Accept
+// header. Browsers send one with each request whose answer a page can read.
+func byProgram(r *http.Request) bool {
+	return len(r.Header["Accept"]) == 0 && !fromBrowser(r)
+}
+
+func refuse(w http.ResponseWriter, why string) { http.Error(w, why, http.StatusForbidden) }

@@ -1,0 +1,182 @@
+package disk
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+)
+
+var (
+	// ErrOverflow says that the room or the disk has run out half way. One Reader still gets all data: after the
+	// file it reads on from the source.
+	ErrOverflow = errors.New("the spool is full")
+	// ErrUnreadable says that a file was released, or that its disk fails.
+	ErrUnreadable = errors.New("cannot read the spool")
+)
+
+// SpoolFile is written once, and may be read meanwhile.
+type SpoolFile struct {
+	spool    *Spool
+	file     *os.File
+	most     int64 // limits Spool.used
+	reserved int64
+	broken   atomic.Bool
+	released atomic.Bool
+
+	mu      sync.Mutex
+	changed sync.Cond
+	size    int64
+	after   io.Reader // follows the bytes in the file; nil until Fill has ended
+	users   int       // the owner, and each Reader
+}
+
+// reserve reports whether the file may grow to size bytes.
+func (f *SpoolFile) reserve(size int64) bool {
+	more := size - f.reserved
+	if more <= 0 {
+		return true
+	}
+	if more > f.most {
+		return false
+	}
+	if f.spool.used.Add(more) > f.most {
+		f.spool.used.Add(-more)
+		return false
+	}
+	f.reserved = size
+	return true
+}
+
+// PartSize is the memory that Fill needs.
+const PartSize = 256 << 10
+
+var parts = sync.Pool{New: func() any { return new([PartSize]byte) }}
+
+// Fill writes all of src. It returns ErrOverflow, or an error of src, which Readers get too.
+func (f *SpoolFile) Fill(src io.Reader) error {
+	var after io.Reader = ending{io.ErrUnexpectedEOF} // after a panic
+	defer f.update(func() { f.after = after })
+	part, _ := parts.Get().(*[PartSize]byte)
+	defer parts.Put(part)
+	for {
+		n, err := readPart(src, part[:])
+		if !f.write(part[:n]) {
+			if err != nil {
+				src = ending{err}
+			}
+			after = io.MultiReader(bytes.NewReader(bytes.Clone(part[:n])), src)
+			f.spool.misses.Add(1)
+			return ErrOverflow
+		}
+		if err == nil {
+			continue
+		}
+		if after = (ending{err}); err == io.EOF { // not errors.Is: a wrapped io.EOF is a failure
+			return nil
+		}
+		return err
+	}
+}
+
+// readPart fills p, as large, aligned writes cost the file system least. io.ReadFull would not tell an end from a break.
+func readPart(src io.Reader, p []byte) (n int, err error) {
+	for k := 0; n < len(p) && err == nil; n += k {
+		k, err = src.Read(p[n:])
+	}
+	return n, err
+}
+
+func (f *SpoolFile) write(p []byte) bool {
+	if !f.reserve(f.size + int64(len(p))) {
+		return false
+	}
+	if _, err := f.file.WriteAt(p, f.size); err != nil {
+		return false
+	}
+	f.update(func() { f.size += int64(len(p)) })
+	return true
+}
+
+func (f *SpoolFile) update(change func()) {
+	f.mu.Lock()
+	change()
+	f.mu.Unlock()
+	f.changed.Broadcast()
+}
+
+// ending is a reader that has only an error.
+type ending struct{ err error }
+
+func (e ending) Read([]byte) (int, error) { return 0, e.err }
+
+// Size returns the bytes in the file, once Fill has returned.
+func (f *SpoolFile) Size() int64 { return f.size }
+
+// Unreadable reports whether Open fails.
+func (f *SpoolFile) Unreadable() bool { return f.broken.Load() || f.released.Load() }
+
+// Release frees the file once its Readers are closed. It may be called again, but not during Fill.
+func (f *SpoolFile) Release() {
+	if !f.released.Swap(true) {
+		f.leave()
+	}
+}
+
+func (f *SpoolFile) leave() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.users--; f.users == 0 {
+		f.spool.used.Add(-f.reserved)
+		go f.file.Close() // the next step need not wait until the pages are freed
+	}
+}
+
+// Open returns a Reader, which must be closed, or ErrUnreadable.
+func (f *SpoolFile) Open() (*SpoolReader, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.Unreadable() {
+		return nil, ErrUnreadable
+	}
+	f.users++
+	return &SpoolReader{of: f}, nil
+}
+
+// SpoolReader reads a File from its beginning, and waits for Fill.
+type SpoolReader struct {
+	of     *SpoolFile
+	at     int64
+	closed atomic.Bool
+}
+
+func (r *SpoolReader) Read(p []byte) (int, error) {
+	f := r.of
+	f.mu.Lock()
+	for r.at == f.size && f.after == nil {
+		f.changed.Wait()
+	}
+	left, after := f.size-r.at, f.after
+	f.mu.Unlock()
+	if left == 0 {
+		return after.Read(p)
+	}
+	n, err := f.file.ReadAt(p[:min(int64(len(p)), left)], r.at)
+	if r.at += int64(n); err != nil {
+		f.broken.Store(true)
+		f.spool.misses.Add(1)
+		return n, fmt.Errorf("%w: %v", ErrUnreadable, err) // not wrapped: io.EOF would pass for the end
+	}
+	return n, nil
+}
+
+// Close may be called again.
+func (r *SpoolReader) Close() error {
+	if !r.closed.Swap(true) {
+		r.of.leave()
+	}
+	return nil
+}

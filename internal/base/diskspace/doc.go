@@ -1,2 +1,0 @@
-// Package diskspace tells how full a disk is.
-package diskspace

@@ -1,6 +1,0 @@
-//go:build !unix
-
-package shortage
-
-// limit returns 0: the limit on descriptors is not known here.
-func limit() uint64 { return 0 }

@@ -1,0 +1,68 @@
+package socket
+
+import (
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// This file lets net/http's client read an answer that came before the end of the request.
+//
+// A server that answers early and closes, as gunicorn does with a 413, resets the connection. The client's next write
+// fails, and net/http reports that error although the answer is waiting to be read.
+
+// EarlyAnswerConn discards writes after the server has reset the connection, so that reads alone decide the outcome: they return
+// the answer, or the error.
+type EarlyAnswerConn struct {
+	net.Conn
+
+	writing chan struct{} // has an element during a Write
+	reset   atomic.Pointer[error]
+}
+
+// WithEarlyAnswers returns c as a Conn.
+func WithEarlyAnswers(c net.Conn) *EarlyAnswerConn {
+	return &EarlyAnswerConn{Conn: c, writing: make(chan struct{}, 1)}
+}
+
+// Write implements net.Conn.
+func (c *EarlyAnswerConn) Write(p []byte) (int, error) {
+	c.writing <- struct{}{}
+	defer func() { <-c.writing }()
+	n, err := c.Conn.Write(p)
+	switch {
+	case IsReset(err):
+		reset := err
+		c.reset.Store(&reset)
+	case !errors.Is(err, syscall.EPIPE):
+		return n, err
+	}
+	return len(p), nil
+}
+
+// writeEnds is how long a Read waits for a Write to report a reset. A Write that takes longer has met none.
+const writeEnds = 250 * time.Millisecond
+
+// Read implements net.Conn. The system reports a reset only once. If a Write got it, a plain Read would see an orderly
+// end, and half of an answer without a length would pass for whole.
+func (c *EarlyAnswerConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if !errors.Is(err, io.EOF) {
+		return n, err
+	}
+	select {
+	case c.writing <- struct{}{}:
+		<-c.writing
+	case <-time.After(writeEnds):
+	}
+	if reset := c.reset.Load(); reset != nil {
+		return n, *reset
+	}
+	return n, err
+}
+
+// IsReset reports whether err says that the server has reset the connection without closing it in order first.
+func IsReset(err error) bool { return errors.Is(err, syscall.ECONNRESET) }

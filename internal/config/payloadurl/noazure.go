@@ -1,5 +1,0 @@
-//go:build !azure
-
-package payloadurl
-
-const hasAzure = false

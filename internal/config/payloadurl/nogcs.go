@@ -1,5 +1,0 @@
-//go:build !gcs
-
-package payloadurl
-
-const hasGCS = false

@@ -1,0 +1,5 @@
+//go:build azure
+
+package payloadstores
+
+const hasAzure = true

@@ -1,0 +1,5 @@
+//go:build gcs
+
+package payloadstores
+
+const hasGCS = true

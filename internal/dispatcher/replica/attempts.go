@@ -1,0 +1,44 @@
+package replica
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+// attempts returns the calls of the steps chosen that are not over.
+func (o *operator) attempts(c adminapi.Choice) (all []adminapi.Attempt) {
+	now, v := time.Now(), o.Dispatcher.Hold()
+	defer v.Release()
+	o.Dispatcher.UnderWay(func(u *channel.UnderWay) {
+		e := u.Event
+		if u.Leg != channel.ToStep || now.Sub(u.Start) < c.OlderThan || !chosen(&c, u.Channel, u.Subscription) ||
+			c.ID != "" && c.ID != e.ID && c.ID != u.Subscription.WorkflowID(flow.RunOf(e)) ||
+			c.Source != "" && c.Source != e.Source || c.Type != "" && c.Type != e.Type {
+			return
+		}
+		one := adminapi.Attempt{
+			Channel: u.Channel.LogName(), Subscription: u.Subscription.FullName(),
+			ID: strings.Clone(e.ID), Source: strings.Clone(e.Source), Type: strings.Clone(e.Type), Attempt: u.Attempt, Since: u.Start,
+		}
+		one.Step, one.Task, one.Entry = u.Subscription.StepName(), u.Task, strings.Clone(flow.RunOf(e).Entry)
+		if s := v.Step(u.Record); s != nil && !u.Called.IsZero() {
+			one.StoredFor = s.FullName()
+		}
+		if u.Timeout > 0 && !u.Called.IsZero() {
+			until := u.Called.Add(u.Timeout)
+			one.Until = &until
+		}
+		all = append(all, one)
+	})
+	return all
+}
+
+// tryNow has the events be tried at once that wait for another attempt at the steps chosen.
+func (o *operator) tryNow(ctx context.Context, c adminapi.Choice) (int64, error) {
+	return o.Dispatcher.TryNow(ctx, func(ch *channel.Channel, s *channel.Subscription) bool { return s != nil && chosen(&c, ch, s) })
+}

@@ -1,0 +1,102 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/history"
+)
+
+// Forget implements adminapi.Archive.
+func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgotten, error) {
+	return askHistory(ctx, a, c.Namespace, time.Minute, func(ctx context.Context, s history.Store) (out adminapi.Forgotten, err error) {
+		c.Limit = history.MaxLimit
+		if out.Runs, err = s.List(ctx, c.HistoryQuery(adminapi.RunFilter{})); err != nil {
+			return out, err
+		}
+		extent, err := s.Extent(ctx, c.HistoryQuery(adminapi.RunFilter{}))
+		if err != nil {
+			return out, err
+		}
+		if extent.Damaged {
+			out.Remains = []string{"perhaps a copy in " + adminapi.DamagedFile}
+		}
+		if err := adminapi.MayForget(c.ID, out.Runs, extent.Damaged); err != nil {
+			return out, err
+		}
+		c.Namespace, c.Source, c.ID = out.Runs[0].Namespace, out.Runs[0].Source, out.Runs[0].ID // which may have been a $workflow.id
+		if err := awaited(ctx, s, c.OfID()); err != nil {
+			return out, err
+		}
+		e := eraser{archive: a, store: s, out: &out, flows: map[string]bool{}}
+		if err := e.eraseAll(ctx, c); err != nil {
+			return out, &adminapi.Error{Status: http.StatusServiceUnavailable, Text: fmt.Sprintf("not all was erased, so ask again: %v", err)}
+		}
+		return out, a.Forgotten(ctx, c)
+	})
+}
+
+// awaited refuses an id that is unfinished in any flow: an outer run may still need the answer of an inner one.
+func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
+	open, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{Statuses: []history.Status{history.Unfinished}}))
+	if len(open) == 0 {
+		return err
+	}
+	return adminapi.MayForget(c.ID, open, false)
+}
+
+// Forgotten implements adminapi.Archive.
+func (a archive) Forgotten(_ context.Context, c adminapi.Choice) error {
+	a.erased.add(c)
+	return nil
+}
+
+// erasures hides erased runs among the recent calls, whose memory can only be overwritten.
+type erasures struct {
+	mu    sync.Mutex
+	all   []erasure
+	usage budget.Usage // of all
+}
+
+type erasure struct {
+	namespace, source, id string
+	at                    time.Time
+}
+
+// A process remembers so many erasures, of names up to that length.
+const (
+	mostErasures  = 10_000
+	longestErased = 2 << 10
+)
+
+func (e *erasures) add(c adminapi.Choice) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(c.Namespace)+len(c.Source)+len(c.ID) > longestErased {
+		return
+	}
+	e.all = append(e.all, erasure{c.Namespace, c.Source, c.ID, time.Now()})
+	if e.usage.Add(c.Namespace, 1); len(e.all) > mostErasures {
+		largest := e.usage.Largest()
+		oldest := slices.IndexFunc(e.all, func(x erasure) bool { return x.namespace == largest })
+		e.all = slices.Delete(e.all, oldest, oldest+1)
+		e.usage.Add(largest, -1)
+	}
+}
+
+func (e *erasures) hide(events []adminapi.Event) []adminapi.Event {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.DeleteFunc(events, func(event adminapi.Event) bool {
+		id := event.ID()
+		return len(event.UnderWay) == 0 && slices.ContainsFunc(e.all, func(x erasure) bool {
+			return x.id == id && x.source == event.Source() && x.namespace == event.Hops[0].Namespace && event.Last().Before(x.at)
+		})
+	})
+}

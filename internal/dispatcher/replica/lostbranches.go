@@ -1,0 +1,32 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// withoutLostBranches leaves out the positions that a Parallel has lost, unless they have something to show. Processes that
+// share a key keep such a position for as long as the Parallel exists. It has two steps: a filter, and the branch behind it.
+func withoutLostBranches(steps []adminapi.Step) []adminapi.Step {
+	idle, lost := make(map[string]bool), make(map[string]bool) // by the branch's channel
+	for i := range steps {
+		if branch := &steps[i]; branch.Removed && isIdleInParallel(branch) {
+			idle[branch.Channel] = true
+		}
+	}
+	steps = slices.DeleteFunc(steps, func(filter adminapi.Step) bool {
+		if filter.Removed || !idle[filter.Reply] || !sequence.IsEntrance(filter.Channel) || !isIdleInParallel(&filter) {
+			return false
+		}
+		lost[filter.Reply] = true
+		return true
+	})
+	return slices.DeleteFunc(steps, func(branch adminapi.Step) bool { return lost[branch.Channel] })
+}
+
+func isIdleInParallel(s *adminapi.Step) bool {
+	return s.Kind == sequence.ParallelKind && !s.Paused && s.Problem == "" &&
+		s.Lag+s.Arrived+s.Attempts+s.Later+s.Unanswered+s.Unjoined+s.Limited+s.DeadLetters == 0
+}

@@ -1,0 +1,213 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/colocate"
+	"github.com/sidestep-dev/sidestep/colocate/balance"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// Replica is a dispatcher with its servers.
+type Replica struct {
+	Config
+	// Dispatcher is there once Open was called.
+	Dispatcher *channel.Dispatcher
+
+	engine  Engine
+	hops    telemetry.Hops
+	metrics *telemetry.Metrics
+	history *telemetry.History
+	// standings are the metrics of each subscription.
+	standings *telemetry.SubscriptionMetrics
+	sender    *egress.Client
+	toShadows *egress.Client
+	pods      *colocate.Pods // nil: none
+	ready     readiness
+	erased    erasures
+
+	events, eventsTLS, admin net.Listener
+}
+
+// New makes a Replica without an engine. Nothing serves yet, but its addresses
+// are taken. Close frees it.
+func New(c Config) (*Replica, error) {
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	if err := c.Validate(); err != nil {
+		return nil, fmt.Errorf("configure replica: %w", err)
+	}
+	if c.Registry == nil {
+		c.Registry = prometheus.NewRegistry()
+	}
+	r := &Replica{Config: c, history: telemetry.NewHistory(telemetry.HistoryLimits{})}
+	if err := r.listen(); err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
+}
+
+func (r *Replica) listen() (err error) {
+	for _, l := range []struct {
+		what, address string
+		into          *net.Listener
+	}{
+		{"events", r.Listen, &r.events},
+		{"events over TLS", r.ListenTLS, &r.eventsTLS},
+		{"the admin server", r.Admin, &r.admin},
+	} {
+		if l.address == "" {
+			continue
+		}
+		if *l.into, err = net.Listen("tcp", l.address); err != nil {
+			return fmt.Errorf("listen for %s: %w", l.what, err)
+		}
+	}
+	return nil
+}
+
+// Open makes the engine, with an empty table. It is called once.
+func (r *Replica) Open(e Engine) (err error) {
+	if err := e.Validate(); err != nil {
+		return fmt.Errorf("configure replica: %w", err)
+	}
+	set := &e.Settings
+	set.MaxStructuredBytes = cmp.Or(set.MaxStructuredBytes, e.Backend.Limits().MaxRecordBytes)
+	r.engine = e
+	client := e.Egress
+	if r.admin != nil { // a simulation listens nowhere
+		client.RefuseCalls = refuseAdmin(r.admin.Addr())
+	}
+	client.MaxReplyBytes = set.MaxStructuredBytes
+	if e.Claims != nil { // not a PayloadStore that is a nil *Claims
+		client.Payloads = e.Claims
+	}
+	r.sender, r.toShadows = egress.New(client), shadowClient(&r.engine)
+	var pods channel.Pods // a nil interface, not a nil *colocate.Pods
+	if e.SlipKey != nil {
+		r.pods, err = colocate.New(colocate.Config{
+			Key: e.SlipKey, Sender: r.sender, Balance: balance.Config{Policy: set.Routing}, Logger: r.Logger,
+		})
+		if err != nil {
+			return err
+		}
+		pods = r.pods
+	}
+	r.metrics = telemetry.New(r.Registry, &r.hops)
+	r.metrics.Tell(r.Logger)
+	r.metrics.TellLost(r.Lost)
+	r.history.SetLimits(set.History)
+	r.metrics.Remember(r.history)
+	r.Dispatcher, err = channel.New(channel.Config{
+		Backend:   e.Backend,
+		Sender:    r.sender,
+		Key:       e.Key,
+		Claims:    e.Claims,
+		Pods:      pods,
+		Secrets:   e.Secrets,
+		Tuning:    set.Tuning,
+		Window:    set.Window,
+		Observer:  &observer{Metrics: r.metrics, history: r.history, entered: e.Entered, circled: e.Circle},
+		HeadStart: e.HeadStart,
+		Tracer:    e.Tracer,
+		Logger:    r.Logger,
+
+		ShadowSender: r.toShadows,
+		RunHistory:   e.RunHistory,
+		OwnerOf:      sequence.OwnerOf,
+	})
+	if err != nil {
+		return err
+	}
+	r.history.Watch(r.Dispatcher)
+	telemetry.Gauges(r.Registry, r.Dispatcher, r.Dispatcher.Budget)
+	telemetry.Joins(r.Registry, r.Dispatcher)
+	telemetry.Shadows(r.Registry, r.Dispatcher)
+	r.standings = telemetry.NewSubscriptionMetrics(r.Registry, r.Dispatcher, r.history)
+	return nil
+}
+
+// Close frees the resources of New and Open, after Serve has returned.
+func (r *Replica) Close() error {
+	var errs []error
+	if r.Dispatcher != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
+		defer cancel()
+		errs = append(errs, r.Dispatcher.Close(ctx))
+	}
+	if r.metrics != nil {
+		r.metrics.Close()
+	}
+	if r.pods != nil {
+		r.pods.Close()
+	}
+	if r.sender != nil {
+		r.sender.Close()
+		r.toShadows.Close()
+	}
+	for _, l := range []net.Listener{r.events, r.eventsTLS, r.admin} {
+		if l == nil {
+			continue
+		}
+		if err := l.Close(); !errors.Is(err, net.ErrClosed) {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// SetPods changes the pods that chains run in. Without a key for slips there are
+// none, which is no error.
+func (r *Replica) SetPods(m *colocate.Map) error {
+	if r.pods == nil {
+		return nil
+	}
+	return r.pods.SetMap(m)
+}
+
+// Use changes the settings of a running replica, except for settings that need a restart.
+func (r *Replica) Use(s Settings) error {
+	if err := r.Dispatcher.Tune(s.Tuning); err != nil {
+		return err
+	}
+	r.history.SetLimits(s.History)
+	if r.pods == nil {
+		return nil
+	}
+	return r.pods.SetPolicy(s.Routing)
+}
+
+// SetSlipKey changes the key that slips are signed with.
+func (r *Replica) SetSlipKey(key ed25519.PrivateKey) error {
+	if r.pods == nil {
+		return nil
+	}
+	return r.pods.SetKey(key)
+}
+
+// Forget reloads the certificates that are trusted for https targets.
+func (r *Replica) Forget() {
+	r.sender.Forget()
+	r.toShadows.Forget()
+}
+
+// Addresses returns the addresses of the servers for events (TLS "" if there is none) and of the
+// admin server.
+func (r *Replica) Addresses() (events, eventsTLS, admin string) {
+	if r.eventsTLS != nil {
+		eventsTLS = r.eventsTLS.Addr().String()
+	}
+	return r.events.Addr().String(), eventsTLS, r.admin.Addr().String()
+}

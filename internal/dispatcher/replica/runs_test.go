@@ -1,0 +1,139 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/command"
+)
+
+// admitting returns a Guard for the holders of some tokens, in the namespace n.
+func admitting(tokens ...string) Guard {
+	return func(w http.ResponseWriter, r *http.Request, namespace string) bool {
+		for _, token := range tokens {
+			if namespace == "n" && r.Header.Get("Authorization") == "Bearer "+token {
+				return true
+			}
+		}
+		http.Error(w, "may not", http.StatusForbidden)
+		return false
+	}
+}
+
+// pausedFleet serves two replicas that share their stores, and have a paused step at n/c.
+func pausedFleet(t *testing.T, changes ...func(*Engine)) (all []*Replica) {
+	t.Helper()
+	c, e := config(t)
+	for _, change := range changes {
+		change(&e)
+	}
+	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
+	if err != nil {
+		t.Fatal(err)
+	}
+	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := e.Backend.EnsureLog(t.Context(), backend.Log{Name: "n/c", Groups: &backend.Groups{{Name: "u"}}}); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if e.Claims, err = channel.NewClaims(channel.ClaimsConfig{Room: room}); err != nil {
+			t.Fatal(err)
+		}
+		e.Links = room.Handler()
+		r, err := open(c, e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := r.Dispatcher.Apply(&channel.Table{Channels: []*channel.Channel{{Namespace: "n", Name: "c", Subscriptions: []*channel.Subscription{
+			{UID: "u", Namespace: "n", Name: "s", Subscriber: &egress.Target{URL: "http://step.invalid"}, Step: "charge", Paused: true},
+		}}}}); err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error, 1)
+		go func() {
+			ended <- errors.Join(r.Serve(t.Context(), Life{Guard: admitting("viewer", "operator"), Actors: admitting("operator")}), r.Close())
+		}()
+		t.Cleanup(func() {
+			http.DefaultClient.CloseIdleConnections()
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+		})
+		all = append(all, r)
+	}
+	return all
+}
+
+func TestAllDispatchersKnowOfACancellationWhenItReturns(t *testing.T) {
+	t.Parallel()
+	replicas := pausedFleet(t)
+	v := replicas[0].Dispatcher.Hold()
+	defer v.Release()
+	for _, id := range []string{"order-1", "order-2", "twice", "twice"} {
+		if err := replicas[0].Dispatcher.Publish(t.Context(), v.ByLog("n/c"), &event.Event{SpecVersion: "1.0", ID: id, Source: "/shop", Type: "t"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	fleetOf := func(token string) *command.Fleet {
+		f := &command.Fleet{Namespace: "n"}
+		for _, r := range replicas {
+			_, _, admin := r.Addresses()
+			f.Dispatchers = append(f.Dispatchers, command.Dispatcher{Name: admin, Client: &adminapi.Client{URL: "http://" + admin, Token: token}})
+		}
+		return f
+	}
+	known := func(want int) {
+		t.Helper()
+		for i, r := range replicas {
+			if got := len(r.Dispatcher.Cancellations()); got != want {
+				t.Errorf("dispatcher %d knows %d cancellations, want %d", i, got, want)
+			}
+		}
+	}
+	says := func(token, line string, status int, want string) {
+		t.Helper()
+		var out bytes.Buffer
+		got := command.Run(t.Context(), command.Program{
+			Name: "sidestep", Args: append(strings.Fields(line), "-n", "n"), Stdout: &out, Stderr: &out,
+			Connect: func(context.Context, command.Cluster) (*command.Fleet, error) { return fleetOf(token), nil },
+		})
+		if got != status || !strings.Contains(out.String(), want) {
+			t.Errorf("%s of a %s ends with %d and\n%s\nwant %d and %q", line, token, got, &out, status, want)
+		}
+	}
+	says("viewer", "runs", 0, "the step to resume")
+	says("viewer", "why order-1", 0, "order-1 is waiting: charge is paused")
+	says("viewer", "cancel order-1 --yes", 1, "may not")
+	says("operator", "cancel order-1", 2, "add --yes")
+	says("operator", "cancel twice --yes", 1, "cancel twice --entry")
+	says("operator", "cancel nobody --yes", 1, "no unfinished run")
+	says("viewer", "runs --reason late", 1, "want one of turn")
+	known(0)
+	says("operator", "cancel order-1 --yes", 0, "order-1 is cancelled")
+	known(1)
+	says("viewer", "why order-1", 0, "order-1 is cancelled")
+	says("viewer", "runs --reason cancelled -o json", 0, `"id":"order-1"`)
+	says("viewer", "runs --id order-2 --type other", 0, "Found no unfinished run")
+
+	// A program that asks one dispatcher waits until the others have looked.
+	if _, err := fleetOf("operator").Dispatchers[1].Cancel(t.Context(), adminapi.Choice{Namespace: "n", ID: "order-2"}, true); err != nil {
+		t.Fatal(err)
+	}
+	for len(replicas[0].Dispatcher.Cancellations()) < 2 {
+		says("viewer", "flows", 0, "charge") // on a slow machine it takes longer
+	}
+}

@@ -1,0 +1,172 @@
+// Package schedule starts the runs of workflows that have schedule.cron, schedule.every or schedule.after.
+//
+// Every dispatcher follows every schedule, and the engine lets one of their events go on. So there is no leader whose
+// end could cost a run. What has to outlast a restart is in notes of the payload store.
+//
+// # Goroutines
+//
+// Scheduler.Run starts and awaits one for each workflow with a schedule.
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
+)
+
+// engine is a channel.Dispatcher.
+type engine interface {
+	StartScheduled(ctx context.Context, log string, due, next time.Time) error
+	Runs(context.Context, channel.RunChoice) ([]channel.StoredRun, error)
+}
+
+// version is a workflow as a table has it. One that is deleted and made again has another uid.
+type version struct{ namespace, name, uid, definition string }
+
+func (v *version) log() string { return v.namespace + "/" + v.name }
+
+// Scheduler follows the schedules of a table.
+type Scheduler struct {
+	logger *slog.Logger
+	edited chan map[string]version // has the newest versions by their logs, until Run has taken them
+}
+
+// New makes a Scheduler without schedules.
+func New(logger *slog.Logger) *Scheduler {
+	return &Scheduler{logger: logger, edited: make(chan map[string]version, 1)}
+}
+
+// Use replaces the schedules by those of a table that was applied. One goroutine at a time calls it.
+func (s *Scheduler) Use(t *channel.Table) {
+	versions := make(map[string]version)
+	for _, c := range t.Channels {
+		if c.IsWorkflow() && !c.Draining && !c.Closed {
+			versions[c.LogName()] = version{c.Namespace, c.Name, c.Subscriptions[0].UID, c.Subscriptions[0].Workflow.Definition}
+		}
+	}
+	select {
+	case <-s.edited:
+	default:
+	}
+	s.edited <- versions
+}
+
+var (
+	errEdited  = errors.New("the workflow was edited")
+	errRemoved = fmt.Errorf("%w: it is removed", errEdited)
+)
+
+// follower is the goroutine of one version.
+type follower struct {
+	version
+	schedule workflow.Schedule
+	engine   engine
+	notes    *claimcheck.Checkroom // nil: there is no payload store
+	logger   *slog.Logger
+	stop     context.CancelCauseFunc
+	// handled gets the time up to which it has started runs, when it ends. So an edit skips no run and repeats none.
+	handled chan time.Time
+}
+
+// Run starts runs until ctx ends.
+func (s *Scheduler) Run(ctx context.Context, d *channel.Dispatcher) {
+	var notes *claimcheck.Checkroom
+	if d.Claims != nil {
+		notes = d.Claims.Room()
+	}
+	s.run(ctx, d, notes)
+}
+
+func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkroom) {
+	var following sync.WaitGroup
+	defer following.Wait()
+	followers := make(map[string]*follower)
+	for {
+		var versions map[string]version
+		select {
+		case versions = <-s.edited:
+		case <-ctx.Done():
+			return
+		}
+		for log, f := range followers {
+			if v, exists := versions[log]; !exists {
+				f.stop(errRemoved)
+				delete(followers, log)
+			} else if v != f.version {
+				f.stop(errEdited)
+			}
+		}
+		for log, v := range versions {
+			former := followers[log]
+			if former != nil && former.version == v {
+				continue
+			}
+			current, stop := context.WithCancelCause(ctx)
+			f := &follower{version: v, engine: e, notes: notes, logger: s.logger.With("workflow", log), stop: stop, handled: make(chan time.Time, 1)}
+			followers[log] = f
+			following.Go(func() { f.handled <- f.takeOver(current, former) })
+		}
+	}
+}
+
+// takeOver follows the schedule from where former has ended, which may be nil. It returns the zero time unless there are set times.
+func (f *follower) takeOver(ctx context.Context, former *follower) (handled time.Time) {
+	var since time.Time
+	if former != nil {
+		since = <-former.handled
+	}
+	if err := panics.Contain(f.logger, func() error {
+		p, err := workflow.Compile(f.definition)
+		if err != nil {
+			return err
+		}
+		if f.schedule = p.Schedule; !f.schedule.Next(time.Now()).IsZero() {
+			handled = f.followTimes(ctx, since)
+			return nil
+		}
+		if !since.IsZero() {
+			f.note(ctx, progress{})
+		}
+		if f.schedule.After > 0 {
+			f.followEnds(ctx)
+		}
+		return nil
+	}); err != nil {
+		f.logger.Error("the workflow's schedule cannot be followed", "error", err)
+	}
+	return handled
+}
+
+// Limits of one request to the payload store, and of one search for runs.
+const (
+	noteTimeout   = 5 * time.Second
+	searchTimeout = time.Minute
+)
+
+// lasts reports whether a run is unfinished that the schedule has started for a time before t. A dead letter has ended.
+func (f *follower) lasts(ctx context.Context, t time.Time) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+	choice := channel.RunChoice{
+		Namespace: f.namespace, Source: "/" + f.log(), Limit: 1,
+		Of: func(_ *channel.Channel, s *channel.Subscription) bool { return s.UID == f.uid },
+		Fits: func(r *channel.StoredRun) bool {
+			due, err := time.Parse(time.RFC3339Nano, r.Run.ID)
+			return err == nil && due.Before(t) && r.Waits != channel.AsDeadLetter
+		},
+	}
+	for range 2 { // one search misses a run that moves to a log which it has read already
+		if runs, err := f.engine.Runs(ctx, choice); err != nil || len(runs) > 0 {
+			return len(runs) > 0, err
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,181 @@
+package schedule
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/scope"
+)
+
+const (
+	// makeUpWithin is how old a missed time may be, and still start a run. The engine remembers for that long which times have
+	// had their runs, so a note that is behind repeats none.
+	makeUpWithin = time.Hour
+	// longestStop is how long a note of progress outlasts its next time.
+	longestStop = 30 * 24 * time.Hour
+)
+
+// progress says how far a schedule has been followed. The zero value says that it has ended.
+type progress struct {
+	UID     string    `json:"uid"`
+	Handled time.Time `json:"handled"`
+	// Next follows Handled. If the schedule says otherwise, it was edited.
+	Next time.Time `json:"next"`
+}
+
+// followTimes follows cron and every after since, or for the zero time from where the dispatchers have stopped.
+func (f *follower) followTimes(ctx context.Context, since time.Time) (handled time.Time) {
+	if since.IsZero() {
+		if since = f.resume(ctx); since.IsZero() {
+			return since
+		}
+	}
+	f.note(ctx, progress{f.uid, since, f.schedule.Next(since)})
+	handled = follow(ctx, f.logger, since, f.schedule.Next, func(due time.Time) error { return f.startOrSkip(ctx, due) })
+	if errors.Is(context.Cause(ctx), errRemoved) {
+		f.note(ctx, progress{})
+	}
+	return handled
+}
+
+func (f *follower) startOrSkip(ctx context.Context, due time.Time) (err error) {
+	next, overlaps := f.schedule.Next(due), false
+	if f.schedule.SkipsOverlap {
+		if overlaps, err = f.lasts(ctx, due); err != nil {
+			return err
+		}
+	}
+	if overlaps {
+		f.logger.Info("a scheduled run is skipped, as the last one has not ended", "due", due)
+	} else if err := f.engine.StartScheduled(context.WithoutCancel(ctx), f.log(), due, next); err != nil {
+		return err
+	}
+	f.note(ctx, progress{f.uid, due, next})
+	return nil
+}
+
+// follow starts a run at each time of a schedule after since. A run that cannot be stored is tried again until the next one is due.
+func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func(time.Time) time.Time, start func(due time.Time) error) (handled time.Time) {
+	var failed time.Time
+	for due := next(since); !due.IsZero(); {
+		if now := time.Now(); ctx.Err() != nil && now.Before(due) {
+			return now
+		} else if ctx.Err() != nil {
+			if failed.Equal(due) && !errors.Is(context.Cause(ctx), errEdited) {
+				logger.Error("stopping before a scheduled run was stored: it is skipped, unless a dispatcher runs within an hour of its time", "due", due)
+			}
+			return due.Add(-time.Nanosecond)
+		}
+		if pause := time.Until(due); pause > 0 {
+			sleep.For(ctx, min(pause, time.Minute)) // the wall clock may be set, or the machine sleep
+			continue
+		}
+		first, skipped := due, 0
+		for later := next(due); !later.IsZero() && !later.After(time.Now()); later = next(due) {
+			due, skipped = later, skipped+1
+		}
+		if skipped > 0 {
+			logger.Error("scheduled runs are skipped, as a later one is due", "runs", skipped, "first", first)
+		}
+		err := start(due)
+		if err == nil {
+			due = next(due)
+			continue
+		}
+		if !failed.Equal(due) {
+			logger.Warn("a scheduled run cannot be stored, and is tried again until the next one is due", "due", due, "error", err)
+		}
+		failed = due
+		sleep.For(ctx, time.Second)
+	}
+	return time.Time{}
+}
+
+// resume returns the time after which runs are still to start: just before the one to make up, or else now. It returns the zero
+// time if ctx ends first.
+func (f *follower) resume(ctx context.Context) time.Time {
+	now := time.Now()
+	handled, err := f.handledUntil(ctx, now)
+	for ; err != nil; handled, err = f.handledUntil(ctx, now) { // an upgrade restarts the payload store too
+		left := min(time.Until(f.schedule.Next(now)), makeUpWithin-time.Since(now))
+		if left <= 0 {
+			f.logger.Warn("the payload store cannot say whether a scheduled run was missed, so none is made up", "error", err)
+			return now
+		}
+		if !sleep.For(ctx, min(left, time.Second)) {
+			return time.Time{}
+		}
+	}
+	first := f.schedule.Next(handled)
+	if first.After(now) {
+		return now
+	}
+	if last := f.lastTimes(now, makeUpWithin, 1); len(last) > 0 {
+		f.logger.Info("the latest missed time of the schedule is made up", "due", last[0], "missedSince", first)
+		return last[0].Add(-time.Nanosecond)
+	}
+	f.logger.Warn("scheduled runs were missed, and are too old to be made up", "missedSince", first, "window", makeUpWithin)
+	return now
+}
+
+// lastTimes returns the last n times of the schedule up to now, the latest first, as far as they are within a period.
+func (f *follower) lastTimes(now time.Time, within time.Duration, n int) (times []time.Time) {
+	for back := time.Duration(0); len(times) < n && back < within; { // a schedule only tells later times
+		back, times = min(2*back+time.Second, within), nil
+		for t := f.schedule.Next(now.Add(-back)); !t.IsZero() && !t.After(now); t = f.schedule.Next(t) {
+			times = append(times, t)
+		}
+	}
+	slices.Reverse(times)
+	return times[:min(n, len(times))]
+}
+
+func (f *follower) progressName() string { return "schedule-" + scope.Key(f.name) }
+
+func (f *follower) note(ctx context.Context, p progress) {
+	if f.notes == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout)
+	defer cancel()
+	text, _ := json.Marshal(p) // it has no value that fails
+	// After a failure the store tries again by itself.
+	_ = f.notes.PutLastingNote(ctx, f.namespace, f.progressName(), text, p.Next.Sub(p.Handled)+longestStop)
+}
+
+// handledUntil returns up to when this schedule of this workflow has been followed; now if it is new.
+func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, error) {
+	if f.notes == nil {
+		return now, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
+	defer cancel()
+	text, err := f.notes.Note(ctx, f.namespace, f.progressName())
+	if errors.Is(err, claimcheck.ErrNotFound) {
+		return f.handledByOlderBuild(ctx, now)
+	}
+	var p progress
+	if err == nil && json.Unmarshal(text, &p) == nil && p.UID == f.uid && f.schedule.Next(p.Handled).Equal(p.Next) {
+		return p.Handled, nil
+	}
+	return now, err
+}
+
+// handledByOlderBuild is handledUntil after a build that notes no progress. Its runs have taken the names of their times,
+// which last for about a day at most.
+func (f *follower) handledByOlderBuild(ctx context.Context, now time.Time) (time.Time, error) {
+	const mostAsked = 16
+	for _, due := range f.lastTimes(now, claimcheck.NoteTTL+makeUpWithin, mostAsked) {
+		name := claimcheck.OncePrefix + scope.Key(scope.Of(f.name, due.UTC().Format(time.RFC3339Nano)))
+		if _, err := f.notes.Note(ctx, f.namespace, name); !errors.Is(err, claimcheck.ErrNotFound) {
+			return due, err
+		}
+	}
+	return now, nil
+}

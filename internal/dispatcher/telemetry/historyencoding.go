@@ -1,0 +1,175 @@
+package telemetry
+
+import (
+	"encoding/binary"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+// maxText bounds each text of a hop, in bytes.
+const maxText = 440
+
+// maxBegan bounds the tasks of a hop, in bytes.
+const maxBegan = 2 << 10
+
+// cut shortens a text to maxText, at a character boundary.
+func cut(text string) string {
+	if len(text) <= maxText {
+		return text
+	}
+	end := maxText
+	for end > maxText-utf8.UTFMax && !utf8.RuneStart(text[end]) {
+		end--
+	}
+	return text[:end]
+}
+
+// wholeNames shortens a comma-separated list to as many whole names as fit, and then "...".
+func wholeNames(names string) string {
+	const more = ",..."
+	if len(names) <= maxText {
+		return names
+	}
+	names = names[:maxText-len(more)]
+	return names[:max(0, strings.LastIndexByte(names, ','))] + more
+}
+
+// texts returns the strings of a hop in the order in which they are written: first the fields that
+// identify the event and its namespace.
+func texts(h *adminapi.Hop) [23]*string {
+	return [...]*string{
+		&h.Namespace, &h.Source, &h.ID, &h.Type, &h.Leg, &h.Travel, &h.Channel, &h.Subscription, &h.Dest,
+		&h.Error, &h.AnswerID, &h.AnswerSource, &h.Pod, &h.Spilled, &h.Trace, &h.Answer, &h.Step, &h.For, &h.Ending,
+		&h.Task, &h.RunID, &h.RunSource, &h.WorkflowID,
+	}
+}
+
+// Flags of a hop.
+const (
+	byReference = 1 << iota
+	answered
+	renamed // the answer has another id or source
+	slow
+	final
+	lateAnswer
+	onward // these are in the first byte: see decoder.renamed
+	abandoned
+)
+
+func flagsOf(h *adminapi.Hop) (flags uint64) {
+	if h.Reference {
+		flags |= byReference
+	}
+	if h.Answered {
+		flags |= answered
+	}
+	if h.AnswerID != "" {
+		flags |= renamed
+	}
+	if h.Slow {
+		flags |= slow
+	}
+	if h.Final {
+		flags |= final
+	}
+	if h.Late {
+		flags |= lateAnswer
+	}
+	if h.Onward {
+		flags |= onward
+	}
+	if h.Abandoned {
+		flags |= abandoned
+	}
+	return flags
+}
+
+func encodeHop(b []byte, h *adminapi.Hop) []byte {
+	due := uint64(0)
+	if h.Due != nil {
+		due = uint64(h.Due.UnixNano())
+	}
+	for _, n := range [...]uint64{
+		flagsOf(h), uint64(h.Start.UnixNano()), uint64(h.Took), uint64(h.Pause), uint64(h.Bytes), uint64(h.Attempt), uint64(h.Status), due,
+	} {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, t := range texts(h) {
+		if *t == "" { // as half of them are
+			b = append(b, 0)
+			continue
+		}
+		text := cut(*t)
+		b = binary.AppendUvarint(b, uint64(len(text)))
+		b = append(b, text...)
+	}
+	most := min(len(b)+maxBegan, chunkBytes-maxText)
+	for _, one := range h.Began {
+		if len(b) >= most {
+			break
+		}
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(one.Times)), uint64(len(one.Task)))
+		b = append(b, one.Task...)
+	}
+	return b
+}
+
+func decodeHop(d decoder) (h adminapi.Hop) {
+	flags := d.number()
+	h.Reference, h.Answered, h.Slow = flags&byReference != 0, flags&answered != 0, flags&slow != 0
+	h.Final, h.Onward, h.Late = flags&final != 0, flags&onward != 0, flags&lateAnswer != 0
+	h.Abandoned = flags&abandoned != 0
+	h.Start = time.Unix(0, int64(d.number())).UTC()
+	h.Took, h.Pause = time.Duration(d.number()), time.Duration(d.number())
+	h.Bytes, h.Attempt, h.Status = int64(d.number()), int(d.number()), int(d.number())
+	if due := d.number(); due != 0 {
+		at := time.Unix(0, int64(due)).UTC()
+		h.Due = &at
+	}
+	for _, t := range texts(&h) {
+		*t = string(d.text())
+	}
+	for len(d) > 0 {
+		h.Began = append(h.Began, adminapi.Begun{Times: int(d.number()), Task: string(d.text())})
+	}
+	h.Why = adminapi.Why(h.Status, h.Error, h.Answer)
+	return h
+}
+
+// head is the beginning of a hop. It is read of all hops, and the rest of few.
+type head struct {
+	end                   int64 // Unix time in nanoseconds
+	namespace, source, id []byte
+}
+
+// renamed reports whether the answer has another id or source: flags come first, in one byte.
+func (d decoder) renamed() bool { return d[0]&renamed != 0 }
+
+func (d decoder) head() (h head) {
+	d.number() // flags
+	h.end = int64(d.number() + d.number())
+	for range 5 { // Pause, Bytes, Attempt, Status, Due
+		d.number()
+	}
+	h.namespace, h.source, h.id = d.text(), d.text(), d.text()
+	return h
+}
+
+// decoder is the unread rest of an encoded hop.
+type decoder []byte
+
+func (d *decoder) number() uint64 {
+	v, n := binary.Uvarint(*d)
+	*d = (*d)[n:]
+	return v
+}
+
+func (d *decoder) text() []byte {
+	n := d.number()
+	text := (*d)[:n]
+	*d = (*d)[n:]
+	return text
+}

@@ -1,0 +1,269 @@
+package telemetry
+
+import (
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+// meters has the meters of all steps, by meterKey.
+type meters struct {
+	all    sync.Map     // string -> *meter
+	many   atomic.Int64 // since they were looked through last
+	forget sync.Mutex
+	hours  hours
+	began  time.Time // to count: the first minute is shorter, for all steps alike
+	// dispatcher has the table, which says where each step of a flow is now; nil: where it was called first.
+	dispatcher atomic.Pointer[channel.Dispatcher]
+}
+
+// meterKey returns the key of a step's meter. An edit gives the steps of a flow other subscriptions, and their calls go
+// with them.
+func meterKey(s *channel.Subscription, identity string) string {
+	if s.Part.Flow == "" || identity == "" {
+		return s.UID
+	}
+	return identity
+}
+
+// steps returns the steps of the table by meterKey; nil if that is not known.
+func (s *meters) steps() map[string]*flow.Step {
+	d := s.dispatcher.Load()
+	if d == nil {
+		return nil
+	}
+	v := d.Hold()
+	defer v.Release()
+	all := make(map[string]*flow.Step)
+	for step := range v.Steps() {
+		// A number that its flow has lost keeps its last address while it drains.
+		if key := meterKey(step.Subscription, step.Identity()); all[key] == nil || all[key].Removed() {
+			all[key] = step
+		}
+	}
+	return all
+}
+
+// keyOf returns the meterKey of the step that a subscription has now.
+func (s *meters) keyOf(uid string) string {
+	d := s.dispatcher.Load()
+	if d == nil {
+		return uid
+	}
+	v := d.Hold()
+	defer v.Release()
+	if step := v.Step(uid); step != nil {
+		return meterKey(step.Subscription, step.Identity())
+	}
+	return uid
+}
+
+// each calls visit for the meters of the chosen steps, with the channel and the subscription that each has now.
+func (s *meters) each(c *adminapi.Choice, visit func(m *meter, channel, subscription string)) {
+	steps := s.steps()
+	s.all.Range(func(_, one any) bool {
+		m := one.(*meter)
+		log, subscription := m.channel, m.subscription
+		if step := steps[m.key]; step != nil {
+			log, subscription = step.Channel.LogName(), step.FullName()
+		} else if steps != nil && m.inFlow {
+			return true // its subscription may call another step
+		}
+		if c.Has(m.flow, log, subscription) {
+			visit(m, log, subscription)
+		}
+		return true
+	})
+}
+
+// meter counts the calls of a step in the last minute, in parts of it.
+type meter struct {
+	key                         string
+	flow, channel, subscription string // "namespace/name", when the meter was made
+	inFlow                      bool
+	forgotten                   atomic.Bool // by meters
+
+	mu    sync.Mutex
+	of    adminapi.Activity
+	last  time.Time
+	usual time.Duration // for a call to take
+	parts [meterParts]part
+	hour  *hour // nil: there are too many
+}
+
+// The minute, and one part more, which is under way.
+const (
+	meterPart  = 5 * time.Second
+	meterParts = int(time.Minute/meterPart) + 1
+)
+
+// part is some seconds of activity.
+type part struct {
+	at                           int64 // which part of all time
+	calls, failed, inPod, direct int64
+	took                         time.Duration
+}
+
+// forgetMeters is after how many new meters the idle meters are forgotten.
+const forgetMeters = 1000
+
+// of returns the meter in which h counts. known keeps it for the next such hop.
+func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
+	key := meterKey(h.Subscription, h.Identity)
+	if m := known.Load(); m != nil && m.key == key && !m.forgotten.Load() {
+		return m
+	}
+	m, ok := s.all.Load(key)
+	if !ok {
+		m = s.add(key, h.Channel, h.Subscription, h.Start)
+	}
+	known.Store(m.(*meter))
+	return m.(*meter)
+}
+
+// add returns the meter of a step that had none.
+func (s *meters) add(key string, c *channel.Channel, sub *channel.Subscription, now time.Time) *meter {
+	m, found := s.all.LoadOrStore(key, newMeter(key, c, sub, now))
+	if !found {
+		m.(*meter).setHour(s.hours.take(c.Namespace))
+		if s.many.Add(1) >= forgetMeters {
+			s.tidy(now)
+		}
+	}
+	return m.(*meter)
+}
+
+// tidy forgets the meters that were quiet for a minute, or for an hour if they keep an hour of statistics.
+func (s *meters) tidy(now time.Time) {
+	if !s.forget.TryLock() {
+		return
+	}
+	defer s.forget.Unlock()
+	s.many.Store(0)
+	s.all.Range(func(key, m any) bool {
+		if m := m.(*meter); m.quiet(now) {
+			m.forgotten.Store(true)
+			s.all.Delete(key)
+			if m.setHour(nil) {
+				namespace, _, _ := strings.Cut(m.flow, "/")
+				s.hours.giveBack(namespace)
+			}
+		}
+		return true
+	})
+}
+
+func (s *meters) read(c *adminapi.Choice) (all []adminapi.Activity) {
+	now := time.Now()
+	seconds := secondsCounted(s.began, now)
+	s.each(c, func(m *meter, log, subscription string) {
+		if a := m.read(now); a.Calls > 0 {
+			a.Channel, a.Subscription, a.Seconds = log, subscription, seconds
+			all = append(all, a)
+		}
+	})
+	return all
+}
+
+// secondsCounted returns the time that the parts of the last minute cover.
+func secondsCounted(began, now time.Time) float64 {
+	counted := time.Minute - meterPart + time.Duration(now.UnixNano()%int64(meterPart)) // the last part is under way
+	return max(time.Second, min(counted, now.Sub(began))).Seconds()
+}
+
+func newMeter(key string, c *channel.Channel, s *channel.Subscription, now time.Time) *meter {
+	name, _ := adminapi.FlowOfStep(c.Name, replyChannel(s))
+	return &meter{
+		key: key, flow: c.Namespace + "/" + strings.Clone(name), channel: c.Log().Name, subscription: s.FullName(),
+		inFlow: s.Part.Flow != "", last: now,
+	}
+}
+
+// replyChannel returns the channel that gets a step's answers, "" if none does.
+func replyChannel(s *channel.Subscription) string {
+	if s.Reply == nil {
+		return ""
+	}
+	return s.Reply.Channel
+}
+
+func (m *meter) quiet(now time.Time) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.hour != nil {
+		return now.Sub(m.last) > time.Hour
+	}
+	return now.Sub(m.last) > time.Minute
+}
+
+// add counts a call of a step, and reports whether it was a slow one.
+func (m *meter) add(h *channel.Hop) (slow bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.last = h.Start.Add(h.Took)
+	at := m.last.UnixNano() / int64(meterPart)
+	p := &m.parts[at%int64(meterParts)]
+	if p.at != at {
+		*p = part{at: at}
+	}
+	p.calls++
+	p.took += h.Took
+	if m.hour != nil {
+		m.hour.add(m.last, h.Result.Err != nil)
+	}
+	m.of.Problem = ""
+	if err := h.Result.Err; err != nil {
+		p.failed++
+		m.of.Problem = adminapi.Why(h.Result.Status, err.Error(), string(h.Result.Body))
+	}
+	switch {
+	case h.Pod != "":
+		p.inPod++
+		m.of.Pod = h.Pod
+	case h.Travel == channel.ShortCircuited:
+		p.direct++
+	}
+	return m.slow(h.Took)
+}
+
+// A call is slow if it takes a few times as long as others of its step do, and so long at least.
+const (
+	slowTimes = 4
+	slowLeast = 100 * time.Millisecond
+)
+
+// slow reports whether a call was unusually slow, and updates the usual duration.
+func (m *meter) slow(took time.Duration) bool {
+	const learn = 16 // calls
+	if m.usual == 0 {
+		m.usual = took
+	}
+	slow := took >= slowLeast && took > slowTimes*m.usual
+	m.usual += (took - m.usual) / learn
+	return slow
+}
+
+func (m *meter) read(now time.Time) adminapi.Activity {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a := m.of
+	oldest := now.Add(-time.Minute).UnixNano() / int64(meterPart)
+	for _, p := range m.parts {
+		if i := p.at - oldest; i >= 0 && i < int64(len(a.Recent)) {
+			a.Recent[i] = p.calls
+		}
+		if p.at > oldest {
+			a.Calls += p.calls
+			a.Failed += p.failed
+			a.InPod += p.inPod
+			a.Direct += p.direct
+			a.Took += p.took
+		}
+	}
+	return a
+}

@@ -1,0 +1,35 @@
+package telemetry
+
+import (
+	"context"
+	"encoding/binary"
+	"math/rand/v2"
+
+	"go.opentelemetry.io/otel/trace"
+)
+
+// ids makes random ids, except for a hop whose context a sidecar has already handed to the step.
+type ids struct{}
+
+// chosenID is the key of that ID in a context.
+type chosenID struct{}
+
+// NewIDs implements sdk.IDGenerator.
+func (g ids) NewIDs(ctx context.Context) (id trace.TraceID, span trace.SpanID) {
+	for !id.IsValid() {
+		binary.NativeEndian.PutUint64(id[:8], rand.Uint64())
+		binary.NativeEndian.PutUint64(id[8:], rand.Uint64())
+	}
+	return id, g.NewSpanID(ctx, id)
+}
+
+// NewSpanID implements sdk.IDGenerator.
+func (ids) NewSpanID(ctx context.Context, _ trace.TraceID) (id trace.SpanID) {
+	if chosen, ok := ctx.Value(chosenID{}).(trace.SpanID); ok {
+		return chosen
+	}
+	for !id.IsValid() {
+		binary.NativeEndian.PutUint64(id[:], rand.Uint64())
+	}
+	return id
+}

@@ -1,0 +1,296 @@
+package telemetry
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/address"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	reasons "github.com/sidestep-dev/sidestep/internal/history"
+)
+
+// When lines are written.
+const (
+	logEvery = time.Second
+	// maxLines are written at a time. One more line counts the lines left out.
+	maxLines = 20
+	// lasting is how long trouble must last to be logged, if the same was logged a short while
+	// ago.
+	lasting = 10 * time.Second
+	// remembered is how soon trouble must come back to count as the same.
+	remembered = 10 * time.Minute
+	// forgotten is how long a target that was logged is remembered without being called.
+	forgotten = 24 * time.Hour
+)
+
+// pauses between the lines about one target, ever longer.
+var pauses = [...]time.Duration{10 * time.Second, time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour}
+
+// nextLine returns when the next line is due.
+func nextLine(now time.Time, pause *int) time.Time {
+	d := pauses[*pause]
+	*pause = min(*pause+1, len(pauses)-1)
+	return now.Add(d)
+}
+
+// logDue writes the lines that are due, and forgets targets that are old.
+func (t *trouble) logDue() {
+	now := time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		return
+	}
+	t.lines = 0
+	for at, s := range t.targets {
+		if s.succeeded && now.Sub(s.last) > overdue {
+			t.prune(s, now)
+		}
+		t.logFinal(s, now)
+		t.logState(s, now)
+		if s.old(now) {
+			t.waiting.Add(s.namespace, -int64(len(s.waiting)))
+			t.failing.Add(s.namespace, -1)
+			delete(t.targets, at)
+		}
+	}
+	if more := t.lines - maxLines; more > 0 {
+		t.logger.Warn(fmt.Sprintf("and %d more lines like these: the metrics sidestep_hops_total and sidestep_failed_records_total name the channels", more))
+	}
+	t.open.Store(int64(len(t.targets)))
+	if t.timer = nil; len(t.targets) > 0 {
+		t.timer = time.AfterFunc(logEvery, t.logDue)
+	}
+}
+
+// room reports whether one more line may be written just now.
+func (t *trouble) room() bool {
+	t.lines++
+	return t.lines <= maxLines
+}
+
+// over reports whether the last attempt succeeded and no event waits any more.
+func (s *failingTarget) over() bool { return s.succeeded && len(s.waiting) == 0 }
+
+// old reports whether the target can be forgotten.
+func (s *failingTarget) old(now time.Time) bool {
+	keep := remembered
+	if s.logged {
+		keep = forgotten
+	}
+	return now.Sub(s.last) > keep && !s.final.pending()
+}
+
+// logState logs the state of a target, if that is news.
+func (t *trouble) logState(s *failingTarget, now time.Time) {
+	switch over := s.over(); {
+	case over && s.logged:
+		if t.room() {
+			t.logger.Info(fmt.Sprintf("%s is well again after %s: %s", s.what, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
+		}
+		// If the trouble comes back soon, it is only logged if it lasts.
+		s.pause, s.logAt = 0, now.Add(remembered)
+		s.reset()
+	case over:
+		s.reset() // it was over before it was worth a line
+	case s.logged && !now.Before(s.logAt) && s.last.After(s.loggedAt):
+		t.logFailing(s, now)
+	case s.logged, len(s.waiting) == 0 && s.final.all != [3]int{}:
+		// Nothing is new, or logFinal has logged it.
+	case now.Sub(s.since) >= lasting, now.Sub(s.since) >= logEvery/2 && !now.Before(s.logAt):
+		t.logFailing(s, now)
+	}
+}
+
+// logFailing logs a target's fault, for the first time or again.
+func (t *trouble) logFailing(s *failingTarget, now time.Time) {
+	since := ""
+	if s.logged {
+		since = fmt.Sprintf(", for %s now", brief(now.Sub(s.since)))
+	}
+	s.logged, s.loggedAt, s.logAt = true, now, nextLine(now, &s.pause)
+	if t.room() {
+		t.logger.Warn(fmt.Sprintf("%s %s%s; %s", s.what, s.fault, since, t.waits(s, now)),
+			append(slices.Clip(s.attrs), "attempts", s.failed, "event", s.event)...)
+	}
+}
+
+// reset resets the counts.
+func (s *failingTarget) reset() {
+	s.logged, s.since, s.failed, s.passed, s.final.all = false, time.Time{}, 0, 0, [3]int{}
+}
+
+// prune forgets events that should have been tried again long ago: another process has them
+// now.
+func (t *trouble) prune(s *failingTarget, now time.Time) {
+	for id, at := range s.waiting {
+		if now.Sub(at) > overdue {
+			t.forget(s, id)
+		}
+	}
+}
+
+// waits returns a text that says how many events wait, and until when.
+func (t *trouble) waits(s *failingTarget, now time.Time) string {
+	t.prune(s, now)
+	var first time.Time
+	for _, at := range s.waiting {
+		if first.IsZero() || at.Before(first) {
+			first = at
+		}
+	}
+	n := len(s.waiting)
+	if n == 0 {
+		return "no event waits"
+	}
+	at := "now"
+	if wait := first.Sub(now); wait > 0 {
+		at = "in " + brief(wait)
+	}
+	some := ""
+	if !t.waiting.Admits(s.namespace, maxWaiting) {
+		some = " or more"
+	}
+	return fmt.Sprintf("%s%s %s; next try %s", events(n), some, verb(n, "waits", "wait"), at)
+}
+
+// outcome describes the outcomes of the events.
+func (s *failingTarget) outcome() string {
+	parts := []string{events(s.passed) + " got through"}
+	for i, n := range s.final.all {
+		if n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, outcomes[i].short))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// outcomes of events that failed for good.
+var outcomes = [3]struct{ short, long string }{
+	{"went to the dead letter sink", "sent to the dead letter sink"},
+	{"became dead letters", "sidestep dead list shows the dead letters, which stay in the store as there is no dead letter sink"},
+	{"were dropped", "dropped, as there is no dead letter sink: name one in the step's delivery.deadLetterSink"},
+}
+
+func (d *finalFailures) pending() bool { return d.unlogged != [3]int{} }
+
+// logFinal logs how many events failed for good, if that is news and due.
+func (t *trouble) logFinal(s *failingTarget, now time.Time) {
+	if !s.final.pending() || now.Before(s.final.logAt) && !t.closed {
+		return
+	}
+	for i, n := range s.final.unlogged {
+		if n > 0 && t.room() {
+			t.logger.Warn(fmt.Sprintf("%s failed for good, as %s %s: %s", events(n), s.what, s.final.fault, outcomes[i].long),
+				append(slices.Clip(s.attrs), "last", s.final.event)...)
+		}
+	}
+	t.tellLost(s)
+	if now.Sub(s.final.logAt) > remembered {
+		s.final.pause = 0
+	}
+	s.final.unlogged, s.final.logAt = [3]int{}, nextLine(now, &s.final.pause)
+}
+
+// tellLost tells of events without a dead letter sink that are being logged.
+func (t *trouble) tellLost(s *failingTarget) {
+	if t.lost == nil {
+		return
+	}
+	for e, kept := range map[channel.Ending]bool{channel.Kept: true, channel.Dropped: false} {
+		if n := s.final.unlogged[failureIndex(e)]; n > 0 {
+			lost := s.lost
+			lost.Why, lost.Events, lost.Kept = s.what+" "+s.final.fault, n, kept
+			t.lost(lost)
+		}
+	}
+}
+
+func events(n int) string { return fmt.Sprintf("%d %s", n, verb(n, "event", "events")) }
+
+func verb(n int, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
+
+// brief rounds a duration for a reader.
+func brief(d time.Duration) string {
+	if d < time.Second {
+		return cmp.Or(d.Round(100*time.Millisecond), 100*time.Millisecond).String()
+	}
+	return d.Round(time.Second).String()
+}
+
+// fault describes a failure, as the rest of a sentence that begins with subject.
+func fault(h *channel.Hop) string {
+	r := h.Result
+	var timeout interface{ Timeout() bool }
+	switch {
+	case h.Stores:
+		return "does not take an event"
+	case h.Subscription != nil && h.Subscription.Workflow != nil && !h.IsTaskCall() && h.Leg == channel.ToStep:
+		return "meets an error that it does not catch" // whose text may have the event's data
+	case errors.Is(r.Err, egress.ErrReply):
+		return "answers wrongly (" + adminapi.Why(r.Status, r.Err.Error(), "") + ")"
+	case r.Status != 0:
+		return fmt.Sprintf("answers %d", r.Status)
+	case errors.Is(r.Err, egress.ErrPayload):
+		return "cannot be sent the data of an event"
+	case errors.As(r.Err, &timeout) && timeout.Timeout() && errors.Is(r.Err, egress.ErrDial):
+		return "cannot be reached"
+	case errors.As(r.Err, &timeout) && timeout.Timeout():
+		return "gives " + cmp.Or(timedOut(r), "no answer in time")
+	case errors.Is(r.Err, egress.ErrDial):
+		return "refuses connections"
+	case errors.Is(r.Err, egress.ErrHungUp):
+		return "closes connections and does not answer"
+	case reasons.Reason(0, r.Err.Error(), "") == reasons.NotHTTP:
+		return "answers wrongly (" + reasons.NotHTTP + ")"
+	}
+	return "cannot be called"
+}
+
+// timedOut returns "no answer within 1 s", or "" if the result does not name the time limit.
+func timedOut(r *egress.Result) string {
+	if why := adminapi.Why(0, r.Err.Error(), string(r.Body)); strings.HasPrefix(why, "no answer") {
+		return why
+	}
+	return ""
+}
+
+// subject returns the target of a hop, in the words of the flow's author.
+func subject(h *channel.Hop) string {
+	flow, _ := adminapi.FlowOfStep(h.Channel.Name, replyChannel(h.Subscription))
+	flow = h.Channel.Namespace + "/" + cmp.Or(flow, h.Channel.Name)
+	what := map[channel.Leg]string{
+		channel.ToStep: "step", channel.ToReply: "reply address", channel.ToDeadLetter: "dead letter sink", channel.ToSpill: "channel",
+	}[h.Leg]
+	if h.Stores {
+		what = "channel"
+	}
+	if h.Stores && backend.MainLog(h.Dest) != h.Dest {
+		return "the store for the dead letters of " + flow
+	}
+	name := address.Short(h.Dest)
+	if h.Leg == channel.ToStep && !h.Stores {
+		name = h.Subscription.StepName()
+	}
+	return fmt.Sprintf("%s %s of %s", what, name, flow)
+}
+
+// attrs returns the names of the Kubernetes objects, to search for.
+func attrs(h *channel.Hop) []any {
+	return []any{
+		"channel", h.Channel.Namespace + "/" + h.Channel.Name,
+		"subscription", h.Subscription.Namespace + "/" + h.Subscription.Name,
+	}
+}

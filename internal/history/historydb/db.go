@@ -1,0 +1,241 @@
+package historydb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/disk"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/history"
+)
+
+// DefaultMaxBytes is the cap until SetMaxBytes gives another.
+const DefaultMaxBytes = 1 << 30
+
+const (
+	// readers is how many queries run at once. Writing has a connection of its own.
+	readers = 4
+	// patience bounds a query or a transaction, with the wait for its turn.
+	patience = 30 * time.Second
+)
+
+var errClosed = errors.New("it is closed")
+
+// DB is a history.Store. It connects when it is first used, and again after a failure.
+type DB struct {
+	*dialect
+	connect  func() (*sql.DB, error)
+	file     string // "" for PostgreSQL
+	logger   *slog.Logger
+	maxBytes atomic.Int64
+	pool     atomic.Pointer[sql.DB] // nil until the schema is up to date
+	wal      walState
+
+	// Tests change these.
+	migrations      []string
+	now             func() time.Time
+	space           func(dir string) (used, free int64, err error)
+	stintsAtEachEnd int64
+
+	turn   chan struct{} // its holder writes, and has the fields below
+	writer *writer
+	lost   *history.Gap // of a damaged file, until the new one has it
+	closed bool
+}
+
+var _ history.Store = (*DB)(nil)
+
+// SQLite returns the history in a file, which only this DB may write.
+func SQLite(open func(file string) (*sql.DB, error), file string, logger *slog.Logger) *DB {
+	return newDB(sqlite, file, logger, func() (*sql.DB, error) {
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			return nil, err
+		}
+		return open(file)
+	})
+}
+
+// PostgreSQL returns the history on a server, which many may share.
+func PostgreSQL(connect func() (*sql.DB, error), logger *slog.Logger) *DB {
+	return newDB(postgres, "", logger, connect)
+}
+
+func newDB(d *dialect, file string, logger *slog.Logger, connect func() (*sql.DB, error)) *DB {
+	db := &DB{
+		dialect: d, connect: connect, file: file, logger: logger,
+		migrations: migrations, now: time.Now, space: disk.Space, stintsAtEachEnd: stintsAtEachEnd, turn: make(chan struct{}, 1),
+	}
+	db.SetMaxBytes(DefaultMaxBytes)
+	return db
+}
+
+// SetMaxBytes changes the cap, from the next Write or Sweep on.
+func (db *DB) SetMaxBytes(n int64) { db.maxBytes.Store(n) }
+
+// Close waits for a transaction that is under way.
+func (db *DB) Close() error {
+	db.turn <- struct{}{}
+	defer func() { <-db.turn }()
+	db.closed = true
+	return db.disconnect()
+}
+
+func (db *DB) disconnect() error {
+	db.dropWriter()
+	if pool := db.pool.Swap(nil); pool != nil {
+		return pool.Close()
+	}
+	return nil
+}
+
+func (db *DB) dropWriter() {
+	if db.writer != nil {
+		db.writer.close()
+		db.writer = nil
+	}
+}
+
+// Unused reports whether the history is a file that nobody has needed yet.
+func (db *DB) Unused() bool {
+	if db.file == "" || db.pool.Load() != nil {
+		return false
+	}
+	_, err := os.Stat(db.file)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// withWriter gives f the connection that writes.
+func (db *DB) withWriter(ctx context.Context, f func(context.Context, *writer) error) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	select {
+	case db.turn <- struct{}{}:
+		defer func() { <-db.turn }()
+	case <-ctx.Done():
+		return failure(ctx.Err())
+	}
+	try := func() error {
+		err := panics.Contain(db.logger, func() error {
+			if err := db.open(ctx); err != nil {
+				return err
+			}
+			return f(ctx, db.writer)
+		})
+		if err != nil {
+			db.dropWriter() // which also ends its transaction
+		}
+		return err
+	}
+	err := try()
+	if db.file != "" && isDamage(err) {
+		if err = db.setAside(err); err == nil {
+			err = try()
+		}
+	}
+	return failure(err)
+}
+
+// update runs f in a transaction.
+func (db *DB) update(ctx context.Context, f func(*tx) error) error {
+	return db.withWriter(ctx, func(ctx context.Context, w *writer) error { return w.transact(ctx, f) })
+}
+
+func (db *DB) open(ctx context.Context) (err error) {
+	if db.closed {
+		return errClosed
+	}
+	if db.writer != nil {
+		return nil
+	}
+	pool := db.pool.Load()
+	if pool == nil {
+		if pool, err = db.connect(); err != nil {
+			return err
+		}
+		pool.SetMaxOpenConns(readers + 1)
+		pool.SetConnMaxIdleTime(time.Minute)
+		defer func() {
+			if db.pool.Load() == nil {
+				pool.Close()
+			}
+		}()
+	}
+	if db.writer, err = newWriter(ctx, db, pool); err != nil {
+		return err
+	}
+	if db.lost != nil {
+		if err := db.writer.transact(ctx, func(t *tx) error { return t.addGap(db.lost) }); err != nil {
+			return err
+		}
+		db.lost = nil
+	}
+	db.pool.Store(pool)
+	return nil
+}
+
+// view runs f on one state of the database.
+func (db *DB) view(ctx context.Context, f func(*reader) error) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	pool := db.pool.Load()
+	if pool == nil {
+		if err := db.withWriter(ctx, func(context.Context, *writer) error { pool = db.pool.Load(); return nil }); err != nil {
+			return err
+		}
+	}
+	snapshot, err := pool.BeginTx(ctx, &sql.TxOptions{ReadOnly: true, Isolation: db.snapshot})
+	if err != nil {
+		return failure(err)
+	}
+	defer snapshot.Rollback()
+	return failure(f(&reader{db.dialect, func(query string, args ...any) (*sql.Rows, error) {
+		return snapshot.QueryContext(ctx, db.bind(query), args...)
+	}}))
+}
+
+// failure says where an error is from.
+func failure(err error) error {
+	if err == nil || errors.Is(err, history.ErrNotFound) {
+		return err
+	}
+	return fmt.Errorf("the database of history: %w", err)
+}
+
+// isDamage knows SQLITE_CORRUPT and SQLITE_NOTADB by their texts, which are the same with every driver.
+func isDamage(err error) bool {
+	return err != nil && (strings.Contains(err.Error(), "database disk image is malformed") || strings.Contains(err.Error(), "file is not a database"))
+}
+
+const damagedSuffix = ".damaged"
+
+func (db *DB) hasDamagedFile() bool {
+	if db.file == "" {
+		return false
+	}
+	_, err := os.Stat(db.file + damagedSuffix)
+	return err == nil
+}
+
+// setAside makes way for a new file. The damaged one is kept, as much of it can often be recovered.
+func (db *DB) setAside(damage error) error {
+	_ = db.disconnect() // it may well fail on such a file
+	aside := db.file + damagedSuffix
+	for _, suffix := range []string{"-shm", "-wal", ""} {
+		_ = os.Remove(aside + suffix) // of an earlier time, if there is one
+		if err := os.Rename(db.file+suffix, aside+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return errors.Join(damage, err)
+		}
+	}
+	db.logger.Error("the database of history is damaged: history begins anew", "kept", aside, "error", damage)
+	db.lost = &history.Gap{From: time.Unix(0, 0), Until: db.now(), Reason: "the database was damaged"}
+	return nil
+}

@@ -1,0 +1,253 @@
+package historydb
+
+import (
+	"database/sql"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/sidestep-dev/sidestep/internal/history"
+)
+
+const (
+	// maxMerged is how many flows are read one by one. More are found among all runs.
+	maxMerged = 200
+	// To choose among indexes, their runs are counted up to fewRuns, and if all have more, up to manyRuns.
+	fewRuns  = 4000
+	manyRuns = 200_000
+)
+
+// selection is the part of a query from FROM on.
+type selection struct {
+	from  string
+	terms []string
+	args  []any
+	// order is the table of the index that leads. Its namespace, flow, started and n are at hand without a run's row.
+	order string
+}
+
+func (s *selection) and(term string, args ...any) {
+	s.terms, s.args = append(s.terms, term), append(s.args, args...)
+}
+
+// oneOf adds a term unless there are no values.
+func oneOf[T ~string](s *selection, column string, values ...T) {
+	if len(values) > 0 {
+		s.and(column + " IN " + marks(len(values)))
+		for _, v := range values {
+			s.args = append(s.args, fit(string(v)))
+		}
+	}
+}
+
+// equal adds a term unless the value is "".
+func (s *selection) equal(column, value string) {
+	if value != "" {
+		s.and(column+" = ?", fit(value))
+	}
+}
+
+func (s *selection) String() string {
+	if len(s.terms) == 0 {
+		return s.from
+	}
+	return s.from + " WHERE " + strings.Join(s.terms, " AND ")
+}
+
+// ofFlows selects the rows of a table r that belong to the namespaces and the flow of q.
+func ofFlows(from string, q *history.Query) *selection {
+	return (&selection{from: from, order: "r"}).inFlows(q)
+}
+
+func (s *selection) inFlows(q *history.Query) *selection {
+	namespace := s.order + ".namespace"
+	if q.ID != "" {
+		namespace = unindexed(namespace)
+	}
+	oneOf(s, namespace, q.Namespaces...)
+	s.equal(s.order+".flow", q.Flow)
+	return s
+}
+
+func (s *selection) inTime(q *history.Query) *selection {
+	if !q.Since.IsZero() {
+		s.and(s.order+".started >= ?", q.Since.UnixMicro())
+	}
+	if !q.Until.IsZero() {
+		s.and(s.order+".started < ?", q.Until.UnixMicro())
+	}
+	return s
+}
+
+// ofGroups adds the other terms that both sidestep_runs and sidestep_counts have columns for.
+func (s *selection) ofGroups(q *history.Query) *selection {
+	oneOf(s, "r.status", q.Statuses...)
+	s.equal("r.definition", q.Definition)
+	return s.inTime(q)
+}
+
+// span is a stretch of an index that has its runs in the order of their start.
+type span struct {
+	// index is one of sidestep_runs, or else byLabel or byNumber.
+	index, term string
+	args        []any
+}
+
+const (
+	byLabel  = "label"
+	byNumber = "number"
+)
+
+// inSpan selects a span in the time of q, from its index alone.
+func (d *dialect) inSpan(p span, q *history.Query) *selection {
+	s := &selection{from: d.runsBy(p.index), order: "r"}
+	if p.index == byLabel {
+		s.from, s.order = "sidestep_labels l", "l"
+	}
+	s.and(p.term, p.args...)
+	return s.inTime(q)
+}
+
+// choose selects the runs of q in a span.
+func (d *dialect) choose(p span, q history.Query) *selection {
+	s := d.inSpan(p, &q)
+	switch p.index { // a term that the span implies could cost the query its order
+	case "flow":
+		q.Namespaces, q.Flow = nil, ""
+	case "status":
+		q.Statuses = nil
+	case byLabel:
+		s.from += " CROSS JOIN sidestep_runs r"
+		s.and("r.n = l.n")
+	}
+	s.inFlows(&q).withLabels(p, &q)
+	oneOf(s, "r.status", q.Statuses...)
+	s.equal("r.definition", q.Definition)
+	s.equal("r.source", q.Source)
+	if q.SlowerThan > 0 {
+		s.and("r.took > ?", q.SlowerThan.Microseconds())
+	}
+	return s
+}
+
+// withLabels adds the labels of q, but for the span's own.
+func (s *selection) withLabels(p span, q *history.Query) *selection {
+	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
+		if p.index != byLabel || p.args[0] != fit(name) {
+			s.and("EXISTS (SELECT 1 FROM sidestep_labels o WHERE o.name = ? AND o.value = ? AND o.started = "+s.order+".started AND o.n = "+s.order+".n)",
+				fit(name), fit(q.Labels[name]))
+		}
+	}
+	return s
+}
+
+// plan returns spans of one index that together have all runs of q, and as few others as can be. It counts, as SQLite has no
+// statistics, and one value of a label has three runs where another has a million.
+func (r *reader) plan(q *history.Query) ([]span, error) {
+	if q.ID != "" {
+		return r.spansOfID(q.ID)
+	}
+	plans := plansOf(q)
+	flows, narrows, err := r.spansOfFlows(q)
+	switch {
+	case err != nil, narrows && len(plans) == 0:
+		return flows, err
+	case len(plans) == 0:
+		return []span{{index: "started", term: "TRUE"}}, nil
+	}
+	all := plans
+	if narrows { // only a small flow is worth it: the other indexes have the flow too
+		all = append(all, flows)
+	}
+	best, found, err := r.shortest(all, q, fewRuns)
+	if !found && err == nil {
+		best, _, err = r.shortest(plans, q, manyRuns)
+	}
+	return best, err
+}
+
+// plansOf returns a plan for the statuses of q, its duration, and each label, as far as these have an index.
+func plansOf(q *history.Query) (plans [][]span) {
+	if len(q.Statuses) > 0 && !slices.Contains(q.Statuses, history.Completed) {
+		var spans []span
+		for _, status := range slices.Compact(slices.Sorted(slices.Values(q.Statuses))) {
+			spans = append(spans, span{"status", "r.status <> 'completed' AND r.status = ?", []any{string(status)}})
+		}
+		plans = append(plans, spans)
+	}
+	if least := paceOf(q.SlowerThan.Truncate(time.Microsecond) + 1); least > 0 {
+		var spans []span
+		for pace := len(paces); pace >= least; pace-- { // the last may have faster runs, and a full page spares most of it
+			spans = append(spans, span{"pace", "r.pace = ?", []any{pace}})
+		}
+		plans = append(plans, spans)
+	}
+	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
+		plans = append(plans, []span{{byLabel, "l.name = ? AND l.value = ?", []any{fit(name), fit(q.Labels[name])}}})
+	}
+	return plans
+}
+
+// shortest returns the plan with the fewest entries. If none has less than most, it returns the first.
+func (r *reader) shortest(plans [][]span, q *history.Query, most int) (best []span, found bool, _ error) {
+	if best = plans[0]; len(plans) == 1 {
+		return best, true, nil
+	}
+	for _, spans := range plans {
+		sum := 0
+		for i := 0; i < len(spans) && sum < most; i++ {
+			s, n := r.inSpan(spans[i], q), 0
+			query := fmt.Sprintf("SELECT count(*) FROM (SELECT 1 FROM %s ORDER BY %s.started DESC LIMIT %d) AS latest", s, s.order, most-sum)
+			if err := r.one(query, s.args, &n); err != nil {
+				return nil, false, err
+			}
+			sum += n
+		}
+		if sum < most {
+			best, found, most = spans, true, sum
+		}
+	}
+	return best, found, nil
+}
+
+func (r *reader) spansOfFlows(q *history.Query) (spans []span, narrows bool, _ error) {
+	if q.Flow == "" && len(q.Namespaces) == 0 {
+		return nil, false, nil
+	}
+	s := ofFlows("sidestep_flows r", q)
+	err := r.each("SELECT namespace, flow FROM "+s.String()+" LIMIT ?", append(s.args, maxMerged+1), func(rows *sql.Rows) error {
+		var f flowName
+		err := rows.Scan(&f.namespace, &f.flow)
+		spans = append(spans, span{"flow", "r.namespace = ? AND r.flow = ?", []any{f.namespace, f.flow}})
+		return err
+	})
+	return spans, len(spans) <= maxMerged, err
+}
+
+// spansOfID finds the runs with a sender's id, or else a $workflow.id. The latter is random, and a plain index would cost each run a
+// page to write. So runs are indexed in blocks, and this looks into each block. Now and then it skips the empty ones.
+func (r *reader) spansOfID(id string) (spans []span, err error) {
+	sent := uuid.Validate(id) != nil
+	if !sent {
+		err = r.one("SELECT 1 FROM "+r.runsBy("id")+" WHERE id = ? ORDER BY id, started LIMIT 1", []any{id}, &sent)
+	}
+	if sent || err != nil {
+		return []span{{"id", "r.id = ?", []any{fit(id)}}}, err
+	}
+	err = r.each(`WITH RECURSIVE blocks (b) AS (
+			SELECT min(n) / 12000 FROM sidestep_runs
+			UNION ALL SELECT CASE WHEN b % 64 > 0 THEN b + 1 ELSE (SELECT min(n) FROM sidestep_runs WHERE n >= (b + 1) * 12000) / 12000 END
+			FROM blocks WHERE b IS NOT NULL)
+		SELECT n FROM blocks CROSS JOIN `+r.runsBy("workflow_id")+` WHERE n / 12000 = b AND workflow_hash = ? AND workflow_id = ?`,
+		[]any{hashOf(id), id}, func(rows *sql.Rows) error {
+			var n int64
+			err := rows.Scan(&n)
+			spans = append(spans, span{byNumber, "r.n = ?", []any{n}})
+			return err
+		})
+	return spans, err
+}

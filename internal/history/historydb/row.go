@@ -1,0 +1,199 @@
+package historydb
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"database/sql"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/sidestep-dev/sidestep/internal/history"
+)
+
+const (
+	// defaultKeep is for a run none of whose entries says how long it is kept.
+	defaultKeep = 7 * 24 * time.Hour
+	// longestSilence is how much longer an unfinished run is kept: its end may have fallen into a gap.
+	longestSilence = 366 * 24 * time.Hour
+	// longestText lets four texts fit into an entry of one of PostgreSQL's indexes.
+	longestText = 512
+)
+
+// What a row and its indexes take beside their texts, about, in PostgreSQL.
+const (
+	runOverhead   = 700
+	stintOverhead = 200
+	labelOverhead = 150
+)
+
+const (
+	readColumns = "n, namespace, flow, run, id, workflow_id, source, type, kind, definition, version, status, started, took, updated, " +
+		"calls, retries, error, labels, progress, stints, bytes, keep"
+	runColumns = readColumns + ", expires, pace, workflow_hash"
+)
+
+var selectRuns = "SELECT r." + strings.ReplaceAll(readColumns, ", ", ", r.") + " FROM "
+
+// paces are stored: a run's pace is how many of them it has exceeded. An index by the duration itself would cost each run a page to
+// write, and would not have the runs in the order of their start. They are the round numbers that people ask for.
+var paces = []time.Duration{
+	20 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 500 * time.Millisecond,
+	time.Second, 2 * time.Second, 3 * time.Second, 5 * time.Second, 10 * time.Second, 20 * time.Second, 30 * time.Second,
+	time.Minute, 2 * time.Minute, 5 * time.Minute, 10 * time.Minute, 30 * time.Minute, time.Hour, 6 * time.Hour, 24 * time.Hour,
+}
+
+func paceOf(took time.Duration) int {
+	pace, _ := slices.BinarySearch(paces, took)
+	return pace
+}
+
+// hashOf returns what the index has of a $workflow.id. SQLite stores it in three bytes.
+func hashOf(id string) int64 { return int64(crc32.ChecksumIEEE([]byte(id)) >> 9) }
+
+// row is a row of sidestep_runs.
+type row struct {
+	history.Summary
+	workflowID       sql.NullString
+	n, stints, bytes int64
+	keep             time.Duration
+}
+
+// addTo adds the values of runColumns.
+func (r *row) addTo(l *load) {
+	var took, pace, hash, failure, labels any
+	expires := r.Updated.Add(cmp.Or(r.keep, defaultKeep))
+	if r.Status == history.Unfinished {
+		expires = expires.Add(longestSilence)
+	} else {
+		micros := r.Ended.UnixMicro() - r.Started.UnixMicro()
+		if p := paceOf(time.Duration(micros) * time.Microsecond); p > 0 {
+			pace = int64(p)
+		}
+		took = micros
+	}
+	if r.workflowID.Valid {
+		hash = hashOf(r.workflowID.String)
+	}
+	if r.Error != nil {
+		failure = toJSON(r.Error)
+	}
+	if len(r.Labels) > 0 {
+		labels = toJSON(r.Labels)
+	}
+	l.add(r.n, r.Namespace, r.Flow, r.Run, r.ID, r.workflowID, r.Source, r.Type, r.Kind, r.Definition, r.Version,
+		string(r.Status), r.Started.UnixMicro(), took, r.Updated.UnixMicro(), int64(r.Calls), int64(r.Retries), failure, labels,
+		r.progress(), r.stints, r.bytes, r.keep.Microseconds(), expires.UnixMicro(), pace, hash)
+}
+
+// progress returns the text of the run's Progress. For most runs that is only a Seq, as other columns have the rest.
+func (r *row) progress() string {
+	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && b == r.completedWith(b.Seq) {
+		return strconv.FormatInt(b.Seq, 10)
+	}
+	return toJSON(&r.Progress)
+}
+
+func (r *row) completedWith(seq int64) history.Standing {
+	return history.Standing{Seq: seq, At: r.Ended.UnixMicro(), Status: history.Completed}
+}
+
+func scanRow(rows *sql.Rows) (*row, error) {
+	r := new(row)
+	var started, updated, keep int64
+	var took sql.NullInt64
+	var failure, labels, progress []byte
+	err := rows.Scan(&r.n, &r.Namespace, &r.Flow, &r.Run, &r.ID, &r.workflowID, &r.Source, &r.Type, &r.Kind, &r.Definition, &r.Version,
+		(*string)(&r.Status), &started, &took, &updated, &r.Calls, &r.Retries, &failure, &labels, &progress, &r.stints, &r.bytes, &keep)
+	r.Started, r.Updated, r.keep = timeOf(started), timeOf(updated), time.Duration(keep)*time.Microsecond
+	if took.Valid {
+		r.Ended = timeOf(started + took.Int64)
+	}
+	if seq, err := strconv.ParseInt(string(progress), 10, 64); err == nil {
+		r.Progress.Branches, progress = map[string]history.Standing{"": r.completedWith(seq)}, nil
+	}
+	// NULL leaves a field empty. So does a damaged text, which would otherwise stop every sweep at this row.
+	_ = errors.Join(fromJSON(failure, &r.Error), fromJSON(labels, &r.Labels), fromJSON(progress, &r.Progress))
+	return r, err
+}
+
+// runs returns the rows of a query that begins with selectRuns.
+func (r *reader) runs(query string, args ...any) (all []*row, err error) {
+	err = r.each(query, args, func(rows *sql.Rows) error {
+		one, err := scanRow(rows)
+		all = append(all, one)
+		return err
+	})
+	return all, err
+}
+
+// find returns a run, or history.ErrNotFound.
+func (r *reader) find(key history.Key) (*row, error) {
+	key = fitKey(key)
+	found, err := r.runs(selectRuns+r.runsBy("run")+" WHERE run = ? AND "+unindexed("namespace")+" = ? AND flow = ?",
+		key.Run, key.Namespace, key.Flow)
+	if err != nil || len(found) == 0 {
+		return nil, cmp.Or(err, history.ErrNotFound)
+	}
+	return found[0], nil
+}
+
+func (r *row) cursor() string { return fmt.Sprintf("%d_%d", r.Started.UnixMicro(), r.n) }
+
+func timeOf(micros int64) time.Time { return time.UnixMicro(micros).UTC() }
+
+// toJSON returns "null" for what JSON cannot say, such as a time after the year 9999.
+func toJSON(v any) string {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return "null"
+	}
+	return string(b)
+}
+
+func fromJSON(text []byte, v any) error {
+	if text == nil {
+		return nil
+	}
+	return json.Unmarshal(text, v)
+}
+
+// fit returns a text that both databases can store and index. Different texts stay different, and as queries fit theirs
+// too, a run is found by the text that it came with.
+func fit(s string) string {
+	if len(s) <= longestText && utf8.ValidString(s) && strings.IndexByte(s, 0) < 0 {
+		return s
+	}
+	sum := sha256.Sum256([]byte(s))
+	end := "…" + hex.EncodeToString(sum[:16])
+	return storable(s[:min(len(s), longestText-len(end))]) + end
+}
+
+// storable replaces the bytes that PostgreSQL refuses in a text.
+func storable(s string) string { return strings.ReplaceAll(strings.ToValidUTF8(s, "?"), "\x00", "?") }
+
+func fitKey(k history.Key) history.Key {
+	return history.Key{Namespace: fit(k.Namespace), Flow: fit(k.Flow), Run: fit(k.Run)}
+}
+
+// fitEntry returns e with texts that fit wherever they go into a column.
+func fitEntry(e history.Entry) history.Entry {
+	e.Key = fitKey(e.Key)
+	for _, s := range [...]*string{&e.Stint, &e.ID, &e.WorkflowID, &e.Source, &e.Type, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status)} {
+		*s = fit(*s)
+	}
+	if labels := e.Labels; len(labels) > 0 {
+		e.Labels = make(map[string]string, len(labels))
+		for name, value := range labels {
+			e.Labels[fit(name)] = fit(value)
+		}
+	}
+	return e
+}

@@ -1,0 +1,301 @@
+package historydb
+
+import (
+	"context"
+	"database/sql"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/history"
+)
+
+var (
+	insertRuns   = insert("sidestep_runs", runColumns, "")
+	insertStints = insert("sidestep_stints", "n, stint, began, seq, entry", "")
+	insertLabels = insert("sidestep_labels", "name, value, started, n, namespace, flow", "ON CONFLICT DO NOTHING")
+	deleteLabels = bulk{"DELETE FROM sidestep_labels WHERE ", "(name = ? AND value = ? AND started = ? AND n = ? AND namespace = ? AND flow = ?)", " OR ", ""}
+	// updateRuns leaves out the columns that later entries seldom change, so that SQLite leaves their indexes alone.
+	updateRuns  = replaceRuns("source, type, kind, definition, version, status, took, pace, updated, calls, retries, error, labels, progress, stints, bytes, keep, expires")
+	rewriteRuns = replaceRuns(strings.TrimPrefix(runColumns, "n, "))
+	addCounts   = insert("sidestep_counts", "started, namespace, flow, definition, version, status, runs",
+		"ON CONFLICT (started, namespace, flow, definition, version, status) DO UPDATE SET runs = sidestep_counts.runs + excluded.runs")
+	addSizes = insert("sidestep_flows", "namespace, flow, bytes",
+		"ON CONFLICT (namespace, flow) DO UPDATE SET bytes = sidestep_flows.bytes + excluded.bytes")
+)
+
+func replaceRuns(columns string) bulk {
+	return insert("sidestep_runs", runColumns,
+		"ON CONFLICT (n) DO UPDATE SET ("+columns+") = (excluded."+strings.ReplaceAll(columns, ", ", ", excluded.")+")")
+}
+
+// Write implements history.Store.
+func (db *DB) Write(ctx context.Context, b *history.Batch) error {
+	runs := gather(b.Entries)
+	return db.update(ctx, func(t *tx) error {
+		for i := range b.Definitions {
+			if err := t.addDefinition(&b.Definitions[i], db.now()); err != nil {
+				return err
+			}
+		}
+		for i := range b.Gaps {
+			if err := t.addGap(&b.Gaps[i]); err != nil {
+				return err
+			}
+		}
+		added, err := t.addRuns(runs)
+		if err != nil {
+			return err
+		}
+		for i := range b.Definitions {
+			added += int64(len(b.Definitions[i].Text))
+		}
+		// Each write makes room for itself, so no rate of writes outruns the cap. Sweep does the rest when the cap is lowered.
+		_, err = db.trim(t, 2*added)
+		return err
+	})
+}
+
+// stint is an entry, and its text in sidestep_stints.
+type stint struct {
+	history.Entry
+	text string
+}
+
+// gather returns the entries run by run, each once. It needs no turn.
+func gather(entries []history.Entry) (runs [][]*stint) {
+	type identity struct {
+		run   int
+		stint string
+	}
+	places := make(map[history.Key]int, len(entries))
+	seen := make(map[identity]bool, len(entries))
+	for i := range entries {
+		s := &stint{Entry: fitEntry(entries[i])}
+		place, known := places[s.Key]
+		if !known {
+			place, runs = len(runs), append(runs, nil)
+			places[s.Key] = place
+		}
+		if id := (identity{place, s.Stint}); !seen[id] {
+			seen[id] = true
+			bare := s.Entry // without what the run's row has
+			bare.Key, bare.Stint, bare.ID, bare.Source, bare.Type, bare.Kind = history.Key{}, "", "", "", "", ""
+			s.text = toJSON(&bare)
+			runs[place] = append(runs[place], s)
+		}
+	}
+	return runs
+}
+
+// known is what the database has of the runs of a batch.
+type known struct {
+	rows      map[history.Key]*row
+	forgotten map[history.Key]int64 // up to which beginning the stints are erased
+	stints    map[stintKey]bool
+}
+
+type stintKey struct {
+	n     int64
+	stint string
+}
+
+func (t *tx) lookUp(runs [][]*stint) (*known, error) {
+	k := &known{make(map[history.Key]*row), make(map[history.Key]int64), make(map[stintKey]bool)}
+	names := make([]any, len(runs))
+	for i, stints := range runs {
+		names[i] = stints[0].Run
+	}
+	err := t.eachIn(selectRuns+t.runsBy("run")+" WHERE run IN ", names, func(rows *sql.Rows) error {
+		r, err := scanRow(rows)
+		k.rows[r.Key] = r
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var anyForgotten bool
+	if err := t.one("SELECT 1 FROM sidestep_forgotten LIMIT 1", nil, &anyForgotten); err != nil {
+		return nil, err
+	}
+	if !anyForgotten {
+		names = nil
+	}
+	err = t.eachIn("SELECT namespace, flow, run, through FROM sidestep_forgotten WHERE run IN ", names, func(rows *sql.Rows) error {
+		var key history.Key
+		var through int64
+		err := rows.Scan(&key.Namespace, &key.Flow, &key.Run, &through)
+		k.forgotten[key] = through
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	stored := load{bulk: bulk{"SELECT n, stint FROM sidestep_stints WHERE ", "(n = ? AND stint = ?)", " OR ", ""}}
+	for _, stints := range runs {
+		if r := k.rows[stints[0].Key]; r != nil {
+			for _, s := range stints {
+				stored.add(r.n, s.Stint)
+			}
+		}
+	}
+	for query, args := range stored.statements(t.rows) {
+		err := t.each(query, args, func(rows *sql.Rows) error {
+			var key stintKey
+			err := rows.Scan(&key.n, &key.stint)
+			k.stints[key] = true
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return k, nil
+}
+
+// wanted returns the stints of a run that are to be stored. A forgotten run comes back only with new work, and not with the drop of
+// its dead letter. Nor does the status Unknown bring back a run that the cap has just deleted.
+func (k *known) wanted(stints []*stint) []*stint {
+	key := stints[0].Key
+	through, forgotten := k.forgotten[key]
+	if !forgotten && stints[0].Status != history.Unknown {
+		return stints
+	}
+	stints = slices.DeleteFunc(slices.Clone(stints), func(s *stint) bool { return s.Began.UnixMicro() <= through })
+	if k.rows[key] == nil && !slices.ContainsFunc(stints, (*stint).works) {
+		return nil
+	}
+	return stints
+}
+
+func (s *stint) works() bool {
+	return slices.ContainsFunc(s.Steps, func(step history.Step) bool {
+		return step.Kind != history.Dropped && step.Kind != history.Expired && step.Kind != history.Cancel
+	})
+}
+
+// addRuns stores the stints that are new, and returns about how many bytes they take.
+func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
+	k, err := t.lookUp(runs)
+	if err != nil {
+		return 0, err
+	}
+	fresh, updated, rewritten := load{bulk: insertRuns}, load{bulk: updateRuns}, load{bulk: rewriteRuns}
+	texts, oldLabels, labels := load{bulk: insertStints}, load{bulk: deleteLabels}, load{bulk: insertLabels}
+	fresh.values = slices.Grow(fresh.values, len(runs)*strings.Count(fresh.item, "?"))
+	for _, stints := range runs {
+		if stints = k.wanted(stints); len(stints) == 0 {
+			continue
+		}
+		r := k.rows[stints[0].Key]
+		if r == nil {
+			t.lastRun++
+			r = &row{n: t.lastRun}
+		}
+		was := *r
+		was.Labels = maps.Clone(r.Labels)
+		for _, s := range stints {
+			if !k.stints[stintKey{r.n, s.Stint}] {
+				r.add(s)
+				texts.add(r.n, s.Stint, s.Began.UnixMicro(), s.Seq, s.text)
+			}
+		}
+		switch {
+		case r.stints == was.stints:
+			continue
+		case was.stints == 0:
+			r.addTo(&fresh)
+		case r.ID == was.ID && r.workflowID == was.workflowID && r.Started.Equal(was.Started):
+			r.addTo(&updated)
+		default:
+			r.addTo(&rewritten)
+		}
+		if !r.Started.Equal(was.Started) || !maps.Equal(r.Labels, was.Labels) {
+			was.addLabelsTo(&oldLabels)
+			r.addLabelsTo(&labels)
+		}
+		if was.stints > 0 {
+			t.count(&was, -1)
+		}
+		t.count(r, +1)
+		added += r.bytes - was.bytes
+	}
+	if err := t.send(fresh, updated, rewritten, texts, oldLabels, labels); err != nil {
+		return 0, err
+	}
+	return added, t.exec("UPDATE sidestep_schema SET last_run = ?", t.lastRun)
+}
+
+func (r *row) add(s *stint) {
+	if r.stints == 0 {
+		r.bytes = int64(runOverhead + 2*(len(s.Namespace)+len(s.Flow)+len(s.Run)+len(s.ID)) + len(s.Source) + len(s.Type) + len(s.Definition))
+	}
+	for name, value := range s.Labels {
+		if _, has := r.Labels[name]; !has {
+			r.bytes += int64(labelOverhead + 3*(len(name)+len(value)) + 2*(len(s.Namespace)+len(s.Flow)))
+		}
+	}
+	r.Add(&s.Entry)
+	if s.WorkflowID != "" {
+		r.workflowID = sql.NullString{String: s.WorkflowID, Valid: true}
+	}
+	r.stints++
+	r.bytes += int64(stintOverhead + len(s.text))
+	r.keep = max(r.keep, s.Keep)
+}
+
+func (r *row) addLabelsTo(l *load) {
+	for name, value := range r.Labels {
+		l.add(name, value, r.Started.UnixMicro(), r.n, r.Namespace, r.Flow)
+	}
+}
+
+type flowName struct{ namespace, flow string }
+
+// group is the key of sidestep_counts.
+type group struct {
+	flowName
+	minute              int64
+	definition, version string
+	status              history.Status
+}
+
+// count adds a run to the totals, or with -1 takes it away.
+func (t *tx) count(r *row, sign int64) {
+	name := flowName{r.Namespace, r.Flow}
+	t.counts[group{name, r.Started.Truncate(time.Minute).UnixMicro(), r.Definition, r.Version, r.Status}] += sign
+	t.sizes[name] += sign * r.bytes
+}
+
+func (t *tx) writeTotals() error {
+	counts, sizes, fewer := load{bulk: addCounts}, load{bulk: addSizes}, false
+	for g, runs := range t.counts {
+		if runs != 0 {
+			counts.add(g.minute, g.namespace, g.flow, g.definition, g.version, string(g.status), runs)
+			fewer = fewer || runs < 0
+		}
+	}
+	for name, bytes := range t.sizes {
+		sizes.add(name.namespace, name.flow, bytes)
+	}
+	clear(t.counts)
+	clear(t.sizes)
+	if err := t.send(counts, sizes); err != nil || !fewer {
+		return err
+	}
+	return t.exec("DELETE FROM sidestep_counts WHERE runs = 0")
+}
+
+func (t *tx) addDefinition(d *history.Definition, now time.Time) error {
+	return t.exec(`INSERT INTO sidestep_definitions (namespace, flow, definition, written, text) VALUES (?, ?, ?, ?, ?)
+		ON CONFLICT (namespace, flow, definition) DO UPDATE SET written = excluded.written`,
+		fit(d.Namespace), fit(d.Flow), fit(d.Digest), now.UnixMicro(), storable(d.Text))
+}
+
+func (t *tx) addGap(g *history.Gap) error {
+	return t.exec(`INSERT INTO sidestep_gaps AS g (began, namespace, flow, ended, entries, reason) VALUES (?, ?, ?, ?, ?, ?)
+		ON CONFLICT (began, namespace, flow) DO UPDATE SET ended = excluded.ended, entries = excluded.entries
+		WHERE excluded.ended >= g.ended AND excluded.entries >= g.entries`,
+		g.From.UnixMicro(), fit(g.Namespace), fit(g.Flow), g.Until.UnixMicro(), g.Entries, fit(g.Reason))
+}

@@ -1,0 +1,89 @@
+package history
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// This file says in words why an attempt has failed, for commands, the page and waiting callers alike.
+
+// Reason returns why an attempt has failed, or "" if it has not. status is the answer's HTTP status, 0
+// for none; err is the text of the error, and answer the beginning of the body.
+func Reason(status int, err, answer string) string {
+	var address string
+	if strings.HasPrefix(err, "post to ") {
+		address, err, _ = strings.Cut(err, ": ") // the address is known
+	}
+	switch {
+	case err == "" && status == 0, status >= 200 && status <= 299 && err == "":
+		return ""
+	case status != 0 && (status < 200 || status > 299):
+		text := fmt.Sprintf("answered %d", status)
+		if line, _, _ := strings.Cut(strings.TrimSpace(answer), "\n"); status == http.StatusForbidden && line != "" {
+			text += ": " + line // a refusal mostly names the remedy; other bodies may be long
+		} else if m := envoyLostStep.FindStringSubmatch(line); m != nil {
+			text += ": its proxy got no answer from it (" + m[1] + ")"
+		}
+		return text
+	case strings.HasPrefix(err, "unusable reply: "):
+		return whyUnusable(strings.TrimPrefix(err, "unusable reply: "))
+	case strings.HasPrefix(answer, "no answer within "):
+		limit, wrong := time.ParseDuration(strings.TrimPrefix(answer, "no answer within "))
+		if wrong == nil {
+			return "no answer within " + spoken(limit)
+		}
+	case strings.HasPrefix(err, "cannot connect: "):
+		return "cannot connect: " + err[strings.LastIndex(err, ": ")+2:]
+	case unreadable.MatchString(err):
+		return NotHTTP
+	case strings.HasPrefix(err, "connection closed before an answer"):
+		if strings.Contains(err, "connection reset") && clusterService.MatchString(address) {
+			return hungUp + "; if its pods are in a mesh with strict mTLS, the dispatchers must be in the mesh too"
+		}
+		return hungUp
+	case strings.HasSuffix(err, "i/o timeout"), strings.HasSuffix(err, "deadline exceeded"):
+		return "no answer in time"
+	}
+	return err
+}
+
+const hungUp = "it closed the connection without an answer"
+
+// clusterService matches the address of a Kubernetes Service. A mesh's proxy resets a connection without its TLS.
+var clusterService = regexp.MustCompile(`://[^/]+\.svc([.:/]|$)`)
+
+// envoyLostStep matches the body that Envoy makes up for a step that cannot be reached or has hung up.
+var envoyLostStep = regexp.MustCompile(`^upstream connect error or disconnect/reset before headers\..*?reset reason: ([a-z ]{1,40})`)
+
+// NotHTTP is the reason for an answer whose header cannot be read.
+const NotHTTP = "its answer is not HTTP"
+
+// unreadable matches the errors of the two HTTP clients for such an answer.
+var unreadable = regexp.MustCompile(`^error when reading response headers: .*(status code|first line|HTTP version)|malformed HTTP`)
+
+var missingAttribute = regexp.MustCompile(`^attribute ([a-z0-9]+) is missing`)
+
+// whyUnusable says in words why a step's answer cannot be used.
+func whyUnusable(text string) string {
+	text = strings.TrimPrefix(text, "invalid CloudEvent: ")
+	if m := missingAttribute.FindStringSubmatch(text); m != nil {
+		return m[1] + " is missing in its answer"
+	}
+	return "its answer cannot be used: " + text
+}
+
+// spoken formats a configured limit as people write it: "1.5 s", "2 min".
+func spoken(d time.Duration) string {
+	for _, u := range []struct {
+		name   string
+		length time.Duration
+	}{{"h", time.Hour}, {"min", time.Minute}, {"s", time.Second}} {
+		if d >= u.length && (u.length == time.Second || d%u.length == 0) {
+			return fmt.Sprintf("%g %s", float64(d)/float64(u.length), u.name)
+		}
+	}
+	return fmt.Sprintf("%g ms", float64(d)/float64(time.Millisecond))
+}

@@ -1,0 +1,176 @@
+// Package runhistory gives a dispatcher the database of runs that its settings name, sweeps it, and reports how it is.
+package runhistory
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/history/historydb"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
+)
+
+// sweepEvery is how long an expired run may stay, and how old the metrics may be.
+const sweepEvery = 15 * time.Second
+
+// Database is a *historydb.DB, in this process or in another.
+type Database interface {
+	history.Store
+	SetMaxBytes(int64)
+	Sweep(context.Context) error
+	Close() error
+}
+
+// Postgres is Open of package with/postgres.
+type Postgres = func(login func(context.Context) (url, password string, err error)) *sql.DB
+
+// Keeper follows the settings. Call Use before its other methods.
+type Keeper struct {
+	// Default is used unless the settings name a PostgreSQL. nil: the program has no SQLite.
+	Default Database
+	// Postgres is nil if the program has no client of it.
+	Postgres Postgres
+	// Secrets is secrets.Mirror.Keep, on a cluster.
+	Secrets func(ctx context.Context, who, secret string) (files map[string]string, err error)
+	Logger  *slog.Logger
+
+	choice  atomic.Pointer[choice]
+	health  atomic.Pointer[health]
+	closing sync.WaitGroup
+}
+
+// choice is what is in effect: either db or off.
+type choice struct {
+	config manifest.Config
+	db     Database
+	off    error
+}
+
+// health is the result of the last sweep.
+type health struct {
+	history.Extent
+	err error
+}
+
+// Use applies settings, and waits for no database. If off is not "", it says why there can be no history.
+// Calls must not overlap.
+func (k *Keeper) Use(c *manifest.Config, off string) {
+	was, next := cmp.Or(k.choice.Load(), new(choice)), &choice{config: *c}
+	switch p := c.RunHistory.Postgres; {
+	case c.RunHistory.MaxBytes < 0:
+		off = "run-history.maxBytes is 0 in config-sidestep"
+	case off != "":
+	case p.URL == "" && k.Default == nil:
+		off = "this program was built without SQLite: set sidestep.Config.SQLite"
+	case p.URL == "":
+		next.db = k.Default
+	case k.Postgres == nil:
+		off = "this program was built without PostgreSQL: use the whole dispatcher, or in a program of your own sidestep.Config.Postgres"
+	case was.db != nil && p == was.config.RunHistory.Postgres:
+		next.db = was.db
+	default:
+		next.db = historydb.PostgreSQL(func() (*sql.DB, error) { return k.Postgres(k.login(p)), nil }, k.Logger)
+	}
+	if next.db != nil {
+		next.db.SetMaxBytes(cmp.Or(c.RunHistory.MaxBytes, historydb.DefaultMaxBytes))
+	} else {
+		next.off = fmt.Errorf("%w: %s", history.ErrOff, off)
+	}
+	k.choice.Store(next)
+	if fmt.Sprint(next.off) != fmt.Sprint(was.off) {
+		k.Logger.Info(cmp.Or(next.off, errors.New("history is on")).Error())
+	}
+	if was.db != next.db {
+		k.retire(was.db)
+	}
+}
+
+// retire closes a PostgreSQL in the background: a write to a server that is away may be under way.
+func (k *Keeper) retire(db Database) {
+	if db != nil && db != k.Default {
+		k.closing.Go(func() { _ = db.Close() })
+	}
+}
+
+// Source implements history.Source.
+func (k *Keeper) Source(namespace string) (history.Store, error) {
+	switch c := k.choice.Load(); {
+	case c.off != nil:
+		return nil, c.off
+	case !c.config.KeepsHistoryOf(namespace):
+		return nil, errOwnBackend
+	default:
+		return c.db, nil
+	}
+}
+
+var errOwnBackend = fmt.Errorf("%w: the namespace has a backend of its own: add it to run-history.namespaces in config-sidestep", history.ErrOff)
+
+// Run sweeps the database until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	for ok := true; ok; ok = sleep.For(ctx, sweepEvery) {
+		k.sweep(ctx)
+	}
+}
+
+func (k *Keeper) sweep(ctx context.Context) {
+	now := new(health)
+	if db := k.choice.Load().db; db != nil {
+		if now.err = db.Sweep(ctx); now.err == nil {
+			now.Extent, now.err = db.Extent(ctx, history.Query{})
+		}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	switch was := cmp.Or(k.health.Swap(now), new(health)); {
+	case now.err != nil && was.err == nil:
+		k.Logger.Warn("the database of history cannot be used; flows go on, and their history waits in its backlog", "error", now.err)
+	case now.err == nil && was.err != nil:
+		k.Logger.Info("the database of history fails no more")
+	}
+}
+
+// Register adds the metrics of the database.
+func (k *Keeper) Register(reg prometheus.Registerer) {
+	gauge := func(name, help string, value func(*health) int64) {
+		reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+			return float64(value(cmp.Or(k.health.Load(), new(health))))
+		}))
+	}
+	gauge("sidestep_history_database_failing", "1 while the database of history cannot be used.", func(h *health) int64 {
+		if h.err != nil {
+			return 1
+		}
+		return 0
+	})
+	gauge("sidestep_history_database_bytes", "Size of the history of runs.", func(h *health) int64 { return h.Bytes })
+	gauge("sidestep_history_database_limit_bytes", "Size beyond which the oldest runs are deleted; 0 while history is off or fails.",
+		func(h *health) int64 { return h.MaxBytes })
+	gauge("sidestep_history_last_gap_timestamp_seconds", "End of the latest gap in the history of runs; 0 if it has none.", func(h *health) (last int64) {
+		for _, g := range h.Gaps {
+			last = max(last, g.Until.Unix())
+		}
+		return last
+	})
+}
+
+// Close closes the databases.
+func (k *Keeper) Close() error {
+	k.retire(k.choice.Load().db)
+	k.closing.Wait()
+	if k.Default == nil {
+		return nil
+	}
+	return k.Default.Close()
+}

@@ -1,0 +1,150 @@
+package timeline
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+// Two kinds of hops are about a join, and have its key in For. They are told by the side log that they name.
+const (
+	toJoin   = "/join-ordered"       // a part is handed in
+	fromJoin = "/join-parts-ordered" // the joined event is the answer to a part
+)
+
+// isJoin reports whether a destination is a side log of a join.
+func isJoin(dest string) bool {
+	return !strings.Contains(dest, "://") && (strings.HasSuffix(dest, toJoin) || strings.HasSuffix(dest, fromJoin))
+}
+
+// inMemory reports whether a hop of a join has stored nothing: its part was the last one, or goes on.
+func inMemory(h *adminapi.Hop) bool { return isJoin(h.Dest) && h.Status == http.StatusOK }
+
+// sameJoining reports whether two hops tell of one joined event. Each part has such a hop.
+func sameJoining(a, b *adminapi.Hop) bool {
+	return strings.HasSuffix(a.Dest, fromJoin) && a.Dest == b.Dest && a.For == b.For && a.Start.Equal(b.Start)
+}
+
+// followJoin is follow for the hops of a join. It reports false for all others.
+func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
+	if !isJoin(h.Dest) || h.Failed() {
+		return false
+	}
+	if w.parts == nil {
+		w.parts = make(map[string]*adminapi.Hop)
+	}
+	w.last = nil
+	if strings.HasSuffix(h.Dest, fromJoin) {
+		delete(w.parts, h.For)
+		if w.isAtHost(h) { // the joined event's hops name that step, too, and hide what it still has
+			w.doubt(channelOf(h), h.Start, notJoined)
+		}
+		return true
+	}
+	w.arrived(h)
+	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil { // a branch that failed has a dead letter to make
+		delete(w.at, at)
+	}
+	w.parts[h.For] = h
+	return true
+}
+
+// isAtHost reports whether the step that hosts a join still has the event when the joined event goes on.
+func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
+	host := subscriptionOf(joined)
+	return w.at[host] != nil || slices.ContainsFunc(w.event.UnderWay, func(h adminapi.Hop) bool {
+		return subscriptionOf(&h) == host && h.Start.Before(joined.Start)
+	})
+}
+
+// inJoins returns the places of the parts that no hop has taken out of their joins.
+func (w *whereabouts) inJoins() (all []adminapi.Now) {
+	for _, key := range slices.Sorted(maps.Keys(w.parts)) {
+		n := w.inJoin(w.parts[key])
+		if n.Tasks = tasksOf(w.parts[key]); n.Tasks != nil && n.State == adminapi.Waiting {
+			n = inMailbox(n, stepOf(w.parts[key]))
+		}
+		all = append(all, n)
+	}
+	return all
+}
+
+func (w *whereabouts) inJoin(h *adminapi.Hop) adminapi.Now {
+	n := adminapi.Now{State: adminapi.NotKnown, Since: h.End(), Text: "since " + Clock(h.End(), w.Now) + ", when it came to its join"}
+	wait := "its wait in the join"
+	if h.Late {
+		wait = "its wait for the answer of " + stepOf(h)
+		n.Text = "since " + Clock(h.End(), w.Now) + ", when " + wait + " began"
+	}
+	joins, known := w.joins()
+	channel, _, _ := strings.Cut(h.Dest, "//")
+	for i := range joins {
+		j := &joins[i]
+		if j.Channel != channel {
+			continue
+		}
+		if at := slices.IndexFunc(j.Waits, func(one adminapi.Wait) bool { return one.Key == h.For && !one.Since.After(h.End()) }); at >= 0 {
+			return OfWait(j, &j.Waits[at])
+		}
+		if known = known && !j.Unknown; j.Unknown {
+			n.Because = "no dispatcher leads the join just now: its first step is paused, or another one takes over"
+		}
+	}
+	if known && w.Now.Sub(h.End()) >= settling {
+		n.Text, n.Because = "since "+wait+" has ended", "it was dropped, or its further way is not remembered"
+	}
+	return w.about(subscriptionOf(h), n)
+}
+
+func (w *whereabouts) joins() ([]adminapi.Join, bool) {
+	if w.waits == nil {
+		return nil, false
+	}
+	return w.waits()
+}
+
+// joinsOnce returns a function that asks k.Joins for the waits of all events seen, once.
+func joinsOnce(k *Known, seen *adminapi.Seen, namespace string) func() ([]adminapi.Join, bool) {
+	var joins []adminapi.Join
+	asked, known := false, false
+	return func() ([]adminapi.Join, bool) {
+		if asked || k.Joins == nil {
+			return joins, known
+		}
+		asked = true
+		keys := make(map[string]bool)
+		for i := range seen.Events {
+			for _, h := range seen.Events[i].Hops {
+				if isJoin(h.Dest) && h.For != "" {
+					keys[h.For] = true
+				}
+			}
+		}
+		var err error
+		joins, err = k.Joins(adminapi.WaitChoice{Choice: adminapi.Choice{Namespace: namespace}, Keys: slices.Sorted(maps.Keys(keys))})
+		known = err == nil
+		return joins, known
+	}
+}
+
+const noAnswerYet = "nobody has posted to its link yet"
+
+// OfWait is where an event is that waits in a join.
+func OfWait(j *adminapi.Join, w *adminapi.Wait) adminapi.Now {
+	come, missing := w.Names()
+	n := adminapi.Now{
+		State: adminapi.Waiting, Since: w.Since, Until: &w.Until, Flow: j.Flow, Subscription: j.Subscription, Wait: w.ID,
+		Text: "in the join of " + j.Name + ", for " + missing, Because: "only " + come + " has come",
+	}
+	switch {
+	case w.Late != "":
+		n.Late = true
+		n.Step, n.Text, n.Because = w.Late, "for the late answer of "+w.Late, noAnswerYet
+	case j.By != "":
+		n.Step, n.Because = j.Name, "only "+come+" has come with "+j.By+" "+w.ID
+	}
+	return n
+}

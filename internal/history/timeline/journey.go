@@ -1,0 +1,158 @@
+package timeline
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+)
+
+// Journey is the recorded way of one event.
+type Journey struct {
+	// Title and About are the line above its way.
+	Title, About string
+	// Channel is where it was posted, at the time Posted, and Accepted is how long that took.
+	// "": nobody saw that, and its way begins with the first hop.
+	Channel  string
+	Posted   time.Time
+	Accepted time.Duration
+	// Hops in the order in which they began.
+	Hops []adminapi.Hop
+	// Recorded: they are from history, which does not know how the event has travelled.
+	Recorded bool
+}
+
+// begin returns when the journey was first seen.
+func (j *Journey) begin() time.Time {
+	if j.Channel == "" && len(j.Hops) > 0 {
+		return j.Hops[0].Start
+	}
+	return j.Posted
+}
+
+// end returns the time from the journey's beginning to the end of its last hop.
+func (j *Journey) end() time.Duration {
+	begin, end := j.begin(), j.Accepted
+	for i := range j.Hops {
+		end = max(end, j.Hops[i].Start.Add(j.Hops[i].Took).Sub(begin))
+	}
+	return end
+}
+
+// Tally sums up a journey's hops.
+type Tally struct {
+	Total  time.Duration
+	Steps  time.Duration // in which a step, or more than one, was at work
+	Pauses time.Duration // before another attempt, and nothing else going on
+	Waits  time.Duration // for a person, the other parts of a join, or a time of delivery, and nothing else going on
+	Hidden time.Duration // of the hops that are not shown
+	Rest   time.Duration // Sidestep and the network
+
+	Writes      int // to the log
+	Calls       int // attempts to hand the event to a step or a sink
+	Short       int // of them without the log
+	Failures    int // of them
+	DeadLetters int // that were taken
+}
+
+// Tally adds up the hops.
+func (j *Journey) Tally() Tally {
+	var t Tally
+	t.Total = j.end()
+	if j.Channel != "" {
+		t.Writes = 1
+	}
+	begin := j.begin()
+	busy := make([]span, 0, len(j.Hops))
+	pauses := make([]span, 0, len(j.Hops))
+	var hidden []span
+	tried := make(map[string]time.Duration) // end of the last failure, by destination
+	for i := range j.Hops {
+		h := &j.Hops[i]
+		start := h.Start.Sub(begin)
+		if t.Calls += h.Omitted; h.Omitted > 0 && i > 0 {
+			hidden = append(hidden, span{min(start, j.Hops[i-1].End().Sub(begin)), start})
+		}
+		if h.Ending != "" || h.EndsRun() || inMemory(h) {
+			continue
+		}
+		if stores(h) {
+			t.Writes++
+			continue
+		}
+		t.Calls++
+		if h.Travel == adminapi.ShortCircuited && h.Leg == adminapi.ToStep {
+			t.Short++
+		}
+		busy = append(busy, span{start, start + h.Took})
+		if last, again := tried[h.Leg+h.Dest]; again && h.Attempt > 1 {
+			pauses = append(pauses, span{last, start})
+		}
+		if h.Failed() && !h.Abandoned {
+			t.Failures++
+			tried[h.Leg+h.Dest] = start + h.Took
+		} else if h.Leg == adminapi.ToDeadLetter {
+			t.DeadLetters++
+		}
+	}
+	t.Steps = union(busy)
+	t.Pauses = union(append(pauses, busy...)) - t.Steps
+	t.Waits = union(slices.Concat(j.waits(), pauses, busy)) - t.Steps - t.Pauses
+	t.Hidden = union(slices.Concat(hidden, j.waits(), pauses, busy)) - t.Steps - t.Pauses - t.Waits
+	t.Rest = t.Total - t.Steps - t.Pauses - t.Waits - t.Hidden
+	return t
+}
+
+// waits returns the times in which the event waited in a join, for a late answer, for its time, or as a dead letter.
+func (j *Journey) waits() (all []span) {
+	begin, end := j.begin(), j.end()
+	began := make(map[string]time.Duration) // by the key of a join, or the subscription of a dead letter
+	for i := range j.Hops {
+		h := &j.Hops[i]
+		start, key := h.Start.Sub(begin), h.For
+		if !isJoin(h.Dest) {
+			key = subscriptionOf(h)
+		}
+		since, waits := began[key]
+		switch {
+		case j.Recorded:
+			if (isWait(h) || h.Ending == adminapi.Dead) && i+1 < len(j.Hops) {
+				all = append(all, span{start, j.Hops[i+1].Start.Sub(begin)})
+			}
+		case h.Failed():
+		case strings.HasSuffix(h.Dest, fromJoin), h.Ending == adminapi.Redriven, h.Ending == adminapi.Dropped:
+			if delete(began, key); waits {
+				all = append(all, span{since, start})
+			}
+		case isJoin(h.Dest), IsKept(h.Dest):
+			if !waits {
+				began[key] = start + h.Took
+			}
+		case h.Due != nil:
+			all = append(all, span{start + h.Took, max(start+h.Took, min(h.Due.Sub(begin), end))})
+		}
+	}
+	return all
+}
+
+// stores reports whether the hop was a publish to a channel of ours.
+func stores(h *adminapi.Hop) bool {
+	return !strings.Contains(h.Dest, "://") && !h.IsCall() && !h.EndsRun()
+}
+
+type span struct{ from, to time.Duration }
+
+// union returns the time that the spans cover.
+func union(spans []span) (sum time.Duration) {
+	spans = slices.Clone(spans)
+	slices.SortFunc(spans, func(a, b span) int { return int(a.from - b.from) })
+	var until time.Duration
+	for _, s := range spans {
+		if s.to > until {
+			sum += s.to - max(s.from, until)
+			until = s.to
+		}
+	}
+	return sum
+}

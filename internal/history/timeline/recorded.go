@@ -1,0 +1,245 @@
+package timeline
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/history"
+)
+
+// WorkflowKind is the Kind of a workflow's run in history.
+const WorkflowKind = "Workflow"
+
+// OfRecorded turns a run in history into hops, so that it is drawn as a remembered event is. Nothing is guessed: its
+// Now is the end that was recorded.
+func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
+	t := telling{run: &adminapi.ToldRun{Summary: r.Summary, Tasks: r.Tasks, HasData: r.HasData}}
+	t.add(t.mark(adminapi.Began, "", r.Started))
+	unseen := r.Calls
+	for i := range r.Entries {
+		e := &r.Entries[i]
+		t.run.Input, t.run.Output = cmp.Or(t.run.Input, e.Input), cmp.Or(e.Output, t.run.Output)
+		for k := range e.Steps {
+			t.step(&e.Steps[k])
+		}
+		t.end(e)
+	}
+	last := &t.hops[len(t.hops)-1]
+	last.Began = append(last.Began, t.began...)
+	if r.Status == history.Completed {
+		t.hops = append(t.hops, t.mark(adminapi.Completed, "", r.Ended))
+	}
+	slices.SortStableFunc(t.hops, func(a, b adminapi.Hop) int { return cmp.Compare(a.Start.UnixMicro(), b.Start.UnixMicro()) })
+	setRealPauses(t.hops)
+	e := adminapi.Event{Hops: t.hops, Run: t.run, Cut: r.Omitted > 0}
+	for i := range e.Hops {
+		if unseen -= e.Hops[i].Omitted; e.Hops[i].IsCall() && e.Hops[i].Leg == adminapi.ToStep {
+			unseen--
+		}
+	}
+	if unseen > 0 {
+		e.Hops[afterLongestGap(e.Hops)].Omitted += unseen
+	}
+	e.Now = []adminapi.Now{t.now()}
+	if !r.Whole {
+		e.Shorten()
+	}
+	return e
+}
+
+// setRealPauses replaces a planned pause by the time until the next attempt, which a busy server or a restart may have put off.
+// Where the rounds of a parallel loop wait together, nothing says whose attempt comes next, and the plan stays.
+func setRealPauses(hops []adminapi.Hop) {
+	type attempt struct {
+		task, dest string
+		number     int
+	}
+	awaited := make(map[attempt]*adminapi.Hop)
+	for i := range hops {
+		h := &hops[i]
+		this, next := attempt{h.Task, h.Dest, h.Attempt}, attempt{h.Task, h.Dest, h.Attempt + 1}
+		if before := awaited[this]; before != nil && h.Start.After(before.End()) {
+			before.Pause = h.Start.Sub(before.End())
+			delete(awaited, this)
+		}
+		if _, shared := awaited[next]; h.Pause > 0 && shared {
+			awaited[next] = nil
+		} else if h.Pause > 0 {
+			awaited[next] = h
+		}
+	}
+}
+
+// afterLongestGap returns the hop before which the stints are missing that a Store has left out.
+func afterLongestGap(hops []adminapi.Hop) (at int) {
+	var longest time.Duration
+	for i := 1; i < len(hops); i++ {
+		if gap := hops[i].Start.Sub(hops[i-1].End()); gap >= longest {
+			at, longest = i, gap
+		}
+	}
+	return at
+}
+
+// telling collects the hops of one run.
+type telling struct {
+	run   *adminapi.ToldRun
+	hops  []adminapi.Hop
+	began []adminapi.Begun // since the last hop
+	// sink has its last dead letter, and deleted says in words that this is gone.
+	sink, deleted string
+}
+
+func (t *telling) add(h adminapi.Hop) {
+	h.Began, t.began = t.began, nil
+	if n := len(t.hops); n > 0 && isWait(&h) && isWait(&t.hops[n-1]) && t.hops[n-1].Start.Equal(h.Start) {
+		for _, branch := range []*adminapi.Hop{&h, &t.hops[n-1]} {
+			if branch.Ending == adminapi.Sleeps {
+				branch.Due = nil // it is when the first of the branches wakes
+			}
+		}
+	}
+	t.hops = append(t.hops, h)
+}
+
+func isWait(h *adminapi.Hop) bool { return h.Ending == adminapi.Waits || h.Ending == adminapi.Sleeps }
+
+// mark returns a hop at a task or step; at "", of the whole run.
+func (t *telling) mark(ending, at string, when time.Time) adminapi.Hop {
+	r := t.run
+	return adminapi.Hop{
+		Start: when, ID: r.ID, Source: r.Source, Type: r.Type, Namespace: r.Namespace, Channel: r.Flow,
+		Leg: adminapi.ToStep, Step: r.Flow, Task: at, Ending: ending, Status: http.StatusOK,
+	}
+}
+
+func (t *telling) step(s *history.Step) {
+	h := t.mark("", s.Task, s.At)
+	h.Took, h.Dest, h.Input, h.Output = s.Took, s.Target, s.Input, s.Output
+	h.Pause, h.Abandoned = s.Pause, s.Abandoned
+	switch s.Kind {
+	case history.Task:
+		t.began = append(t.began, adminapi.Begun{Task: s.Task, Times: max(s.Times, 1)})
+		return
+	case history.Cancel:
+		return // the end of the stint says it
+	case history.DeadLetter:
+		t.sink = s.Target
+		return
+	case history.Reply:
+		h.Leg, h.Task, h.Attempt, h.Status = adminapi.ToReply, "", s.Attempt, statusOf(s)
+	case history.Dropped:
+		h.Ending, t.deleted = adminapi.Dropped, ", and was dropped"
+	case history.Expired:
+		h.Ending, t.deleted = string(s.Kind), ", and has expired"
+	case history.Call, history.Emit:
+		h.Task, h.Attempt, h.Status = cmp.Or(s.Task, Place(s.Target)), s.Attempt, statusOf(s)
+	case history.Wait:
+		if h.Ending = adminapi.Waits; s.For == history.ForTime {
+			h.Ending = adminapi.Sleeps
+		}
+		if !s.Until.IsZero() {
+			h.Due = &s.Until
+		}
+	case history.Answer:
+		h.Ending, h.Status = adminapi.Answered, cmp.Or(s.Status, h.Status)
+	default:
+		h.Ending = string(s.Kind)
+	}
+	if s.Error != nil {
+		h.Error, h.Answer = cmp.Or(s.Error.Title, s.Error.Type, "failed"), s.Error.Detail
+	}
+	h.Why = adminapi.Why(h.Status, h.Error, "")
+	if s.Kind == history.Failed {
+		h.Status, h.Why = 0, Failure(s.Error)
+	}
+	t.add(h)
+}
+
+// statusOf gives a success without HTTP, such as an emit, the status that its sender would have got.
+func statusOf(s *history.Step) int {
+	if s.Error == nil && !s.Abandoned {
+		return cmp.Or(s.Status, http.StatusAccepted)
+	}
+	return s.Status
+}
+
+// end tells how a stint has ended, if that was badly. A completed branch says nothing of the run.
+func (t *telling) end(e *history.Entry) {
+	if e.Status == "" || e.Status == history.Unfinished || e.Status == history.Unknown || e.Status == history.Completed {
+		return
+	}
+	h := t.mark(string(e.Status), "", e.Ended)
+	if e.Error != nil {
+		h.Task, h.Answer = e.Error.Task, Failure(e.Error)
+		if own := t.run.Error; own != nil && own.Title == e.Error.Title && own.Task == e.Error.Task {
+			t.run.Error = e.Error // which has the detail
+		}
+	}
+	if e.Status == history.Cancelled {
+		h.Start = t.run.Ended // each of its records says it again when it is due
+	}
+	if !slices.ContainsFunc(t.hops, func(told adminapi.Hop) bool { return told.Ending == h.Ending && told.Start.Equal(h.Start) }) {
+		t.add(h)
+	}
+}
+
+// now says how the run stands by history alone.
+func (t *telling) now() adminapi.Now {
+	r := t.run
+	flow := terminal.Text(r.Flow)
+	n := adminapi.Now{ID: r.ID, State: string(r.Status), Since: r.Ended, Flow: r.Namespace + "/" + r.Flow, Because: Failure(r.Error), Seen: t.seenBy()}
+	at := flow
+	if r.Error != nil && r.Error.Task != "" {
+		if at = terminal.Text(r.Error.Task); r.Kind == WorkflowKind {
+			n.Tasks, at = []string{r.Error.Task}, withTasks(flow, r.Error.Task)
+		}
+	}
+	switch r.Status {
+	case history.Completed:
+		n.State, n.Text = adminapi.Done, "nothing is left to do"
+	case history.Faulted:
+		if n.Text = flow + " has ended with an error"; n.Tasks != nil {
+			n.Text += " at its " + TaskNames(n.Tasks...)
+		}
+		if t.deleted != "" {
+			n.State, n.Since, n.Text = adminapi.Gone, r.Updated, "it has failed at "+at+t.deleted
+		}
+	case history.Dead:
+		if n.Text = "at " + at; t.sink != "" {
+			n.Text += ": its dead letter sink " + Place(t.sink) + " has it"
+		}
+	case history.Cancelled:
+		n.Text = "it goes on no further"
+	case history.Unknown:
+		n.State, n.Text = adminapi.NotKnown, "any further: it no longer works or waits in "+flow
+	default:
+		n.Since, n.Text = r.Updated, "history has no end of its run in "+flow
+	}
+	return n
+}
+
+func (t *telling) seenBy() (steps []string) {
+	if t.run.Kind == WorkflowKind {
+		return []string{t.run.Flow}
+	}
+	for i := range t.hops {
+		if h := &t.hops[i]; h.IsCall() && h.Leg == adminapi.ToStep && !h.Failed() && !slices.Contains(steps, h.Task) {
+			steps = append(steps, h.Task)
+		}
+	}
+	return steps
+}
+
+// Failure says an error in words; "" for nil.
+func Failure(e *history.Error) string {
+	if e == nil {
+		return ""
+	}
+	return strings.TrimSuffix(cmp.Or(e.Title, e.Type)+": "+strings.TrimSpace(e.Detail), ": ")
+}

@@ -1,0 +1,215 @@
+package timeline
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// The store knows where a run is after any restart or edit. The hops know more of its past, and are not a moment behind.
+// So the store's word counts where the hops leave a doubt.
+
+// OfRun describes a place at which a run is stored.
+func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
+	step := withTasks(terminal.Text(r.Step), r.Tasks...)
+	n := adminapi.Now{
+		ID: r.ID, Entry: r.Entry, State: adminapi.Waiting, Text: "for " + step, Since: r.Since, Because: r.Because,
+		Step: r.Step, Flow: cmp.Or(r.Flow, r.Channel), Subscription: r.Subscription, Wait: r.Wait, Tasks: r.Tasks,
+	}
+	switch r.Reason {
+	case adminapi.ForStep:
+		n.State, n.Text, n.Until = adminapi.AtStep, "at "+step+" since "+terminal.Age(now.Sub(r.Since)), r.Until
+	case adminapi.ForRetry:
+		n.Text, n.Next = "for its next attempt at "+step, r.Until
+	case adminapi.ForLimit:
+		n.Text = "for a limit at " + step
+	case adminapi.ForDelay:
+		n.Because = cmp.Or(n.Because, sleepsIn(r.Tasks))
+		if n.Next = r.Until; r.Until != nil {
+			n.Text = "due at " + Clock(*r.Until, now) + ", in " + terminal.Age(r.Until.Sub(now))
+		}
+	case adminapi.ForResume:
+		n.Paused, n.Text = true, terminal.Text(r.Step)+" is paused"
+	case adminapi.ForFlow:
+		n.Text = "for " + step + ", which is removed: it goes on when that returns"
+	case adminapi.ForAnswer:
+		n.Late, n.Text, n.Because, n.Until = true, "for the late answer of "+step, noAnswerYet, r.Until
+	case adminapi.ForParts:
+		if n.Text, n.Until = "in the join of "+withTasks(r.Join, r.Tasks...), r.Until; len(r.Missing) > 0 {
+			n.Text += ", for " + strings.Join(r.Missing, ", ")
+		}
+		if strings.HasSuffix(r.Flow, "/"+r.Join) {
+			n.Step = "" // a Parallel's join is at no step
+		}
+	case adminapi.AsDeadLetter:
+		if n.State, n.Text = adminapi.Dead, "at "+step; r.Event != nil {
+			n.Letter, n.LetterSource = r.Event.ID, r.Event.Source
+		}
+	case adminapi.Cancelled:
+		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
+	}
+	if broker, kind := sequence.OwnerOf(r.Channel); kind == sequence.BrokerKind && r.Reason == adminapi.ForTurn {
+		// The record stays in the Broker's log until the last Trigger is through with it, also while one waits in memory.
+		n.Text, n.Step = "for a Trigger of "+Place(broker), ""
+	}
+	if r.LeavesStepOut() {
+		n.Text = "to go on without its step, which an edit has removed"
+	}
+	if r.Reason == adminapi.ForAnswer && len(r.Tasks) > 0 {
+		return inMailbox(n, terminal.Text(r.Step))
+	}
+	return n
+}
+
+// clocksDiffer is how much earlier than a dispatcher the broker may date one moment.
+const clocksDiffer = time.Second
+
+// WithStored corrects where the events with one id are by all runs with that id in the store. Runs that are none of
+// these events go to Seen.Stored.
+func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
+	seen.Searched = true
+	owned := make([][]adminapi.Now, len(seen.Events))
+	untold := make([]bool, len(seen.Events)) // no hop says that its flow was removed, that it waits for a limit or a version, or that an inner flow still has it
+	someCancelled := false
+	for i := range runs {
+		n := OfRun(&runs[i], now)
+		someCancelled = someCancelled || n.State == adminapi.Cancelled
+		if at := seemsDone(seen.Events, &n, now); at >= 0 {
+			owned[at], untold[at] = append(owned[at], n), true
+		} else if at := ownerOf(seen.Events, &n); at >= 0 {
+			owned[at] = append(owned[at], n)
+			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow || runs[i].Reason == adminapi.ForLimit || runs[i].NewerVersion
+		} else {
+			seen.Stored = append(seen.Stored, n)
+		}
+	}
+	for i, stored := range owned {
+		e := &seen.Events[i]
+		withStoredTasks(e.Now, stored)
+		withStoredCauses(e.Now, stored)
+		if len(stored) == 0 && len(runs) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return !mayBeElsewhere(n) }) {
+			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere) // the store has told of all those places, with another part of its way
+		}
+		switch {
+		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
+		case untold[i]:
+		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // the hops do not tell which run was cancelled
+		case len(stored) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return inDoubt(n) || isOtherStep(n, stored) }):
+		default:
+			continue
+		}
+		for k := range stored {
+			if len(e.Now) > 0 {
+				stored[k].Seen, stored[k].LeftOut = e.Now[0].Seen, e.Now[0].LeftOut
+			}
+		}
+		e.Now = append(slices.DeleteFunc(e.Now, func(n adminapi.Now) bool {
+			return isOpen(n) || n.Letter != "" || n.State == adminapi.Done || isOtherStep(n, stored)
+		}), stored...)
+	}
+}
+
+// inBacklog ends a cause that only counts the waiting events.
+const inBacklog = " there"
+
+// withStoredCauses gives the places that wait without a known cause the one that the store has.
+func withStoredCauses(places, stored []adminapi.Now) {
+	for i := range places {
+		for _, s := range stored {
+			if n := &places[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && n.Text == s.Text {
+				if n.Because == "" || s.Because != "" && strings.HasSuffix(n.Because, inBacklog) {
+					n.Because = s.Because
+				}
+			}
+		}
+	}
+}
+
+// settledWithin is how long the record of an event may outlast its last hop.
+const settledWithin = 3 * time.Second
+
+// seemsDone returns the index of a workflow's run that is done by its hops, and yet waits at n; or -1. No hop tells of an inner
+// flow that has not begun, or of an answer that cannot be stored for the outer one.
+func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
+	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
+		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
+			return inDoubt(at) || isUnfinished(at) && at.Subscription == n.Subscription
+		})
+	})
+	if told || n.State != adminapi.Waiting {
+		return -1
+	}
+	return slices.IndexFunc(events, func(e adminapi.Event) bool {
+		return !slices.ContainsFunc(e.Now, isUnfinished) && spans(&e, n.Since) && now.Sub(e.Last()) > settledWithin &&
+			slices.ContainsFunc(e.Hops, func(h adminapi.Hop) bool { return h.Task != "" })
+	})
+}
+
+// spans reports whether a time of the broker lies between the first and the last hop of e.
+func spans(e *adminapi.Event, t time.Time) bool {
+	return began(e).Before(t.Add(clocksDiffer)) && e.Last().After(t.Add(-clocksDiffer))
+}
+
+// ownerOf returns the index of the event that a stored place belongs to, or -1. The events are the latest first.
+func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
+	for _, owns := range []func(adminapi.Event) bool{
+		func(e adminapi.Event) bool {
+			if n.State == adminapi.Cancelled {
+				return began(&e).Before(n.Since) && (slices.ContainsFunc(e.Now, isUnfinished) || !e.Last().Before(n.Since))
+			}
+			return began(&e).Before(n.Since.Add(clocksDiffer)) && slices.ContainsFunc(e.Now, isUnfinished)
+		},
+		func(e adminapi.Event) bool { // its first hops are forgotten
+			return n.State != adminapi.Cancelled && slices.ContainsFunc(e.Now, func(other adminapi.Now) bool {
+				return inDoubt(other) || isUnfinished(other) && other.Subscription == n.Subscription
+			})
+		},
+		func(e adminapi.Event) bool { // it is done, and its record is about to be settled
+			return n.State != adminapi.Cancelled && spans(&e, n.Since)
+		},
+	} {
+		if at := slices.IndexFunc(events, func(e adminapi.Event) bool { return !e.IsRepeat() && owns(e) }); at >= 0 {
+			return at
+		}
+	}
+	return -1
+}
+
+// WithCancelled marks the open events that have the name of a cancelled run, and began before that was cancelled.
+func WithCancelled(seen *adminapi.Seen, cancelled []adminapi.Run, now time.Time) {
+	for i := range seen.Events {
+		e := &seen.Events[i]
+		first := slices.Concat(e.Hops, e.UnderWay)[0]
+		at := slices.IndexFunc(cancelled, func(r adminapi.Run) bool {
+			return r.ID == e.ID() && r.Source == cmp.Or(first.RunSource, first.Source) && first.Start.Before(r.Since)
+		})
+		if at >= 0 && !e.IsRepeat() && (slices.ContainsFunc(e.Now, isOpen) || !e.Last().Before(cancelled[at].Since)) {
+			e.Now = []adminapi.Now{OfRun(&cancelled[at], now)}
+		}
+	}
+}
+
+func began(e *adminapi.Event) time.Time { return (&whereabouts{event: e}).first().Start }
+
+func isOpen(n adminapi.Now) bool {
+	return n.State == adminapi.Waiting || n.State == adminapi.AtStep || n.State == adminapi.NotKnown
+}
+
+func isUnfinished(n adminapi.Now) bool { return isOpen(n) || n.Letter != "" }
+
+// mayBeElsewhere reports whether n says only that an event may be at places that its hops do not show.
+func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown && n.Subscription == "" }
+
+func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
+
+// isOtherStep reports whether the store has the event for another step than the hops say, as after an edit.
+func isOtherStep(n adminapi.Now, stored []adminapi.Now) bool {
+	return n.State != adminapi.AtStep && n.Wait == "" && slices.ContainsFunc(stored, func(s adminapi.Now) bool {
+		return s.Subscription == n.Subscription && s.State == n.State && s.Wait == "" && s.Step != n.Step
+	})
+}

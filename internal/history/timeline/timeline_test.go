@@ -1,0 +1,158 @@
+package timeline
+
+import (
+	"flag"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+)
+
+var update = flag.Bool("update", false, "write the golden files anew")
+
+func golden(t *testing.T, name, got string) {
+	t.Helper()
+	path := filepath.Join("testdata", name)
+	if *update {
+		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got != string(want) {
+		t.Errorf("got\n%s\nwant, as in %s,\n%s", got, path, want)
+	}
+}
+
+var posted = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+
+// seen makes a hop from its beginning and length, in microseconds.
+func seen(at, took int64, leg, travel, dest string, attempt, status int) adminapi.Hop {
+	h := adminapi.Hop{
+		Start: posted.Add(time.Duration(at) * time.Microsecond), Took: time.Duration(took) * time.Microsecond,
+		ID: "run-1", Leg: leg, Travel: travel, Dest: dest, Attempt: attempt, Status: status,
+	}
+	if status == 0 {
+		h.Error = "connection refused"
+	}
+	return h
+}
+
+const (
+	resizeURL  = "http://127.0.0.1:9101"
+	captionURL = "http://127.0.0.1:9102"
+	collectURL = "http://127.0.0.1:9104"
+	sortURL    = "http://127.0.0.1:9105"
+	flakyURL   = "http://127.0.0.1:9106"
+	lostURL    = "http://127.0.0.1:9109"
+)
+
+func stepNames() map[string]string {
+	return map[string]string{
+		resizeURL: "resize", captionURL: "caption", collectURL: "collect",
+		sortURL: "sort", flakyURL: "flaky", lostURL: "lost",
+	}
+}
+
+// chained went straight through.
+func chained() *Journey {
+	return &Journey{
+		Title: "dunes.jpg", About: "32.2 KiB, type dev.sidestep.samples.picture, id run-1",
+		Channel: "pics-kn-sequence-0", Posted: posted, Accepted: 900 * time.Microsecond,
+		Hops: []adminapi.Hop{
+			seen(1_000, 18_000, adminapi.ToStep, adminapi.Stored, resizeURL, 1, 200),
+			seen(19_100, 6_000, adminapi.ToStep, adminapi.ShortCircuited, captionURL, 1, 200),
+			seen(25_200, 800, adminapi.ToStep, adminapi.ShortCircuited, collectURL, 1, 202),
+		},
+	}
+}
+
+// spilled failed in the middle of a chain, and then for good.
+func spilled() *Journey {
+	return &Journey{
+		Title: "harbour.png", About: "900 B, type dev.sidestep.samples.picture.bad, id run-1",
+		Channel: "prints-kn-parallel", Posted: posted, Accepted: 2 * time.Millisecond,
+		Hops: []adminapi.Hop{
+			seen(1_500, 4_000, adminapi.ToStep, adminapi.Stored, sortURL+"/wide", 1, 200),
+			seen(1_600, 3_000, adminapi.ToStep, adminapi.Stored, sortURL+"/tall", 1, 202),
+			seen(5_600, 1_000, adminapi.ToStep, adminapi.ShortCircuited, flakyURL, 1, 503),
+			seen(6_700, 400, adminapi.ToSpill, adminapi.ShortCircuited, "default/prints-kn-parallel-0", 1, 202),
+			seen(206_700, 900, adminapi.ToStep, adminapi.Stored, flakyURL, 2, 0),
+			seen(1_607_600, 1_000, adminapi.ToStep, adminapi.Stored, flakyURL, 3, 503),
+			seen(1_608_700, 700, adminapi.ToDeadLetter, adminapi.Stored, lostURL, 1, 202),
+		},
+	}
+}
+
+func TestATimelineLooksAsItDid(t *testing.T) {
+	t.Parallel()
+	for name, d := range map[string]*Drawer{
+		"plain.txt":   {},
+		"narrow.txt":  {Width: 80},
+		"ascii.txt":   {Style: terminal.Style{ASCII: true}},
+		"colour.ansi": {Style: terminal.Style{Colour: true}},
+	} {
+		d.Names = stepNames()
+		golden(t, name, d.Draw(chained())+"\n"+d.Draw(spilled()))
+	}
+}
+
+func TestHopsThatComeLiveLookAsTheyDid(t *testing.T) {
+	t.Parallel()
+	d := &Drawer{Names: stepNames()}
+	got := ""
+	for _, h := range spilled().Hops {
+		got += d.Live(&h)
+	}
+	last := seen(2_000_000, 10, "reply", adminapi.Stored, "http://elsewhere:80/x", 1, 200)
+	last.Missed = 7
+	golden(t, "live.txt", got+d.Live(&last))
+
+	d.Width = 80
+	got = ""
+	for _, h := range spilled().Hops {
+		got += d.Live(&h)
+	}
+	golden(t, "live-narrow.txt", got)
+}
+
+func TestNoTimeIsCountedTwice(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	got := spilled().Tally()
+	want := Tally{
+		Total: 1609_400 * time.Microsecond,
+		// Two filters at once, from 1.5 to 5.5 ms; then 1, 0.9, 1 and 0.7.
+		Steps: 4*ms + 3600*time.Microsecond,
+		// 6.6 to 206.7 and 207.6 to 1607.6.
+		Pauses: 200_100*time.Microsecond + 1400*ms,
+		Writes: 2, Calls: 6, Short: 1, Failures: 3, DeadLetters: 1,
+	}
+	want.Rest = want.Total - want.Steps - want.Pauses
+	if got != want {
+		t.Errorf("got  %+v\nwant %+v", got, want)
+	}
+	if got := union([]span{{5, 9}, {0, 2}, {1, 3}, {6, 7}}); got != 7 {
+		t.Errorf("the union is %d long, want 7", got)
+	}
+}
+
+func TestABarStaysWithinItsRoom(t *testing.T) {
+	t.Parallel()
+	var d Drawer
+	const barWidth = 28
+	none := func(s string) string { return s }
+	for _, c := range []struct{ at, took, total time.Duration }{
+		{0, 0, 0}, {0, 5, 5}, {5, 0, 5}, {5, 5, 5}, {0, 500, 5}, {-3, 1, 5}, {time.Hour, time.Hour, 2 * time.Hour},
+	} {
+		if n := len([]rune(d.bar(c.at, c.took, c.total, barWidth, none))); n != barWidth {
+			t.Errorf("%+v: the bar is %d wide, want %d", c, n, barWidth)
+		}
+	}
+}

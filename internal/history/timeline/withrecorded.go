@@ -1,0 +1,212 @@
+package timeline
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// History knows a run's past and its end, but is a stint behind. The store knows where an unfinished run waits, and recent
+// calls know what it does at this moment. So each is asked for its own part.
+
+// WithRecorded puts the runs in history in place of what was seen of them. An event that has also been in a flow without
+// history stays beside them.
+func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
+	seen.Reach, seen.More, seen.Next = &recorded.Reach, recorded.More, recorded.Next
+	runs := make([]*joined, len(recorded.Runs))
+	for i := range runs {
+		runs[i] = join(&recorded.Runs[i])
+	}
+	seen.Events = slices.DeleteFunc(seen.Events, func(e adminapi.Event) bool { return !e.IsRepeat() && share(&e, runs) })
+	seen.Stored = slices.DeleteFunc(seen.Stored, func(n adminapi.Now) bool {
+		at := slices.IndexFunc(runs, func(r *joined) bool { return r.owns(&n) })
+		if at >= 0 {
+			runs[at].places = append(runs[at].places, n)
+		}
+		return at >= 0
+	})
+	var told []adminapi.Event
+	for _, r := range runs {
+		told = append(told, r.event())
+	}
+	// The latest post comes first, and the flows that it has entered follow in their order.
+	posted := make(map[string]time.Time)
+	for _, r := range runs { // which are the latest first
+		posted[r.Run.Entry()] = r.Run.Started
+	}
+	slices.SortStableFunc(told, func(a, b adminapi.Event) int {
+		return cmp.Or(posted[b.Run.Entry()].Compare(posted[a.Run.Entry()]), a.Run.Started.Compare(b.Run.Started))
+	})
+	seen.Events = append(told, seen.Events...)
+}
+
+// joined is a run in history, with what else is known of it.
+type joined struct {
+	adminapi.Event
+	calls  map[callKey]int // the index of each call's hop
+	places []adminapi.Now
+	whole  bool
+}
+
+// callKey finds a call in history and among recent calls. Those of several branches may begin in one microsecond.
+type callKey struct {
+	start  int64
+	status int
+}
+
+func keyOf(h *adminapi.Hop) callKey { return callKey{h.Start.UnixMicro(), h.Status} }
+
+func join(r *adminapi.RecordedRun) *joined {
+	j := &joined{Event: OfRecorded(r), calls: make(map[callKey]int), whole: r.Whole}
+	for i := range j.Hops {
+		if h := &j.Hops[i]; h.IsCall() {
+			j.calls[keyOf(h)] = i
+		}
+	}
+	return j
+}
+
+func (r *joined) flow() string { return r.Run.Namespace + "/" + r.Run.Flow }
+
+// isOver reports whether nothing can follow: a dead run may have been redriven.
+func (r *joined) isOver() bool {
+	return r.Run.Status != history.Unfinished && r.Run.Status != history.Dead && r.Run.Status != history.Unknown
+}
+
+// last returns the end of a run that is over, or the drop of its dead letter.
+func (r *joined) last() time.Time {
+	if r.Run.Status == history.Faulted {
+		return r.Run.Updated
+	}
+	return r.Run.Ended
+}
+
+// owns reports whether a place in the store is the run's.
+func (r *joined) owns(n *adminapi.Now) bool {
+	if n.Flow != r.flow() || n.Entry != r.Run.Entry() {
+		return false
+	}
+	return !r.isOver() || r.Run.Status == history.Cancelled || !n.Since.After(r.last())
+}
+
+// hasCall reports whether history has the call of a hop.
+func (r *joined) hasCall(h *adminapi.Hop) bool {
+	_, has := r.calls[keyOf(h)]
+	return has && h.Namespace == r.Run.Namespace
+}
+
+// mayHave reports whether a hop is in the run's flow and time. A Trigger's channel does not name its Broker.
+func (r *joined) mayHave(h *adminapi.Hop) bool {
+	flow, kind := sequence.OwnerOf(channelOf(h))
+	inFlow := cmp.Or(flow, channelOf(h)) == r.flow() || kind == sequence.TriggerKind && r.Run.Kind == sequence.BrokerKind
+	return inFlow && h.Namespace == r.Run.Namespace && cmp.Or(h.RunSource, h.Source) == r.Run.Source &&
+		h.Start.After(r.Run.Started.Add(-clocksDiffer)) && (!r.isOver() || !h.Start.After(r.last()))
+}
+
+// runsOf returns the runs that hops are of: those that have one of their calls, and in other flows the nearest in time.
+func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
+	for _, r := range runs {
+		if slices.ContainsFunc(hops, func(h adminapi.Hop) bool { return r.hasCall(&h) }) {
+			own = append(own, r)
+		}
+	}
+	for i := range hops {
+		h := &hops[i]
+		possible := slices.DeleteFunc(slices.Clone(runs), func(r *joined) bool { return !r.mayHave(h) })
+		if len(possible) == 0 || slices.ContainsFunc(possible, func(r *joined) bool { return slices.Contains(own, r) }) {
+			continue
+		}
+		distance := func(r *joined) time.Duration { return h.Start.Sub(r.Run.Started).Abs() }
+		nearest := slices.MinFunc(possible, func(a, b *joined) int { return cmp.Compare(distance(a), distance(b)) })
+		if h.Leg == adminapi.FromOutside && h.Start.After(nearest.Run.Updated) {
+			return own // the id was posted again, and history has not heard of that yet
+		}
+		own = append(own, nearest)
+	}
+	return own
+}
+
+// share gives the runs of a remembered event what that adds to them. It reports whether they then tell all of it.
+func share(e *adminapi.Event, runs []*joined) (whole bool) {
+	hops := slices.Concat(e.Hops, e.UnderWay)
+	own := runsOf(hops, runs)
+	if len(own) == 0 {
+		return false
+	}
+	whole = true
+	for i := range hops {
+		h := &hops[i]
+		at := slices.IndexFunc(own, func(r *joined) bool { return r.hasCall(h) })
+		if at < 0 {
+			at = slices.IndexFunc(own, func(r *joined) bool { return r.mayHave(h) })
+		}
+		if at >= 0 {
+			own[at].take(h)
+		} else if h.IsCall() && h.Leg == adminapi.ToStep {
+			whole = false
+		}
+	}
+	for _, n := range e.Now {
+		at := slices.IndexFunc(own, func(r *joined) bool { return n.Flow == r.flow() && !r.isOver() })
+		if at < 0 {
+			at = slices.IndexFunc(own, func(r *joined) bool { return n.Flow == r.flow() || n.Flow == "" && !r.isOver() })
+		}
+		if at >= 0 {
+			own[at].places = append(own[at].places, n)
+		} else if n.Flow != "" && n.State != adminapi.Done {
+			whole = false
+		}
+	}
+	return whole
+}
+
+// take adds a hop of the stint that is not recorded yet, or the details that history does not keep of a call.
+func (r *joined) take(h *adminapi.Hop) {
+	r.Hops[0].Trace = cmp.Or(r.Hops[0].Trace, h.Trace)
+	switch {
+	case r.hasCall(h):
+		own := &r.Hops[r.calls[keyOf(h)]]
+		own.Answer, own.Why = cmp.Or(own.Answer, h.Answer), cmp.Or(h.Why, own.Why)
+		own.Slow, own.Pod = h.Slow, h.Pod
+	case r.isOver():
+	case h.UnderWay:
+		if h.Start.After(r.Run.Updated) || r.Run.Status == history.Unfinished { // else it has ended since
+			r.UnderWay = append(r.UnderWay, *h)
+		}
+	case h.Leg == adminapi.ToStep && h.End().After(r.Run.Updated):
+		r.Hops = append(r.Hops, *h)
+	}
+}
+
+func (r *joined) event() adminapi.Event {
+	end := r.Now[0]
+	places := slices.DeleteFunc(r.places, func(n adminapi.Now) bool {
+		switch r.Run.Status {
+		case history.Unfinished:
+			return false
+		case history.Unknown:
+			return n.Entry == "" && n.State != adminapi.Done && n.State != adminapi.Dead
+		case history.Dead:
+			return n.State == adminapi.NotKnown || n.Entry == "" && n.State != adminapi.Dead && !n.Since.After(end.Since)
+		case history.Cancelled:
+			return n.State != adminapi.Cancelled && n.Letter == ""
+		}
+		return true
+	})
+	for i := range places {
+		if places[i].Seen == nil {
+			places[i].Seen = end.Seen
+		}
+	}
+	if len(places) > 0 {
+		r.Now = places
+	}
+	if !r.whole {
+		r.Shorten()
+	}
+	return r.Event
+}

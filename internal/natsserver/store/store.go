@@ -1,0 +1,301 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/sidestep-dev/sidestep/internal/natsserver"
+)
+
+// Config of a Server. Dir, Name, Listen and PasswordFile are required.
+type Config struct {
+	// Dir holds the files. One process at a time may use it.
+	Dir string
+	// Name of the server: unique among its peers, and the same at each start.
+	Name string
+	// Listen is where clients connect, Cluster where peers do, and Monitor
+	// where /healthz is served ("" for nowhere).
+	Listen, Cluster, Monitor string
+	// Peers are host:port of Cluster of all servers, this one among them; none
+	// for a single one.
+	Peers []string
+	// User and the content of PasswordFile are the credentials of clients and peers.
+	User, PasswordFile string
+	// Certificates is the folder with the files for TLS: see CertificateFile, TrustFile and ModeFile.
+	// It is looked at all the time, and may be empty at first. "": no TLS.
+	Certificates string
+	// SyncAlways has every write reach the disk before it is confirmed. Writes that come together share a sync.
+	SyncAlways bool
+	// MaxPayload bounds a message, in bytes; 0: 8 MiB.
+	MaxPayload int32
+	Logger     *slog.Logger
+
+	// Of tests: instead of certificatesPoll, and to look at the server.
+	pace    time.Duration
+	running func(*server.Server)
+}
+
+const (
+	defaultMaxPayload = 8 << 20
+	readyPoll         = time.Second
+	sayEvery          = 10 * time.Second
+	minPassword       = 16
+	maxPassword       = 1 << 10
+	clusterName       = "sidestep"
+	anywhere          = "0.0.0.0"
+)
+
+// Validate checks c, and reports all its faults.
+func (c *Config) Validate() error {
+	var errs []error
+	for _, f := range []struct{ name, value string }{
+		{"a folder", c.Dir},
+		{"a name", c.Name},
+		{"an address for clients", c.Listen},
+		{"an address for peers", c.Cluster},
+		{"a user", c.User},
+		{"a file with a password", c.PasswordFile},
+	} {
+		if f.value == "" {
+			errs = append(errs, errors.New("want "+f.name))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Run serves until ctx ends. It takes as long to begin as the log takes to be read.
+func Run(ctx context.Context, c Config) error {
+	if err := c.Validate(); err != nil {
+		return fmt.Errorf("configure store: %w", err)
+	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	options, err := c.options()
+	if err != nil {
+		return fmt.Errorf("configure store: %w", err)
+	}
+	growth := c.growth(ctx)
+	security, err := c.secure(options, growth.admits)
+	if err != nil {
+		return fmt.Errorf("configure store: %w", err)
+	}
+	s, err := server.NewServer(options)
+	if err != nil {
+		return fmt.Errorf("configure store: %w", err)
+	}
+	l := &logger{log: c.Logger}
+	s.SetLoggerV2(l, false, false, false)
+	var own self
+	if len(c.Peers) > 1 {
+		if err := natsserver.CheckBarriers(server.VERSION); err != nil {
+			return err
+		}
+		barriers := natsserver.NewBarriers(s, own.consumerNames, l, c.Logger)
+		defer barriers.Close()
+		s.SetLoggerV2(barriers, true, false, false)
+	}
+	stopHealth, err := c.serveHealth(s)
+	if err != nil {
+		return err
+	}
+	defer stopHealth()
+	started := l.sayProgress(sayEvery)
+	s.Start() // returns when all records were found, or with a fatal error
+	started()
+	defer end(s)
+	defer natsserver.ShareSyncs(s, c.Logger)()
+	if len(c.Peers) <= 1 {
+		companion, err := server.NewServer(companionOptions(options))
+		if err != nil {
+			return fmt.Errorf("configure the store's companion: %w", err)
+		}
+		companion.SetLoggerV2(&logger{log: c.Logger}, false, false, false)
+		companion.Start()
+		defer end(companion)
+	}
+	for !s.ReadyForConnections(readyPoll) {
+		if err := l.fatal.Load(); err != nil {
+			return fmt.Errorf("the store in %s does not start: %s", c.Dir, *err)
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+	}
+	if err := tellRoom(s, len(c.Peers)); err != nil {
+		return err
+	}
+	if len(c.Peers) > 1 {
+		disconnect, err := own.connect(s, options)
+		if err != nil {
+			return err
+		}
+		defer disconnect()
+	}
+	c.Logger.Info("serving", "clients", s.ClientURL(), "files", c.Dir, "sync", c.SyncAlways, "peers", len(c.Peers))
+	if c.running != nil {
+		c.running(s)
+	}
+	var watching sync.WaitGroup
+	watching.Go(func() { c.watchRoom(ctx, s) })
+	watching.Go(func() { growth.run(ctx, s, own.conn.Load()) })
+	security.follow(ctx, s)
+	watching.Wait()
+	c.Logger.Info("stopping")
+	return nil
+}
+
+func end(s *server.Server) {
+	s.Shutdown()
+	s.WaitForShutdown()
+}
+
+func (c *Config) options() (*server.Options, error) {
+	password, err := readPassword(c.PasswordFile)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+		return nil, fmt.Errorf("make folder: %w", err)
+	}
+	most, _, err := room(c.Dir)
+	if err != nil {
+		return nil, err
+	}
+	o := &server.Options{
+		ServerName:        c.Name,
+		JetStream:         true,
+		StoreDir:          filepath.Clean(c.Dir),
+		SyncAlways:        c.SyncAlways,
+		JetStreamMaxStore: most,
+		MaxPayload:        c.MaxPayload,
+		Username:          c.User,
+		Password:          password,
+		NoSigs:            true,
+		Cluster:           server.ClusterOpts{Name: clusterName, Username: c.User, Password: password},
+	}
+	if o.MaxPayload == 0 {
+		o.MaxPayload = defaultMaxPayload
+	}
+	if o.Host, o.Port, err = split(c.Listen); err == nil {
+		o.Cluster.Host, o.Cluster.Port, err = split(c.Cluster)
+	}
+	if err == nil && c.Monitor != "" {
+		_, _, err = split(c.Monitor)
+	}
+	if err != nil {
+		return nil, err
+	}
+	peers := c.Peers
+	if len(peers) <= 1 {
+		// It wants a route, be it to itself, and nobody else has business there.
+		if o.Cluster.Host == anywhere {
+			o.Cluster.Host = "127.0.0.1"
+		}
+		peers = []string{net.JoinHostPort(o.Cluster.Host, strconv.Itoa(o.Cluster.Port))}
+		if err := beginAlone(o.StoreDir, c.Name); err != nil {
+			return nil, err
+		}
+	}
+	for _, p := range peers {
+		if _, _, err := split(p); err != nil {
+			return nil, fmt.Errorf("peer: %w", err)
+		}
+		o.Routes = append(o.Routes, &url.URL{Scheme: "nats-route", User: url.UserPassword(c.User, password), Host: p})
+	}
+	return o, nil
+}
+
+func split(address string) (host string, port int, err error) {
+	host, p, err := net.SplitHostPort(address)
+	if err != nil {
+		return "", 0, fmt.Errorf("address %q: want host:port: %w", address, err)
+	}
+	if port, err = strconv.Atoi(p); err != nil || port < 1 || port > 65535 {
+		return "", 0, fmt.Errorf("address %q: want a port from 1 to 65535", address)
+	}
+	return host, port, nil
+}
+
+// readPassword reads a password from a file. Its errors never contain the password.
+func readPassword(file string) (string, error) {
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return "", fmt.Errorf("read password: %w", err)
+	}
+	p := strings.TrimSpace(string(b))
+	if len(p) < minPassword || len(p) > maxPassword {
+		return "", fmt.Errorf("read password: %s has %d bytes: want %d to %d", file, len(p), minPassword, maxPassword)
+	}
+	return p, nil
+}
+
+// logger passes the server's log to slog, without its notices.
+type logger struct {
+	log   *slog.Logger
+	fatal atomic.Pointer[string] // the first fatal error
+	last  atomic.Pointer[string] // notice
+}
+
+// sayProgress logs now and then the server's last notice, which names the stream that it reads,
+// until started is called.
+func (l *logger) sayProgress(every time.Duration) (started func()) {
+	done := make(chan struct{})
+	var saying sync.WaitGroup
+	saying.Go(func() {
+		tick := time.NewTicker(every)
+		defer tick.Stop()
+		for {
+			select {
+			case <-done:
+				return
+			case <-tick.C:
+				if last := l.last.Load(); last != nil {
+					l.log.Info("still starting", "progress", strings.TrimSpace(*last))
+				}
+			}
+		}
+	})
+	return func() {
+		close(done)
+		saying.Wait()
+	}
+}
+
+// Noticef is told, among other things, of each stream that is read.
+func (l *logger) Noticef(format string, v ...any) {
+	text := fmt.Sprintf(format, v...)
+	l.last.Store(&text)
+	l.log.Debug(text)
+}
+
+// Fatalf records an error that would end a stand-alone server.
+func (l *logger) Fatalf(format string, v ...any) {
+	text := fmt.Sprintf(format, v...)
+	l.fatal.CompareAndSwap(nil, &text)
+	l.log.Error(text)
+}
+
+// Warnf leaves out that the server does not verify its members: certificates.believe does.
+func (l *logger) Warnf(format string, v ...any) {
+	if text := fmt.Sprintf(format, v...); !strings.Contains(text, "solicited routes will not be verified") {
+		l.log.Warn(text)
+	}
+}
+
+func (l *logger) Errorf(format string, v ...any) { l.log.Error(fmt.Sprintf(format, v...)) }
+func (l *logger) Debugf(string, ...any)          {}
+func (l *logger) Tracef(string, ...any)          {}

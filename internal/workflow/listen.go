@@ -1,0 +1,318 @@
+package workflow
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+)
+
+// An event and a listen meet by a name, which each side computes alone: a hash of the filter, and of the values that
+// correlate.from takes from the event and correlate.expect from the run. So a filter cannot depend on the run otherwise.
+//
+// A number stands for its text, as attributes are texts. One that is not written in the usual way, such as 7.0, gives two
+// names: the usual one, by which equal numbers meet, and the written one, which is all that earlier releases know.
+
+// Filter is the event's side of a filter of a listen. It does not change, and any goroutine may use it.
+type Filter struct {
+	// Text is the filter as JSON, for CompileFilter.
+	Text string
+	// Attributes are the filter's attributes with fixed values.
+	Attributes map[string]string
+
+	patterns   map[string]*notation.Pattern // by attribute
+	conditions map[string]*expression       // by attribute, or for the data
+	from       []*expression
+	memory     int
+}
+
+// CompileFilter makes the Filter again that has this Text.
+func CompileFilter(text string) (*Filter, error) {
+	data, err := decode([]byte(text))
+	if err != nil {
+		return nil, fmt.Errorf("read filter: %w", err)
+	}
+	c := &compiler{program: new(Program), misspelt: map[string]bool{}}
+	var f *Filter
+	if c.guarded(func() { f = c.filter(node{c: c, data: data, given: true}) }); len(c.problems) > 0 {
+		return nil, c.problems
+	}
+	f.memory = 4*len(text) + c.spent.bytes
+	return f, nil
+}
+
+// Memory returns about how many bytes a result of CompileFilter takes.
+func (f *Filter) Memory() int { return f.memory }
+
+func (c *compiler) filter(n node) *Filter {
+	f := &Filter{Attributes: map[string]string{}, patterns: map[string]*notation.Pattern{}, conditions: map[string]*expression{}}
+	for name, attribute := range n.get("with").members() {
+		switch text, isScalar := scalarText(attribute.data); {
+		case !attributeName.MatchString(name):
+			attribute.problem("the name of an attribute has only lower-case letters and digits")
+		case isScalar && isExpression(text):
+			f.conditions[name] = c.eventExpression(attribute)
+		case name == "data":
+			attribute.problem("want a condition, such as ${ .total > 100 }")
+		case !isScalar:
+			attribute.problem("want a text, or a condition within ${ }")
+		default:
+			if p := c.valuePattern(attribute, text); p != nil {
+				f.patterns[name] = p
+			} else {
+				f.Attributes[name] = text
+			}
+		}
+	}
+	correlate := map[string]any{}
+	for name, correlation := range n.get("correlate").members() {
+		from := correlation.only("from", "expect").need("from")
+		f.from, correlate[name] = append(f.from, c.eventExpression(from)), map[string]any{"from": from.data}
+	}
+	f.Text = string(encode(map[string]any{"with": maps.Collect(maps.All(object(n.get("with").data))), "correlate": correlate}))
+	return f
+}
+
+// valuePattern returns nil for the value of an attribute that matches only itself.
+func (c *compiler) valuePattern(n node, text string) *notation.Pattern {
+	if notation.IsLiteral(text) {
+		return nil
+	}
+	parsing := parsingPattern(text)
+	c.spend(cost{steps: 2 * parsing.steps})
+	p, err := notation.CompilePattern(text)
+	if err != nil {
+		c.program.BadPatterns = append(c.program.BadPatterns, n.place(shorten(err.Error())))
+		return nil
+	}
+	c.spend(cost{steps: p.Size, bytes: 1024 + 176*p.Size + parsing.bytes})
+	return p
+}
+
+// eventExpression compiles an expression that sees only an event.
+func (c *compiler) eventExpression(n node) *expression {
+	e := c.expression(n)
+	if e == nil {
+		return nil
+	}
+	for _, name := range e.variables {
+		if name != meterVariable && name != nowVariable {
+			n.problem("cannot use %s, as it sees only the event; compare with the run's data in correlate.expect", name)
+		}
+	}
+	return e
+}
+
+// Correlates reports whether the filter's events are for some runs, and not for all that listen.
+func (f *Filter) Correlates() bool { return len(f.from) > 0 }
+
+// Names returns the names of the Waits that an event is for, the usual one first; none if the filter does not want it. An
+// expression that fails on an event does not want it. gate and giveWay are as for a Run.
+func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay GiveWay) []string {
+	for name, text := range f.Attributes {
+		if event.Attributes[name] != text {
+			return nil
+		}
+	}
+	at := activation{Run: &Run{Gate: gate, GiveWay: giveWay}}
+	at.startMeter(clock)
+	defer at.meter.leaveGate()
+	for name, p := range f.patterns {
+		if text := event.Attributes[name]; at.meter.spend(p.Size*len(text)/8, 0) != nil || !p.Matches(text) {
+			return nil
+		}
+	}
+	if len(f.conditions)+len(f.from) == 0 {
+		return waitNames(f, nil)
+	}
+	envelope, _ := event.envelope("the event") // without its data, if that cannot be read
+	for name, condition := range f.conditions {
+		if holds, err := at.holds(condition, &value{data: object(envelope)[name]}, true); err != nil || !holds {
+			return nil
+		}
+	}
+	values := make([]any, len(f.from))
+	room := MaxData
+	for i, from := range f.from {
+		data, err := at.fill(from, &value{data: envelope})
+		if room -= shallow(data).bytes; err != nil || !correlatable(data) || room < 0 {
+			return nil
+		}
+		values[i] = cloneTop(data) // a part of a text would keep all of it
+	}
+	return waitNames(f, values)
+}
+
+// correlatable reports whether data is a text, a number or a boolean.
+func correlatable(data any) bool { return data != nil && !isContainer(data) }
+
+// waitNames returns the usual name, and then the written one if that is another.
+func waitNames(f *Filter, values []any) []string {
+	usual, written := []any{f.Text}, []any{f.Text}
+	for _, data := range values {
+		text, _ := scalarText(data)
+		written = append(written, text)
+		if number, is := asJSON(data).(json.Number); is {
+			text = usualText(number)
+		}
+		usual = append(usual, text)
+	}
+	return slices.Compact([]string{shortHash(string(encode(usual))), shortHash(string(encode(written)))})
+}
+
+// usualText is the same for equal numbers: all digits of a whole number, and a fraction as jq would compute it.
+func usualText(number json.Number) string {
+	rounded, err := number.Float64()
+	switch d := decimalOf(number); {
+	case err != nil || d.exponent > maxDigits:
+		return string(number)
+	case rounded == 0:
+		return "0"
+	case d.exponent < 0:
+		return string(encode(rounded))
+	case d.negative:
+		return "-" + d.digits + strings.Repeat("0", d.exponent)
+	default:
+		return d.digits + strings.Repeat("0", d.exponent)
+	}
+}
+
+// shortHash returns 12 bytes in hexadecimal.
+func shortHash(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:12])
+}
+
+type listenTask struct {
+	filters []*Filter
+	expect  listTemplate // a list for each filter
+	all     bool
+	read    string
+}
+
+func (c *compiler) listenTask(task node) body {
+	n := task.get("listen").only("to", "read")
+	to := n.need("to").only("one", "any", "all", "until")
+	const loop = "put the listen into a for, or lead back to it with then"
+	task.get("foreach").refuse(loop)
+	to.get("until").refuse(loop)
+	t := listenTask{all: to.get("all").given, read: n.get("read").oneOf("data", "envelope", "raw")}
+	filters := slices.Concat(to.get("any").items(), to.get("all").items())
+	if to.get("one").given {
+		filters = append(filters, to.get("one"))
+	}
+	switch kinds := slices.DeleteFunc([]string{"one", "any", "all"}, func(kind string) bool { return !to.get(kind).given }); {
+	case to.isObject() && len(kinds) != 1:
+		to.problem("want one of one, any and all")
+	case t.all && len(filters) == 0:
+		to.get("all").problem("is empty")
+	case len(filters) > MaxCalls:
+		to.problem("has more than %d filters", MaxCalls)
+	case len(filters) == 0: // any event
+		filters = []node{{c: c}}
+	}
+	for _, filter := range filters {
+		filter.only("with", "correlate").need("with")
+		var expect listTemplate
+		for _, correlation := range filter.get("correlate").members() {
+			if correlation.isObject() && !correlation.get("expect").given {
+				correlation.problem("without expect is not supported: give the value that this run waits for, such as ${ .id }")
+			}
+			if text, _ := correlation.get("expect").data.(string); !isExpression(text) && strings.IndexAny(text, ".$") == 0 {
+				correlation.get("expect").problem("would be taken as a text; write ${ %.60s }", text)
+			}
+			expect = append(expect, c.template(correlation.get("expect")))
+		}
+		f := c.filter(filter)
+		t.filters, t.expect = append(t.filters, f), append(t.expect, expect)
+		if !slices.ContainsFunc(c.program.Filters, func(other *Filter) bool { return other.Text == f.Text }) {
+			c.program.Filters = append(c.program.Filters, f)
+		}
+	}
+	c.program.Listens = append(c.program.Listens, n.place(""))
+	return t
+}
+
+// resume keeps the written names that it waits for in Items, with null for each whose event is in Outputs.
+func (t listenTask) resume(at *activation) (*value, error) {
+	f := at.frame
+	if f.Items == nil {
+		if err := t.begin(at); err != nil {
+			return nil, err
+		}
+	}
+	names, _ := f.Items.data.([]any)
+	events, _ := f.Outputs.data.([]any)
+	for {
+		var waits []Wait
+		var wanted []string
+		slots := map[string]int{}
+		for i, written := range slices.Backward(names) {
+			if written, waiting := written.(string); waiting {
+				slots[written], slots[cmp.Or(f.UsualNames[written], written)] = i, i
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(slots)) {
+			waits, wanted = append(waits, Wait{Name: name, Event: true}), append(wanted, name)
+		}
+		if len(wanted) == 0 {
+			return at.keep(events, "the events")
+		}
+		l := at.takeMail(wanted...)
+		if l == nil {
+			return nil, at.await(waits...)
+		}
+		at.meter.needs(MemoryOf(l.Data))
+		event, err := l.read(t.read, "the event")
+		if err != nil {
+			return nil, err
+		}
+		taken, err := newValue(event, "the event")
+		if err != nil {
+			return nil, err
+		}
+		at.entered, at.meter.kept = at.entered+taken.memory, at.meter.kept+taken.memory
+		slot := 0
+		if t.all {
+			slot = slots[l.For]
+			names[slot] = nil
+		} else {
+			clear(names)
+		}
+		if err := at.collect(f.Outputs, slot, taken); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (t listenTask) begin(at *activation) error {
+	expected, err := at.fill(t.expect, at.frame.Input)
+	if err != nil {
+		return err
+	}
+	names, _ := expected.([]any)
+	at.frame.UsualNames = map[string]string{}
+	for i, f := range t.filters {
+		values, _ := names[i].([]any)
+		if i := slices.IndexFunc(values, func(data any) bool { return !correlatable(data) }); i >= 0 {
+			return expressionError("correlate.expect is %s, want a text or a number", kindOf(values[i]))
+		}
+		both := waitNames(f, values)
+		if names[i] = both[len(both)-1]; len(both) > 1 {
+			at.frame.UsualNames[both[1]] = both[0]
+		}
+	}
+	events := 1
+	if t.all {
+		events = len(names)
+	}
+	at.frame.Items, at.frame.Outputs = &value{data: names, size: 2 * nodeSize * len(names)}, emptyList(events)
+	return nil
+}

@@ -1,0 +1,229 @@
+package workflow
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+)
+
+// Problem is one mistake in a definition.
+type Problem struct {
+	Line    int    // from 1; 0: not known
+	Field   string // such as do[1].charge.with.endpoint
+	Message string
+}
+
+func (p Problem) String() string {
+	return fmt.Sprintf("line %d: %s", p.Line, strings.TrimPrefix(p.Field+": "+p.Message, ": "))
+}
+
+// Problems are all mistakes in a definition, in the order of their lines.
+type Problems []Problem
+
+func (ps Problems) Error() string {
+	lines := make([]string, len(ps))
+	for i, p := range ps {
+		lines[i] = p.String()
+	}
+	return strings.Join(lines, "\n")
+}
+
+// distinct sorts the problems, and drops repeated ones: an entry of "use" is compiled wherever it is used.
+func (ps Problems) distinct() Problems {
+	slices.SortFunc(ps, func(a, b Problem) int {
+		return cmp.Or(a.Line-b.Line, strings.Compare(a.Field, b.Field), strings.Compare(a.Message, b.Message))
+	})
+	return slices.Compact(ps)
+}
+
+// node is a place in a definition. Its methods report what is wrong there, and then return zero values, so that one pass finds
+// all mistakes. They report nothing about a field that is left out.
+type node struct {
+	c       *compiler
+	data    any
+	given   bool
+	field   string
+	pointer string // as in RFC 6901
+	line    int
+}
+
+func (n node) problem(format string, args ...any) {
+	n.c.problems = append(n.c.problems, Problem{Line: n.line, Field: n.field, Message: fmt.Sprintf(format, args...)})
+	if len(n.c.problems) < maxProblems {
+		return
+	}
+	if n.c.problems = n.c.problems.distinct(); len(n.c.problems) >= maxProblems {
+		n.c.at = n.place("")
+		panic(abandoned{"there are too many mistakes; the rest was not checked"})
+	}
+	n.c.spend(cost{steps: 100 * maxProblems})
+}
+
+// refuse reports a field, if it is given, that is valid in the language and that we do not run.
+func (n node) refuse(instead string) {
+	if n.given {
+		n.problem("is not supported: %s", instead)
+	}
+}
+
+func (n node) child(data any, given bool, field, segment string) node {
+	child := node{c: n.c, data: data, given: given, field: field, pointer: n.pointer + "/" + segment, line: n.line}
+	if line, known := n.c.lines[field]; known {
+		child.line = line
+	}
+	if given {
+		n.c.at = child.place("")
+	}
+	n.c.spend(cost{steps: 4 + len(field)/64})
+	return child
+}
+
+var pointerEscapes = strings.NewReplacer("~", "~0", "/", "~1")
+
+func (n node) get(key string) node {
+	members, _ := n.data.(map[string]any)
+	data, given := members[key]
+	return n.child(data, given, memberField(n.field, key), pointerEscapes.Replace(key))
+}
+
+// need is get for a field that an object must have.
+func (n node) need(key string) node {
+	member := n.get(key)
+	if n.isObject() && !member.given && !n.c.misspelt[member.field] {
+		member.problem("is required")
+	}
+	return member
+}
+
+func (n node) isObject() bool {
+	_, is := n.data.(map[string]any)
+	return is
+}
+
+func (n node) isString() bool {
+	_, is := n.data.(string)
+	return is
+}
+
+// as returns the data of n as a T. want describes that.
+func as[T any](n node, want string) T {
+	data, is := n.data.(T)
+	if n.given && !is {
+		n.problem("want %s, got %s", want, kindOf(n.data))
+	}
+	return data
+}
+
+func (n node) members() iter.Seq2[string, node] {
+	return func(yield func(string, node) bool) {
+		for _, key := range slices.Sorted(maps.Keys(as[map[string]any](n, "an object"))) {
+			if !yield(key, n.get(key)) {
+				return
+			}
+		}
+	}
+}
+
+// only returns n, which must be an object without other fields than the known ones.
+func (n node) only(known ...string) node {
+	for key, member := range n.members() {
+		if slices.Contains(known, key) {
+			continue
+		}
+		if meant := notation.Nearest(key, slices.Values(known)); meant != "" {
+			n.c.misspelt[memberField(n.field, meant)] = true
+		}
+		member.problem("unknown field%s", hint(key, known))
+	}
+	return n
+}
+
+// hint ends the message about an unknown word.
+func hint(word string, known []string) string {
+	if meant := notation.Nearest(word, slices.Values(known)); meant != "" {
+		return fmt.Sprintf("; did you mean %q?", meant)
+	}
+	if len(known) == 0 {
+		return ""
+	}
+	return "; known are " + shorten(strings.Join(known, ", "))
+}
+
+func (n node) items() []node {
+	var items []node
+	for i, data := range as[[]any](n, "a list") {
+		items = append(items, n.child(data, true, itemField(n.field, i), strconv.Itoa(i)))
+	}
+	return items
+}
+
+// namedItems reads a list whose items each have one field: the item's name.
+func (n node) namedItems() (names []string, items []node) {
+	all, used := n.items(), map[string]bool{}
+	if _, isList := n.data.([]any); isList && len(all) == 0 {
+		n.problem("is empty")
+	}
+	for _, item := range all {
+		members, _ := item.data.(map[string]any)
+		if len(members) != 1 {
+			item.problem("want one name, with its fields indented beneath it")
+			continue
+		}
+		for name, member := range item.members() {
+			if used[name] {
+				member.problem("the name is used twice in this list")
+			}
+			used[name] = true
+			names, items = append(names, name), append(items, member)
+		}
+	}
+	return names, items
+}
+
+func (n node) text() string  { return as[string](n, "a string") }
+func (n node) boolean() bool { return as[bool](n, "true or false") }
+
+// integer takes a number in quotes too, as values of metadata are often written.
+func (n node) integer(least, most int) int {
+	text, _ := scalarText(n.data)
+	whole, err := json.Number(text).Int64()
+	if n.given && (err != nil || whole < int64(least) || whole > int64(most)) {
+		n.problem("want a whole number from %d to %d", least, most)
+		return 0
+	}
+	return int(whole)
+}
+
+func (n node) oneOf(allowed ...string) string {
+	word := n.text()
+	if n.isString() && !slices.Contains(allowed, word) {
+		n.problem("unknown value %.40q%s", word, hint(word, allowed))
+	}
+	return word
+}
+
+// declared returns the entry of a section of "use" that n names.
+func (n node) declared(section string) node {
+	all := n.c.root.get("use").get(section)
+	entry := all.get(n.text())
+	if n.isString() && !entry.given {
+		names, _ := all.data.(map[string]any)
+		n.problem("use.%s has no %.40q%s", section, n.data, hint(n.text(), slices.Sorted(maps.Keys(names))))
+	}
+	return entry
+}
+
+// inlineOrDeclared returns n, or the entry of a section of "use" if n is a name.
+func (n node) inlineOrDeclared(section string) node {
+	if n.isString() {
+		return n.declared(section)
+	}
+	return n
+}

@@ -1,0 +1,282 @@
+package workflow
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+)
+
+// A File is data that a run passes on without reading it. Expressions see only a reference to it:
+//
+//	{sidestepReference: ID, size, contentType, sha256}
+//
+// The ID leads to the run's own list of files and nowhere else, so a reference that is made up or copied opens nothing.
+
+// KeepKey in the metadata of a call makes a File of its answer, and in that of the document of the run's input.
+const KeepKey = ownPrefix + "keep"
+
+const (
+	referenceField = "sidestepReference"
+	maxFiles       = 4096
+	fileBytes      = 768 // of memory
+)
+
+// File is stored with its run.
+type File struct {
+	ID          string `json:"id,omitempty"`
+	Size        int64  `json:"size"`
+	ContentType string `json:"contentType,omitempty"`
+	SHA256      string `json:"sha256"`
+	// Claim tells the FileStore where the data is.
+	Claim string `json:"claim"`
+	// Shared: an event may need the data after the run has ended.
+	Shared bool `json:"shared,omitempty"`
+	// LinkedUntil is when its last signed URL expires.
+	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
+	// Data is set in place of Claim in a run without a FileStore, as in a test. Such a run is never saved.
+	Data []byte `json:"-"`
+}
+
+// FileStore is what a run asks of whoever stores its files. The methods do no I/O.
+type FileStore interface {
+	// SignedURL returns a URL that serves a file for some time; with 0, for the usual time.
+	SignedURL(f *File, from time.Time, life time.Duration) (url string, until time.Time, _ error)
+	// StoresEvents reports whether the events for an Effect.Target are stored, and so may outlive the run.
+	StoresEvents(target string) bool
+}
+
+// Insert is a file that belongs into the Body of a Request, before the byte At.
+type Insert struct {
+	At int
+	File
+}
+
+// HasKeep reports whether a Program.Text has a KeepKey.
+func HasKeep(text string) bool { return strings.Contains(text, `"`+KeepKey+`":`) }
+
+// CountKeeps returns how often a Program.Text has a KeepKey.
+func CountKeeps(text string) int { return strings.Count(text, `"`+KeepKey+`":`) }
+
+// KeepsInput reports whether the document of a Program.Text has a KeepKey. It compiles nothing.
+func KeepsInput(text string) bool {
+	if !HasKeep(text) {
+		return false
+	}
+	definition, _ := decode([]byte(text))
+	return object(object(object(definition)["document"])["metadata"])[KeepKey] != nil
+}
+
+func (r *Run) mayHaveFiles() bool { return r.program.keeps || r.state.Files != nil }
+
+// keep compiles a KeepKey. form is the field that says how the same data is read.
+func (c *compiler) keep(n, form node) bool {
+	if n.oneOf("reference") != "" && form.data == "raw" {
+		form.problem("raw gives the data itself, and %s a reference to it: leave out one of them", KeepKey)
+	}
+	c.program.keeps = c.program.keeps || n.given
+	return n.given
+}
+
+// Files returns the run's files. The caller may renew their claims.
+func (r *Run) Files() []*File { return r.state.Files }
+
+// FilesIn returns the files of a saved run. It reads only the beginning, where Save has put them.
+func FilesIn(saved io.Reader) (files []*File, _ error) {
+	d := json.NewDecoder(io.LimitReader(saved, maxFiles<<12))
+	for _, want := range []json.Token{json.Delim('{'), "format", float64(filesFormat), "files", json.Delim('[')} {
+		if got, err := d.Token(); got != want {
+			return nil, err
+		}
+	}
+	for d.More() && len(files) < maxFiles {
+		f := new(File)
+		if err := d.Decode(f); err != nil {
+			return nil, err
+		}
+		files = append(files, f)
+	}
+	return files, nil
+}
+
+// WantsAnswer reports whether Mail with a promised answer is to have Data, and whether a File. Before the promise it may be either.
+func (r *Run) WantsAnswer(name string) (data, file bool) {
+	data, file = true, r.program.keeps
+	r.state.Root.walk(func(f *frame) {
+		if p := f.Promise; p != nil && p.Name == name {
+			data, file = !p.Keeps, p.Keeps
+		}
+	})
+	return data, file
+}
+
+func (r *Run) file(id string) *File {
+	for _, f := range slices.Backward(r.state.Files) {
+		if f.ID == id {
+			return f
+		}
+	}
+	return nil
+}
+
+// addFile makes the data of m a file of the run. key tells it from the others, and is the same in a replay.
+func (r *Run) addFile(m *Message, key string) error {
+	var f File
+	switch {
+	case m.File != nil:
+		f = *m.File
+	case r.FileStore != nil, len(m.Data) == 0 && m.ContentType == "": // there is no body
+		return nil
+	default:
+		sum := sha256.Sum256(m.Data)
+		f = File{Size: int64(len(m.Data)), ContentType: m.ContentType, SHA256: hex.EncodeToString(sum[:]), Data: m.Data}
+	}
+	f.ID, f.ContentType = shortHash(r.state.ID+" "+key+" "+f.SHA256), cmp.Or(shorten(f.ContentType), bytesType)
+	if m.File = r.file(f.ID); m.File != nil {
+		return nil
+	}
+	if m.File = &f; len(r.state.Files) == maxFiles {
+		return LimitError("the run has more than %d references: let a workflow of its own take each item", maxFiles)
+	}
+	r.state.Files = append(r.state.Files, &f)
+	return nil
+}
+
+// readMail leaves the Data or the File in a promised answer that may have both.
+func (r *Run) readMail(l *Mail, p *promise) error {
+	switch f := l.File; {
+	case p.Keeps && l.Choice == nil && l.Failure == nil:
+		return r.addFile(&l.Message, l.For)
+	case f != nil && f.Size > MaxData:
+		return TooLarge("the answer")
+	}
+	l.File = nil
+	return nil
+}
+
+func (f *File) reference() map[string]any {
+	return map[string]any{referenceField: f.ID, "size": int(f.Size), "contentType": f.ContentType, "sha256": f.SHA256}
+}
+
+// isReference is false for an object with further fields, which would be lost.
+func isReference(data any) bool {
+	members := object(data)
+	if members[referenceField] == nil {
+		return false
+	}
+	for name := range members {
+		if name != referenceField && name != "size" && name != "contentType" && name != "sha256" {
+			return false
+		}
+	}
+	return true
+}
+
+// fileSet has copies of the files that some data refers to, by their IDs. Any goroutine may read it. It is nil in a workflow
+// without files, whose data means nothing special.
+type fileSet map[string]File
+
+// filesOf looks for references down to a depth.
+func (r *Run) filesOf(data any, depth int) fileSet {
+	if !r.mayHaveFiles() {
+		return nil
+	}
+	set := fileSet{}
+	var look func(data any, depth int)
+	look = func(data any, depth int) {
+		if isReference(data) {
+			if f := r.file(textOf(object(data)[referenceField])); f != nil {
+				set[f.ID] = *f
+			}
+		} else if depth > 0 {
+			for _, member := range object(data) {
+				look(member, depth-1)
+			}
+			for _, item := range items(data) {
+				look(item, depth-1)
+			}
+		}
+	}
+	look(data, depth)
+	return set
+}
+
+// deepestReference is where the arguments of a call can have one: in parameters.body.FIELD[].content.
+const deepestReference = 5
+
+func (s fileSet) isReference(data any) bool { return s != nil && isReference(data) }
+
+// find returns the file that data refers to, with the content type that data has; nil if data is no reference.
+func (s fileSet) find(data any) (*File, error) {
+	if !s.isReference(data) {
+		return nil, nil
+	}
+	f, found := s[textOf(object(data)[referenceField])]
+	if !found {
+		return nil, validationError("the reference is not of this run: another run gets the data only as its whole input, or by signed_url")
+	}
+	f.ContentType = cmp.Or(shorten(textOf(object(data)["contentType"])), f.ContentType)
+	if err := checkField("content-type", f.ContentType); err != nil {
+		return nil, err
+	}
+	return &f, nil
+}
+
+// setFile makes a file the whole body.
+func (r *Request) setFile(f *File) error {
+	if given := strings.ToLower(r.Header["content-type"]); mediaTypeOf(given) == multipartType && !strings.Contains(given, "boundary") {
+		return expressionError("the body is a reference, but for %s it must be an object with the parts, such as {file: ${ . }}", multipartType)
+	}
+	r.Header["content-type"] = cmp.Or(r.Header["content-type"], f.ContentType)
+	if r.Body = f.Data; f.Claim != "" {
+		r.Inserts = []Insert{{File: *f}}
+	}
+	return nil
+}
+
+// withoutFile moves the data of an event to its effect, if that is a reference.
+func withoutFile(e *Effect, event map[string]any) (_ map[string]any, err error) {
+	if e.File, err = e.files.find(event["data"]); e.File != nil {
+		event = maps.Clone(event)
+		delete(event, "data")
+	}
+	return event, err
+}
+
+// signedURL is the function signed_url of jq. life is nil, or a duration.
+func (m *meter) signedURL(reference, life any) any {
+	r := m.run
+	if r == nil || r.program == nil {
+		return errors.New("signed_url is not for filters, nor beside $secrets: call it in an earlier task")
+	}
+	f := r.file(textOf(object(reference)[referenceField]))
+	if f == nil {
+		return errors.New("signed_url wants a reference of this run, as " + KeepKey + " gives it, and got " + kindOf(reference))
+	}
+	if err := m.charge(cost{steps: 100 + len(r.state.Files)/8, bytes: 2 << 10}); err != nil {
+		return err
+	}
+	valid, err := notation.ParseDuration(textOf(life))
+	switch {
+	case life != nil && (err != nil || valid < time.Second || valid > MaxLife):
+		return errors.New(`signed_url wants a time from 1s to 366d, such as "2h" or "3d"`)
+	case r.FileStore == nil:
+		return "https://sidestep.invalid/claims/" + f.SHA256
+	}
+	url, until, err := r.FileStore.SignedURL(f, r.now.UTC(), valid)
+	if err != nil {
+		return err
+	}
+	if until.After(f.LinkedUntil) {
+		f.LinkedUntil = until
+	}
+	return url
+}

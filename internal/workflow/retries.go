@@ -1,0 +1,104 @@
+package workflow
+
+import (
+	"errors"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+)
+
+// RetryKey in the metadata of a task or the document gives the calls within it their Retries. The innermost one counts.
+const RetryKey = ownPrefix + "retry"
+
+// HasRetries reports whether a Program.Text has a RetryKey.
+func HasRetries(text string) bool { return strings.Contains(text, `"`+RetryKey+`":`) }
+
+// Retries has the fields of a step's delivery that are about attempts. Those that are left out are nil or "".
+type Retries struct {
+	Retry                                   *int
+	BackoffPolicy                           string
+	BackoffDelay, BackoffMax, RetryAfterMax *time.Duration
+}
+
+func (c *compiler) retries(n node) *Retries {
+	if !n.given {
+		return nil
+	}
+	if !n.isObject() {
+		n.problem("want fields such as {retry: 5, backoffDelay: PT1S}")
+		return nil
+	}
+	n.only("retry", "backoffPolicy", "backoffDelay", "backoffMax", "retryAfterMax")
+	r := &Retries{
+		BackoffPolicy: n.get("backoffPolicy").oneOf("exponential", "linear"),
+		BackoffDelay:  n.get("backoffDelay").pause(), BackoffMax: n.get("backoffMax").pause(), RetryAfterMax: n.get("retryAfterMax").pause(),
+	}
+	if count := n.get("retry"); count.given {
+		r.Retry = new(count.integer(0, math.MaxInt32))
+	}
+	if r.BackoffMax != nil && *r.BackoffMax == 0 {
+		n.get("backoffMax").problem("want more than no time; backoffDelay: PT0S turns pauses off")
+	}
+	return r
+}
+
+func (n node) pause() *time.Duration {
+	if !n.given {
+		return nil
+	}
+	text, _ := scalarText(n.data)
+	d, err := notation.ParseISODuration(text)
+	if err != nil || d > MaxLife {
+		n.problem("want a duration such as PT0.5S or PT10M, of 366 days at most")
+		return nil
+	}
+	return &d
+}
+
+// fault returns the error that a task gets from a call that has failed, or nil.
+func (o *Outcome) fault() (fault *Error) {
+	if !errors.As(o.failure(), &fault) {
+		errors.As(o.refusal(399), &fault)
+	}
+	return fault
+}
+
+// MayPass reports whether the outcome is one that Retries are for: no answer, 408, 429 or 5xx.
+func (o *Outcome) MayPass() bool {
+	f := o.fault()
+	return f != nil && (f.Type == standardTypes+"communication" || f.Type == standardTypes+"timeout") &&
+		(f.Status == 408 || f.Status == 429 || f.Status >= 500)
+}
+
+// DealsWith reports whether a catch would take the failure of an effect, or a rival branch make up for it. It computes, as Advance does.
+func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
+	shared := o.fault()
+	if e.hasRival || shared == nil {
+		return e.hasRival
+	}
+	fault := *shared
+	fault.Instance = e.pointer
+	r.startMeter(clock)
+	defer r.meter.leaveGate()
+	for at := e.try; at != nil; at = at.scope.try {
+		if at.task.body.(tryTask).wouldTake(*at, &fault) {
+			return true
+		}
+	}
+	return false
+}
+
+// wouldTake is also true if a condition fails, so that the author hears of that at once.
+func (t tryTask) wouldTake(at activation, fault *Error) bool {
+	if !t.filter.matches(fault) {
+		return false
+	}
+	at.scope = at.scope.with(t.as, fault.data())
+	takes, err := t.catches.holds(&at)
+	if err == nil && takes && t.onlyRetries() {
+		takes, err = t.retry.holds(&at)
+	}
+	return takes || err != nil
+}

@@ -1,0 +1,115 @@
+package workflow
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+)
+
+// span is a duration, which may be computed.
+type span struct {
+	fixed    time.Duration
+	computed template
+}
+
+var units = map[string]time.Duration{
+	"days": 24 * time.Hour, "hours": time.Hour, "minutes": time.Minute, "seconds": time.Second, "milliseconds": time.Millisecond,
+}
+
+func (c *compiler) span(n node) *span {
+	if !n.given {
+		return nil
+	}
+	known := len(c.problems)
+	if n.isObject() {
+		n.only(slices.Sorted(maps.Keys(units))...)
+	}
+	t := c.template(n)
+	c.checkEnvAsDuration(n)
+	if _, fixed := t.(literal); !fixed || len(c.problems) > known {
+		return &span{computed: t}
+	}
+	d, err := durationOf(n.data)
+	if err != nil {
+		n.problem("%v", err)
+	}
+	return &span{fixed: d}
+}
+
+var errDuration = errors.New("want a duration such as PT30S or {seconds: 30}")
+
+func durationOf(data any) (time.Duration, error) {
+	d, err := signedDuration(data)
+	if d < 0 {
+		return 0, fmt.Errorf("%w, got the negative %.40s", errDuration, encode(data))
+	}
+	return d, err
+}
+
+// timeLeft is durationOf for a wait, which is often computed as a deadline minus now, and may be over already.
+func timeLeft(data any) (time.Duration, error) {
+	d, err := signedDuration(data)
+	return max(d, 0), err
+}
+
+// negativeISO matches -PT5S, and PT-5S as an expression makes it of a negative number.
+var negativeISO = regexp.MustCompile(`^(PT?)?-`)
+
+func signedDuration(data any) (time.Duration, error) {
+	var sum float64
+	switch v := data.(type) {
+	case string:
+		text, sign := v, 1.0
+		if negativeISO.MatchString(v) {
+			text, sign = strings.ReplaceAll(v, "-", ""), -1
+		}
+		d, err := notation.ParseISODuration(text)
+		if err != nil {
+			return 0, fmt.Errorf("%w, got %.40q", errDuration, v)
+		}
+		sum = sign * float64(d)
+	case map[string]any:
+		for unit, amount := range v {
+			n, isNumber := gojq.ToFloat64(amount)
+			if sum += n * float64(units[unit]); !isNumber || math.IsNaN(sum) || units[unit] == 0 {
+				return 0, fmt.Errorf("%w, got %.40s: %.40s", errDuration, unit, encode(amount))
+			}
+		}
+	default:
+		return 0, fmt.Errorf("%w, got %s", errDuration, kindOf(data))
+	}
+	if sum > float64(MaxLife) {
+		return 0, fmt.Errorf("want %d days at most", MaxLife/units["days"])
+	}
+	return time.Duration(max(sum, -float64(MaxLife))), nil
+}
+
+// duration evaluates s, which may be nil.
+func (at *activation) duration(s *span) (time.Duration, error) { return at.durationBy(durationOf, s) }
+
+func (at *activation) durationBy(read func(any) (time.Duration, error), s *span) (time.Duration, error) {
+	switch {
+	case s == nil:
+		return 0, nil
+	case s.computed == nil:
+		return s.fixed, nil
+	}
+	v, err := at.evaluate(s.computed, at.frame.Input)
+	if err != nil {
+		return 0, err
+	}
+	d, err := read(v.data)
+	if err != nil {
+		return 0, expressionError("%v", err)
+	}
+	return d, nil
+}

@@ -53,8 +53,8 @@ const MaxData = 16 << 10
 // A Store keeps it as JSON, so a new field needs no migration.
 type Entry struct {
 	Key
-	// Stint tells the entry from the run's others. An entry whose Stint the run already has is ignored.
-	Stint string `json:"stint,omitempty"`
+	// Activation tells the entry from the run's others. An entry whose Stint the run already has is ignored.
+	Activation string `json:"stint,omitempty"`
 	// Branch names a part of the run that ends by itself, such as one Trigger of several; "" for most.
 	Branch string `json:"branch,omitempty"`
 	// Opens names branches that the run has from now on. Each is Unfinished until an entry says otherwise.

@@ -72,7 +72,7 @@ func decode(data []byte, namespace string, to *history.Batch) error {
 }
 
 func (c *coder) entry(e *history.Entry) {
-	c.texts(&e.Flow, &e.Run, &e.Stint, &e.Branch, &e.ID, &e.Source, &e.Type, &e.Caller, &e.WorkflowID, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status))
+	c.texts(&e.Flow, &e.Run, &e.Activation, &e.Branch, &e.ID, &e.Source, &e.Type, &e.Caller, &e.WorkflowID, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status))
 	number(c, &e.Seq)
 	number(c, &e.Keep)
 	c.times(&e.Accepted, &e.Began, &e.Ended)

@@ -240,7 +240,7 @@ func (p *Page) write() {
 	}
 	p.identify(e.Branch, string(e.Status))
 	p.identify(p.origin()...)
-	e.Stint, e.Ended, e.Error = strconv.FormatUint(p.identity, 36), cmp.Or(e.Ended, time.Now()), p.shown(e.Error)
+	e.Activation, e.Ended, e.Error = strconv.FormatUint(p.identity, 36), cmp.Or(e.Ended, time.Now()), p.shown(e.Error)
 	if accepted := p.room.arrivals.take(p.run); accepted != nil && e.Accepted.IsZero() {
 		e.Accepted = accepted.entry.Began
 	}

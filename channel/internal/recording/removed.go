@@ -90,7 +90,7 @@ func (room *Room) dropUnfinished(ctx context.Context, f *recordedFlow, at time.T
 		for _, r := range runs {
 			if q.After = r.Cursor; r.Kind == f.kind {
 				batch.Entries = append(batch.Entries, history.Entry{
-					Key: r.Key, Stint: "removed", Branch: history.OtherBranches, Keep: f.keep, Began: at, Ended: at, Steps: []history.Step{{Kind: history.Dropped, At: at}},
+					Key: r.Key, Activation: "removed", Branch: history.OtherBranches, Keep: f.keep, Began: at, Ended: at, Steps: []history.Step{{Kind: history.Dropped, At: at}},
 					Status: history.Faulted, Seq: seqDropped, Error: &history.Error{Type: "dropped", Title: "dropped after its flow was removed"},
 				})
 			}

@@ -64,7 +64,7 @@ func (room *Room) endVanished(ctx context.Context, after string) (next string, e
 		var batch history.Batch
 		for _, r := range some {
 			batch.Entries = append(batch.Entries, history.Entry{
-				Key: r.Key, Stint: "vanished-" + strconv.FormatInt(r.Updated.UnixMicro(), 36), Branch: history.OtherBranches,
+				Key: r.Key, Activation: "vanished-" + strconv.FormatInt(r.Updated.UnixMicro(), 36), Branch: history.OtherBranches,
 				Began: r.Updated, Ended: r.Updated, Status: history.Unknown, Error: &history.Error{Title: "its end was not recorded"},
 			})
 		}

@@ -29,7 +29,7 @@ func TestHistoryIsToldWithinTheAskersRightsAndSaysWhatItLacks(t *testing.T) {
 	})
 	run := func(namespace, id, source string) history.Entry {
 		return history.Entry{
-			Key: history.Key{Namespace: namespace, Flow: "of-" + namespace, Run: id + source}, Stint: "1", ID: id, Source: source, Keep: time.Hour,
+			Key: history.Key{Namespace: namespace, Flow: "of-" + namespace, Run: id + source}, Activation: "1", ID: id, Source: source, Keep: time.Hour,
 			Began: now, Ended: now, Status: history.Faulted, Error: &history.Error{Title: "Declined", Detail: "card 4242"},
 			Input: &history.Data{Body: []byte("a lamp")}, Caller: "hidden-caller", Definition: "d",
 		}
@@ -110,7 +110,7 @@ func TestRecorded_PagesHaveEachEntryOfALongRun(t *testing.T) {
 	store, entries := historytest.New(t), make([]history.Entry, 5010)
 	for i := range entries {
 		at := time.Now().Add(time.Duration(i) * time.Millisecond)
-		entries[i] = history.Entry{Key: history.Key{Namespace: "n", Flow: "f", Run: "r"}, Stint: fmt.Sprint(i), ID: "long", Keep: time.Hour, Began: at, Ended: at}
+		entries[i] = history.Entry{Key: history.Key{Namespace: "n", Flow: "f", Run: "r"}, Activation: fmt.Sprint(i), ID: "long", Keep: time.Hour, Began: at, Ended: at}
 		entries[i].Kind, entries[i].Status = "Workflow", history.Completed
 	}
 	entries[0].Input = &history.Data{ContentType: "application/json", Body: []byte("{}")}
@@ -134,7 +134,7 @@ func TestRecorded_PagesHaveEachEntryOfALongRun(t *testing.T) {
 	for run := page(""); run.NextEntries != ""; read = append(read, run.Entries...) {
 		run = page(run.NextEntries)
 	}
-	if !slices.EqualFunc(read, entries, func(a, b history.Entry) bool { return a.Stint == b.Stint }) {
+	if !slices.EqualFunc(read, entries, func(a, b history.Entry) bool { return a.Activation == b.Activation }) {
 		t.Errorf("the pages have %d entries, want all %d in order", len(read), len(entries))
 	}
 	fleet := &command.Fleet{Namespace: "n", Dispatchers: []command.Dispatcher{{Client: &adminapi.Client{URL: "http://" + admin, Token: "operator"}}}}

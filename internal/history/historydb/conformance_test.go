@@ -123,7 +123,7 @@ func takesAnyText(f fixture) {
 	for i, text := range []string{"a\x00b", "a\xffb", "a?b", "'; --$1", long, long + "x"} {
 		e := order(i)
 		e.Key = history.Key{Namespace: text, Flow: text, Run: text}
-		e.ID, e.Stint, e.Definition, e.Version, e.Labels = text, text, text, text, map[string]string{text: text}
+		e.ID, e.Activation, e.Definition, e.Version, e.Labels = text, text, text, text, map[string]string{text: text}
 		f.must(f.db.Write(f.Context(), &history.Batch{
 			Entries:     []history.Entry{e},
 			Definitions: []history.Definition{{Namespace: text, Flow: text, Digest: text, Text: text}},

@@ -117,7 +117,7 @@ func (f fixture) wantRows(want int, tables ...string) {
 func order(i int) history.Entry {
 	at := noon.Add(time.Duration(i) * time.Second)
 	return history.Entry{
-		Key: history.Key{Namespace: "shop", Flow: "order", Run: fmt.Sprintf("run-%09d", i)}, Stint: "a",
+		Key: history.Key{Namespace: "shop", Flow: "order", Run: fmt.Sprintf("run-%09d", i)}, Activation: "a",
 		ID: fmt.Sprint(i), Source: "/shop", Type: "order.placed", Kind: "Workflow", Definition: "d1", Version: "1.0.0",
 		Labels: map[string]string{"customer": fmt.Sprint(i % 7)}, Keep: time.Hour,
 		Accepted: at, Began: at, Ended: at.Add(time.Second), Status: history.Completed,
@@ -137,7 +137,7 @@ func orders(from, to, bytes int) (all []history.Entry) {
 
 // next returns the stint after e.
 func next(e history.Entry, status history.Status) history.Entry {
-	e.Stint, e.Seq, e.Status, e.Error = fmt.Sprint("s", e.Seq+1), e.Seq+1, status, nil
+	e.Activation, e.Seq, e.Status, e.Error = fmt.Sprint("s", e.Seq+1), e.Seq+1, status, nil
 	e.Accepted, e.Labels, e.Input = time.Time{}, nil, nil
 	e.Began, e.Ended = e.Ended.Add(time.Minute), e.Ended.Add(61*time.Second)
 	return e

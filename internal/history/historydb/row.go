@@ -186,7 +186,7 @@ func fitKey(k history.Key) history.Key {
 // fitEntry returns e with texts that fit wherever they go into a column.
 func fitEntry(e history.Entry) history.Entry {
 	e.Key = fitKey(e.Key)
-	for _, s := range [...]*string{&e.Stint, &e.ID, &e.WorkflowID, &e.Source, &e.Type, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status)} {
+	for _, s := range [...]*string{&e.Activation, &e.ID, &e.WorkflowID, &e.Source, &e.Type, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status)} {
 		*s = fit(*s)
 	}
 	if labels := e.Labels; len(labels) > 0 {

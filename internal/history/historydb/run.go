@@ -80,7 +80,7 @@ func (r *reader) entries(run *row, names []any) ([]history.Entry, error) {
 			return err
 		}
 		e := places[name]
-		e.Key, e.Stint, e.ID, e.Source, e.Type, e.Kind = run.Key, name, run.ID, run.Source, run.Type, run.Kind
+		e.Key, e.Activation, e.ID, e.Source, e.Type, e.Kind = run.Key, name, run.ID, run.Source, run.Type, run.Kind
 		return fromJSON(text, e)
 	})
 }

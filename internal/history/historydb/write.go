@@ -78,10 +78,10 @@ func gather(entries []history.Entry) (runs [][]*stint) {
 			place, runs = len(runs), append(runs, nil)
 			places[s.Key] = place
 		}
-		if id := (identity{place, s.Stint}); !seen[id] {
+		if id := (identity{place, s.Activation}); !seen[id] {
 			seen[id] = true
 			bare := s.Entry // without what the run's row has
-			bare.Key, bare.Stint, bare.ID, bare.Source, bare.Type, bare.Kind = history.Key{}, "", "", "", "", ""
+			bare.Key, bare.Activation, bare.ID, bare.Source, bare.Type, bare.Kind = history.Key{}, "", "", "", "", ""
 			s.text = toJSON(&bare)
 			runs[place] = append(runs[place], s)
 		}
@@ -136,7 +136,7 @@ func (t *tx) lookUp(runs [][]*stint) (*known, error) {
 	for _, stints := range runs {
 		if r := k.rows[stints[0].Key]; r != nil {
 			for _, s := range stints {
-				stored.add(r.n, s.Stint)
+				stored.add(r.n, s.Activation)
 			}
 		}
 	}
@@ -196,9 +196,9 @@ func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
 		was := *r
 		was.Labels = maps.Clone(r.Labels)
 		for _, s := range stints {
-			if !k.stints[stintKey{r.n, s.Stint}] {
+			if !k.stints[stintKey{r.n, s.Activation}] {
 				r.add(s)
-				texts.add(r.n, s.Stint, s.Began.UnixMicro(), s.Seq, s.text)
+				texts.add(r.n, s.Activation, s.Began.UnixMicro(), s.Seq, s.text)
 			}
 		}
 		switch {

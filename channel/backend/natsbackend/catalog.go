@@ -153,7 +153,7 @@ func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetst
 			return s, nil
 		}
 	}
-	return js.CreateOrUpdateStream(ctx, c)
+	return putStream(ctx, js, c)
 }
 
 // anyStream returns the name of a stream that takes subject, or "".

@@ -39,6 +39,6 @@ func (s *shard) createConsumer(ctx context.Context, c jetstream.ConsumerConfig) 
 func (s *shard) allowMoreConsumers(ctx context.Context, c jetstream.StreamConfig) {
 	if c.MaxConsumers <= 0 {
 		c.MaxConsumers = manyConsumers
-		_, _ = s.b.js.UpdateStream(ctx, c) // if this is refused, so is the consumer, with advice
+		_, _ = putStream(ctx, s.b.js, c) // if this is refused, so is the consumer, with advice
 	}
 }

@@ -261,7 +261,7 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 		return err
 	}
 	if stream == nil || s.outdated(stream) || !maps.Equal(next, was) || convert && config.Retention != stream.CachedInfo().Config.Retention {
-		if _, err := s.b.js.CreateOrUpdateStream(ctx, config); err != nil {
+		if _, err := putStream(ctx, s.b.js, config); err != nil {
 			return err
 		}
 	}

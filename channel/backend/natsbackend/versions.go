@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,14 +37,30 @@ func (b *Backend) mustForget(ctx context.Context) error {
 // tooOld returns an error if a server's version is before 2.11. An empty version, as without a
 // connection, passes.
 func tooOld(version string) error {
-	major, rest, _ := strings.Cut(version, ".")
-	minor, _, _ := strings.Cut(rest, ".")
-	a, errA := strconv.Atoi(major)
-	i, errI := strconv.Atoi(minor)
-	if errA != nil || errI != nil || a > 2 || a == 2 && i >= 11 {
+	if !isBefore(version, 2, 11, 0) {
 		return nil
 	}
 	return fmt.Errorf("the NATS server has version %s: %w", version, errForgetsNothing)
+}
+
+// isBefore reports whether a server's version is known to be lower than major, minor and patch.
+func isBefore(version string, limit ...int) bool {
+	v := make([]int, 3)
+	n, _ := fmt.Sscanf(version, "%d.%d.%d", &v[0], &v[1], &v[2])
+	return n >= 2 && slices.Compare(v, limit) < 0
+}
+
+// putStream creates or updates a stream.
+//
+// Before 2.12.4, a cluster node that is killed deletes its copy of a stream if the last entry about that stream in its metadata
+// log is an update. Creating the stream again with the same configuration changes nothing, but ends the log with a creation.
+func putStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) (jetstream.Stream, error) {
+	affected := js.Conn().ConnectedClusterName() != "" && isBefore(js.Conn().ConnectedServerVersion(), 2, 12, 4)
+	stream, err := js.CreateOrUpdateStream(ctx, c)
+	if affected && err == nil {
+		_, _ = js.CreateStream(ctx, c) // The update stands even if this fails, and the next snapshot of the log also ends the risk.
+	}
+	return stream, err
 }
 
 // overdue finds a lease that its holder did not renew in time and that the broker has

@@ -2,18 +2,18 @@ package workflow
 
 import "time"
 
-// Attempts are the failed attempts at one effect. The run only stores them: whoever performs the effect counts, and sets the pauses.
+// Attempts is the retry state of one effect. The run only stores it; the caller counts failures and chooses the backoff.
 type Attempts struct {
 	Counted int `json:"counted,omitempty"`
-	// Uncounted have reached a server that was busy.
+	// Uncounted is the number of attempts that found the server busy, and so do not count against the retry limit.
 	Uncounted int `json:"uncounted,omitempty"`
-	// UncountedSince is when the first attempt was made that did not count.
+	// UncountedSince is the time of the first uncounted attempt.
 	UncountedSince time.Time `json:"uncountedSince,omitzero"`
-	// Due is when the next may be made.
+	// Due is the earliest time for the next attempt.
 	Due time.Time `json:"due,omitzero"`
 }
 
-// Attempts returns the attempts at an effect so far.
+// Attempts returns the retry state of e.
 func (r *Run) Attempts(e *Effect) (a Attempts) {
 	if f := e.frame; f.effect == e && f.Attempts != nil {
 		a = *f.Attempts
@@ -21,7 +21,7 @@ func (r *Run) Attempts(e *Effect) (a Attempts) {
 	return a
 }
 
-// SetAttempts replaces them. They are forgotten when the effect ends, or the run fails.
+// SetAttempts replaces the retry state of e. The state is cleared when the effect ends or the run fails.
 func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	if e.frame.effect == e {
 		e.frame.Attempts = &a
@@ -31,8 +31,8 @@ func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	}
 }
 
-// AdoptAttempts gives a to each effect that a restored run stands at, unless some have attempts. Release 53ad2099 stores one count
-// for all effects, outside the run.
+// AdoptAttempts copies a to every pending effect of a restored run, unless any effect already has retry state. It exists for
+// stored format 4, which keeps a single count for all effects, outside the run.
 func (r *Run) AdoptAttempts(a Attempts) {
 	has := false
 	r.state.Root.walk(func(f *frame) { has = has || f.Attempts != nil })
@@ -43,7 +43,7 @@ func (r *Run) AdoptAttempts(a Attempts) {
 	})
 }
 
-// Hurry makes the next attempts of all effects due.
+// Hurry cancels the backoff of all effects, so that they can be retried immediately.
 func (r *Run) Hurry() {
 	r.state.Root.walk(func(f *frame) {
 		if f.Attempts != nil {
@@ -52,7 +52,7 @@ func (r *Run) Hurry() {
 	})
 }
 
-// Retried returns how often the innermost try around the effect has begun again. It is for the goroutine that has the run.
+// Retried returns how many times the innermost try around e has retried. Only the goroutine that owns the run may call it.
 func (e *Effect) Retried() int {
 	if e.try == nil || len(e.try.frame.Children) == 0 {
 		return 0

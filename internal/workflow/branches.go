@@ -8,10 +8,10 @@ import (
 
 type forTask struct {
 	in          template
-	item, index string // the names of the variables
+	item, index string // names of the loop variables
 	while       *expression
 	tasks       list
-	parallel    int // rounds at a time; 0: each round gets the output of the one before
+	parallel    int // maximum concurrent iterations; if 0, they run in sequence and each gets the previous one's output
 }
 
 func (c *compiler) forTask(n node) (t forTask) {
@@ -29,8 +29,8 @@ func (c *compiler) forTask(n node) (t forTask) {
 	return t
 }
 
-// branchesOf notes the unrepeatable tasks that are compiled until the function that it returns is called. With "durability: start"
-// a run is stored around such a task, which it cannot be while other calls are under way.
+// branchesOf returns a function that checks whether any task compiled in the meantime is unrepeatable. With "durability: start"
+// that is an error: the run must be saved around such a task, which is impossible while other calls are in flight.
 func (c *compiler) branchesOf(n node) (end func()) {
 	before := c.unrepeatable
 	return func() {
@@ -44,8 +44,8 @@ func (c *compiler) branchesOf(n node) (end func()) {
 	}
 }
 
-// HasUnrepeatableBranch reports whether a Program.Text has an unrepeatable task within a fork or a parallel loop. Release 53ad2099
-// cannot compile that.
+// HasUnrepeatableBranch reports whether a Program.Text has an unrepeatable task inside a fork or a parallel loop. The release
+// with stored format 4 cannot compile such a definition.
 func HasUnrepeatableBranch(text string) bool {
 	if !strings.Contains(text, repeatableKey) {
 		return false
@@ -76,7 +76,7 @@ func (t forTask) resume(at *activation) (*value, error) {
 		}
 		inRound := *at
 		inRound.scope = t.scopeOf(at, round)
-		if f.Next == round.Round { // it has not begun
+		if f.Next == round.Round { // this iteration has not started yet
 			if goOn, err := inRound.holds(t.while, round.Raw, true); err != nil || !goOn {
 				return round.Raw, err
 			}
@@ -90,7 +90,7 @@ func (t forTask) resume(at *activation) (*value, error) {
 	}
 }
 
-// loopItem stands for the item of a round. The item itself would keep the former list in memory after a tidy.
+// loopItem refers to a loop's current item by index. Holding the item itself would keep the old list alive after tidy copies it.
 type loopItem struct {
 	list *value
 	at   int
@@ -100,7 +100,7 @@ func (t forTask) scopeOf(at *activation, round *frame) scope {
 	return at.scope.with(t.item, loopItem{at.frame.Items, round.Round}).with(t.index, round.Round)
 }
 
-// resumeAtOnce gives each round the loop's input, and returns their outputs in the order of the items.
+// resumeAtOnce runs the iterations in parallel, each with the loop's input, and returns their outputs in item order.
 func (t forTask) resumeAtOnce(at *activation, rounds int) (*value, error) {
 	f := at.frame
 	if f.Outputs == nil {
@@ -135,7 +135,7 @@ func (t forTask) resumeAtOnce(at *activation, rounds int) (*value, error) {
 }
 
 type forkTask struct {
-	branches []list // of one task each
+	branches []list // each list holds exactly one task
 	compete  bool
 }
 

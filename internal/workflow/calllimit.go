@@ -9,17 +9,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// LimitKey in the metadata of a call gives it a Limit.
+// LimitKey is the metadata key that sets a call's Limit.
 const LimitKey = ownPrefix + "limit"
 
-// Limit says how many calls with one key may be made. Whoever performs the effects keeps to it.
+// Limit caps the rate and concurrency of calls that share a key. The code that performs the effects enforces it.
 type Limit struct {
 	Name string
-	// Rate is in calls a second. 0 is any number.
+	// Rate is in calls per second. 0 means unlimited.
 	Rate        float64
 	MaxInFlight int
 
-	by *expression // nil: all calls have one key
+	by *expression // computes a call's key; if nil, all calls share one key
 }
 
 var limitName = regexp.MustCompile(`^[a-zA-Z0-9][\w.-]{0,62}$`)
@@ -45,33 +45,33 @@ func (c *compiler) limit(n node) *Limit {
 	return l
 }
 
-// LimitsIn returns the limits that a Program.Text names. It compiles nothing.
+// LimitsIn returns the limits declared in a Program.Text, without compiling it.
 func LimitsIn(text string) (all []Limit) {
 	for _, rest := range strings.Split(text, `"`+LimitKey+`":`)[1:] {
 		var fields map[string]any
-		_ = json.NewDecoder(strings.NewReader(rest)).Decode(&fields) // else it is data that only looks like a limit, and has no name
+		_ = json.NewDecoder(strings.NewReader(rest)).Decode(&fields) // on error the name stays empty, and the match is skipped
 		field := func(name string) string {
 			text, _ := scalarText(fields[name])
 			return text
 		}
 		if l := (Limit{Name: field("name")}); l.Name != "" {
 			l.Rate, _ = notation.ParseRate(field("rate"))
-			places, _ := strconv.Atoi(field("max-in-flight"))
-			l.MaxInFlight = min(max(places, 0), notation.MaxInFlight)
+			slots, _ := strconv.Atoi(field("max-in-flight"))
+			l.MaxInFlight = min(max(slots, 0), notation.MaxInFlight)
 			all = append(all, l)
 		}
 	}
 	return all
 }
 
-// limitKey evaluates the key of a call. Calls for which it is null share one.
+// limitKey evaluates the key under which a call is limited. All calls whose key is null share the empty key.
 func (at *activation) limitKey() (string, error) {
 	l := at.task.limit
 	if l == nil || l.by == nil {
 		return "", nil
 	}
 	data, err := at.fill(l.by, at.frame.Input)
-	if at.meter.made = 0; err != nil { // nothing of it is kept
+	if at.meter.made = 0; err != nil { // the result does not stay in the run's memory
 		return "", err
 	}
 	text, isScalar := scalarText(data)
@@ -79,7 +79,7 @@ func (at *activation) limitKey() (string, error) {
 		return "", expressionError("the key of the limit %s is %s, want a text or a number", l.Name, kindOf(data))
 	}
 	if _, isText := data.(string); !isText && strings.Contains(text, ".") && !strings.ContainsAny(text, "eE") {
-		text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // 1042.0 is 1042
+		text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // 1042.0 and 1042 are the same key
 	}
 	return strings.Clone(notation.LimitKey(text)), nil
 }

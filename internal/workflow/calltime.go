@@ -2,27 +2,27 @@ package workflow
 
 import "time"
 
-// The timeout of a task that makes a call is for the server, so it stands still while the call waits on our side. The timeouts of
-// the tasks around it keep running.
+// The timeout of a call task limits the server's time, so it is paused while the call is queued on our side. The timeouts of the
+// enclosing tasks keep running.
 
-// callTime is for an attempt that is under way at a call with a timeout.
+// callTime tracks the timeout of an attempt that is in flight.
 type callTime struct {
-	left   moment               // frame.Left when it began
-	queued func() time.Duration // see StartClock
+	left   moment               // value of frame.Left when the attempt started
+	queued func() time.Duration // returns the time spent queued; see StartClock
 }
 
-// StopClock stops the timeout of a call that is due and not under way, as of the last Advance.
+// StopClock pauses the timeout of a call that is due but not in flight. The pause starts at the time of the last Advance.
 func (r *Run) StopClock(e *Effect) {
 	if f := e.frame; f.Deadline != 0 && f.Left == 0 && (e.Request != nil || e.Target != "") {
 		f.Left = max(1, f.Deadline-momentOf(r.now))
 	}
 }
 
-// IsStopped reports whether an attempt at the effect needs StartClock.
+// IsStopped reports whether e's timeout is paused, in which case the next attempt must call StartClock.
 func (r *Run) IsStopped(e *Effect) bool { return e.frame.Left != 0 }
 
-// StartClock lets the timeout go on for an attempt, and returns when Advance is due for it. queued returns how long the attempt has
-// waited for a place since it was last asked.
+// StartClock resumes e's timeout for an attempt and returns the new deadline, at which Advance must be called. queued must return
+// how long the attempt has waited for a slot since the previous call to queued.
 func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) time.Time {
 	f := e.frame
 	f.clock = &callTime{f.Left, queued}
@@ -30,13 +30,13 @@ func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) 
 	return f.Deadline.time()
 }
 
-// EndAttempt settles the time of an attempt. One that has found no place has used none, and the timeout stands until the next.
-func (r *Run) EndAttempt(e *Effect, foundPlace bool) {
+// EndAttempt updates e's timeout after an attempt. If the attempt got no slot, its time is refunded and the timeout pauses again.
+func (r *Run) EndAttempt(e *Effect, gotSlot bool) {
 	f := e.frame
 	if f.effect != e || f.clock == nil {
 		return
 	}
-	if f.addQueued(); !foundPlace {
+	if f.addQueued(); !gotSlot {
 		f.Left = f.clock.left
 	}
 	f.clock = nil
@@ -48,7 +48,7 @@ func (f *frame) addQueued() {
 	}
 }
 
-// withinTimeout is within for the task's own timeout.
+// withinTimeout returns an error if the task's own timeout has expired. A paused timeout does not expire.
 func (at *activation) withinTimeout() error {
 	f := at.frame
 	if f.Left != 0 {

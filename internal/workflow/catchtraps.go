@@ -8,14 +8,13 @@ import (
 	"time"
 )
 
-// catchTraps finds catches that are valid, and seldom do what their authors mean.
+// catchTraps finds catch clauses that are valid but probably do not do what their author intended.
 type catchTraps struct {
 	program *Program
-	trial   *Run // computes the conditions of catches for made-up errors
+	trial   *Run // evaluates catch conditions against sample errors
 	exposed map[*task]*task
 }
 
-// findCatchTraps fills CatchTraps.
 func (p *Program) findCatchTraps() {
 	if !slices.ContainsFunc(p.tasks, func(t *task) bool { _, is := t.body.(tryTask); return is }) {
 		return
@@ -32,7 +31,7 @@ func (p *Program) findCatchTraps() {
 	slices.SortStableFunc(p.CatchTraps, func(a, b Place) int { return a.Line - b.Line })
 }
 
-// trialOf returns a run with an empty input. All its expressions together get little, as whoever loads a file computes them.
+// trialOf returns a run with an empty input. Its expressions share a small budget, because they run while a file is being loaded.
 func trialOf(p *Program) *Run {
 	const steps, bytes = 50_000, 1 << 20
 	empty := &value{data: map[string]any{}}
@@ -48,7 +47,7 @@ func (c *catchTraps) warn(try tryTask, format string, args ...any) {
 	c.program.CatchTraps = append(c.program.CatchTraps, try.place)
 }
 
-// meets reports whether a condition holds for an error. It is false if that cannot be computed.
+// meets reports whether cond holds for fault. It returns false if cond cannot be evaluated.
 func (c *catchTraps) meets(t *task, try tryTask, cond condition, fault *Error) bool {
 	at := &activation{Run: c.trial, task: t, frame: c.trial.state.Root, scope: scope{}.with(try.as, fault.data())}
 	is := func(e *expression, want bool) bool {
@@ -65,10 +64,11 @@ func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
 	return try.filter.matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
 }
 
-// exposedCall returns a call within t whose first 503 may reach a catch around t, or nil. It warns of the catches within t that such a 503 reaches.
+// exposedCall returns a call inside t whose first 503 can propagate out of t, or nil. It also warns about catches inside t that
+// would catch such a 503 without a retry.
 func (c *catchTraps) exposedCall(t *task) *task {
 	exposed, known := c.exposed[t]                   // a function may be called from many places
-	if known || t.retries != nil || t.unrepeatable { // a retry on an unrepeatable task would repeat it
+	if known || t.retries != nil || t.unrepeatable { // never suggest a retry for an unrepeatable task
 		return exposed
 	}
 	visit := func(lists ...list) {
@@ -100,7 +100,7 @@ func (c *catchTraps) exposedCall(t *task) *task {
 	return exposed
 }
 
-// checkMistakes warns of a catch that cannot tell a mistake in jq from a server's 400.
+// checkMistakes warns about a catch that treats a jq error like a server's 400 response.
 func (c *catchTraps) checkMistakes(t *task, try tryTask) {
 	if !try.computes || !c.takes(t, try, expressionError("a mistake")) || !c.takes(t, try, (&Outcome{Status: 400}).fault()) {
 		return
@@ -113,7 +113,7 @@ func (c *catchTraps) checkMistakes(t *task, try tryTask) {
 	}
 }
 
-// checkFields warns of a catch that takes "." for something else than the input of its try.
+// checkFields warns about a catch that seems to assume that "." is something other than the input of its try.
 func (c *catchTraps) checkFields(t *task, try tryTask, origins map[string]*task) {
 	conditions := []*expression{try.catches.when, try.catches.exceptWhen}
 	if try.retry != nil {

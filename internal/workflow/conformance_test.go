@@ -50,7 +50,7 @@ func TestExamplesOfTheSpecification(t *testing.T) {
 	}
 }
 
-// standIn serves what the kit asks of two public hosts.
+// standIn fakes the two public hosts that the conformance kit calls.
 func standIn() http.Handler {
 	mux := http.NewServeMux()
 	answer := func(pattern string, body func(*http.Request) string) {
@@ -79,7 +79,7 @@ func standIn() http.Handler {
 	return mux
 }
 
-// performAt performs effects at the server, and fails the test for any other host.
+// performAt returns a function that sends effects to server, and fails the test for any other host.
 func performAt(t *testing.T, server *httptest.Server) func(*Effect) Outcome {
 	send := func(r *Request) Outcome {
 		if "http://"+r.URL.Host != server.URL {
@@ -160,7 +160,7 @@ func (s *scenario) json(text string) string {
 	if err := yaml.Unmarshal([]byte(text), &n); err != nil {
 		s.Fatal(err)
 	}
-	return string(encode((&yamlReader{room: MaxData}).read(&n, "", 0)))
+	return string(encode((&yamlReader{remaining: MaxData}).read(&n, "", 0)))
 }
 
 func (s *scenario) property(path string) any {

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// IsJSON reports whether a content type is JSON's.
+// IsJSON reports whether contentType is a JSON media type.
 func IsJSON(contentType string) bool {
 	mediaType := mediaTypeOf(contentType)
 	return strings.HasSuffix(mediaType, "/json") || strings.HasSuffix(mediaType, "+json")
@@ -35,8 +35,8 @@ var (
 	charsetParameter = regexp.MustCompile(`(?i);\s*charset\s*=\s*["']?([^"';,\s]*)`)
 )
 
-// isText reports whether a content type is a text's. A charset says so of a type that we do not know, but some servers add
-// one to every file.
+// isText reports whether contentType denotes text. An unknown type counts as text if it has a charset. Known binary types never
+// do, because some servers add a charset to every file.
 func isText(contentType string) bool {
 	mediaType, charset := mediaTypeOf(contentType), charsetOf(contentType)
 	return textType.MatchString(mediaType) || charset != "" && charset != "binary" && !fileType.MatchString(mediaType)
@@ -51,26 +51,26 @@ func charsetOf(contentType string) string {
 	return ""
 }
 
-// isUTF8 reports whether a charset is UTF-8 under any of its names, or says nothing.
+// isUTF8 reports whether charset is a name for UTF-8 or leaves the encoding unspecified.
 func isUTF8(charset string) bool {
 	return charset == "" || charset == "binary" || strings.HasPrefix(charset, "utf8") || charset == "utf_8" || strings.HasSuffix(charset, "utf-8")
 }
 
 func isASCII(charset string) bool { return charset == "us-ascii" || charset == "ascii" }
 
-// isPlain reports whether data is the same text in nearly every charset. UTF-16 has zeros, and ISO 2022 has escapes.
+// isPlain reports whether data reads the same in nearly every charset: it is ASCII without NUL (UTF-16) or ESC (ISO 2022) bytes.
 func isPlain(data []byte) bool {
 	return !slices.ContainsFunc(data, func(b byte) bool { return b >= utf8.RuneSelf || b == 0 || b == 0x1b })
 }
 
-// encodingOf returns nil for ASCII, and for a charset that we do not know.
+// encodingOf returns the encoding for charset, or nil if charset is ASCII or unknown.
 func encodingOf(charset string) encoding.Encoding {
 	switch charset {
 	case "us-ascii", "ascii":
 		return nil
-	case "iso-8859-1", "latin1", "latin-1": // browsers take it for Windows-1252
+	case "iso-8859-1", "latin1", "latin-1": // htmlindex would map these to Windows-1252, as browsers do
 		return charmap.ISO8859_1
-	case "utf-16": // browsers guess the order of its bytes
+	case "utf-16": // htmlindex would guess the byte order, as browsers do
 		return unicode.UTF16(unicode.BigEndian, unicode.ExpectBOM)
 	case "cp932":
 		charset = "windows-31j"
@@ -81,7 +81,7 @@ func encodingOf(charset string) encoding.Encoding {
 	return nil
 }
 
-// JSONType returns the content type of JSON, with the charset of another content type unless that is UTF-8.
+// JSONType returns "application/json", adding the charset of contentType unless it is UTF-8.
 func JSONType(contentType string) string {
 	if charset := charsetOf(contentType); !isUTF8(charset) {
 		return "application/json; charset=" + charset
@@ -89,38 +89,38 @@ func JSONType(contentType string) string {
 	return "application/json"
 }
 
-// UTF8 returns the data in UTF-8 if it is JSON or a text in another charset, and else as it is.
+// UTF8 returns the data converted to UTF-8 if it is JSON or text in another charset. Other data is returned unchanged.
 func (m *Message) UTF8() []byte {
 	text, _ := m.Text()
 	return text
 }
 
-// Text is UTF8, and also reports whether all letters could be read.
+// Text is like UTF8, but also reports whether every character could be decoded.
 func (m *Message) Text() (_ []byte, readable bool) {
 	isJSON, charset := IsJSON(m.ContentType), charsetOf(m.ContentType)
 	if isUTF8(charset) || isASCII(charset) || !isJSON && !isText(m.ContentType) {
 		return m.Data, utf8.Valid(m.Data)
 	}
 	from := encodingOf(charset)
-	// Many servers declare a western charset and send UTF-8, which western letters hardly ever are by chance. Others often are.
+	// Many servers declare a western charset but send UTF-8. Unlike other charsets, western text is rarely valid UTF-8 by chance.
 	mayBeUTF8 := from == charmap.Windows1252 || isJSON && from == charmap.ISO8859_1 ||
-		isJSON && strings.HasPrefix(charset, "utf-16") && bytes.IndexByte(m.Data, 0) < 0 // JSON in UTF-16 has zeros
+		isJSON && strings.HasPrefix(charset, "utf-16") && bytes.IndexByte(m.Data, 0) < 0 // real UTF-16 JSON contains zero bytes
 	if mayBeUTF8 && utf8.Valid(m.Data) {
 		return m.Data, true
 	}
 	if from != nil {
 		text, err := from.NewDecoder().Bytes(m.Data)
-		if err == nil && !bytes.ContainsRune(text, utf8.RuneError) { // it stands for bytes that the charset does not have
+		if err == nil && !bytes.ContainsRune(text, utf8.RuneError) { // RuneError marks bytes that are invalid in the charset
 			return text, true
 		}
 	}
 	return m.Data, isPlain(m.Data)
 }
 
-// content returns the data as expressions see it: JSON decoded, text as a string, and all else in base64. The
-// content type decides which it is, so that one server always gives the same form.
+// content returns the data as expressions see it: JSON is decoded, text becomes a string, and anything else becomes base64. The
+// choice depends on the content type, so that a server's responses always have the same form.
 //
-// JSON with unreadable letters is returned beside its error. So such an event still finds its run, and fails there.
+// For JSON with undecodable characters it returns both data and an error, so such an event still reaches its run and fails there.
 func (m *Message) content(what string) (any, error) {
 	isJSON := IsJSON(m.ContentType)
 	switch {
@@ -158,7 +158,7 @@ func (m *Message) content(what string) (any, error) {
 	return string(text), nil
 }
 
-// inCharset returns a body that is to be sent, in the charset that its content type declares. A file stays as it is.
+// inCharset converts an outgoing body to the charset that contentType declares. Binary data is returned unchanged.
 func inCharset(contentType string, body []byte) ([]byte, error) {
 	charset := charsetOf(contentType)
 	switch {
@@ -174,7 +174,7 @@ func inCharset(contentType string, body []byte) ([]byte, error) {
 		if encoded, err := to.NewEncoder().Bytes(body); err == nil {
 			return encoded, nil
 		}
-	case utf8.RuneCount(body) == len(body): // all is ASCII
+	case utf8.RuneCount(body) == len(body): // the body is pure ASCII
 		return body, nil
 	case !isASCII(charset):
 		return nil, expressionError("the charset %.40s is unknown: declare UTF-8", charset)
@@ -182,7 +182,7 @@ func inCharset(contentType string, body []byte) ([]byte, error) {
 	return nil, expressionError("the text has a letter that the charset %.40s lacks: declare UTF-8", charset)
 }
 
-// inASCII escapes all other letters of JSON.
+// inASCII replaces the non-ASCII characters in JSON with \u escapes.
 func inASCII(json []byte) (escaped []byte) {
 	for _, letter := range string(json) {
 		if letter < utf8.RuneSelf {
@@ -196,5 +196,5 @@ func inASCII(json []byte) (escaped []byte) {
 	return escaped
 }
 
-// Content returns the data of m as a run gets it. The error is an *Error.
+// Content returns the data of m as a run's expressions see it. The error is an *Error.
 func (m *Message) Content() (any, error) { return m.content("the data") }

@@ -21,7 +21,7 @@ func (t setTask) resume(at *activation) (*value, error) {
 type switchTask struct{ cases []switchCase }
 
 type switchCase struct {
-	when *expression // nil: the default
+	when *expression // nil for the default case
 	then directive
 }
 
@@ -120,7 +120,7 @@ func (c *compiler) function(n node) *function {
 
 type functionCall struct {
 	function  list
-	arguments template // nil: the function gets the task's input
+	arguments template // if nil, the function gets the task's input
 }
 
 func (c *compiler) functionCall(name, with node) body {

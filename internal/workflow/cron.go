@@ -8,13 +8,13 @@ import (
 	"github.com/robfig/cron/v3"
 )
 
-// crontab is the times of schedule.cron.
+// crontab is a parsed schedule.cron.
 type crontab struct {
-	// wall matches what the zone's clocks show, written as a time in UTC.
+	// wall matches wall-clock times in zone, which are passed to it as if they were UTC.
 	wall cron.Schedule
 	zone *time.Location
-	// fixed: neither minute nor hour begins with *. As in cron(8), such a time counts once when the clocks change: right after
-	// they jump over it, or the first time that they show it.
+	// fixed is set if neither the minute nor the hour starts with *. As in cron(8), such a time fires exactly once when the
+	// clocks change: right after the jump if it is skipped, or at its first occurrence if it is repeated.
 	fixed bool
 }
 
@@ -27,7 +27,7 @@ func (c *compiler) cron(n node) *crontab {
 	if len(fields) == 6 {
 		fields[5] = sundayAsZero(fields[5])
 	}
-	s, err := cron.ParseStandard(strings.Join(fields, " ") + " ") // it panics on a zone without a space behind it
+	s, err := cron.ParseStandard(strings.Join(fields, " ") + " ") // the parser panics unless a space follows the zone
 	switch {
 	case err != nil && strings.Contains(err.Error(), "bad location"):
 		n.problem("want a known time zone, such as TZ=Europe/Rome, got %.40s", fields[0])
@@ -50,7 +50,7 @@ func (c *compiler) cron(n node) *crontab {
 	return tab
 }
 
-// sundayAsZero rewrites days of the week with a 7, which is Sunday in a crontab and unknown to the parser.
+// sundayAsZero rewrites 7 as 0 in a day-of-week field. Both mean Sunday in a crontab, but the parser rejects 7.
 func sundayAsZero(days string) string {
 	items := strings.Split(days, ",")
 	for i, item := range items {
@@ -63,7 +63,7 @@ func sundayAsZero(days string) string {
 	return strings.Join(items, ",")
 }
 
-// next returns the first time after t, or the zero time. It goes through the periods in which the zone has one offset.
+// next returns the first scheduled time after t, or the zero time. It searches one period of constant UTC offset at a time.
 func (c *crontab) next(t time.Time) time.Time {
 	shown := t.Add(c.offset(t))
 	if began, _ := t.In(c.zone).ZoneBounds(); c.fixed && !began.IsZero() {

@@ -9,7 +9,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// decoder reads JSON in one pass and in place. encoding/json copies a text and reads it twice, which took a tenth of a run's time.
+// decoder parses JSON in one pass, without copying. encoding/json copies and scans the input twice, which took 10% of a run's time.
 type decoder struct {
 	text   bytes.Buffer
 	tokens jsontext.Decoder
@@ -17,14 +17,14 @@ type decoder struct {
 
 var decoders = sync.Pool{New: func() any { return new(decoder) }}
 
-// decodeAll is decode for a text that is known to be within the limits.
+// decodeAll is like decode, for input that is known to be within the size limits.
 func decodeAll(text []byte) (any, error) {
 	d := decoders.Get().(*decoder)
 	defer decoders.Put(d)
 	defer d.reset(nil) // the pool must not keep the text alive
 	d.reset(text)
 	data, err := d.value()
-	if err != nil { // workflows may match the words of encoding/json in an error's detail
+	if err != nil { // use encoding/json's error message, because workflows may match on it
 		if worded := json.NewDecoder(bytes.NewReader(text)).Decode(new(unread)); worded != nil {
 			err = worded
 		}
@@ -69,7 +69,7 @@ func (d *decoder) object() (map[string]any, error) {
 		if err != nil || token.Kind() == jsontext.KindEndObject {
 			return members, err
 		}
-		key := token.String() // the next reading ends the token
+		key := token.String() // the next read invalidates the token
 		if members[key], err = d.value(); err != nil {
 			return nil, err
 		}

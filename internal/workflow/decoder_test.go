@@ -31,7 +31,7 @@ func FuzzJSONIsReadAsTheStandardLibraryReadsIt(f *testing.F) {
 		if string(given) != text {
 			t.Errorf("the text has become %q", given)
 		}
-		clear(given) // the data must not point into it
+		clear(given) // the decoded data must not alias the input
 		if !reflect.DeepEqual(got, want) || fmt.Sprint(err) != fmt.Sprint(wantErr) {
 			t.Errorf("got %#v, %v; want %#v, %v", got, err, want, wantErr)
 		}

@@ -8,42 +8,42 @@ import (
 	"time"
 )
 
-// Effect is something that a run needs from the world. It has a Request or an Event. Its fields do not change, and any
+// Effect is I/O that the caller must perform for a run: sending either a Request or an Event. Its fields are immutable, so any
 // goroutine may read them.
 type Effect struct {
-	// Key is unique within the run, and the same if the run is repeated. A retry of a try has another one.
+	// Key identifies the effect within its run and stays the same if the run is repeated. Each retry by a try task gets a new key.
 	Key string
 	// Task is the path of the task.
 	Task string
-	// Guarded: the workflow may deal with a failure itself: see Run.DealsWith.
+	// Guarded is set if the workflow may handle a failure itself. See Run.DealsWith.
 	Guarded bool
-	// Once: the effect must not be repeated.
+	// Once is set if the effect must not be repeated.
 	Once bool
-	// Retries, unless nil, are made before the workflow hears of a failure. OnceWins: they are from further out than Once, and
-	// do not overrule it.
+	// Retries, if not nil, is the retry policy to apply before a failure is reported to the workflow. OnceWins is set if Once was
+	// declared on a more deeply nested task than Retries, and therefore takes precedence.
 	Retries  *Retries
 	OnceWins bool
-	// AnswersWithin is how long the answer may take if the call promises one: see Run.Promise. 0: it is given no link.
+	// AnswersWithin is the timeout for a late answer (see Run.Promise). If it is 0, the call gets no callback link.
 	AnswersWithin time.Duration
-	// Limit is nil unless the task has one. LimitKey is the call's key there.
+	// Limit is the task's rate or concurrency limit, or nil. LimitKey is the key that this call is counted under.
 	Limit    *Limit
 	LimitKey string
 
-	// Request is an HTTP request. With an Operation it fetches the OpenAPI document that says how to call that.
+	// Request is the HTTP request to send. If Operation is set, Request fetches the OpenAPI document that describes the operation.
 	Request   *Request
 	Operation *Operation
-	// Event is a CloudEvent in the JSON format: for the Target with this name, or without one for the Broker.
+	// Event is a CloudEvent in JSON format. It is sent to the named Target, or to the Broker if Target is empty.
 	Event  []byte
 	Target string
-	// Detached: the Target is a flow that is only started. The task gives its own input.
+	// Detached is set if Target is a flow that is started but not awaited. The task then outputs its own input.
 	Detached bool
-	// File, unless nil, is the data of the Event.
+	// File, if not nil, holds the data of Event.
 	File *File
-	// Keeps: the Outcome of a success is to have a File in place of Data.
+	// Keeps is set if a successful Outcome must carry a File instead of Data.
 	Keeps bool
 
 	files    fileSet
-	number   int // among the Effects of the last Step that has it
+	number   int // index in Effects of the last Step that listed this effect
 	frame    *frame
 	task     effectTask
 	pointer  string
@@ -51,41 +51,41 @@ type Effect struct {
 	hasRival bool
 }
 
-// Message is data that comes from the world.
+// Message is data that a run receives: its input, a response or an event.
 type Message struct {
 	ContentType string `json:"contentType,omitempty"`
 	Data        []byte `json:"data,omitempty"`
-	// Attributes are the CloudEvent's that has the data, if there is one.
+	// Attributes holds the CloudEvent attributes if the data arrived in an event.
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// File stands in for Data where the workflow wants a reference.
+	// File replaces Data if the workflow asked for a reference instead of the content.
 	File *File `json:"file,omitempty"`
 }
 
-// Outcome is how an effect has ended. The zero value is a success without an answer.
+// Outcome is the result of an effect. The zero value is a success without a response.
 type Outcome struct {
-	// Status is the answer's HTTP status, Header its fields with names in lower case, and Request the request that got it.
+	// Status and Header come from the HTTP response; header names are in lower case. Request is the request that was sent.
 	Status  int
 	Header  map[string]string
 	Request *Request
 	Message
-	// Err says why there is no answer. An *Error reaches the workflow as it is.
+	// Err is the reason why there is no response. An *Error is passed to the workflow unchanged.
 	Err      error
 	TimedOut bool
-	// RetryAfter is the least pause before a catch retries.
+	// RetryAfter is the minimum delay before a catch retries.
 	RetryAfter time.Duration
 }
 
 // effectTask is a task that waits for one effect.
 type effectTask interface {
-	// arguments evaluates all that the effect depends on. They are saved, so a repeated effect is the same one.
+	// arguments evaluates everything that the effect depends on. The result is saved, so a repeated effect is identical.
 	arguments(at *activation) (map[string]any, error)
-	// describe fills in the effect.
+	// describe fills in e from the arguments.
 	describe(e *Effect, arguments map[string]any) error
 	// result returns the task's output.
 	result(arguments map[string]any, o *Outcome) (any, error)
 }
 
-// effectBody is the body of all effectTasks.
+// effectBody adapts an effectTask to the body interface.
 type effectBody struct{ task effectTask }
 
 func (b effectBody) resume(at *activation) (*value, error) {
@@ -117,7 +117,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}
-		// A call that answers late may have days, and must not lose to a rival for a moment's outage.
+		// A call with a late answer may take days, so a brief outage must not make it lose to a competing branch.
 		e.hasRival = at.scope.competes && at.task.answersWithin == 0
 		e.Guarded = e.try != nil || e.hasRival
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {
@@ -140,11 +140,11 @@ func object(data any) map[string]any {
 	return members
 }
 
-// Deliver ends an effect. The next Advance goes on from there.
+// Deliver completes e with the outcome o. The next Advance resumes the task.
 func (r *Run) Deliver(e *Effect, o Outcome) {
 	f := e.frame
 	if f.effect != e {
-		return // it is no longer wanted
+		return // the run no longer waits for this effect
 	}
 	if o.File != nil && r.tapeEffect(opDeliverFile, e) {
 		r.tapeOutcome(e, &o)
@@ -170,7 +170,7 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 		r.entered += f.Result.memory
 	}
 	if fault := (*Error)(nil); errors.As(err, &fault) {
-		own := *fault // it gets the task's pointer
+		own := *fault // copy the error, because its Instance is set later
 		if own.Refusal != nil && (!e.Guarded || r.refusalMemory() > MaxData) {
 			own.Refusal = nil
 		}
@@ -191,7 +191,7 @@ func (o *Outcome) failure() error {
 
 func (m *Message) raw() any { return base64.StdEncoding.EncodeToString(m.Data) }
 
-// envelope returns the CloudEvent with its data as content has it.
+// envelope returns the CloudEvent as an object: its attributes, plus the decoded content under "data".
 func (m *Message) envelope(what string) (any, error) {
 	envelope := anyValues(m.Attributes)
 	data, err := m.content(what)
@@ -201,7 +201,7 @@ func (m *Message) envelope(what string) (any, error) {
 	return envelope, err
 }
 
-// read returns an event as the field "read" says: its envelope, its raw data, or else its content.
+// read returns an event in the form that the workflow's "read" field selects: envelope, raw, or by default the decoded content.
 func (m *Message) read(as, what string) (any, error) {
 	switch as {
 	case "envelope":

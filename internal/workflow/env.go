@@ -11,17 +11,17 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// EnvKey in document.metadata has the values of $env. Overrides are written into the definition, so a run keeps the values
-// that it began with, and sends the same requests after a crash.
+// EnvKey is the key in document.metadata that holds the values of $env. Overrides are written into the definition, so a run keeps
+// the values that it started with and sends the same requests after a crash.
 const EnvKey = ownPrefix + "env"
 
-// envVariable is not among the standardVariables: files from before it may have a variable of that name, which wins.
+// envVariable is not in standardVariables because older workflows may declare their own $env, which takes precedence.
 const envVariable = "$env"
 
 // HasEnv reports whether a Program.Text has an EnvKey.
 func HasEnv(text string) bool { return strings.Contains(text, `"`+EnvKey+`":`) }
 
-// overrideEnv replaces the values of the names that the definition declares. A number stays a number, and a boolean a boolean.
+// overrideEnv applies overrides to the $env values that the definition declares. Numbers and booleans keep their types.
 func overrideEnv(definition any, overrides map[string]string, lines map[string]int) (problems Problems) {
 	env := object(object(object(object(definition)["document"])["metadata"])[EnvKey])
 	for name, usual := range env {
@@ -67,7 +67,7 @@ var envMention = regexp.MustCompile(`\\\(\s*\$env\.(\w+)\s*\)|\$env\.(\w+)`)
 // joinedStrings matches the plus between two strings.
 var joinedStrings = regexp.MustCompile(`"\s*\+\s*"`)
 
-// withEnvSpeltOut returns an expression with values in place of $env.NAME. It is only good for finding hosts.
+// withEnvSpeltOut replaces each $env.NAME in an expression with its value. The result is only suitable for finding hosts.
 func (c *compiler) withEnvSpeltOut(text string) string {
 	if c.program.Env == nil || !strings.Contains(text, envVariable) {
 		return text
@@ -85,7 +85,7 @@ func (c *compiler) withEnvSpeltOut(text string) string {
 // leadingEnv matches an expression whose result begins with $env.NAME.
 var leadingEnv = regexp.MustCompile(`^\$env\.(\w+)\s*(?:$|\+)|^"\\\(\s*\$env\.(\w+)\s*\)`)
 
-// envAtStart returns the expression at n, and the declared name of $env that its result begins with, or "".
+// envAtStart returns the expression at n and NAME if the expression starts with a declared $env.NAME. Otherwise both are "".
 func (c *compiler) envAtStart(n node) (text, name string) {
 	text, wrapped := unwrap(textOf(n.data))
 	found := leadingEnv.FindStringSubmatch(text)
@@ -111,14 +111,14 @@ func (c *compiler) checkEnvAsURL(n node) {
 	}
 }
 
-// envTrap is no problem, as the task may be skipped for such a value.
+// envTrap warns that a $env value would make a task fail. This is not an error, because the task may be skipped for that value.
 func (c *compiler) envTrap(n node, name, why string) {
 	if trap := n.place(shorten("will fail with this value of $env." + name + ": " + why)); !slices.Contains(c.program.EnvTraps, trap) {
 		c.program.EnvTraps = append(c.program.EnvTraps, trap)
 	}
 }
 
-// checkEnv reports the names that an expression reads of $env, and that the document lacks.
+// checkEnv reports a problem for each $env.NAME that e reads but the document does not declare.
 func (c *compiler) checkEnv(n node, e *expression) {
 	if !slices.Contains(e.variables, envVariable) || slices.Contains(c.variables, envVariable) || slices.Contains(c.variables, anyVariable) {
 		return
@@ -133,7 +133,7 @@ func (c *compiler) checkEnv(n node, e *expression) {
 	}
 }
 
-// envNamesIn returns the fields that a query reads of $env, and whether it binds a variable of that name itself.
+// envNamesIn returns the fields of $env that query reads, and whether query binds its own variable named $env.
 func envNamesIn(query *gojq.Query) (names []string, isOwn bool) {
 	eachNode(reflect.ValueOf(query), func(node any) {
 		switch n := node.(type) {

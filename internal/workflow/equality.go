@@ -8,22 +8,22 @@ import (
 	"strings"
 )
 
-// asJSON turns jq's kinds of numbers into what JSON makes of them.
+// asJSON converts jq's numeric types to json.Number. Other data is returned unchanged.
 func asJSON(data any) any {
 	switch data.(type) {
 	case int, float64, *big.Int:
 		if text := string(encode(data)); text != "null" {
 			return json.Number(text)
 		}
-		return nil // it is not a number
+		return nil // NaN is encoded as null
 	}
 	return data
 }
 
-// decimal is a number in the one form that all its spellings share: digits times ten to the exponent.
+// decimal is the canonical form of a number: digits times ten to the power of exponent.
 type decimal struct {
 	negative bool
-	digits   string // without a zero at either end
+	digits   string // no leading or trailing zeros
 	exponent int
 }
 
@@ -90,10 +90,10 @@ func (e *equality) equal(a, b any) bool {
 // hashSeed is random, so that no sender can choose items with the same hash.
 var hashSeed = maphash.MakeSeed()
 
-// hash is the same for data that is equal.
+// hash returns a hash of data. Equal values have equal hashes.
 func (e *equality) hash(data any) (h uint64) {
 	mix := func(a, b uint64) uint64 { return maphash.Comparable(hashSeed, [2]uint64{a, b}) }
-	e.nodes += 8 // it is that much dearer than a comparison
+	e.nodes += 8 // hashing a node costs about eight comparisons
 	switch v := asJSON(data).(type) {
 	case json.Number:
 		return mix(1, maphash.Comparable(hashSeed, decimalOf(v)))
@@ -106,7 +106,7 @@ func (e *equality) hash(data any) (h uint64) {
 		}
 		return mix(3, h)
 	case map[string]any:
-		for name, member := range v { // a sum has no order
+		for name, member := range v { // summing makes the hash independent of map order
 			e.bytes += len(name)
 			h += mix(maphash.String(hashSeed, name), e.hash(member))
 		}
@@ -116,7 +116,7 @@ func (e *equality) hash(data any) (h uint64) {
 	}
 }
 
-// duplicates returns the positions of the first two items that are equal. It gives up when the meter has met a limit.
+// duplicates returns the indexes of the first two equal items. It gives up when m exceeds a limit.
 func duplicates(items []any, m *meter) (pair [2]int, found bool) {
 	var work equality
 	first, spent := map[uint64]int{}, 0

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Error is an error of the language, in the form of RFC 9457.
+// Error is an error as the workflow language defines it, in the format of RFC 9457.
 type Error struct {
 	Type   string `json:"type"`
 	Status int    `json:"status"`
@@ -19,13 +19,13 @@ type Error struct {
 	Detail string `json:"detail,omitempty"`
 	// Instance is the JSON pointer of the task that has failed.
 	Instance string `json:"instance,omitempty"`
-	// Refusal, unless nil, is the answer of which Detail is the beginning. JSON leaves it out.
+	// Refusal, if not nil, is the error response whose body Detail was cut from. The JSON method omits it.
 	Refusal *Refusal `json:"refusal,omitempty"`
-	// RetryAfter is that of the Outcome. JSON leaves it out, too.
+	// RetryAfter is copied from Outcome.RetryAfter. The JSON method omits it.
 	RetryAfter time.Duration `json:"retryAfter,omitempty"`
 
 	raised bool
-	task   string // the path of the innermost task that has ended with it
+	task   string // path of the innermost task that failed with this error
 }
 
 func (e *Error) Error() string {
@@ -39,25 +39,25 @@ func (e *Error) Error() string {
 	return "task " + e.Instance + ": " + text
 }
 
-// Raised reports whether a raise task has made the error, which is then an end that the author intended.
+// Raised reports whether the error comes from a raise task, which means that the workflow's author intended it.
 func (e *Error) Raised() bool { return e.raised }
 
-// OfExpression reports whether jq has failed, which is mostly a mistake in the file.
+// OfExpression reports whether the error comes from a jq expression, which usually means a bug in the workflow.
 func (e *Error) OfExpression() bool { return e.Type == standardTypes+"expression" }
 
-// JSON returns the error as a JSON object, as senders may see it.
+// JSON encodes the error with only the fields that may be shown to the event's sender.
 func (e *Error) JSON() []byte {
 	shown := *e
 	shown.Refusal, shown.RetryAfter = nil, 0
-	text, _ := json.Marshal(shown) // of texts and a number: it cannot fail
+	text, _ := json.Marshal(shown) // strings and numbers always marshal
 	return text
 }
 
 const (
 	standardTypes = "https://open-workflow-specification.org/spec/1.0.0/errors/"
-	// limitType is the type of the errors that no try catches: a retry would only meet the limit again.
+	// limitType is the error type for exceeded limits. A try never catches it, because a retry would hit the same limit.
 	limitType = "https://sidestep.dev/errors/limit"
-	// maxDetail bounds the texts of an Error, in bytes.
+	// maxDetail is the maximum length of each string in an Error, in bytes.
 	maxDetail = 512
 )
 
@@ -73,7 +73,7 @@ func newError(errorType string, status int, title, format string, args ...any) *
 	return &Error{Type: errorType, Status: status, Title: title, Detail: shorten(fmt.Sprintf(format, args...))}
 }
 
-// shorten makes a copy, so that the long text can be freed.
+// shorten truncates text to maxDetail bytes. It returns a copy, so that the original can be freed.
 func shorten(text string) string {
 	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), maxDetail)], ""))
 }
@@ -90,23 +90,23 @@ func timeoutError(format string, args ...any) *Error {
 	return newError(standardTypes+"timeout", 408, "Timed out", format, args...)
 }
 
-// ConfigurationError is the error of an effect that its workflow's settings or documents do not allow.
+// ConfigurationError returns the error for an effect that the workflow's settings or OpenAPI documents do not allow.
 func ConfigurationError(format string, args ...any) *Error {
 	return newError(standardTypes+"configuration", 400, notConfigured, format, args...)
 }
 
-// SecretError is the error of a call whose secret does not exist, or is not granted.
+// SecretError returns the error for a call whose secret does not exist or is not granted to the workflow.
 func SecretError(format string, args ...any) *Error {
 	return newError(standardTypes+"authorization", 403, notConfigured, format, args...)
 }
 
-// Titles by which formerly knows its errors, also when they were stored or come from another workflow.
+// Error.formerly recognizes errors by these titles, which survive being stored or passed between workflows.
 const (
 	notConfigured = "Not configured"
 	noToken       = "No token"
 )
 
-// formerly returns the type and status that earlier releases gave the error. A catch that was written for them still takes it.
+// formerly returns the type and status that earlier releases used for e, so that catches written for those releases still match.
 func (e *Error) formerly() (errorType string, status int) {
 	switch {
 	case e.Title == notConfigured && e.Type == standardTypes+"authorization":
@@ -117,7 +117,7 @@ func (e *Error) formerly() (errorType string, status int) {
 	return e.Type, e.Status
 }
 
-// LimitError is the error of a run that has met a limit.
+// LimitError returns the error for a run that exceeded a limit.
 func LimitError(format string, args ...any) *Error {
 	return newError(limitType, 500, "Limit exceeded", format, args...)
 }
@@ -137,11 +137,11 @@ var (
 	otherDomain = regexp.MustCompile(`serverlessworkflow\\*\.io`)
 )
 
-// OtherErrorDomain says what is wrong at each of Program.ErrorComparisons.
+// OtherErrorDomain is the warning to show for each entry of Program.ErrorComparisons.
 const OtherErrorDomain = "compares a type with one under serverlessworkflow.io, but the errors that Sidestep raises are under " + standardTypes +
 	`: use errors.with.type, which takes both, or a test such as endswith("/timeout")`
 
-// checkErrorDomain notes an expression that expects the standard errors under their other domain alone.
+// checkErrorDomain records a warning if an expression compares an error's type only with serverlessworkflow.io URIs.
 func (c *compiler) checkErrorDomain(n node, text string) {
 	if otherDomain.MatchString(text) && readsType.MatchString(text) && !strings.Contains(text, "open-workflow-specification") &&
 		!slices.Contains(c.program.ErrorComparisons, n.place("")) { // an entry of "use" is compiled wherever it is used

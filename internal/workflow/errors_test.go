@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// declined has its reason at the end, beyond what senders see.
+// declined returns an error response whose reason is at the end of the body, past the part that senders see.
 func declined(size int) Outcome {
 	return Outcome{
 		Status: 402, Header: map[string]string{"retry-after": "7", "set-cookie": "session"},
@@ -40,12 +40,12 @@ func TestSendersSeeOnlyTheBeginningOfARefusal(t *testing.T) {
 	} {
 		w := world{saves: true, perform: func(*Effect) Outcome { return declined(1000) }}
 		step, r := w.start(mustParse(t, header+"do: ["+task+"]"), "")
-		told := step.Fault.Error() + string(step.Fault.JSON())
+		reported := step.Fault.Error() + string(step.Fault.JSON())
 		if !step.Fault.Raised() {
-			told += string(r.Save()) // the dead letter
+			reported += string(r.Save()) // a dead letter contains the saved run
 		}
-		if len(step.Fault.Detail) != maxDetail || strings.Contains(told, "card") || strings.Contains(told, "retry-after") {
-			t.Errorf("%s: got %s", task, told)
+		if len(step.Fault.Detail) != maxDetail || strings.Contains(reported, "card") || strings.Contains(reported, "retry-after") {
+			t.Errorf("%s: got %s", task, reported)
 		}
 	}
 }
@@ -89,7 +89,7 @@ func TestErrorsMatchByTheSpecificationsTypeAndByTheFormerOne(t *testing.T) {
 	}
 	for _, c := range []struct {
 		err          error
-		filter, want string // "": it is not caught
+		filter, want string // want is "" if the error is not caught
 	}{
 		{SecretError("none"), "authorization, status: 403", "authorization"},
 		{SecretError("none"), "configuration, status: 400", "authorization"},

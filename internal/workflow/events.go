@@ -11,11 +11,11 @@ import (
 	"unicode/utf8"
 )
 
-// eventTask is emit; or our own "call: event" or "run: workflow", which send the event to a target and give its answer.
+// eventTask implements emit. It also implements "call: event" and "run: workflow", which send to a target and return its answer.
 type eventTask struct {
 	attributes template
-	target     string // "": the Broker
-	envelope   bool   // the output is the answer's whole event, and not only its data
+	target     string // if empty, the event is sent to the Broker
+	envelope   bool   // output the whole reply event, not just its data
 	detached   bool
 }
 
@@ -81,7 +81,7 @@ func (t eventTask) arguments(at *activation) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	id := sha256.Sum256([]byte(at.state.ID + at.scope.key)) // the same if the run is repeated, so receivers can tell
+	id := sha256.Sum256([]byte(at.state.ID + at.scope.key)) // deterministic, so that receivers can detect duplicates
 	event := map[string]any{
 		"specversion": "1.0", "id": hex.EncodeToString(id[:16]), "source": "/" + at.program.Namespace + "/" + at.program.Name,
 		"time": at.now.UTC().Format(time.RFC3339Nano), "datacontenttype": "application/json",
@@ -119,7 +119,7 @@ func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
 	}
 	e.Target, e.Detached = t.target, t.detached
 	e.Event, err = encodeWhole(event, "the event")
-	if IsJSON(contentType) && !isUTF8(charsetOf(contentType)) { // its data will be read in that charset
+	if IsJSON(contentType) && !isUTF8(charsetOf(contentType)) { // the receiver will decode the data in the declared charset
 		e.Event = inASCII(e.Event)
 	}
 	return err

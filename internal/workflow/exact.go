@@ -13,14 +13,14 @@ import (
 	"unicode/utf8"
 )
 
-// jq has values that JSON does not tell apart. A stored run keeps them in two ways:
+// Some jq values do not survive a round trip through JSON. A saved run preserves them in two ways:
 //
-//   - JSON spoils a text that is not UTF-8, such as a file after @base64d, and has no NaN or infinity. In a run with any of
-//     these they are escaped, and the run has a format that older releases refuse.
-//   - A float without a fraction comes back as an integer, which has other arithmetic beyond 2^53; and a computed 0 as a
-//     written one, whose negative is -0. Their kinds are noted beside the value, where older releases pass over them.
+//   - JSON cannot hold NaN, infinity or invalid UTF-8 (such as a file after @base64d). These values are escaped, and the run is
+//     saved in a format that older releases reject.
+//   - A float without a fraction is read back as an integer, whose arithmetic differs beyond 2^53. A computed 0 is read back as a
+//     literal 0, whose negation is -0. The kinds of these numbers are stored in a field that older releases ignore.
 
-// loss is what JSON would lose of some data.
+// loss records what a round trip through JSON would lose: content, or the kinds of numbers.
 type loss struct{ content, kinds bool }
 
 func (l *loss) add(data any) {
@@ -46,7 +46,7 @@ func isNoJSONNumber(data any) bool {
 	return isFloat && (math.IsNaN(f) || math.IsInf(f, 0))
 }
 
-// rebuild returns a copy of data with each key and each scalar replaced. It visits the members of an object in the order of their keys.
+// rebuild returns a copy of data with every key and scalar mapped by the given functions. It visits object members in key order.
 func rebuild(data any, key func(string) string, scalar func(any) any) any {
 	switch v := data.(type) {
 	case []any:
@@ -65,11 +65,11 @@ func rebuild(data any, key func(string) string, scalar func(any) any) any {
 	return scalar(data)
 }
 
-// Escaped scalars are texts that begin with these.
+// An escaped scalar is a string with one of these prefixes.
 const (
-	escapeMark    = "\x00"
-	escapedBytes  = escapeMark + "b" // and then base64
-	escapedNumber = escapeMark + "n"
+	escapeMarker  = "\x00"
+	escapedBytes  = escapeMarker + "b" // followed by the bytes in base64
+	escapedNumber = escapeMarker + "n"
 )
 
 func escape(data any) any {
@@ -85,7 +85,7 @@ func escape(data any) any {
 }
 
 func escapeText(text string) string {
-	if utf8.ValidString(text) && !strings.HasPrefix(text, escapeMark) {
+	if utf8.ValidString(text) && !strings.HasPrefix(text, escapeMarker) {
 		return text
 	}
 	return escapedBytes + base64.StdEncoding.EncodeToString([]byte(text))
@@ -98,7 +98,7 @@ func unescape(data any) any {
 			return scalar
 		}
 		if number, isNumber := strings.CutPrefix(text, escapedNumber); isNumber {
-			f, _ := strconv.ParseFloat(number, 64) // escape has written it
+			f, _ := strconv.ParseFloat(number, 64) // escape only writes valid numbers
 			return f
 		}
 		return unescapeText(text)
@@ -107,13 +107,13 @@ func unescape(data any) any {
 
 func unescapeText(text string) string {
 	if encoded, isEscaped := strings.CutPrefix(text, escapedBytes); isEscaped {
-		decoded, _ := base64.StdEncoding.DecodeString(encoded) // escape has written it
+		decoded, _ := base64.StdEncoding.DecodeString(encoded) // escapeText only writes valid base64
 		return string(decoded)
 	}
 	return text
 }
 
-// The letters for the kinds of scalars.
+// These letters encode the kind of each scalar in a saved run.
 const (
 	asWritten    = '.'
 	wholeFloat   = 'f'
@@ -140,7 +140,7 @@ func kindLetter(scalar any) byte {
 
 func sameKey(key string) string { return key }
 
-// kindsOf returns a letter for each scalar of data.
+// kindsOf returns the kindLetter of each scalar in data, without trailing asWritten letters.
 func kindsOf(data any) string {
 	var kinds []byte
 	rebuild(data, sameKey, func(scalar any) any {
@@ -150,7 +150,7 @@ func kindsOf(data any) string {
 	return strings.TrimRight(string(kinds), string(asWritten))
 }
 
-// withKinds returns decoded data with the result of kindsOf.
+// withKinds restores the kinds of numbers in decoded data. kinds is the string that kindsOf returned.
 func withKinds(data any, kinds string) any {
 	return rebuild(data, sameKey, func(scalar any) any {
 		if kinds == "" {
@@ -167,10 +167,10 @@ func withKinds(data any, kinds string) any {
 	})
 }
 
-// encodeWhole is encode for data that leaves the run. It refuses a text that JSON would spoil. what names the data for that error.
+// encodeWhole encodes outgoing data as JSON. It fails on invalid UTF-8, which JSON would corrupt. what names the data in the error.
 func encodeWhole(data any, what string) ([]byte, error) {
 	text := encode(data)
-	if !bytes.Contains(text, []byte(`\ufffd`)) { // encode writes that for each byte that is not UTF-8
+	if !bytes.Contains(text, []byte(`\ufffd`)) { // encode writes this escape for each invalid UTF-8 byte
 		return text, nil
 	}
 	whole := true

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// oddScalars are expressions for the values that JSON may not keep, and for their neighbours.
+// oddScalars lists expressions for values that may not survive a JSON round trip, and for similar values that do.
 var oddScalars = []string{
 	`"/4CJUE5H" | @base64d`, `"/oCJUE5H" | @base64d`, `"w6k=" | @base64d`, `"ww==" | @base64d`, `"%ed%a0%80" | @urid`,
 	`"\u0000bQQ=="`, `"\u0000nNaN"`, `"\u0000"`, `"\ufffd"`, `"\\ufffd"`, `"\ufeffa"`, `"\u2028<&>"`, `""`, `"12"`,
@@ -39,11 +39,11 @@ func oddValue(random *rand.Rand, depth int) string {
 	return "{" + strings.Join(parts, ", ") + "}"
 }
 
-// probe is an expression for a text that has all that jq can find out about its input.
+// probe is an expression that renders everything jq can observe about its input as one string.
 const probe = `[.. | if type == "object" then keys | join("|") elif type == "string" then . ` +
 	`elif type == "number" then [., -., isnan, isinfinite, . * 9007199254740993, . + 1, atan2(.; -1)] | tojson else type end] | join(" ")`
 
-// sentBy returns all that a run sends, and how it ends.
+// sentBy runs p and returns everything that the run sends, and its result.
 func sentBy(p *Program, saves bool) (sent []string) {
 	w := world{saves: saves, perform: func(e *Effect) Outcome {
 		if r := e.Request; r != nil {
@@ -91,7 +91,7 @@ func savedWith(t *testing.T, expression string) []byte {
 	return r.Save()
 }
 
-// Older releases read only format 1, and take its values as they are written.
+// Older releases read only plainFormat, and do not unescape its values.
 func TestOnlyARunThatJSONWouldSpoilHasANewFormat(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

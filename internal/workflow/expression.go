@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/version"
 )
 
-// template is data of a definition that may have expressions in it.
+// template is a value in a workflow definition that may contain expressions.
 type template interface {
 	fill(at *activation, input any) (any, error)
 }
@@ -33,19 +33,19 @@ type expression struct {
 	text      string
 	path      fieldPath
 	code      *gojq.Code
-	shortened *gojq.Code // nil if it has no shortcuts
-	variables []string   // that code wants, in this order
-	secrets   []string   // that it reads
+	shortened *gojq.Code // optimized variant of code (see jqshortcuts.go), or nil
+	variables []string   // names of the variables to pass to code, in order
+	secrets   []string   // names of the secrets that the expression reads
 }
 
 var standardVariables = []string{"$context", "$input", "$output", "$task", "$workflow", "$runtime", secretsVariable}
 
-// anyVariable among the compiler's variables makes all names known.
+// anyVariable is a wildcard: while it is in compiler.variables, every variable name is accepted.
 const anyVariable = "*"
 
 var innerExpression = regexp.MustCompile(`\$\{\s*[.$]`)
 
-// WholeValue says what to write in place of a text with expressions within it.
+// WholeValue is the hint shown for a string that embeds ${ } in other text.
 const WholeValue = `an expression must be the whole value, such as ${ "Hello \(.name)!" }`
 
 // unwrap returns the text within ${ }.
@@ -114,7 +114,7 @@ func (c *compiler) expressionOrTemplate(n node) template {
 
 // expression compiles jq, with or without ${ }. It returns nil for a field that is left out.
 func (c *compiler) expression(n node) *expression {
-	text, isScalar := scalarText(n.data) // YAML makes a boolean of "if: true"
+	text, isScalar := scalarText(n.data) // YAML parses "if: true" as a boolean
 	if !isScalar {
 		as[string](n, "an expression")
 		return nil
@@ -138,7 +138,7 @@ func (c *compiler) expression(n node) *expression {
 	return e
 }
 
-// compileOnce lets equal expressions share their code.
+// compileOnce compiles e, reusing the code of an identical expression if there is one.
 func (c *compiler) compileOnce(e *expression) error {
 	const ownBytes = 128
 	name := [2]string{e.text, strings.Join(c.variables, " ")}
@@ -209,11 +209,11 @@ func (e *expression) run(code *gojq.Code, at *activation, input any, values []an
 		next, more := results.Next()
 		failure, failed := next.(error)
 		switch {
-		case at.meter.exceeded != nil: // also if the expression has caught that
+		case at.meter.exceeded != nil: // a limit applies even if the expression caught the error
 			return nil, at.meter.exceeded
 		case !more:
 			return result, nil
-		case failed && e.secrets != nil: // jq quotes the value, or its beginning
+		case failed && e.secrets != nil: // jq's error message may quote the secret
 			return nil, expressionError("%.100s: has failed; the reason may have a secret in it, and is not shown", e.text)
 		case failed:
 			return nil, expressionError("%.100s: %v", e.text, failure)
@@ -224,22 +224,22 @@ func (e *expression) run(code *gojq.Code, at *activation, input any, values []an
 	}
 }
 
-// transform fills a template whose result stays in the run, in place of before. Without one the result is the input.
+// transform evaluates t to a value that stays in the run, where it replaces the value before. If t is nil, it returns input.
 func (at *activation) transform(t template, input, before *value) (*value, error) {
 	if t == nil {
 		return input, nil
 	}
-	at.meter.tails = &at.ledger.tails // a loop may add to a list in each round
+	at.meter.tails = &at.ledger.tails // reuse spare capacity, since a loop may append to a list in every iteration
 	data, err := at.fill(t, input)
 	if err != nil {
-		at.enter(at.meter.made) // the tails may hold it
+		at.enter(at.meter.made) // ledger.tails may still hold what the failed expression allocated
 		at.tidy(lightBytes / 2)
 		return nil, err
 	}
 	return at.hold(data, before.data, "the result of an expression")
 }
 
-// evaluate fills a template whose result may be written out. Without one the result is the input.
+// evaluate evaluates t to a value that is small enough to be serialized. If t is nil, it returns input.
 func (at *activation) evaluate(t template, input *value) (*value, error) {
 	if t == nil {
 		return input, nil
@@ -255,17 +255,17 @@ func (at *activation) evaluate(t template, input *value) (*value, error) {
 	return v, err
 }
 
-// holds evaluates a condition. Without one the result is otherwise. As in jq, only false and null do not hold.
+// holds evaluates the condition e. As in jq, only false and null are falsy. If e is nil, it returns the argument otherwise.
 func (at *activation) holds(e *expression, input *value, otherwise bool) (bool, error) {
 	if e == nil {
 		return otherwise, nil
 	}
 	data, err := at.fill(e, input)
-	at.meter.made = 0 // nothing of it is kept
+	at.meter.made = 0 // the result does not stay in the run's memory
 	return data != nil && data != false, err
 }
 
-// fill counts all expressions of a template as one, since their results are in memory together.
+// fill evaluates t. All expressions in t share one budget, because their results are in memory at the same time.
 func (at *activation) fill(t template, input *value) (any, error) {
 	at.meter.begin("an expression", expressionSteps)
 	defer at.meter.end()
@@ -305,7 +305,7 @@ func (at *activation) lookUp(name string) any {
 	case "$runtime":
 		return map[string]any{"name": "Sidestep", "version": version.Number(), "metadata": map[string]any{}}
 	}
-	return nil // the compiler has seen to it that there is no other name
+	return nil // the compiler rejects all other names
 }
 
 // data returns the moment as expressions see it.

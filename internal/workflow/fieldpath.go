@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// fieldPath is an expression such as .order.id, without its first dot. Most expressions are of this kind, and to start jq's
-// machine costs far more than to look the fields up.
+// fieldPath is an expression such as .order.id, without the leading dot. Most expressions are this simple, and looking up the
+// fields directly is much cheaper than starting the jq interpreter.
 type fieldPath string
 
 var plainFields = regexp.MustCompile(`^(\.[a-zA-Z_]\w{0,63}){1,8}$`)
 
-// stepsOfAPath is about what jq would take for it.
+// stepsOfAPath is the charge for evaluating a fieldPath, about as many steps as jq would need.
 const stepsOfAPath = 8
 
-// fieldPathOf returns "" for any other expression.
+// fieldPathOf returns the expression as a fieldPath, or "" if it is not a plain chain of fields.
 func fieldPathOf(text string) fieldPath {
 	if !plainFields.MatchString(text) {
 		return ""
@@ -22,7 +22,7 @@ func fieldPathOf(text string) fieldPath {
 	return fieldPath(text[1:])
 }
 
-// in returns the field in data. It reports false unless the path leads through objects alone: the rest is left to jq.
+// in looks up the path in data. It returns false if the path crosses anything but objects; the caller then falls back to jq.
 func (p fieldPath) in(data any) (_ any, found bool) {
 	for name := range strings.SplitSeq(string(p), ".") {
 		members, isObject := data.(map[string]any)

@@ -10,15 +10,15 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// This file tells which fields at the top of their data tasks read and set, as far as the definition spells that out. It is only
-// for warnings, so it leaves out what is in doubt.
+// This file works out from the definition which top-level fields each task reads and sets. The result is only used for warnings,
+// so uncertain cases are left out.
 
-// fieldUse has the fields that are read from "." and from $input, and those that are set.
+// fieldUse lists the fields that a template reads from ".", reads from $input, and sets.
 type fieldUse struct{ dot, input, sets []string }
 
 var fieldInURL = regexp.MustCompile(`\{(\w+)\}`)
 
-// fieldsIn looks at a template. bare: a string is an expression also without ${ }.
+// fieldsIn returns the fields that a template uses. If bare is set, a string counts as an expression even without ${ }.
 func fieldsIn(data any, bare bool) (use fieldUse) {
 	parts := items(data)
 	for _, key := range slices.Sorted(maps.Keys(object(data))) {
@@ -63,7 +63,7 @@ func fieldsSetBy(q *gojq.Query, names []string) []string {
 	return names
 }
 
-// addReads spoils the query: it cuts off the parts in which "." is something else.
+// addReads adds the fields that query reads. It modifies query, removing the parts in which "." is not the task's input.
 func (use *fieldUse) addReads(query *gojq.Query) {
 	eachNode(reflect.ValueOf(query), func(node any) {
 		switch n := node.(type) {
@@ -89,7 +89,7 @@ func (use *fieldUse) addReads(query *gojq.Query) {
 	})
 }
 
-// fields returns what a task reads of its input and sets in its output, without the tasks within it.
+// fields returns the input fields that t reads and the output fields that it sets, ignoring nested tasks.
 func (t *task) fields() (reads, sets []string) {
 	d := object(t.definition)
 	set, output := fieldsIn(d["set"], true), fieldsIn(object(d["output"])["as"], true)
@@ -110,7 +110,7 @@ func (t *task) fields() (reads, sets []string) {
 	return reads, append(set.sets, output.sets...)
 }
 
-// inputFields returns the fields that a list reads of its input, up to the first task whose output is something else.
+// inputFields returns the fields that tasks read from the list's input. It stops after the first task that replaces that input.
 func inputFields(tasks list) (names []string) {
 	for _, t := range tasks {
 		reads, _ := t.fields()
@@ -136,7 +136,7 @@ func inputFields(tasks list) (names []string) {
 	return names
 }
 
-// originsOfFields returns the first task that sets each field; nil for a field that seems to come with the input.
+// originsOfFields maps each field to the first task that sets it, or to nil if the field seems to come from the input.
 func originsOfFields(p *Program) map[string]*task {
 	origins := map[string]*task{"": nil}
 	note := func(names []string, origin *task) {

@@ -10,31 +10,31 @@ import (
 
 const formType = "application/x-www-form-urlencoded"
 
-// form is the fields of a query or of a form, in the order in which they are sent.
+// form holds the fields of a URL query or a form body, in the order in which they are sent.
 type form struct {
-	what   string // names it in errors
-	fields []formField
-	room   int // bytes that may still be added
+	what      string // name of the form in error messages
+	fields    []formField
+	remaining int // bytes that may still be added
 }
 
 type formField struct{ name, text string }
 
-// newForm returns an empty form with room for the fields of data. A name is repeated for each value beneath it, so without a bound
-// a short input would make megabytes in each branch of a run.
+// newForm returns an empty form whose size limit is proportional to data. A name is repeated for each value nested under it, so
+// without a limit a short input could expand to megabytes in each branch of a run.
 func newForm(data any, what string) *form {
 	e := measure(data, MaxData)
-	return &form{what: what, room: min(16<<10+8*e.size(), MaxData)}
+	return &form{what: what, remaining: min(16<<10+8*e.size(), MaxData)}
 }
 
 func (f *form) spend(bytes int) error {
-	if f.room -= bytes; f.room < 0 {
+	if f.remaining -= bytes; f.remaining < 0 {
 		return LimitError("%s is larger than %d MiB, or its repeated names make it eight times as large as its data", f.what, MaxData>>20)
 	}
 	return nil
 }
 
-// formOf returns the fields of an object, and leaves out null. In a flat object a list gives its field several times. If anything
-// is nested, all fields are named as Stripe, Rails and PHP read them: items[0][price].
+// formOf converts an object to form fields, skipping nulls. In a flat object, a list becomes a repeated field. If anything is
+// nested, all fields use the bracket notation of Stripe, Rails and PHP: items[0][price].
 func formOf(data any, what string) (*form, error) {
 	if data == nil {
 		return new(form), nil
@@ -67,7 +67,7 @@ func isComposite(data any) bool {
 	return false
 }
 
-// oneOrMany returns the items of a list, nothing for null, and else data alone.
+// oneOrMany returns data as a list: a list is unchanged, null is empty, and any other value becomes a single item.
 func oneOrMany(data any) []any {
 	if list, isList := data.([]any); isList || data == nil {
 		return list
@@ -129,13 +129,13 @@ func (f *form) join(separator string, escape func(string) string) string {
 
 func unchanged(text string) string { return text }
 
-// formEscape returns the escaping of a form with this content type. It sets *failure if the charset lacks a letter.
+// formEscape returns the escape function for a form of this content type. It sets *failure if the charset lacks a character.
 func formEscape(contentType string, failure *error) func(string) string {
 	charset := charsetOf(contentType)
 	if isUTF8(charset) {
 		return url.QueryEscape
 	}
-	contentType = "text/plain;charset=" + charset[:min(len(charset), 40)] // it is parsed for each field, so it must be short
+	contentType = "text/plain;charset=" + charset[:min(len(charset), 40)] // keep it short, because it is parsed for each field
 	return func(text string) string {
 		data, err := inCharset(contentType, []byte(text))
 		if err != nil {
@@ -158,7 +158,7 @@ func addQuery(u *url.URL, query string) {
 	u.RawQuery = strings.Trim(strings.ReplaceAll(u.RawQuery, " ", "%20")+"&"+query, "&")
 }
 
-// headerOf returns the fields of an object with their names in lower case. A list has commas between its items.
+// headerOf converts an object to HTTP headers with lower-case names. List items are joined with commas.
 func headerOf(data any) (map[string]string, error) {
 	members, isObject := data.(map[string]any)
 	if !isObject && data != nil {

@@ -9,7 +9,7 @@ import (
 	"unicode"
 )
 
-// hostAndPort returns what is dialled for a URL. Only ASCII is put in lower case: İ would become an i, and is dialled as another name.
+// hostAndPort returns the host and port to dial for u. It lowercases only ASCII, since turning İ into i would name another host.
 func hostAndPort(u *url.URL) (host, port string) {
 	if port = u.Port(); port == "" {
 		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
@@ -27,8 +27,8 @@ func hostOf(u *url.URL) string { return net.JoinHostPort(hostAndPort(u)) }
 
 func sameOrigin(a, b *url.URL) bool { return a.Scheme == b.Scheme && hostOf(a) == hostOf(b) }
 
-// Allows reports whether a request's host is among the allowed hosts. Each is a host name, an address or *.domain, with a port or
-// else for the ports 80 and 443.
+// Allows reports whether u's host matches an entry of allowed. An entry is a host name, an IP address or *.domain, with an
+// optional port. Without a port it matches ports 80 and 443.
 func Allows(allowed []string, u *url.URL) bool {
 	host, port := hostAndPort(u)
 	return slices.ContainsFunc(allowed, func(pattern string) bool {
@@ -42,7 +42,7 @@ func Allows(allowed []string, u *url.URL) bool {
 	})
 }
 
-// isName reports whether a host is looked up in the DNS. An address may end like a name, as the zone of IPv6 is any text.
+// isName reports whether host is a DNS name. A suffix check is not enough, because an IPv6 address can end in any zone string.
 func isName(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err != nil && !strings.ContainsFunc(host, func(c rune) bool {
@@ -50,9 +50,9 @@ func isName(host string) bool {
 	})
 }
 
-// CheckServer decides whether an operation's request may go to the server that its document names. It may, although that is
-// not among the allowed hosts, if the workflow's author has chosen the document and the request has no secret. The document's own
-// host is always allowed, or it would not have been fetched. The error is an *Error.
+// CheckServer checks whether r may be sent to the server that its OpenAPI document names. A server that is not in allowed is
+// accepted if the document's URL is fixed in the workflow and r carries no secret. The document's own host is always allowed, or
+// the document could not have been fetched. The error is an *Error.
 func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
 	listed = Allows(allowed, r.URL)
 	switch losesTLS := r.fromTLS && r.URL.Scheme == "http"; {

@@ -16,15 +16,15 @@ type Request struct {
 	URL    *url.URL
 	Header map[string]string // names in lower case
 	Body   []byte
-	// Inserts complete the Body, in their order.
+	// Inserts lists the files to splice into Body, in order.
 	Inserts []Insert
-	// Credentials, unless nil, are to be added when the request is sent.
+	// Credentials, if not nil, must be added when the request is sent.
 	Credentials *Credentials
 
 	files     fileSet
-	computed  bool // the run's data has a say in the URL
-	hasAPIKey bool // a parameter that reads no secret is an API key by its OpenAPI document
-	fromTLS   bool // its OpenAPI document has come over https, perhaps after a redirect
+	computed  bool // the URL depends on the run's data
+	hasAPIKey bool // the OpenAPI document declares one of the non-secret parameters as an API key
+	fromTLS   bool // the OpenAPI document was fetched over https, possibly after a redirect
 }
 
 type httpCall struct {
@@ -33,7 +33,7 @@ type httpCall struct {
 	answers  answerOptions
 }
 
-// answerOptions are the fields output and redirect of a call.
+// answerOptions holds the "output" and "redirect" fields of a call.
 type answerOptions struct {
 	form     string
 	redirect bool
@@ -41,7 +41,7 @@ type answerOptions struct {
 
 type endpoint struct {
 	uri         template
-	credentials *credentialsTemplate // nil: none
+	credentials *credentialsTemplate // nil if the call has no credentials
 	computed    bool                 // the uri is an expression, or has variables
 }
 
@@ -79,7 +79,7 @@ func (c *compiler) httpCall(n node) body {
 	return effectBody{httpCall{to, with, c.answerOptions(n)}}
 }
 
-// fields returns the template of an object with some fields of n.
+// fields compiles the given keys of n into an object template, skipping those that are absent.
 func (c *compiler) fields(n node, keys ...string) (t objectTemplate) {
 	for _, key := range keys {
 		if field := n.get(key); field.given {
@@ -95,13 +95,13 @@ func (c *compiler) answerOptions(n node) answerOptions {
 
 var (
 	uriVariable = regexp.MustCompile(`\{[^{}]*\}`)
-	// nestedVariable finds a path in the place of a variable.
+	// nestedVariable matches a URI variable that is a dotted path, such as {a.b}.
 	nestedVariable = regexp.MustCompile(`\{\w*\.[\w.]+\}`)
 	// writtenOrigin finds the scheme and host at the beginning of a URI, or of a string in an expression.
 	writtenOrigin = regexp.MustCompile(`(?i)(?:^|")(https?://[\w.:\[\]-]+)(?:[/?"]|$)`)
 )
 
-// endpoint takes the function that compiles its URI, and the headers and the query of its request that read secrets, or nil.
+// endpoint compiles the endpoint at n. headers and query are the parts of the request that read secrets; either may be nil.
 func (c *compiler) endpoint(n node, compile func(node) template, headers, query template) endpoint {
 	uri, l := n, login{}
 	if n.isObject() {
@@ -124,7 +124,7 @@ func (c *compiler) allowHostsIn(text string) {
 	}
 }
 
-// checkURI also allows the hosts that the URI spells out.
+// checkURI validates uri, and adds the hosts that appear literally in it to the allowed hosts.
 func (c *compiler) checkURI(uri node) {
 	text := as[string](uri, "a URL")
 	c.allowHostsIn(c.withEnvSpeltOut(text))
@@ -144,7 +144,7 @@ func (c *compiler) checkURI(uri node) {
 	}
 }
 
-// evaluate adds the field uri, and the variables of the credentials, to the arguments of a call.
+// evaluate adds "uri" to a call's arguments, along with the variables that the credentials read.
 func (e endpoint) evaluate(at *activation, arguments map[string]any) error {
 	uri, err := at.fill(e.uri, at.frame.Input)
 	if err != nil {
@@ -164,7 +164,7 @@ func (e endpoint) evaluate(at *activation, arguments map[string]any) error {
 	return nil
 }
 
-// describe gives an effect its request.
+// describe builds effect.Request from the arguments.
 func (e endpoint) describe(effect *Effect, arguments map[string]any) (err error) {
 	if effect.Request, err = newRequest(arguments, effect.files); err == nil {
 		effect.Request.Credentials, effect.Request.computed = e.credentials.of(effect, arguments), e.computed
@@ -172,7 +172,7 @@ func (e endpoint) describe(effect *Effect, arguments map[string]any) (err error)
 	return err
 }
 
-// expand replaces each {name} in a URI. A value cannot leave its segment of the path, or its place in the query.
+// expand replaces each {name} in uri. Values are escaped, so they cannot break out of their path segment or query parameter.
 func expand(uri string, values map[string]any) (string, error) {
 	return replaceVariables(uri, func(name string, inQuery bool) (string, error) {
 		data, given := values[name]
@@ -187,7 +187,7 @@ func expand(uri string, values map[string]any) (string, error) {
 	})
 }
 
-// isSegment is false for the texts with which a path would name another resource.
+// isSegment reports whether text is safe as a path segment. "", "." and ".." would address a different resource.
 func isSegment(text string) bool { return text != "" && text != "." && text != ".." }
 
 // escapeValue escapes a text for any part of a URL.
@@ -228,10 +228,10 @@ func (t httpCall) describe(e *Effect, arguments map[string]any) error {
 	return t.endpoint.describe(e, arguments)
 }
 
-// maxRequestHead bounds the URL of a request, and its header, in bytes.
+// maxRequestHead is the maximum combined size of a request's URL and headers, in bytes.
 const maxRequestHead = 64 << 10
 
-// newRequest makes a request of the fields method, uri, query, headers and body.
+// newRequest builds a request from the arguments "method", "uri", "query", "headers" and "body".
 func newRequest(arguments map[string]any, files fileSet) (*Request, error) {
 	text := func(key string) string {
 		s, _ := arguments[key].(string)
@@ -322,7 +322,7 @@ func parseURL(text string) (*url.URL, *Error) {
 	u, err := url.Parse(text)
 	switch {
 	case err != nil:
-		return nil, expressionError("bad URL: %v", errors.Unwrap(err)) // without the URL, which may have a password
+		return nil, expressionError("bad URL: %v", errors.Unwrap(err)) // unwrap to omit the URL, which may contain a password
 	case u.User != nil:
 		return nil, expressionError("a URL must have no password; use authentication.basic")
 	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
@@ -331,7 +331,7 @@ func parseURL(text string) (*url.URL, *Error) {
 	return u, nil
 }
 
-// connectionFields say how a message is framed and where it goes.
+// connectionFields are the headers that control framing and routing. A workflow cannot set them.
 var connectionFields = []string{"host", "content-length", "transfer-encoding", "connection", "upgrade", "te", "trailer", "expect", "proxy-authorization"}
 
 func checkField(name, value string) *Error {
@@ -361,7 +361,7 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	}
 	switch coding := o.Header["content-encoding"]; {
 	case !IsOtherCompression(coding):
-	case o.File != nil && o.File.Size > 0: // in a test, where the run itself makes the file
+	case o.File != nil && o.File.Size > 0: // only in workflow tests, where the run creates the file itself
 		return nil, EncodingError(coding)
 	case len(o.Data) > 0:
 		return nil, validationError("the answer has the content encoding %.40q, which is not supported: send Accept-Encoding: gzip, or take it with output: raw", coding)
@@ -377,7 +377,7 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	}, err
 }
 
-// sentHeader returns the fields of a request as its task may read them.
+// sentHeader returns the request headers that a task may see: all except authorization.
 func sentHeader(r *Request) map[string]string {
 	header := maps.Clone(r.Header)
 	delete(header, "authorization")

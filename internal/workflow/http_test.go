@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// requestOf returns the request of a POST with these fields, or the fault in its place.
+// requestOf returns the request that a POST task with these fields builds, or the task's error.
 func requestOf(t *testing.T, fields, input string) (*Request, *Error) {
 	t.Helper()
 	r, err := mustParse(t, header+"do: [a: {call: http, with: {method: post, "+fields+"}}]").Start("run", Message{Data: []byte(input)})

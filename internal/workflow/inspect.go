@@ -5,32 +5,32 @@ import (
 	"strings"
 )
 
-// Inspected is the data of a run as its author knows it, in JSON.
+// Inspected is a run's data as the workflow's expressions see it, encoded as JSON.
 type Inspected struct {
-	// Input is what a task has got, and Context is $context.
+	// Input is the task's input, and Context is the value of $context.
 	Input, Context []byte
-	// Cut: one of them is not whole.
+	// Cut is set if Input or Context was truncated or omitted.
 	Cut bool
 }
 
-// Inspect returns the run's data at the task with a path, or at the nearest one around it. Each part is cut at most bytes.
-func (r *Run) Inspect(path string, most int) (out Inspected) {
+// Inspect returns the run's data at the task with the given path, or at the nearest enclosing task. Each part is cut to maxBytes.
+func (r *Run) Inspect(path string, maxBytes int) (out Inspected) {
 	text := func(v *value) []byte {
-		if v.size > MaxData { // shared parts may be huge once they are written out
+		if v.size > MaxData { // a value with shared parts may be huge when serialized
 			out.Cut = true
 			return nil
 		}
 		whole := encode(v.data)
-		out.Cut = out.Cut || len(whole) > most
-		return bytes.Clone(whole[:min(len(whole), most)])
+		out.Cut = out.Cut || len(whole) > maxBytes
+		return bytes.Clone(whole[:min(len(whole), maxBytes)])
 	}
 	input, context := text(frameAt(r.program.root, r.state.Root, path).Raw), text(r.state.Context)
 	out.Input, out.Context = input, context
 	return out
 }
 
-// frameAt returns the innermost frame on the way from a task and its frame to a path. Of the rounds of a parallel loop
-// it prefers the one that waits for nothing, as that has failed.
+// frameAt descends from task t and its frame f towards path, and returns the innermost frame that it finds. In a parallel loop it
+// prefers an iteration that is not waiting for anything, because that is the one that failed.
 func frameAt(t *task, f *frame, path string) *frame {
 	found := f
 	for i, child := range f.Children {

@@ -11,13 +11,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// builtin says how a function of jq is charged. The zero value is for a function whose instructions are its whole cost.
+// builtin describes how to meter a jq function. The zero value charges only for the instructions that the function executes.
 type builtin struct {
-	// cost is a case of costOf. It gets the function's input, and its first argument if that is a value.
+	// cost selects a case in costOf, which is given the function's input and, if it is a value, its first argument.
 	cost string
-	// body replaces the usual definition. It has the parameters p0, p1, ..., and CALL is the function itself.
+	// body is jq code that replaces the default wrapper. Its parameters are p0, p1, ..., and CALL stands for the original function.
 	body string
-	// searches: its first argument is a regular expression.
+	// searches is set if the function's first argument is a regular expression.
 	searches bool
 }
 
@@ -87,7 +87,7 @@ var builtins = func() map[string]builtin {
 		{body: chargeCall("assign", pathsOf("p0"), "null") + " | CALL(p0)"}:    "del/1 pick/1",
 
 		{body: deep + " | CALL | " + charging("shallow")}: "tostring/0 tojson/0 _tohtml/0 _touri/0 _tourid/0 _tocsv/0 _totsv/0 _tosh/0 _tobase64/0 _tobase64d/0",
-		// Times of events and runs have fractions of a second, which jq refuses.
+		// Strip fractional seconds, which event and run timestamps have but jq rejects.
 		{body: `if type == "string" and .[19:20] == "." and endswith("Z") then .[:19] + "Z" end | CALL`}: "fromdate/0 fromdateiso8601/0",
 	} {
 		for _, function := range strings.Fields(functions) {
@@ -108,7 +108,7 @@ var builtins = func() map[string]builtin {
 	return all
 }()
 
-// definitions returns jq for a function that charges the builtin, and for one that hides the builtin behind it.
+// definitions returns two jq definitions: a wrapper that charges for the builtin, and one that shadows the builtin with the wrapper.
 func (b builtin) definitions(name string, arity int) (charged, hiding string) {
 	all, body := parameters("p", arity), b.body
 	switch {
@@ -128,7 +128,7 @@ func nearestBuiltin(function string) string {
 	return ""
 }
 
-// natives are the functions in Go that our definitions call. No expression can name them.
+// natives are the Go functions that our generated jq code calls. User expressions cannot call them.
 var natives = []gojq.CompilerOption{
 	method("_charge", 3, func(m *meter, input any, args []any) any {
 		c, err := costOf(args[0].(string), input, args[1], args[2])
@@ -161,7 +161,7 @@ var natives = []gojq.CompilerOption{
 	ofSearch("_pieces", (*search).pieces), ofSearch("_substituted", (*search).substituted),
 }
 
-// method makes a function of jq whose first argument is a T, with so many further ones.
+// method defines a jq function whose first argument is a T. arity counts the remaining arguments.
 func method[T any](name string, arity int, f func(on T, input any, args []any) any) gojq.CompilerOption {
 	return gojq.WithFunction(name, 1+arity, 1+arity, func(input any, args []any) any { return f(args[0].(T), input, args[1:]) })
 }

@@ -12,15 +12,15 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// cost is an estimate from above of the steps of an operation, of the bytes that its result may keep, and of those that it
-// needs only while it runs.
+// cost is an upper estimate of what an operation needs: its steps, the bytes that its result may retain, and the scratch bytes
+// that it uses only while it runs.
 type cost struct{ steps, bytes, scratch int }
 
 func (c cost) plus(d cost) cost {
 	return cost{c.steps + d.steps, c.bytes + d.bytes, c.scratch + d.scratch}
 }
 
-// times saturates far beyond every limit.
+// times multiplies c by n. To avoid overflow, the factors are capped at a value far above every limit.
 func (c cost) times(n int) cost {
 	n = min(max(n, 0), 1<<30)
 	return cost{min(c.steps, 1<<30) * n, min(c.bytes, 1<<30) * n, min(c.scratch, 1<<30) * n}
@@ -28,18 +28,18 @@ func (c cost) times(n int) cost {
 
 func copying(bytes int) cost { return cost{steps: 1 + bytes/256, bytes: bytes} }
 
-// tooLarge is the cost of data that cannot even be measured.
+// tooLarge is the cost of data that is too large to measure.
 var tooLarge = cost{bytes: operationBytes + 1}
 
 // Sizes in memory, in bytes.
 const (
 	itemBytes   = 16
 	memberBytes = 88
-	// collectedBytes is an item of a list that grows, with the box that its value is in.
+	// collectedBytes is the size of one item in a growing list, including its boxed value.
 	collectedBytes = 40
 )
 
-// shallow is the cost of copying data without its items.
+// shallow returns the cost of a shallow copy of data.
 func shallow(data any) cost {
 	switch v := data.(type) {
 	case string:
@@ -48,7 +48,7 @@ func shallow(data any) cost {
 		return copying(itemBytes * len(v))
 	case map[string]any:
 		return cost{steps: 1 + len(v), bytes: objectBytes(len(v))}
-	case *big.Int: // products of such numbers would double in length
+	case *big.Int: // each multiplication can double the length of a big number
 		if v.BitLen() > 3*maxDigits {
 			return cost{steps: operationSteps + 1}
 		}
@@ -88,7 +88,7 @@ func iterating(data any) cost {
 	return copying(collectedBytes * (len(items(data)) + members)).plus(cost{steps: members * bits.Len(uint(members)) / 4})
 }
 
-// looseBytes is the memory of a number or a short text. Making one is free, and keeping it is not.
+// looseBytes returns the memory of a number or short string. Such values are charged when they are stored, not when created.
 func looseBytes(data any) int {
 	switch v := data.(type) {
 	case string:
@@ -157,7 +157,7 @@ func costOf(name string, input, a, b any) (cost, error) {
 		return searching(input, a), nil
 	case "strftime": // each field of the format can be padded
 		return shallow(a).times(256), nil
-	case "indices": // it may make a list of all characters or positions
+	case "indices": // may build a list of all characters or positions
 		return searching(input, a).plus(copying(itemBytes*len(text) + collectedBytes*len(list))), nil
 	case "path":
 		return copying(collectedBytes + listBytes(2*len(list))), nil
@@ -206,7 +206,7 @@ func adding(a, b any) cost {
 	return shallow(a).plus(shallow(b))
 }
 
-// summing is the cost of add, whose sum grows in place.
+// summing returns the cost of jq's add, which grows its result in place.
 func summing(data any) cost {
 	c := cost{steps: iterating(data).steps}
 	add := func(part any) {
@@ -226,7 +226,7 @@ func summing(data any) cost {
 	return c
 }
 
-// addMerge adds the cost of a * b, which copies the objects that both have. Either may be nil.
+// addMerge adds the cost of the recursive merge a * b, which copies every object present on both sides. a and b may be nil.
 func (c *cost) addMerge(a, b map[string]any, depth int) {
 	switch {
 	case a == nil || b == nil || c.bytes > operationBytes:
@@ -282,13 +282,13 @@ func checkKeys(keys ...any) error {
 
 // assigning is the cost of setting the paths in data. Each container on a path is copied once, and a list grows to any index.
 func assigning(data, paths any) (c cost, err error) {
-	const callBytes = 512 // of the stack, for each key
+	const callBytes = 512 // stack space per key in a path
 	var copies cost
 	var last []any
 	all := items(paths)
 	for _, one := range all {
 		path, isList := one.([]any)
-		if !isList { // delpaths would first compare it with the others, however large it is
+		if !isList { // reject it here, because delpaths would first compare it with the other paths, at any cost
 			return c, fmt.Errorf("a path is %s, want a list", kindOf(one))
 		}
 		if c.steps, c.scratch = c.steps+len(path), max(c.scratch, callBytes*len(path)); c.steps > operationSteps {
@@ -297,12 +297,12 @@ func assigning(data, paths any) (c cost, err error) {
 		if err := checkKeys(path...); err != nil {
 			return c, err
 		}
-		at, copied := data, true // for the last path
+		at, copied := data, true // copied means that the previous path already paid for copying this container
 		for level, key := range path {
 			list, members := items(at), object(at)
 			if copied = copied && level < len(last) && (level == 0 || identical(path[level-1], last[level-1])); !copied {
 				copies = copies.plus(shallow(at))
-				c.bytes += itemBytes * (cap(list) - len(list)) // the copy of a slice has room for its whole
+				c.bytes += itemBytes * (cap(list) - len(list)) // the copy of a subslice keeps the full capacity
 			}
 			switch at = nil; key := key.(type) {
 			case string:
@@ -333,8 +333,8 @@ func assigning(data, paths any) (c cost, err error) {
 	return c.plus(copies), nil
 }
 
-// copiesAssigned reports whether setting some paths may copy what it has set: a slice is spliced in, or a path leads into
-// the value at an earlier one.
+// copiesAssigned reports whether assigning to paths may copy a value that was just assigned. That happens if a path contains a
+// slice, or leads into the value set by an earlier path.
 func copiesAssigned(paths []any) bool {
 	for i, path := range paths {
 		if slices.ContainsFunc(items(path), isContainer) || i > 0 && len(items(path)) > len(items(paths[i-1])) {
@@ -344,7 +344,7 @@ func copiesAssigned(paths []any) bool {
 	return false
 }
 
-// placing is the cost of copying all containers of data for each of some paths.
+// placing returns the cost of copying every list and object in data once per path.
 func placing(data any, paths int) cost {
 	if !isContainer(data) {
 		return cost{}

@@ -12,33 +12,33 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// The meter counts jq's instructions, but one instruction can do any amount of work: "x" * 1e9 takes a gigabyte, and tojson
-// never ends on a list that was doubled sixty times. So each expression is rewritten. Every operator and builtin that can
-// be dear is replaced by a function that first charges the meter with its cost (jqcost.go):
+// The meter counts jq instructions, but one instruction can do any amount of work: "x" * 1e9 allocates a gigabyte, and tojson
+// never finishes on a list that was doubled sixty times. So each expression is rewritten. Every operator and builtin that can be
+// expensive is replaced by a function that first charges its cost (jqcost.go) to the meter:
 //
 //	.a * .b | keys   becomes   def _op(l; r): r as $r | l as $l | _charge($_meter; "*"; $l; $r) | $l * $r;
 //	                           def _charged_keys: _charge($_meter; "each"; null; null) | keys; def keys: _charged_keys;
 //	                           _op(.a; .b) | keys
 //
-// Each item of a new list and each new object is charged as well, so steps alone fill no memory.
-// A builtin without a known cost is refused. So are names that begin with "_", which leaves them to us.
+// New list items and new objects are charged too, so an expression cannot fill memory with many cheap steps. Builtins without a
+// known cost are rejected. So are names that start with "_", which are reserved for the generated code.
 
 const (
 	meterVariable = "$_meter"
 	nowVariable   = "$_now"
 )
 
-// guard rewrites one expression.
+// guard rewrites one jq expression so that its work is metered.
 type guard struct {
-	definitions map[string]string // to put before the expression, by name and arity
-	hiding      map[string]string // the same for the names of builtins; they come last, so the others see the builtins
-	variables   map[string]bool   // that it mentions
-	called      map[string]bool   // functions that are not among the builtins
-	defined     map[string]bool   // by the expression itself
+	definitions map[string]string // jq definitions to prepend, keyed by name/arity
+	hiding      map[string]string // definitions that shadow builtins; prepended last, so that the wrappers see the originals
+	variables   map[string]bool   // variables that the expression mentions
+	called      map[string]bool   // non-builtin functions that the expression calls
+	defined     map[string]bool   // functions that the expression defines
 	patterns    patterns
 	loading     *loading
-	stored      bool // an earlier release may have accepted it, and its runs must go on
-	shortened   bool // it has been checked, and has names of ours now
+	stored      bool // be lenient: an earlier release may have accepted the expression, and its runs must continue
+	shortened   bool // second pass: addShortcuts has inserted reserved names into the checked query
 	err         error
 }
 
@@ -66,7 +66,7 @@ func (e *expression) compile(known []string, l *loading, stored bool) error {
 	if e.code, err = g.compile(query, e, known); err != nil || !strings.Contains(e.text, "reduce") && !strings.Contains(e.text, "IN") {
 		return err
 	}
-	// An expression without any charge copies nothing, and is given no meter.
+	// An expression that never uses the meter copies nothing, so it needs no shortcuts.
 	if query, _ = parse(); !g.variables[meterVariable] || !addShortcuts(query, g.defined, l) {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (g *guard) rewriteAll(query *gojq.Query) error {
 		if !g.defined[function] {
 			return fmt.Errorf("jq has no function %s here%s", function, nearestBuiltin(function))
 		}
-		// Outside of its own definition's scope, the name must not reach a builtin.
+		// Shadow the name, so that a call outside the scope of the user's definition cannot reach an unmetered builtin.
 		n, _ := strconv.Atoi(arity)
 		g.hiding[function] = "def " + name + parameters("p", n) + `: error("` + function + ` is not defined here");`
 	}
@@ -182,7 +182,7 @@ func (g *guard) rewrite(node any) {
 	}
 }
 
-// own refuses a name of ours.
+// own returns a user-chosen name unchanged, and sets g.err if the name is reserved.
 func (g *guard) own(name string) string {
 	if strings.HasPrefix(strings.TrimPrefix(name, "$"), "_") && name != "$_" && !g.shortened {
 		g.err = fmt.Errorf("%s: names that begin with '_' are reserved", name)
@@ -210,7 +210,7 @@ func (g *guard) function(f *gojq.Func) {
 	}
 }
 
-// use notes the call of a function.
+// use records a call to a function and adds the definitions that the call needs.
 func (g *guard) use(name string, arity int) {
 	function := signature(name, arity)
 	rule, isBuiltin := builtins[function]
@@ -227,16 +227,16 @@ func (g *guard) use(name string, arity int) {
 	}
 }
 
-// interpolation charges each result of a text with \( ), by making it the only part of another.
+// interpolation meters a string that contains \( ). It wraps the string in an outer interpolation that charges for each result.
 func (g *guard) interpolation(s *gojq.String) {
 	g.format(s.Format)
 	inner := &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeString, Str: new(*s)}}
 	charged := parenthesized(g.charged(inner, "shallow"))
-	charged.Term.Str = new(gojq.String) // gojq then takes it for a text, and does not call tostring, which an expression may define
+	charged.Term.Str = new(gojq.String) // marks the term as a string, so gojq skips tostring, which the user may have redefined
 	*s = gojq.String{Queries: []*gojq.Query{charged}}
 }
 
-// format notes the function that gojq calls for @name, or for \( ) without a format.
+// format records a use of the function that gojq calls for @name, or for \( ) without a format.
 func (g *guard) format(name string) {
 	switch name {
 	case "", "@text":
@@ -278,7 +278,7 @@ func (g *guard) term(t *gojq.Term) {
 	}
 }
 
-// isScalar reports whether q is a text, a number, a boolean or null that is written out.
+// isScalar reports whether q is a literal string, number, boolean or null.
 func isScalar(q *gojq.Query) bool {
 	t := q.Term
 	if t == nil || t.SuffixList != nil || q.FuncDefs != nil {
@@ -293,7 +293,7 @@ func isScalar(q *gojq.Query) bool {
 	return t.Type == gojq.TermTypeString && t.Str.Queries == nil
 }
 
-// isConstant reports whether gojq makes the value of a rewritten query once, when it compiles it. In a list there may be several.
+// isConstant reports whether gojq evaluates the rewritten query q at compile time. If inList is set, q may yield several values.
 func isConstant(q *gojq.Query, inList bool) bool {
 	switch {
 	case q == nil:
@@ -304,7 +304,7 @@ func isConstant(q *gojq.Query, inList bool) bool {
 		return inList && isConstant(q.Right, false) && isConstant(q.Left, true)
 	case q.Term == nil || q.Term.SuffixList != nil:
 		return false
-	case q.Term.Array != nil: // other lists and objects have been given their charges
+	case q.Term.Array != nil: // guard.term has already piped non-constant lists and objects into a charge
 		return q.Term.Array.Query == nil || q.Term.Array.Query.Op != gojq.OpPipe
 	}
 	return q.Term.Object != nil || isScalar(q)
@@ -338,12 +338,12 @@ func (g *guard) operator(q *gojq.Query) {
 	switch symbol {
 	case "==", "!=", "<", "<=", ">", ">=":
 		if isScalar(q.Left) || isScalar(q.Right) || q.Right.Term != nil && q.Right.Term.Array != nil && q.Right.Term.Array.Query == nil {
-			return // the comparison ends with the side that is written out
+			return // comparing with a literal is always cheap
 		}
 		fallthrough
 	case "+", "-", "*", "/", "%":
 		if symbol != "*" && isScalar(q.Right) && q.Right.Term.Type == gojq.TermTypeNumber && len(q.Right.Term.Number) <= maxDigits {
-			return // the result is a number that has hardly grown
+			return // the result is a number that is at most slightly longer
 		}
 		body = "r as $r | l as $l | " + arithmetic(symbol)
 	case "|=":
@@ -360,7 +360,7 @@ func (g *guard) operator(q *gojq.Query) {
 	*q = gojq.Query{FuncDefs: q.FuncDefs, Term: call(name, q.Left, q.Right).Term}
 }
 
-// arithmetic returns jq that charges an operator, and applies it to $l and $r.
+// arithmetic returns jq code that charges for an operator and applies it to $l and $r.
 func arithmetic(symbol string) string {
 	if native := map[string]string{"+": "_sum", "-": "_difference"}[symbol]; native != "" {
 		return native + "($_meter; $l; $r) | if . then . else $l " + symbol + " $r end"
@@ -368,8 +368,8 @@ func arithmetic(symbol string) string {
 	return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r"
 }
 
-// assignment returns the beginning of jq that sets a list of paths. Each value must then go through placed, and is set at so
-// many places.
+// assignment returns the jq prefix that charges for assigning to a list of paths. The caller must pipe each assigned value
+// through placed. places is jq code for the number of paths that receive each value.
 func assignment(paths, places string) string {
 	return paths + " as $paths | " + chargeCall("assign", "$paths", "null") + " | ($paths | if _copiesAssigned then " + places + " else false end) as $copies | "
 }
@@ -399,7 +399,7 @@ func chargeCall(cost, a, b string) string {
 // charging returns jq that charges a cost for its input.
 func charging(cost string) string { return chargeCall(cost, "null", "null") }
 
-// pathsOf returns jq for the list of the paths of f.
+// pathsOf returns jq code that collects the paths of f in a list.
 func pathsOf(f string) string {
 	return "[path(" + f + ") | " + charging("path") + "]"
 }

@@ -8,19 +8,19 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// These functions replace some of gojq's that take quadratic time in everyday use, or could not give way. They have the
-// same results.
+// The functions in this file replace gojq builtins that take quadratic time in common use, or that cannot be interrupted. They
+// return the same results.
 
-// shortList is the length below which it does not pay to remember anything about a list.
+// shortList is the length below which caching anything about a list is not worthwhile.
 const shortList = 16
 
-// weight returns the steps of comparing data with other data, and charges them once.
+// weight returns the number of steps that one comparison with data takes, and charges for one comparison.
 func (m *meter) weight(data any) (int, error) {
 	c := reading(data)
 	return c.steps, m.charge(c)
 }
 
-// sorted is sort_by, group_by or unique_by, with a key for each item.
+// sorted implements sort_by, group_by and unique_by. keys holds the sort key of each item.
 func (m *meter) sorted(list, keys []any, function any) any {
 	type entry struct{ at, weight int }
 	if err := m.spend(0, 4*itemBytes*len(list)); err != nil {
@@ -61,13 +61,13 @@ func (m *meter) sorted(list, keys []any, function any) any {
 	return groups
 }
 
-// lookups is what an expression remembers to find items quickly.
+// lookups caches indexes that speed up list searches while one expression runs.
 type lookups struct {
 	tables map[identity]table    // nil for a list that has been searched only once
-	lists  map[any]candidateList // by the number of an IN: see jqshortcuts.go
+	lists  map[any]candidateList // keyed by the number assigned to each IN call; see jqshortcuts.go
 }
 
-// table has the first position of each item of a list, under its hash or the next free number.
+// table maps the hash of a list item to the index of its first occurrence. On a collision, the next free key is used.
 type table map[uint64]int
 
 // position returns the first position of wanted in a list, nil if it is not there, or an error.
@@ -93,7 +93,7 @@ func (m *meter) position(list []any, wanted any) any {
 	return nil
 }
 
-// tableOf returns nil until a list is searched for the second time.
+// tableOf returns the hash table for list, which it builds on the second search. It returns nil before that, and for short lists.
 func (m *meter) tableOf(list []any) table {
 	const entryBytes = 48
 	if len(list) < shortList {
@@ -120,7 +120,7 @@ func (m *meter) tableOf(list []any) table {
 	return t
 }
 
-// slot returns the number under which data is in the table of a list, or would be.
+// slot returns the key under which t stores data, or the free key under which it would be inserted.
 func (m *meter) slot(t table, list []any, data any, weight int) uint64 {
 	for h := hashOf(data); ; h++ {
 		if i, taken := t[h]; m.spend(2*weight, 0) != nil || !taken || gojq.Compare(list[i], data) == 0 {
@@ -129,7 +129,7 @@ func (m *meter) slot(t table, list []any, data any, weight int) uint64 {
 	}
 }
 
-// hashOf is the same for data that is equal in jq, where a fraction is as exact as a float64.
+// hashOf returns the same hash for values that jq considers equal. jq compares fractions with float64 precision.
 func hashOf(data any) (h uint64) {
 	mix := func(a, b uint64) uint64 { return maphash.Comparable(hashSeed, [2]uint64{a, b}) }
 	switch v := data.(type) {
@@ -140,18 +140,18 @@ func hashOf(data any) (h uint64) {
 			h = mix(h, hashOf(item))
 		}
 	case map[string]any:
-		for name, member := range v { // a sum has no order
+		for name, member := range v { // summing makes the hash independent of map order
 			h += mix(maphash.String(hashSeed, name), hashOf(member))
 		}
 	default:
 		rounded, _ := gojq.ToFloat64(v)
-		whole, _ := gojq.ToInt(v) // ids of 64 bits may differ only here
+		whole, _ := gojq.ToInt(v) // distinct 64-bit IDs can round to the same float64
 		h = mix(maphash.Comparable(hashSeed, rounded), uint64(whole))
 	}
 	return h
 }
 
-// minus returns a - b for lists. For other data it only charges that, and returns nil.
+// minus returns a - b for lists. For other types it only charges the cost and returns nil, leaving the subtraction to jq.
 func (m *meter) minus(a, b any) any {
 	list, isList := a.([]any)
 	others, areList := b.([]any)
@@ -161,14 +161,14 @@ func (m *meter) minus(a, b any) any {
 	return slices.DeleteFunc(slices.Clone(list), func(item any) bool { return m.exceeded != nil || m.position(others, item) != nil })
 }
 
-// tails are the lists and texts that + has made, by their beginnings, with the room behind them. The first + that extends
-// one writes into that room, which no value can see. So building a list item by item does not copy it each time.
+// tails holds the lists and strings that + has built, with their spare capacity, keyed by start address. The first + that extends
+// one appends in place, which no existing value can observe. This avoids a copy per item when a list is built in a loop.
 type tails struct {
 	lists map[*any][]any
 	texts map[*byte][]byte
 }
 
-// plus returns a + b for long lists and texts. For other data it only charges that, and returns nil.
+// plus returns a + b for long lists and strings. Otherwise it only charges the cost and returns nil, leaving the addition to jq.
 func (m *meter) plus(a, b any) any {
 	list, more := items(a), items(b)
 	text, _ := a.(string)
@@ -183,12 +183,12 @@ func (m *meter) plus(a, b any) any {
 	if areLists {
 		return extend(m, &m.tails.lists, list, more, itemBytes)
 	}
-	bytesOf := func(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) } // they are only read
+	bytesOf := func(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) } // the bytes are only read
 	whole := extend(m, &m.tails.texts, bytesOf(text), bytesOf(rest), 1)
 	return unsafe.String(unsafe.SliceData(whole), len(whole)) // these bytes are never written again
 }
 
-// extend returns a and b as one slice, whose elements have so many bytes each; nil if the meter has met a limit.
+// extend concatenates a and b, in place if possible. each is the element size in bytes. It returns nil if m exceeds a limit.
 func extend[T any](m *meter, known *map[*T][]T, a, b []T, each int) []T {
 	const entryBytes = 96
 	whole, length := (*known)[&a[0]], len(a)+len(b)

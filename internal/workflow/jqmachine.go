@@ -7,17 +7,17 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// gojq does not tell how much memory it uses, so these functions look at the lengths of some of its fields. If a later version
-// renames them, the tests of dear expressions and of a Program's memory fail.
+// gojq does not report its memory use, so these functions read the lengths of its private fields by reflection. If a later
+// version renames the fields, the tests for expensive expressions and for Program.Memory fail.
 
-// compiling is the cost of compiled jq: the steps that it has taken, and the bytes that it keeps.
+// compiling estimates the steps that it took to compile code, and the bytes that code retains.
 func compiling(code *gojq.Code) cost {
 	instructions := reflect.ValueOf(code).Elem().FieldByName("codes").Len()
 	return cost{steps: 8 * instructions, bytes: 512 + 56*instructions}
 }
 
-// memoryOfMachine returns the bytes of the variables and stacks of a running expression. They count three times: a slice that
-// grows is there twice, and holds numbers and short texts that nothing else has charged.
+// memoryOfMachine estimates the bytes in the variables and stacks of a running expression. It triples their size, because a
+// growing slice briefly exists twice, and also holds numbers and short strings that are not charged elsewhere.
 func memoryOfMachine(machine gojq.Iter) (bytes int) {
 	v := reflect.Indirect(reflect.ValueOf(machine))
 	if v.Type() != machineType {
@@ -43,12 +43,12 @@ var machineType, machineSlices = func() (t reflect.Type, indexes [][]int) {
 	return t, indexes
 }()
 
-// counting takes four steps for each number below its input.
+// counting is a jq program that runs for 4*n steps on the input n.
 var counting = func() *gojq.Code {
 	query, _ := gojq.Parse("range(.) | -. | empty")
 	code, _ := gojq.Compile(query)
 	return code
 }()
 
-// takeSteps runs about so many ordinary instructions.
+// takeSteps runs about n ordinary jq instructions.
 func takeSteps(n int) { counting.Run(n / 4).Next() }

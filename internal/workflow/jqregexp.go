@@ -11,23 +11,23 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// gojq finds all matches in one call, which may read the rest of the text for each of them. Nothing tells that from an
-// ordinary gsub beforehand. So jq's searches are made here, and are charged for what they do read.
+// gojq finds all matches in one call, which may scan the rest of the text once per match. That worst case cannot be predicted, so
+// this file reimplements jq's regular expression functions and charges them for the text that they actually read.
 
-// patternFlags are those of jq's flags that gojq has.
+// patternFlags lists the regular expression flags that gojq supports.
 const patternFlags = "gim"
 
-// patterns are the regular expressions of an expression, by their texts and flags.
+// patterns holds the regular expressions of one jq expression, keyed by source and flags.
 type patterns map[[2]any]*jqPattern
 
-// jqPattern is compiled when it is first used.
+// jqPattern is a regular expression that is compiled on first use.
 type jqPattern struct {
 	pattern
-	// first searches a whole text. next skips one byte, so that ^ and \b see what is before a match, which is its first group.
+	// first finds the first match. next finds later ones, as group 1: it starts one byte early so that ^ and \b see their context.
 	first, next func() (*regexp.Regexp, error)
 }
 
-// checkPattern wants a regular expression to be written out, so that its cost is known at load.
+// checkPattern requires f's regular expression and flags to be literals, so that their cost is known at load time.
 func (g *guard) checkPattern(f *gojq.Func) {
 	constants := f.Args
 	if strings.HasSuffix(f.Name, "sub") {
@@ -81,23 +81,23 @@ func checkFlags(flags string) error {
 	return nil
 }
 
-// search goes through the matches in a text.
+// search iterates over the matches of a pattern in a string.
 type search struct {
 	*jqPattern
 	meter *meter
 	text  string
 	all   bool
-	names []string // of the groups
+	names []string // names of the capture groups
 
 	from  int   // where the next match may begin
-	found []int // the present match, and its groups
-	after int   // the end of the match before it
+	found []int // offsets of the current match and its groups
+	after int   // end of the previous match
 
-	results  []*strings.Builder // of sub: one for each result of the replacement
-	replaced int                // results for the present match
+	results  []*strings.Builder // outputs of sub, one per value that the replacement yields
+	replaced int                // number of replacement values seen for the current match
 }
 
-// search is the jq function _search(meter; function; pattern; flags), whose result is for the other functions of this file.
+// search implements the jq function _search(meter; function; pattern; flags). It returns a *search or an error.
 func (ps patterns) search(input any, args []any) any {
 	function, p := args[1].(string), ps[[2]any{args[2], args[3]}]
 	text, isText := input.(string)
@@ -116,7 +116,7 @@ func (ps patterns) search(input any, args []any) any {
 	return &search{jqPattern: p, meter: args[0].(*meter), text: text, all: all, names: re.SubexpNames()}
 }
 
-// preview shows data as the errors of gojq do.
+// preview formats data the way gojq's error messages do.
 func preview(data any) string {
 	if data == nil {
 		return "null"
@@ -147,12 +147,12 @@ func (s *search) find() []int {
 		compile, begin = s.next, s.from-1
 	}
 	re, err := compile()
-	if err != nil { // with one more group it is nested too deeply
+	if err != nil { // the extra group in s.next can exceed the nesting limit
 		s.meter.exceeded = LimitError("a regular expression is too large to find all its matches")
 	}
-	// An eighth of a step for each instruction and letter: all of them may be at work, and copy their groups.
+	// Charge 1/8 step per instruction and character: at worst, every instruction is active and copies its groups.
 	rate, steps := (8+s.size*(1+s.groups/16))*matchesPerStep/8, 8
-	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // Go is much quicker without a reader
+	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // regexp is much faster on a string than on a reader
 	if isShort {
 		steps += rate * len(s.text) / matchesPerStep
 	}
@@ -163,7 +163,7 @@ func (s *search) find() []int {
 		return re.FindStringSubmatchIndex(s.text)
 	}
 	text := meteredText{rest: s.text[begin:], size: rate, meter: s.meter}
-	s.meter.bytes += s.matchingBytes() // it holds these while it gives way
+	s.meter.bytes += s.matchingBytes() // the search still holds this memory when it yields the CPU
 	found := re.FindReaderSubmatchIndex(&text)
 	if s.meter.spend(text.owed/matchesPerStep, -s.matchingBytes()) != nil || found == nil || s.from == 0 {
 		return found
@@ -176,7 +176,7 @@ func (s *search) find() []int {
 	return found[2:]
 }
 
-// group returns the text of a group of the present match, or nil.
+// group returns the text of group i in the current match, or nil if the group did not match.
 func (s *search) group(i int) any {
 	if s.found[2*i] < 0 {
 		return nil
@@ -184,13 +184,12 @@ func (s *search) group(i int) any {
 	return s.text[s.found[2*i]:s.found[2*i+1]]
 }
 
-// results is a gojq.Iter.
+// results adapts a function to gojq.Iter.
 type results func() (any, bool)
 
-// Next implements gojq.Iter.
 func (r results) Next() (any, bool) { return r() }
 
-// each yields a result of so many bytes for each match.
+// each returns an iterator that yields result() for each match, and charges the given bytes per result.
 func (s *search) each(bytes int, result func() any) gojq.Iter {
 	return results(func() (any, bool) {
 		if !s.advance() || s.meter.spend(bytes/64, bytes) != nil {
@@ -200,7 +199,7 @@ func (s *search) each(bytes int, result func() any) gojq.Iter {
 	})
 }
 
-// matches yields the results of match, whose offsets count letters.
+// matches implements jq's match. Offsets count characters, not bytes.
 func (s *search) matches() gojq.Iter {
 	counted, offset := 0, 0
 	describe := func(i int) map[string]any {
@@ -224,7 +223,7 @@ func (s *search) matches() gojq.Iter {
 	})
 }
 
-// captures yields the results of capture.
+// captures implements jq's capture.
 func (s *search) captures() gojq.Iter {
 	bytes := objectBytes(0)
 	if slices.Max(s.names) != "" {
@@ -241,7 +240,7 @@ func (s *search) captures() gojq.Iter {
 	})
 }
 
-// scanned yields the results of scan.
+// scanned implements jq's scan.
 func (s *search) scanned() gojq.Iter {
 	return s.each(listBytes(2*s.groups), func() any {
 		if s.groups == 0 {
@@ -255,7 +254,7 @@ func (s *search) scanned() gojq.Iter {
 	})
 }
 
-// pieces yields the results of splits.
+// pieces implements jq's splits.
 func (s *search) pieces() gojq.Iter {
 	ended := false
 	return results(func() (any, bool) {
@@ -269,7 +268,7 @@ func (s *search) pieces() gojq.Iter {
 	})
 }
 
-// replace takes one result of sub's replacement for the present match.
+// replace appends one replacement for the current match to sub's output, preceded by the text since the previous match.
 func (s *search) replace(by any) error {
 	before := s.text[s.after:s.found[0]]
 	text, isText := by.(string)

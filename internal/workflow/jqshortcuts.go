@@ -12,15 +12,15 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// Two everyday forms take quadratic time in gojq. An expression with either is compiled a second time, with shortcuts:
+// Two common idioms take quadratic time in gojq. An expression that uses either is compiled a second time, with shortcuts:
 //
-//	reduce .[] as $x ({}; .[$x.id] = $x)   changes its object in place, for as long as nothing else refers to that
+//	reduce .[] as $x ({}; .[$x.id] = $x)   updates the object in place, as long as nothing else refers to it
 //	map(select(.id | IN($ids[])))          lists the ids once, and looks each one up
 //
-// A shortcut covers only the usual case. When it meets another, such as an update with two results, the expression begins
-// anew without shortcuts.
+// A shortcut handles only the common case. In any other case, such as an update with two results, the expression is evaluated
+// again from the start without shortcuts.
 
-// noShortcut ends a run of the code with shortcuts.
+// noShortcut is a sentinel that aborts the optimized code, so that the expression is evaluated again without shortcuts.
 var noShortcut = new(Error)
 
 func (m *meter) leaveShortcuts() error {
@@ -30,7 +30,7 @@ func (m *meter) leaveShortcuts() error {
 
 const ownerVariable = "$_owner"
 
-// shortcuts are the definitions of the functions that addShortcuts puts into a query, by name and arity. o is an owner.
+// shortcuts holds the jq functions that addShortcuts inserts, keyed by name/arity. Their parameter o is an *owner.
 var shortcuts = func() map[string]string {
 	one := func(f string) string { return "_only(o; [" + f + " | " + charging("item") + "])" }
 	place := "_only(o; " + pathsOf("l") + ") as $p | "
@@ -56,7 +56,7 @@ var shortcuts = func() map[string]string {
 
 func inPlace(operator gojq.Operator) string { return "_inPlace" + strconv.Itoa(int(operator)) }
 
-// addShortcuts rewrites a query that has passed the guard, and reports whether it has found any. own are the functions that it defines.
+// addShortcuts optimizes a query that the guard has accepted, and reports whether it changed. own lists the query's own functions.
 func addShortcuts(query *gojq.Query, own map[string]bool, l *loading) bool {
 	s := shortening{own: own, loading: l, changing: map[string]bool{}}
 	s.visit(query, func(node any) {
@@ -111,8 +111,8 @@ func (s *shortening) reduce(t *gojq.Term) {
 	}}
 }
 
-// update returns q as stages that each have one result, so that jq never goes back to an object that has been changed.
-// changes says whether an earlier stage may have changed one.
+// update rewrites q into stages with exactly one result each, so that jq never backtracks to an object that was modified in
+// place. *changes tracks whether an earlier stage may have modified an object.
 func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	if q == nil || isIdentity(q) {
 		return q
@@ -134,7 +134,7 @@ func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	case t.Type == gojq.TermTypeQuery:
 		return parenthesized(s.update(t.Query, changes))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "select/1" && !s.own["select/1"] && !*changes:
-		return call("select", call("_whether", o, t.Func.Args[0])) // a round without a result must leave the object as it was
+		return call("select", call("_whether", o, t.Func.Args[0])) // an iteration without a result must leave the object unchanged
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "setpath/2" && len(s.own) == 0:
 		*changes = true
 		return call(inPlace(gojq.OpAssign), o, call("getpath", t.Func.Args[0]), t.Func.Args[1])
@@ -152,12 +152,12 @@ func isIdentity(q *gojq.Query) bool {
 	return q.Term != nil && q.Term.Type == gojq.TermTypeIdentity && q.Term.SuffixList == nil
 }
 
-// lookUp rewrites an IN whose candidates depend on nothing but one variable.
+// lookUp rewrites a call of IN as a hash lookup, if its candidates depend on only one variable.
 func (s *shortening) lookUp(f *gojq.Func) {
 	candidates := f.Args[len(f.Args)-1]
 	source, others := sourceOf(candidates), -1
 	if source == "" || s.changing[source] || len(s.changing) > 0 && len(s.own) > 0 || s.own["any/2"] {
-		return // a function of the expression may be given a changing object, too
+		return // a user-defined function could also receive an object that is modified in place
 	}
 	s.visit(candidates, func(node any) {
 		switch n := node.(type) {
@@ -183,7 +183,7 @@ func (s *shortening) lookUp(f *gojq.Func) {
 	*f = *among.Term.Func
 }
 
-// sourceOf returns the variable with which q begins, if q does not read its input; else "".
+// sourceOf returns the variable that q starts with. It returns "" if there is none or if q reads its input.
 func sourceOf(q *gojq.Query) string {
 	readsInput := func(s *gojq.Suffix) bool {
 		i := s.Index
@@ -201,10 +201,10 @@ func sourceOf(q *gojq.Query) string {
 	return ""
 }
 
-// candidateList has the candidates of an IN for one value of their variable.
+// candidateList caches the candidates of an IN call. source is the variable's value that they were computed from.
 type candidateList struct{ source, candidates any }
 
-// listed returns the candidates of the IN with a number, or nil.
+// listed returns the cached candidates of the numbered IN call, or nil unless they were computed from source.
 func (m *meter) listed(number, source any) any {
 	if last := m.lookups.lists[number]; identical(last.source, source) {
 		return last.candidates
@@ -220,33 +220,33 @@ func (m *meter) list(number, source, candidates any) any {
 	return candidates
 }
 
-// owner knows the objects that one reduce may change: it has made them, and each is in only one place of its state.
+// owner tracks the objects that a reduce may modify in place: those that it created, and that occur only once in its state.
 type owner struct {
-	meter *meter
-	owned map[unsafe.Pointer]bool
-	free  map[unsafe.Pointer]int // how many of the first items or members are known to hold no owned object
-	looks int                    // that release has left
+	meter  *meter
+	owned  map[unsafe.Pointer]bool
+	free   map[unsafe.Pointer]int // per container, how many leading items or members are known to hold no owned object
+	visits int                    // number of nodes that release may still visit
 }
 
-// only returns the only one of some results. That may be kept anywhere, so nothing in it is changed from now on.
+// only returns the single value in results. That value may be stored anywhere, so its objects are no longer modified in place.
 func (o *owner) only(results []any) any {
-	const mostLooks = 4096
+	const maxVisits = 4096
 	if len(results) != 1 {
 		return o.meter.leaveShortcuts()
 	}
-	o.looks = mostLooks
-	if o.release(results[0]); o.looks <= 0 {
+	o.visits = maxVisits
+	if o.release(results[0]); o.visits <= 0 {
 		o.owned = nil
 	}
-	if err := o.meter.spend((mostLooks-o.looks)/4, 0); err != nil {
+	if err := o.meter.spend((maxVisits-o.visits)/4, 0); err != nil {
 		return err
 	}
 	return results[0]
 }
 
-// release gives up the objects in data, until it has no looks left.
+// release gives up ownership of the objects in data. It stops early when o.visits reaches zero.
 func (o *owner) release(data any) {
-	if o.looks--; !isContainer(data) {
+	if o.visits--; !isContainer(data) {
 		return
 	}
 	id, _ := identityOf(data)
@@ -255,11 +255,11 @@ func (o *owner) release(data any) {
 	if delete(o.owned, id.address); known >= length {
 		return
 	}
-	for i := known; i < len(list) && o.looks > 0; i++ {
+	for i := known; i < len(list) && o.visits > 0; i++ {
 		o.release(list[i])
 	}
 	for _, member := range members {
-		if o.looks <= 0 {
+		if o.visits <= 0 {
 			break
 		}
 		o.release(member)
@@ -269,7 +269,7 @@ func (o *owner) release(data any) {
 	}
 }
 
-// own returns the object, or a copy that may be changed.
+// own returns an object that is safe to modify: members itself if it is already owned, or else a copy.
 func (o *owner) own(members map[string]any) map[string]any {
 	if o.owned[reflect.ValueOf(members).UnsafePointer()] {
 		return members
@@ -285,7 +285,7 @@ func (o *owner) own(members map[string]any) map[string]any {
 	return copied
 }
 
-// put is setpath for a path through objects. Its result means nothing if the meter has an error.
+// put implements setpath in place, for paths that cross only objects. The result is invalid if the meter has an error.
 func (o *owner) put(data any, path []any, member any) any {
 	if len(path) == 0 {
 		return member
@@ -304,7 +304,7 @@ func (o *owner) put(data any, path []any, member any) any {
 	return members
 }
 
-// merge returns a + b for objects, and else nil.
+// merge returns a + b if both are objects, and nil otherwise.
 func (o *owner) merge(a, b any) any {
 	members, more := object(a), object(b)
 	if members == nil || more == nil || o.meter.charge(cost{steps: len(more), bytes: memberBytes * len(more)}) != nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// LabelsKey in document.metadata names the values by which people find a run.
+// LabelsKey is the key in document.metadata that defines labels, by which users can search for runs.
 const LabelsKey = "sidestep.dev/labels"
 
 const maxLabels = 8
@@ -35,11 +35,11 @@ func (c *compiler) labels(n node) (all []label) {
 	return all
 }
 
-// HasLabels reports whether the definition names any.
+// HasLabels reports whether the workflow defines any labels.
 func (p *Program) HasLabels() bool { return len(p.labels) > 0 }
 
-// Labels computes the run's labels from its input as it came. One that fails, or is no text, number or boolean, is left out:
-// a label must not end a run.
+// Labels evaluates the run's labels on its raw input and calls set for each. A label must never fail a run, so it is skipped if
+// its expression fails or does not return a string, number or boolean.
 func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 	r.startMeter(clock)
 	defer r.meter.leaveGate()
@@ -48,10 +48,10 @@ func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 		data, err := root.fill(l.value, r.state.Root.Raw)
 		if text, isScalar := scalarText(data); err == nil && isScalar {
 			if _, isText := data.(string); !isText && strings.Contains(text, ".") && !strings.ContainsAny(text, "eE") {
-				text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // 1042.0 is found as 1042
+				text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // a search for 1042 must also find 1042.0
 			}
 			set(l.name, text)
 		}
-		r.meter.made = 0 // nothing of it stays in the run
+		r.meter.made = 0 // the result does not stay in the run's memory
 	}
 }

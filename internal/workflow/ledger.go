@@ -6,45 +6,45 @@ import (
 	"slices"
 )
 
-// A loop that changes one field of a megabyte must not measure that megabyte in each round. So a run remembers the totals of
-// its large parts, and adds up what is new. Only when that sum nears a limit does it take a census.
+// A loop that changes one field of a large value must not measure the whole value in every iteration. So a run caches the sizes
+// of large parts and only adds up what is new. It takes a census (a full measurement) only when that sum nears a limit.
 
-// ledger is what a run knows about the size of its data.
+// ledger tracks the size of a run's data.
 type ledger struct {
 	totals  map[identity]total
 	tails   tails
-	counted extent // by the last census
-	added   int    // the size of what is new since then, of which much may be gone again
-	made    int    // the same since the run's size was checked
+	counted extent // result of the last census
+	added   int    // size of the data created since the last census; much of it may be garbage by now
+	made    int    // size of the data created since the last checkSize
 }
 
-// total is the size and the memory that data would have if it shared nothing, and how many levels it has below its own.
+// total holds the size and memory that a value would have if none of its parts were shared, and its nesting depth.
 type total struct{ size, memory, depth int }
 
-// hugeTotal is where totals stop: [., .] doubles one for nothing.
+// hugeTotal caps totals to prevent overflow, since [., .] doubles a total at almost no cost.
 const hugeTotal = math.MaxInt >> 23
 
 func (t *total) add(part total) {
 	*t = total{min(t.size+part.size, hugeTotal), min(t.memory+part.memory, hugeTotal), max(t.depth, part.depth+1)}
 }
 
-// weighing finds the totals of data.
+// weighing is one traversal that computes the total of a value, using the ledger as a cache.
 type weighing struct {
 	*ledger
-	fresh    extent // of the parts that the ledger did not know
-	looks    int    // at parts
-	compared int    // items and members that are as they were
-	most     int    // of these two together
+	fresh    extent // extent of the parts that were not in the ledger
+	visits   int    // number of nodes visited
+	compared int    // number of items and members compared with their previous version
+	maxWork  int    // maximum for visits + compared
 }
 
-// largePart is how many looks a part must take for its total to be remembered.
+// largePart is the minimum number of node visits that a part must take for its total to be cached.
 const largePart = 32
 
-func (w *weighing) hasFailed() bool { return w.fresh.unfit || w.looks+w.compared > w.most }
+func (w *weighing) hasFailed() bool { return w.fresh.unfit || w.visits+w.compared > w.maxWork }
 
-// weigh returns the total of data, and how many looks that takes next time. before is what data may be a changed copy of.
-func (w *weighing) weigh(data, before any, depth int) (t total, looks int) {
-	w.looks++
+// weigh returns the total of data, and how many visits it would take to weigh it again. data may be a modified copy of before.
+func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
+	w.visits++
 	id, matters := identityOf(data)
 	if matters && len(w.totals) > 0 {
 		t = w.totals[id]
@@ -53,11 +53,11 @@ func (w *weighing) weigh(data, before any, depth int) (t total, looks int) {
 	if w.fresh.unfit = w.fresh.unfit || depth+t.depth > maxDepth; t.size > 0 || w.hasFailed() {
 		return t, 1
 	}
-	if t, looks = w.weighChanges(data, before, depth), largePart; t.size == 0 {
-		t, looks = w.weighParts(data, before, depth)
+	if t, visits = w.weighChanges(data, before, depth), largePart; t.size == 0 {
+		t, visits = w.weighParts(data, before, depth)
 	}
-	if looks < largePart || w.hasFailed() {
-		return t, looks
+	if visits < largePart || w.hasFailed() {
+		return t, visits
 	}
 	if w.totals == nil {
 		w.totals = map[identity]total{}
@@ -67,16 +67,16 @@ func (w *weighing) weigh(data, before any, depth int) (t total, looks int) {
 	return t, 1
 }
 
-func (w *weighing) weighParts(data, before any, depth int) (t total, looks int) {
+func (w *weighing) weighParts(data, before any, depth int) (t total, visits int) {
 	var own extent
 	own.addOwn(data)
-	looks = 1 + own.bytes/largePart // a long text is remembered too, so that it is new only once
+	visits = 1 + own.bytes/largePart // cache long strings too, so that they count as new only once
 	for _, item := range items(data) {
 		part, n := w.weigh(item, nil, depth+1)
 		if t.add(part); w.hasFailed() {
 			break
 		}
-		looks += n
+		visits += n
 	}
 	for key, member := range object(data) {
 		own.addKey(key)
@@ -84,15 +84,16 @@ func (w *weighing) weighParts(data, before any, depth int) (t total, looks int) 
 		if t.add(part); w.hasFailed() {
 			break
 		}
-		looks += n
+		visits += n
 	}
 	w.fresh.bytes, w.fresh.memory, w.fresh.unfit = w.fresh.bytes+own.bytes, w.fresh.memory+own.memory, w.fresh.unfit || own.unfit
-	return total{t.size + nodeSize + own.bytes, t.memory + own.memory, t.depth}, looks
+	return total{t.size + nodeSize + own.bytes, t.memory + own.memory, t.depth}, visits
 }
 
-// weighChanges returns the total of a long list or object that has a few parts changed, or more parts; else the zero total.
+// weighChanges derives data's total from the cached total of before, if only a few items changed or items were added. Otherwise
+// it returns the zero total.
 func (w *weighing) weighChanges(data, before any, depth int) total {
-	const mostChanges = 8
+	const maxChanges = 8
 	list, oldList, members, oldMembers := items(data), items(before), object(data), object(before)
 	length := len(oldList) + len(oldMembers)
 	if length < largePart || len(list) < len(oldList) || len(members) < len(oldMembers) {
@@ -107,7 +108,7 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	var own, oldOwn extent
 	more := slices.Clip(list[len(oldList):])
 	if list != nil && &list[0] != &oldList[0] {
-		for i := 0; i < length && len(changed) <= mostChanges; i++ {
+		for i := 0; i < length && len(changed) <= maxChanges; i++ {
 			if !identical(list[i], oldList[i]) {
 				changed = append(changed, [2]any{list[i], oldList[i]})
 			}
@@ -117,17 +118,17 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 		if old, has := oldMembers[key]; !has {
 			own.addKey(key)
 			more = append(more, member)
-		} else if len(changed) <= mostChanges && !identical(member, old) {
+		} else if len(changed) <= maxChanges && !identical(member, old) {
 			changed = append(changed, [2]any{member, old})
 		}
 	}
-	if len(changed) > mostChanges || len(list)+len(members) != length+len(more) {
+	if len(changed) > maxChanges || len(list)+len(members) != length+len(more) {
 		return total{}
 	}
 	own.addOwn(data)
 	oldOwn.addOwn(before)
 	t.size, t.memory = t.size+own.bytes, t.memory+own.memory-oldOwn.memory
-	// The copy nearly always takes the place of the original. So its places count for a byte each until the next census.
+	// The copy nearly always replaces the original, so count only one byte per item until the next census.
 	w.compared, w.fresh.bytes = w.compared+length, w.fresh.bytes+own.bytes+length
 	for _, pair := range changed {
 		old, _ := w.weigh(pair[1], nil, depth+1)
@@ -144,62 +145,61 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	return t
 }
 
-// hold returns data as a value that stays in the run, where shared parts count once. It may be far too large to be written
-// out: see checkWhole. before is what it may be a changed copy of, and what names it in an error.
-//
-// It may replace the data of any value with a copy.
+// hold wraps data in a value that stays in the run. Shared parts count once, so the value may be too large to serialize; see
+// checkWhole. data may be a modified copy of before. what names the data in errors.
+// As a side effect, hold may replace the data of any of the run's values with a copy.
 func (at *activation) hold(data, before any, what string) (*value, error) {
 	if err := at.checkGrowth(); err != nil {
 		return nil, err
 	}
-	w := weighing{ledger: &at.ledger, most: MaxData}
+	w := weighing{ledger: &at.ledger, maxWork: MaxData}
 	t, _ := w.weigh(data, before, 0)
 	switch {
 	case w.fresh.unfit:
 		return nil, unfitError(what)
 	case w.hasFailed():
 		return nil, TooLarge(what)
-	case w.fresh.size() > MaxData: // small parts are not remembered, and may be shared all the same
+	case w.fresh.size() > MaxData: // small parts are not cached, so shared ones may have been counted repeatedly
 		var c census
 		if c.add(data); c.size() > MaxData {
 			return nil, TooLarge(what)
 		}
-		w.fresh, w.looks = c.extent, w.looks+c.nodes
+		w.fresh, w.visits = c.extent, w.visits+c.nodes
 	}
 	v := &value{data: data, size: t.size, memory: t.memory}
 	at.count(v, w.fresh.size())
 	at.enter(max(at.meter.made, w.fresh.memory))
 	at.tidy(lightBytes/2, v, at.rawOutput, at.output)
-	return v, at.meter.spend(w.looks/2+w.compared/32, 0)
+	return v, at.meter.spend(w.visits/2+w.compared/32, 0)
 }
 
-// keep returns data as a value that may be written out, so each of its parts counts as often as it occurs.
+// keep wraps data in a value that can be serialized. Shared parts therefore count once per occurrence.
 func (r *Run) keep(data any, what string) (*value, error) {
 	v, err := newValue(data, what)
 	if err != nil {
 		return nil, err
 	}
-	r.meter.needs(writingCopies * v.memory) // it may be copied, or sent
+	r.meter.needs(writingCopies * v.memory) // the value may be copied or sent
 	r.ledger.made += v.size
 	return v, cmp.Or(r.checkGrowth(), r.meter.spend(v.size/(2*nodeSize), 0))
 }
 
-// checkWhole returns an error unless the value is within a size when it is written out.
-func (v *value) checkWhole(most int, what string) error {
-	if v.size > most {
-		return LimitError("%s is larger than %d MiB when its repeated parts are written out", what, most>>20)
+// checkWhole returns an error if v would exceed maxBytes when serialized.
+func (v *value) checkWhole(maxBytes int, what string) error {
+	if v.size > maxBytes {
+		return LimitError("%s is larger than %d MiB when its repeated parts are written out", what, maxBytes>>20)
 	}
 	return nil
 }
 
-// count adds a value of which so much is new, unless it has been counted.
+// count records in the ledger that v added size bytes to the run, unless v was already counted.
 func (r *Run) count(v *value, size int) {
 	if !v.counted {
 		v.counted, r.ledger.added, r.ledger.made = true, r.ledger.added+size, r.ledger.made+size
 	}
 }
 
-// checkGrowth checks the run's size whenever that may have doubled.
+// checkGrowth checks the run's size once more than MaxData bytes have been created since the last check.
 func (r *Run) checkGrowth() error {
 	if r.ledger.made > MaxData {
 		return r.checkSize()
@@ -208,7 +208,7 @@ func (r *Run) checkGrowth() error {
 }
 
 func (r *Run) checkSize() error {
-	const slack = MaxData / 16 // a run at the very limit does not take a census in each round
+	const slack = MaxData / 16 // keeps a run that is close to the limit from taking a census in every iteration
 	size, l := 0, &r.ledger
 	r.eachValue(func(v *value) {
 		r.count(v, v.size)
@@ -223,20 +223,20 @@ func (r *Run) checkSize() error {
 	return TooLarge("the data of the run")
 }
 
-// takeCensus begins the ledger anew with the run's values and some others, which may be nil. It returns its steps.
+// takeCensus rebuilds the ledger by measuring the run's values and the non-nil values in others. It returns the steps used.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.ledger = ledger{}
-	c, w := census{copies: copies}, weighing{ledger: &r.ledger, most: math.MaxInt}
+	c, w := census{copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
 	arguments := map[*value]bool{}
 	r.state.Root.walk(func(f *frame) { arguments[f.Arguments] = true })
 	r.eachValue(func(v *value) {
 		before := c.size()
 		v.data, v.counted, w.fresh.unfit = c.add(v.data), true, false
-		t, _ := w.weigh(v.data, nil, -1)                       // the outputs of a loop are a level deeper, and are checked at its end
-		if v.size, v.memory = t.size, t.memory; arguments[v] { // each call has its own copy as text
+		t, _ := w.weigh(v.data, nil, -1)                       // allow one extra level for a loop's outputs, which are checked when the loop ends
+		if v.size, v.memory = t.size, t.memory; arguments[v] { // each call serializes its own copy of its arguments
 			c.bytes += v.size - (c.size() - before)
 		}
 	}, others...)
 	r.ledger.counted = c.extent
-	return c.nodes + w.looks/2
+	return c.nodes + w.visits/2
 }

@@ -14,26 +14,27 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// An event and a listen meet by a name, which each side computes alone: a hash of the filter, and of the values that
-// correlate.from takes from the event and correlate.expect from the run. So a filter cannot depend on the run otherwise.
+// An event is matched to a listen task by a name that both sides compute independently: a hash of the filter and the correlation
+// values (correlate.from for the event, correlate.expect for the run). A filter therefore cannot use any other data of the run.
 //
-// A number stands for its text, as attributes are texts. One that is not written in the usual way, such as 7.0, gives two
-// names: the usual one, by which equal numbers meet, and the written one, which is all that earlier releases know.
+// Numbers are hashed as strings, because attributes are strings. A non-canonical number such as 7.0 yields two names. The "usual"
+// name uses the canonical form, so equal numbers match. The "written" name keeps the spelling; earlier releases know only that
+// one.
 
-// Filter is the event's side of a filter of a listen. It does not change, and any goroutine may use it.
+// Filter is the part of a listen task's filter that is evaluated on events. It is immutable and safe for concurrent use.
 type Filter struct {
 	// Text is the filter as JSON, for CompileFilter.
 	Text string
 	// Attributes are the filter's attributes with fixed values.
 	Attributes map[string]string
 
-	patterns   map[string]*notation.Pattern // by attribute
-	conditions map[string]*expression       // by attribute, or for the data
+	patterns   map[string]*notation.Pattern // keyed by attribute name
+	conditions map[string]*expression       // keyed by attribute name or "data"
 	from       []*expression
 	memory     int
 }
 
-// CompileFilter makes the Filter again that has this Text.
+// CompileFilter rebuilds a Filter from its Text.
 func CompileFilter(text string) (*Filter, error) {
 	data, err := decode([]byte(text))
 	if err != nil {
@@ -48,7 +49,7 @@ func CompileFilter(text string) (*Filter, error) {
 	return f, nil
 }
 
-// Memory returns about how many bytes a result of CompileFilter takes.
+// Memory estimates the bytes used by a Filter that CompileFilter returned.
 func (f *Filter) Memory() int { return f.memory }
 
 func (c *compiler) filter(n node) *Filter {
@@ -80,7 +81,7 @@ func (c *compiler) filter(n node) *Filter {
 	return f
 }
 
-// valuePattern returns nil for the value of an attribute that matches only itself.
+// valuePattern compiles an attribute value as a regular expression. It returns nil if the value must be matched literally.
 func (c *compiler) valuePattern(n node, text string) *notation.Pattern {
 	if notation.IsLiteral(text) {
 		return nil
@@ -110,11 +111,11 @@ func (c *compiler) eventExpression(n node) *expression {
 	return e
 }
 
-// Correlates reports whether the filter's events are for some runs, and not for all that listen.
+// Correlates reports whether the filter routes each event to specific runs, rather than to all listening runs.
 func (f *Filter) Correlates() bool { return len(f.from) > 0 }
 
-// Names returns the names of the Waits that an event is for, the usual one first; none if the filter does not want it. An
-// expression that fails on an event does not want it. gate and giveWay are as for a Run.
+// Names returns the names of the Waits that event satisfies, with the canonical name first. It returns nil if the event does not
+// match the filter or an expression fails. gate and giveWay work like Run.Gate and Run.GiveWay.
 func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay GiveWay) []string {
 	for name, text := range f.Attributes {
 		if event.Attributes[name] != text {
@@ -132,20 +133,20 @@ func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay
 	if len(f.conditions)+len(f.from) == 0 {
 		return waitNames(f, nil)
 	}
-	envelope, _ := event.envelope("the event") // without its data, if that cannot be read
+	envelope, _ := event.envelope("the event") // if the data cannot be decoded, filter without it
 	for name, condition := range f.conditions {
 		if holds, err := at.holds(condition, &value{data: object(envelope)[name]}, true); err != nil || !holds {
 			return nil
 		}
 	}
 	values := make([]any, len(f.from))
-	room := MaxData
+	remaining := MaxData
 	for i, from := range f.from {
 		data, err := at.fill(from, &value{data: envelope})
-		if room -= shallow(data).bytes; err != nil || !correlatable(data) || room < 0 {
+		if remaining -= shallow(data).bytes; err != nil || !correlatable(data) || remaining < 0 {
 			return nil
 		}
-		values[i] = cloneTop(data) // a part of a text would keep all of it
+		values[i] = cloneTop(data) // a substring would keep the whole string alive
 	}
 	return waitNames(f, values)
 }
@@ -153,7 +154,7 @@ func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay
 // correlatable reports whether data is a text, a number or a boolean.
 func correlatable(data any) bool { return data != nil && !isContainer(data) }
 
-// waitNames returns the usual name, and then the written one if that is another.
+// waitNames hashes f and values into a wait name, with numbers in canonical form. If their spelling differs, it adds a second name.
 func waitNames(f *Filter, values []any) []string {
 	usual, written := []any{f.Text}, []any{f.Text}
 	for _, data := range values {
@@ -167,7 +168,7 @@ func waitNames(f *Filter, values []any) []string {
 	return slices.Compact([]string{shortHash(string(encode(usual))), shortHash(string(encode(written)))})
 }
 
-// usualText is the same for equal numbers: all digits of a whole number, and a fraction as jq would compute it.
+// usualText returns the canonical form of a number: all digits for an integer, and float64 precision (as in jq) for a fraction.
 func usualText(number json.Number) string {
 	rounded, err := number.Float64()
 	switch d := decimalOf(number); {
@@ -184,7 +185,7 @@ func usualText(number json.Number) string {
 	}
 }
 
-// shortHash returns 12 bytes in hexadecimal.
+// shortHash returns the first 12 bytes of the SHA-256 of text, in hex.
 func shortHash(text string) string {
 	sum := sha256.Sum256([]byte(text))
 	return hex.EncodeToString(sum[:12])
@@ -192,7 +193,7 @@ func shortHash(text string) string {
 
 type listenTask struct {
 	filters []*Filter
-	expect  listTemplate // a list for each filter
+	expect  listTemplate // the correlate.expect values, one list per filter
 	all     bool
 	read    string
 }
@@ -215,7 +216,7 @@ func (c *compiler) listenTask(task node) body {
 		to.get("all").problem("is empty")
 	case len(filters) > MaxCalls:
 		to.problem("has more than %d filters", MaxCalls)
-	case len(filters) == 0: // any event
+	case len(filters) == 0: // without filters, any event matches
 		filters = []node{{c: c}}
 	}
 	for _, filter := range filters {
@@ -240,7 +241,7 @@ func (c *compiler) listenTask(task node) body {
 	return t
 }
 
-// resume keeps the written names that it waits for in Items, with null for each whose event is in Outputs.
+// resume waits for the events. frame.Items holds the awaited names; each is set to nil once its event is in frame.Outputs.
 func (t listenTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Items == nil {

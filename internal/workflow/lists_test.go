@@ -12,7 +12,7 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// orders returns JSON of at least so many bytes, with a list of small records.
+// orders returns JSON of at least the given size that holds a list of n small records.
 func orders(bytes int) (text string, n int) {
 	var all strings.Builder
 	for ; all.Len() < bytes; n++ {
@@ -21,7 +21,7 @@ func orders(bytes int) (text string, n int) {
 	return `{"items":[` + all.String()[1:] + "]}", n
 }
 
-// byGojq returns the result of an expression without our guard.
+// byGojq evaluates an expression with plain gojq, without our rewriting.
 func byGojq(t *testing.T, expression, input string) (string, error) {
 	t.Helper()
 	query, err := gojq.Parse(expression)
@@ -52,7 +52,7 @@ func TestEverydayExpressionsWorkOnAMebibyte(t *testing.T) {
 	records, _ := orders(1 << 20)
 	const line, byID = "Dear  Ann, order 1042 of a lamp is on its way to ann@shop.example.\n", `.items | map({(.id | tostring): .}) | add`
 	text, numbers := strconv.Quote(strings.Repeat(line, 1+1<<20/len(line))), "["+each(166_000, "#")+"]"
-	// like has the same result, for an expression that would take gojq minutes.
+	// If plain gojq would take minutes for an expression, the field like holds a faster equivalent.
 	for _, c := range []struct{ input, expression, like string }{
 		{records, `.items | map(select(.status == "open" and .qty > 0)) | length`, ""},
 		{records, `.items | map({id, total: (.qty * 2.5), label: "\(.sku) x \(.qty)"})`, ""},
@@ -155,7 +155,7 @@ func TestRandomExpressionsHaveTheResultsOfGojq(t *testing.T) {
 		}
 		sameAsGojq(t, ".l as $v | ["+strings.ReplaceAll(expression, "#", "INDEX")+"]", `{"a":{"b":2},"l":[3,1,2],"n":1}`)
 	}
-	sameAsGojq(t, "reduce range(3) as $i (.; . + 1)", "0") // nothing in it is charged
+	sameAsGojq(t, "reduce range(3) as $i (.; . + 1)", "0") // this expression never charges the meter
 }
 
 func TestFunctionsForLongListsHaveTheResultsOfGojq(t *testing.T) {
@@ -202,13 +202,13 @@ func TestARoundCostsWhatItChanges(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		round, result string
-		bytes, steps  int // of the input, and for each round
+		bytes, steps  int // size of the input, and steps allowed per iteration
 	}{
 		{`set: '. + {n: (.n + 1)}'`, ".n", 1 << 20, 300},
 		{`set: {n: '${ .n + 1 }', all: '${ $workflow.input }'}`, ".n", 1 << 20, 300},
 		{`set: '.ids += [$item.id]'`, ".ids | length", 1 << 20, 2000},
 		{`set: $item, export: {as: '$context + {seen: ($context.seen + [.])}'}`, "$context.seen | length", 1 << 20, 2000},
-		// These copy the list or the object that they change, and nothing within it.
+		// These cases make only a shallow copy of the list or object that they change.
 		{`set: '.items[$index].done = true'`, ".items | map(select(.done)) | length", 100 << 10, 1000},
 		{`set: '.by[$item.id | tostring] = $item'`, ".by | length", 100 << 10, 2000},
 	} {

@@ -2,8 +2,8 @@ package workflow
 
 import "fmt"
 
-// Limits of compiling a definition. Its size does not bound that: an entry of "use" is compiled wherever it is used, and ten
-// bytes of jq or of a regular expression can become thousands. No clock has a say, so all processes agree on what is valid.
+// These limits bound compilation. A size limit is not enough: an entry of "use" is compiled once per use, and ten bytes of jq or
+// regexp can expand to thousands. No limit depends on elapsed time, so all processes agree on which definitions are valid.
 const (
 	// maxProgram bounds the memory of a compiled definition, in bytes.
 	maxProgram  = 48 << 20
@@ -14,10 +14,10 @@ const (
 // loading counts the work of one compilation, and the memory that its result keeps.
 type loading struct {
 	spent    cost
-	patterns map[string]*compiledPattern // of schemas
+	patterns map[string]*compiledPattern // regular expressions of schemas, keyed by source
 }
 
-// abandoned is the panic that ends a compilation, from however deep within it or within a library. compiler.guarded recovers it.
+// abandoned is the panic value that aborts a compilation, even from inside a library. compiler.guarded recovers it.
 type abandoned struct{ why string }
 
 // spend counts work that is about to be done.
@@ -32,7 +32,7 @@ func (l *loading) spend(c cost) {
 	}
 }
 
-// guarded calls compile, and reports it as a problem if that is abandoned.
+// guarded calls compile, and turns a panic of type abandoned into a Problem.
 func (c *compiler) guarded(compile func()) {
 	defer func() {
 		switch end := recover().(type) {

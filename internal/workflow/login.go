@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// login is an authentication policy. The zero value is none.
+// login is an authentication policy. The zero value means no authentication.
 type login struct {
 	kind string // basic, bearer, oauth2 or oidc
-	// fields have paths as their keys, such as client.id. So have the keys of the secret, which stands for them unless it is "".
+	// fields is keyed by dotted paths such as client.id. If secret is set, the secret with that name supplies the same keys instead.
 	fields objectTemplate
 	secret string
 }
@@ -52,7 +52,7 @@ func (c *compiler) login(n node) (l login) {
 	return l
 }
 
-// addField adds the field of a login at n, unless that is left out.
+// addField compiles the login field at n and appends it to fields, if it is present.
 func (c *compiler) addField(fields objectTemplate, path string, n node) objectTemplate {
 	if !n.given {
 		return fields
@@ -60,7 +60,7 @@ func (c *compiler) addField(fields objectTemplate, path string, n node) objectTe
 	return append(fields, member{path, c.withSecrets(n)})
 }
 
-// logIn sets the authorization, or the client that gets a token for it.
+// logIn sets the authorization header value or, for OAuth 2.0 and OIDC, the client that will fetch a token.
 func (r *resolution) logIn(l login) error {
 	if l.kind == "" {
 		return nil
@@ -87,7 +87,7 @@ func basic(username, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(username+":"+password))
 }
 
-// fieldsOf returns the fields of a login as texts. A list has spaces between its items.
+// fieldsOf evaluates the fields of a login to strings. List items are joined with spaces.
 func (r *resolution) fieldsOf(l login) (map[string]string, error) {
 	if l.secret != "" {
 		return r.fieldsInSecret(l)
@@ -144,11 +144,11 @@ func (r *resolution) fieldsInSecret(l login) (_ map[string]string, err error) {
 	return fields, err
 }
 
-// keyAsName is the least length of a username that is taken for an API key, in bytes.
+// keyAsName is the length in bytes from which a username is treated as an API key.
 const keyAsName = 20
 
-// isCredential reports whether a field of a login proves who calls. Names, addresses and scopes are not hidden: answers have words
-// such as "orders" anyway, and would be spoilt.
+// isCredential reports whether a login field is confidential and must be masked. Names, URLs and scopes are not masked, because
+// words such as "orders" also occur in normal responses, which masking would corrupt.
 func isCredential(path, text string) bool {
 	return path == "password" || path == "token" || path == "client.secret" || path == "username" && len(text) >= keyAsName
 }

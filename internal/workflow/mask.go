@@ -14,15 +14,15 @@ import (
 	"golang.org/x/text/encoding/charmap"
 )
 
-// Mask hides secrets in a server's answer, which may repeat the request. The zero value hides nothing.
+// Mask redacts secrets from a server's response, which may echo the request. The zero value redacts nothing.
 type Mask struct {
-	forms []secretForm // the longest first, so that none is left in part
+	forms []secretForm // sorted longest first, so that no secret is only partly masked
 }
 
 // secretForm is one way to write a secret.
 type secretForm struct {
 	text string
-	// unescaped is what to look for in an unescaped answer. Only the secret itself has any.
+	// unescaped lists the strings to search for in a response after unescaping it. It is set only on the secret's original form.
 	unescaped []string
 }
 
@@ -32,17 +32,17 @@ func (m *Mask) has(text string) bool {
 
 const (
 	hidden = "***"
-	// shortestHidden spares texts such as "1" or "eu", which any answer has by chance.
+	// shortestHidden is the minimum length of a masked secret. Strings such as "1" or "eu" occur in any response by chance.
 	shortestHidden = 4
 )
 
-// add hides a secret, also as it is escaped for JSON, a URL or HTML.
+// add registers a secret to be masked, along with its JSON-, URL- and HTML-escaped forms.
 func (m *Mask) add(secret string) {
 	if len(secret) < shortestHidden || m.has(secret) {
 		return
 	}
 	own, recoded := secretForm{secret, []string{strings.ReplaceAll(secret, "+", " ")}}, inOtherCharsets(secret)
-	if text := withoutEscapes(secret); text != own.unescaped[0] && len(text) >= shortestHidden { // a server may leave its % as it is
+	if text := withoutEscapes(secret); text != own.unescaped[0] && len(text) >= shortestHidden { // a server may echo a % in the secret unescaped
 		own.unescaped = append(own.unescaped, text)
 	}
 	for _, text := range recoded {
@@ -66,8 +66,8 @@ func (m *Mask) add(secret string) {
 	}
 }
 
-// inOtherCharsets returns how a secret that is not ASCII looks once a server has read or written it as Latin-1, or as its
-// Windows variant. Python's and Java's servers do that with headers.
+// inOtherCharsets returns the forms that a non-ASCII secret takes after being decoded or encoded as Latin-1 or Windows-1252.
+// Python and Java servers do that to headers.
 func inOtherCharsets(secret string) (texts []string) {
 	if !strings.ContainsFunc(secret, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		return nil
@@ -82,7 +82,7 @@ func inOtherCharsets(secret string) (texts []string) {
 	return texts
 }
 
-// inJSON returns a text as it stands between the quotes of a string.
+// inJSON returns text escaped as a JSON string, without the quotes.
 func inJSON(text string) string {
 	quoted := encode(text)
 	return string(quoted[1 : len(quoted)-1])
@@ -91,7 +91,7 @@ func inJSON(text string) string {
 // IsEmpty reports whether there is nothing to hide.
 func (m *Mask) IsEmpty() bool { return len(m.forms) == 0 }
 
-// Text returns a text without the secrets.
+// Text returns text with the secrets masked.
 func (m *Mask) Text(text string) string {
 	unescaped := withoutEscapes(text)
 	for _, form := range m.forms {
@@ -109,9 +109,9 @@ func (m *Mask) Text(text string) string {
 	return text
 }
 
-// hideEscaped hides the parts of a text where its unescaped form has a secret. Each library escapes other bytes for a URL or for HTML.
+// hideEscaped masks the parts of text that unescape to secret. It is needed because libraries differ in which bytes they escape.
 func hideEscaped(text, unescaped, secret string) string {
-	read := 0 // bytes of unescaped
+	read := 0 // current offset in unescaped
 	skipTo := func(end int) {
 		for read < end {
 			letter, size := firstLetter(text)
@@ -132,7 +132,7 @@ func hideEscaped(text, unescaped, secret string) string {
 	}
 }
 
-// withoutEscapes undoes the escapes of a URL and of HTML, and leaves any other % or & as it is. Every plus becomes a space, which it may stand for.
+// withoutEscapes decodes URL and HTML escapes, and leaves any other % or & alone. Every plus becomes a space, as in a query.
 func withoutEscapes(text string) string {
 	if !strings.Contains(text, "%") && !strings.Contains(text, "+") && !strings.Contains(text, "&") {
 		return text
@@ -150,7 +150,7 @@ func withoutEscapes(text string) string {
 	return unescaped.String()
 }
 
-// firstLetter returns the first byte of a text or, if it begins with an escape, the escaped byte or letter. size is that of its spelling.
+// firstLetter returns the first byte of text, or the decoded value if text starts with an escape. size is the bytes consumed.
 func firstLetter(text string) (letter string, size int) {
 	if text[0] == '%' && len(text) >= 3 {
 		var decoded [1]byte
@@ -168,7 +168,7 @@ func firstLetter(text string) (letter string, size int) {
 	return text[:1], 1
 }
 
-// HeaderName is Text for the name of a header, which has been put in lower case.
+// HeaderName masks the secrets in a header name that has been converted to lower case.
 func (m *Mask) HeaderName(name string) string {
 	for _, form := range m.forms {
 		name = strings.ReplaceAll(name, strings.ToLower(form.text), hidden)
@@ -176,8 +176,8 @@ func (m *Mask) HeaderName(name string) string {
 	return m.Text(name)
 }
 
-// ContentType returns a content type without the secrets. The usual media types stay, even if a password is "json": they decide
-// how the answer is read.
+// ContentType masks the secrets in a content type. It leaves application/json and text/plain intact, even if a password is
+// "json", because they determine how the response is decoded.
 func (m *Mask) ContentType(text string) string {
 	for _, usual := range []string{"application/json", "text/plain"} {
 		if rest, is := strings.CutPrefix(text, usual); is {
@@ -187,32 +187,32 @@ func (m *Mask) ContentType(text string) string {
 	return m.Text(text)
 }
 
-// Answer takes the secrets out of an answer, in any charset. An answer without secrets stays as it is.
+// Answer masks the secrets in a response of any charset. A response without secrets is left unchanged.
 func (m *Mask) Answer(answer *Message) {
 	answer.ContentType = m.ContentType(answer.ContentType)
 	if bytes.Equal(answer.UTF8(), answer.Data) {
 		answer.Data = m.Body(answer.Data)
 		return
 	}
-	answer.Data = []byte(m.Text(string(answer.Data))) // the server may repeat the bytes that it got
+	answer.Data = []byte(m.Text(string(answer.Data))) // the server may echo the secret's bytes without converting them
 	text := answer.UTF8()
 	if without := m.Body(text); !bytes.Equal(without, text) {
 		answer.ContentType, answer.Data = mediaTypeOf(answer.ContentType)+"; charset=utf-8", without
 	}
 }
 
-// Body returns the body of an answer without the secrets. JSON stays valid, and a body without secrets stays as it is.
+// Body masks the secrets in a response body. JSON stays valid, and a body without secrets is returned unchanged.
 func (m *Mask) Body(body []byte) []byte {
-	if m.IsEmpty() || !bytes.Contains(body, []byte(`\`)) && m.Text(string(body)) == string(body) { // JSON may escape any letter
+	if m.IsEmpty() || !bytes.Contains(body, []byte(`\`)) && m.Text(string(body)) == string(body) { // a JSON escape could hide a secret
 		return body
 	}
-	if !utf8.Valid(body) { // decoding would replace its letters, so that is left for a secret that nothing else finds
+	if !utf8.Valid(body) { // mask the raw bytes first, because decoding JSON would replace invalid UTF-8
 		body = []byte(m.Text(string(body)))
 	}
 	if !json.Valid(bytes.TrimPrefix(body, []byte("\ufeff"))) {
 		return []byte(m.Text(string(body)))
 	}
-	// It goes token by token, as the data may take a hundred times the memory of its text.
+	// Scan token by token, because fully decoded JSON can take a hundred times the memory of its text.
 	var masked []byte
 	copied := 0
 	for i := 0; i < len(body); i++ {
@@ -231,20 +231,20 @@ func (m *Mask) Body(body []byte) []byte {
 	return append(masked, body[copied:]...)
 }
 
-// inToken returns the text that a string or number of JSON becomes without the secrets, and whether it has any.
+// inToken returns the masked value of a JSON string or number token, and whether the token contained a secret.
 func (m *Mask) inToken(token []byte) (without string, found bool) {
 	if token[0] != '"' {
 		return hidden, m.has(string(token))
 	}
 	text := string(token[1 : len(token)-1])
 	if strings.Contains(text, `\`) {
-		_ = json.Unmarshal(token, &text) // all of the body is valid
+		_ = json.Unmarshal(token, &text) // the caller has validated the JSON
 	}
 	without = m.Text(text)
 	return without, without != text
 }
 
-// InError returns an *Error without the secrets.
+// InError masks the secrets in a copy of err if it is an *Error. Other errors are returned unchanged.
 func (m *Mask) InError(err error) error {
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		own := *fault

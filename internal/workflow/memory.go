@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// The size of data, which MaxData bounds, is close to that of its text. Its memory is not: {"":0} takes 400 bytes. These
-// are Go's figures, from above.
+// The "size" of data, which MaxData limits, is close to its length as JSON. Its memory can be far larger: {"":0} takes 400 bytes.
+// The functions below are upper estimates of what Go allocates.
 
 func keyBytes(length int) int  { return length + length/4 + 8 }
 func textBytes(length int) int { return 16 + keyBytes(length) }
@@ -24,9 +24,9 @@ func objectBytes(members int) int {
 	return empty + memberBytes*members
 }
 
-// surveyJSON returns the nodes and the memory of the data that a text would become. It does not check the text.
+// surveyJSON estimates the node count and memory that text would have once decoded. It does not validate the JSON.
 func surveyJSON(text []byte) (e extent) {
-	var open [maxDepth + 1]int // the members so far of each object around the position
+	var open [maxDepth + 1]int // member count so far of each enclosing object
 	depth := 0
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; c {
@@ -39,7 +39,7 @@ func surveyJSON(text []byte) (e extent) {
 			open[min(depth, maxDepth)] = 0
 		case '}':
 			depth = max(depth-1, 0)
-		case ':': // the text before it was a name, and neither that nor the member is an item of a list
+		case ':': // the previous string was a key, so count the key and its value as one member, not as two list items
 			members := &open[min(depth, maxDepth)]
 			*members++
 			e.nodes, e.memory = e.nodes-1, e.memory+objectBytes(*members)-objectBytes(*members-1)-16-4*itemBytes
@@ -71,20 +71,20 @@ func tokenLength(text []byte) (length int) {
 	}
 }
 
-// MemoryOf returns about how many bytes an input, an answer or a saved run takes once it is read, beside its text.
+// MemoryOf estimates the bytes that an input, a response or a saved run uses once decoded, not counting text itself.
 func MemoryOf(text []byte) int {
-	// Data that would take more is refused unread, and other texts become one string.
-	const most = MaxData / nodeSize * 352
-	return max(min(surveyJSON(text).memory, most+len(text)), 2*len(text))
+	// JSON that would need more than this is rejected before decoding, and non-JSON text becomes a single string.
+	const maxMemory = MaxData / nodeSize * 352
+	return max(min(surveyJSON(text).memory, maxMemory+len(text)), 2*len(text))
 }
 
-// frameBytes is the memory of a frame, with an error or an effect.
+// frameBytes is the estimated memory of a frame, including its error or effect.
 const frameBytes = 512
 
-// Memory returns about how many bytes the run holds. A large Program counts, a small one is shared by too many to matter.
+// Memory estimates the bytes that the run holds. The first MiB of its Program is not counted, because many runs share it.
 func (r *Run) Memory() int {
 	const sharedProgram = 1 << 20
-	if r.program == nil { // it only evaluates a filter
+	if r.program == nil { // this Run only evaluates an event filter
 		return r.entered
 	}
 	memory := max(r.valueMemory(), r.entered) + max(r.program.memory-sharedProgram, 0) + fileBytes*len(r.state.Files)
@@ -103,8 +103,8 @@ func (r *Run) Memory() int {
 	return memory
 }
 
-// valueMemory is that of the run's values and some others. For a run that is within its limit only by sharing, it is as of
-// the last census.
+// valueMemory returns the memory of the run's values plus those in others. If the values fit in MaxData only because they share
+// parts, it returns the figure from the last census.
 func (r *Run) valueMemory(others ...*value) int {
 	size, memory := 0, 0
 	if r.eachValue(func(v *value) { size, memory = size+v.size, memory+v.memory }, others...); size > MaxData {
@@ -113,10 +113,10 @@ func (r *Run) valueMemory(others ...*value) int {
 	return memory
 }
 
-// A part of a text or a list keeps all of it in memory: ("x" * 3e7)[:1] has a size of nine bytes, and holds 30 MB. So data is
-// copied when it may hold much more than it takes. That costs less than it did to make or read what is freed.
+// A substring or sublist keeps its whole source alive: ("x" * 3e7)[:1] has a size of nine bytes but retains 30 MB. So data is
+// copied when it may retain much more memory than it needs. The copy costs less than creating the freed data did.
 
-// detach copies the result of expressions, unless it takes most of what they have allocated.
+// detach copies v's data if its expressions allocated much more than v needs, so that the excess can be freed.
 func (r *Run) detach(v *value) {
 	const slack = 8 << 10
 	made := r.meter.made
@@ -126,21 +126,21 @@ func (r *Run) detach(v *value) {
 	r.enter(made)
 }
 
-// enter counts memory that the results of expressions may hold.
+// enter records memory that expression results may retain.
 func (r *Run) enter(bytes int) {
 	r.entered, r.meter.kept, r.meter.made = r.entered+bytes, r.meter.kept+bytes, 0
 }
 
-// tidy copies the values of a run and some others, if much more than they take has entered it.
+// tidy copies the run's values and those in others if they may retain much more memory than they need, to free the excess.
 func (r *Run) tidy(slack int, others ...*value) {
 	if r.entered <= slack {
 		return
 	}
 	if memory := r.valueMemory(others...); r.entered > 2*memory+slack {
 		r.meter.needs(cmp.Or(memory, r.entered))
-		told := r.entered - r.meter.kept
+		reported := r.entered - r.meter.kept
 		r.meter.steps += 2 * r.takeCensus(true, others...)
 		r.entered = r.ledger.counted.memory
-		r.meter.kept = max(r.entered-told, 0)
+		r.meter.kept = max(r.entered-reported, 0)
 	}
 }

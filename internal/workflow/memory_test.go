@@ -26,7 +26,7 @@ func kept[T any](f func() T) (T, int) {
 	heap := func() int {
 		var stats runtime.MemStats
 		runtime.GC()
-		runtime.GC() // the first one leaves what is in pools
+		runtime.GC() // the first GC does not free the contents of sync.Pools
 		runtime.ReadMemStats(&stats)
 		return int(stats.HeapAlloc)
 	}
@@ -35,7 +35,7 @@ func kept[T any](f func() T) (T, int) {
 	return result, heap() - before
 }
 
-// noise is what the heap may change by without a cause.
+// noise is the tolerance for unrelated changes in heap size.
 const noise = 128 << 10
 
 func each(n int, format string) string {
@@ -71,9 +71,9 @@ func TestARunTellsTheMemoryOfItsData(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for what, told := range map[string]int{"text": MemoryOf(text), "saved run": MemoryOf(r.Save()), "run": r.Memory(), "restored run": restored.Memory()} {
-			if told < takes-noise || told > 3*takes {
-				t.Errorf("%.30s: the %s tells %d KiB, and it takes %d", input, what, told>>10, takes>>10)
+		for what, reported := range map[string]int{"text": MemoryOf(text), "saved run": MemoryOf(r.Save()), "run": r.Memory(), "restored run": restored.Memory()} {
+			if reported < takes-noise || reported > 3*takes {
+				t.Errorf("%.30s: the %s tells %d KiB, and it takes %d", input, what, reported>>10, takes>>10)
 			}
 		}
 	}
@@ -188,7 +188,7 @@ func TestAProgramTellsItsMemory(t *testing.T) {
 	} {
 		p, takes := kept(func() *Program {
 			p := mustParse(t, text)
-			new(world).start(p, "") // jq compiles regular expressions when it needs them
+			new(world).start(p, "") // run once, because regular expressions are compiled on first use
 			return p
 		})
 		if p.Memory() < takes-noise || p.Memory() > 5*takes {

@@ -8,58 +8,58 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// Gate bounds how many runs at once use much memory that nobody has counted: an Advance learns only on its way that it needs
-// hundreds of megabytes. It is a semaphore, and nil lets all pass. Who holds it waits for nothing but the processor.
+// Gate is a semaphore that limits how many runs use a lot of unreserved memory at once. An Advance only finds out midway that it
+// needs hundreds of megabytes. A nil Gate sets no limit. A holder waits for nothing except the CPU.
 type Gate chan struct{}
 
-// GiveWay lets others compute, and returns when the computing that has called it may go on. With false that ends at once,
-// and its result means nothing.
+// GiveWay yields the CPU to other runs, and returns when the calling computation may continue. If it returns false, the
+// computation stops immediately and its result must be discarded.
 type GiveWay func(Pause) (goOn bool)
 
-// Pause describes computing that gives way.
+// Pause describes a computation that is yielding the CPU.
 type Pause struct {
-	// Memory is about how many bytes it holds meanwhile, beside what the Gate bounds.
+	// Memory estimates the bytes held during the pause, excluding memory that the Gate covers.
 	Memory int
-	// Await, unless nil, must be called during the pause. It waits for the Gate.
+	// Await, if not nil, must be called during the pause. It blocks until the Gate is acquired.
 	Await func()
-	// HasGate: it goes on with the Gate, so it must not wait for memory.
+	// HasGate is set if the computation resumes while holding the Gate. It must then not be made to wait for memory.
 	HasGate bool
 }
 
 const (
-	// timeSlice is how long computing lasts before it gives way. The clock is read every clockSteps.
+	// timeSlice is how long a computation runs before it yields. The clock is read every clockSteps steps.
 	timeSlice  = 50 * time.Millisecond
 	clockSteps = 64
-	// lightBytes may be used without passing the Gate.
+	// lightBytes is how much memory a run may use without acquiring the Gate.
 	lightBytes = 32 << 20
-	// writingCopies of a value's memory may be needed to make JSON of it.
+	// writingCopies is the memory needed to encode a value as JSON, as a multiple of the value's own memory.
 	writingCopies = 3
 )
 
-// meter counts the work of one Advance. It is also the context of jq, which asks Done before each instruction.
+// meter counts the work of one Advance. It also serves as jq's context, because jq calls Done before each instruction.
 type meter struct {
 	context.Context
 	clock func() time.Time
-	// run has the Gate, and gives way. A meter without one can do neither, and has lower limits.
+	// run provides Gate and GiveWay. If it is nil, the meter never yields and applies lower limits.
 	run *Run
 
 	steps    int
-	lookAt   int       // the steps at which the clock and the limits are next looked at
+	checkAt  int       // step count at which the clock and the limits are next checked
 	read     time.Time // when the time slice began
-	slices   int       // that are over
+	slices   int       // number of completed time slices
 	exceeded *Error
-	made     int  // bytes that expressions have allocated since a result was kept
-	kept     int  // bytes of results since the run last told its memory
-	told     int  // Pause.Memory
-	passed   bool // the Gate
+	made     int  // bytes that expressions have allocated since a result was last stored
+	kept     int  // bytes of results stored since the run last reported its memory
+	reported int  // last value reported as Pause.Memory
+	passed   bool // whether the run holds the Gate
 
 	work
 }
 
-// work is the expression, or the check of a schema, that is under way.
+// work is the state of the expression or schema validation that is currently running.
 type work struct {
-	name         string // "" if there is none
-	began, limit int    // steps
+	name         string // empty if nothing is running
+	began, limit int    // step count at the start, and maximum number of steps
 	bytes        int
 	machine      gojq.Iter
 	machineBytes int
@@ -67,12 +67,12 @@ type work struct {
 	lookups      lookups
 }
 
-// spend counts work that is about to be done. Once a limit is exceeded, it returns that error for good.
+// spend counts work that is about to be done. Once a limit is exceeded, every call returns the same error.
 func (m *meter) spend(steps, bytes int) error {
-	const smallBytes = 4 << 10 // clockSteps times that can wait for the next look
+	const smallBytes = 4 << 10 // allocations up to this size can wait for the next periodic check
 	m.steps, m.bytes = m.steps+steps, m.bytes+bytes
-	if m.exceeded == nil && (m.steps >= m.lookAt || bytes > smallBytes) {
-		m.look()
+	if m.exceeded == nil && (m.steps >= m.checkAt || bytes > smallBytes) {
+		m.checkLimits()
 	}
 	if m.exceeded == nil {
 		return nil
@@ -80,7 +80,7 @@ func (m *meter) spend(steps, bytes int) error {
 	return m.exceeded
 }
 
-// charge is spend for one operation, which cannot give way.
+// charge is like spend, but also enforces the limits for a single uninterruptible operation.
 func (m *meter) charge(c cost) error {
 	switch {
 	case c.bytes+c.scratch > operationBytes:
@@ -93,18 +93,18 @@ func (m *meter) charge(c cost) error {
 	return err
 }
 
-func (m *meter) look() {
-	const unwatchedSteps = 256 // these cannot fill the machine
-	if m.lookAt = m.steps + clockSteps; m.machine != nil && m.steps-m.began > unwatchedSteps {
+func (m *meter) checkLimits() {
+	const unwatchedSteps = 256 // too few steps for jq's stacks to grow large
+	if m.checkAt = m.steps + clockSteps; m.machine != nil && m.steps-m.began > unwatchedSteps {
 		m.machineBytes = memoryOfMachine(m.machine)
 	}
-	mostBytes := expressionBytes
+	maxBytes := expressionBytes
 	if m.run == nil {
-		mostBytes = operationBytes
+		maxBytes = operationBytes
 	}
 	switch {
-	case m.allocated() > mostBytes:
-		m.exceeded = LimitError("an expression needs more than %d MiB of memory, counting every copy", mostBytes>>20)
+	case m.allocated() > maxBytes:
+		m.exceeded = LimitError("an expression needs more than %d MiB of memory, counting every copy", maxBytes>>20)
 	case m.name != "" && m.steps-m.began > m.limit:
 		m.exceeded = LimitError("%s needs more than %d steps", m.name, m.limit)
 	case m.steps > advanceSteps:
@@ -118,14 +118,14 @@ func (m *meter) look() {
 
 func (m *meter) allocated() int { return m.bytes + m.machineBytes }
 
-// endSlice gives way. It also ends a run whose steps do not tell its work: an instruction that hashes a key of megabytes, or
-// quotes a huge object in an error, is one step. Such a run is a hundred times slower than any other, for seconds. So is
-// every run in a process that hardly gets the processor, and a sample of ordinary steps tells the two apart.
+// endSlice yields the CPU. It also aborts a run whose steps have been about a hundred times too slow for seconds. That happens
+// when single steps do a lot of work, such as hashing a huge key or quoting a huge object in an error. A process that is starved
+// of CPU looks the same, so endSlice first times a sample of ordinary steps to rule that out.
 func (m *meter) endSlice() {
-	const patience, leastSteps = 100, 10_000 // slices, and steps in each
-	if m.slices++; m.slices > patience && m.steps < m.slices*leastSteps {
+	const graceSlices, minSteps = 100, 10_000 // slices before the check applies, and steps expected per slice
+	if m.slices++; m.slices > graceSlices && m.steps < m.slices*minSteps {
 		began := m.clock()
-		if takeSteps(leastSteps); m.clock().Sub(began) < timeSlice/10 {
+		if takeSteps(minSteps); m.clock().Sub(began) < timeSlice/10 {
 			m.exceeded = LimitError("the run goes through a very long text or a very large object again and again")
 			return
 		}
@@ -133,13 +133,13 @@ func (m *meter) endSlice() {
 	m.pause(nil)
 }
 
-// pause gives way, and calls await meanwhile unless that is nil.
+// pause yields the CPU. If await is not nil, it is called during the pause.
 func (m *meter) pause(await func()) {
 	if r := m.run; r != nil && r.GiveWay != nil {
 		if !m.passed {
-			m.told, m.kept = r.Memory()+min(m.made+m.allocated(), lightBytes), 0
+			m.reported, m.kept = r.Memory()+min(m.made+m.allocated(), lightBytes), 0
 		}
-		if !r.GiveWay(Pause{Memory: m.told, Await: await, HasGate: m.passed || await != nil}) {
+		if !r.GiveWay(Pause{Memory: m.reported, Await: await, HasGate: m.passed || await != nil}) {
 			m.exceeded = LimitError("the run was interrupted")
 		}
 	} else if await != nil {
@@ -148,7 +148,7 @@ func (m *meter) pause(await func()) {
 	m.read = m.clock()
 }
 
-// needs passes the gate if so many bytes, beside the results so far, are much.
+// needs acquires the Gate if bytes plus the results so far exceed lightBytes.
 func (m *meter) needs(bytes int) {
 	if m.kept+bytes <= lightBytes || m.passed || m.run == nil || m.run.Gate == nil {
 		return
@@ -167,7 +167,7 @@ func (m *meter) leaveGate() {
 	}
 }
 
-// begin limits the steps until end.
+// begin starts a named piece of work, which may take up to limit steps before end is called.
 func (m *meter) begin(name string, limit int) {
 	if m.run == nil {
 		limit = min(limit, briefSteps)
@@ -191,5 +191,4 @@ func (m *meter) Done() <-chan struct{} {
 	return nil
 }
 
-// Err implements context.Context.
 func (m *meter) Err() error { return m.spend(0, 0) }

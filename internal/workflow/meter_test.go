@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// stepClock is the clock of a machine on which each step of r takes so long.
+// stepClock returns a fake clock that advances by step for each step that r executes.
 func stepClock(r *Run, step time.Duration) func() time.Time {
 	return func() time.Time { return epoch.Add(time.Duration(r.meter.steps) * step) }
 }
@@ -57,7 +57,7 @@ func TestARunWhoseStepsCrawlOnAQuickMachineEnds(t *testing.T) {
 	}
 }
 
-// It is not parallel, as it counts the memory of the process.
+// This test is not parallel, because it measures the memory of the whole process.
 func TestAnExpressionHoldsLittleMoreThanItIsCharged(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector changes what is allocated")

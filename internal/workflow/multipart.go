@@ -30,10 +30,10 @@ type upload struct {
 type uploadPart struct {
 	header  textproto.MIMEHeader
 	content []byte
-	file    *File // in place of content
+	file    *File // if set, replaces content
 }
 
-// partRule is what an OpenAPI document says of a part. With the zero value, the data decides.
+// partRule is what an OpenAPI document specifies for a multipart part. With the zero value, the type is inferred from the data.
 type partRule struct {
 	contentType      string
 	isFile, isObject bool
@@ -43,14 +43,14 @@ func (r *Request) newUpload(body any) *upload {
 	return &upload{bound: newForm(body, "the body"), referred: r.files}
 }
 
-// describesPart reports whether data is {filename, contentType, content}, and not an object that is to be sent as JSON.
+// describesPart reports whether data is a {filename, contentType, content} descriptor rather than an object to send as JSON.
 func describesPart(data any) bool {
 	_, hasName := object(data)["filename"]
 	_, hasType := object(data)["contentType"]
 	return hasName || hasType
 }
 
-// addEach adds a part for each item of a list, or one for other data.
+// addEach adds one part per item if data is a list, and a single part otherwise.
 func (u *upload) addEach(name string, data any, rule partRule) error {
 	for _, item := range oneOrMany(data) {
 		if err := u.add(name, item, rule); err != nil {
@@ -95,7 +95,7 @@ func (u *upload) add(name string, data any, rule partRule) error {
 		return expressionError("the name, filename or contentType of the part %.60q has a line break or another control character", name)
 	}
 	list, disposition := &u.fields, `form-data; name="`+quoteEscapes.Replace(name)+`"`
-	if rule.isFile { // servers tell a file by its filename
+	if rule.isFile { // servers recognize a file by its filename parameter
 		list, disposition = &u.files, disposition+`; filename="`+quoteEscapes.Replace(cmp.Or(filename, name))+`"`
 	}
 	header := textproto.MIMEHeader{"Content-Disposition": {disposition}}
@@ -106,7 +106,7 @@ func (u *upload) add(name string, data any, rule partRule) error {
 	return u.bound.spend(len(disposition) + len(rule.contentType) + len(content))
 }
 
-// encode returns the content of a part, and completes the rule by it. A text is sent as it is, whatever its type.
+// encode returns the content of a part, and fills in rule's defaults from data. A string is never JSON-encoded, whatever its type.
 func (rule *partRule) encode(name string, data any) ([]byte, error) {
 	text, isScalar := scalarText(data)
 	switch {
@@ -125,8 +125,8 @@ func (rule *partRule) encode(name string, data any) ([]byte, error) {
 	return inCharset(rule.contentType, []byte(text))
 }
 
-// setUpload writes the files last, as S3 and servers that stream need the fields first. The boundary is a hash of the parts:
-// no content can contain it, and a repeated call has the same bytes.
+// setUpload writes u as the request body. Files come last, because S3 and streaming servers need the fields first. The boundary
+// is a hash of the parts, so no part can contain it and a repeated call sends the same bytes.
 func (r *Request) setUpload(u *upload) {
 	parts, hash := slices.Concat(u.fields, u.files), sha256.New()
 	for _, p := range parts {
@@ -134,7 +134,7 @@ func (r *Request) setUpload(u *upload) {
 			hash.Write([]byte(p.file.SHA256))
 		}
 	}
-	var body bytes.Buffer // it takes all writes, so there are no errors
+	var body bytes.Buffer // writes to a Buffer cannot fail, so errors are ignored below
 	w := multipart.NewWriter(&body)
 	_ = w.SetBoundary(hex.EncodeToString(hash.Sum(nil)[:16]))
 	for _, p := range parts {

@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-// Move says how a run gets another definition. It is a stored format.
+// Move describes the migration of a run to another definition. It is a stored format.
 type Move struct {
-	// At is when that was decided: see Run.MovedAt.
+	// At is when the migration was requested. See Run.MovedAt.
 	At time.Time `json:"at,omitzero"`
-	// Renames have the new names of tasks, by their former names. Either may be a path.
+	// Renames maps old task names to new ones. Either name may be a task path.
 	Renames map[string]string `json:"renames,omitempty"`
-	// Waiting: the run has not faulted. Its sleeps, timeouts and promises last as they began, and a call that is the same in both
-	// definitions is repeated as it was.
+	// Waiting is set if the run is waiting rather than faulted. Its sleeps, timeouts and promised answers then keep their
+	// deadlines, and a call that is the same in both definitions is repeated unchanged.
 	Waiting bool `json:"waiting,omitempty"`
 }
 
-// MoveTo has a run go on by another definition. Its tasks are found there by their names, and the names of the tasks around
-// them. A task that was changed begins anew, unless it has a result or tasks within it are under way.
+// MoveTo migrates the run to the definition p. Tasks are matched by their own names and those of their enclosing tasks. A task
+// that has changed is restarted, unless it already has a result or its nested tasks are in progress.
 //
-// After an error the run is as before. Else its Effects are void, and the next Advance has new ones with the same keys.
+// On error the run is unchanged. On success its Effects become invalid, and the next Advance returns new ones with the same keys.
 func (r *Run) MoveTo(p *Program, how Move) error {
 	if p.Text != r.program.Text {
 		m, root := mover{how, sameField(object(r.program.definition)["use"], object(p.definition)["use"], "authentications")}, r.state.Root.forMove()
@@ -37,10 +37,10 @@ func (r *Run) MoveTo(p *Program, how Move) error {
 	return nil
 }
 
-// MovedAt returns the latest Move.At that the run has had, to the millisecond. Decisions until then are done with.
+// MovedAt returns the latest Move.At applied to the run, to the millisecond. Migrations requested up to that time are obsolete.
 func (r *Run) MovedAt() time.Time { return r.state.Moved.time() }
 
-// Program returns the definition that the run has.
+// Program returns the run's current definition.
 func (r *Run) Program() *Program { return r.program }
 
 // Version returns the document's version.
@@ -59,7 +59,7 @@ func (p *Program) HasTask(name string) bool {
 	return false
 }
 
-// CheckRenames returns an error if the Renames of a Move to p have a new name that no task has.
+// CheckRenames returns an error if one of the new names in renames is not a task of p.
 func (p *Program) CheckRenames(renames map[string]string) error {
 	for _, name := range slices.Sorted(maps.Values(renames)) {
 		if !p.HasTask(name) {
@@ -69,7 +69,7 @@ func (p *Program) CheckRenames(renames map[string]string) error {
 	return nil
 }
 
-// RenamedPaths returns the paths that tasks of p have after a move to another definition, for those whose paths change.
+// RenamedPaths maps old to new paths for the tasks of p whose paths change in the given migration.
 func (p *Program) RenamedPaths(to *Program, how Move) map[string]string {
 	paths := map[string]string{}
 	var visit func(from, to *task)
@@ -104,10 +104,10 @@ func (f *frame) forMove() *frame {
 	return &c
 }
 
-// mover is one MoveTo.
+// mover holds the state of one MoveTo call.
 type mover struct {
 	Move
-	sameLogins bool // in "use"
+	sameLogins bool // use.authentications is the same in both definitions
 }
 
 func sameField(a, b any, name string) bool {
@@ -118,7 +118,7 @@ func (l list) index(name string) int {
 	return slices.IndexFunc(l, func(t *task) bool { return t.name == name })
 }
 
-// find returns where a task of one list is in another, or -1. A name that both lists have is no new name.
+// find returns the index of a task in the new list, or -1. It ignores a rename to a name that the old list already has.
 func (m Move) find(was *task, from, to list) int {
 	if name := cmp.Or(m.Renames[was.path], m.Renames[was.name]); name != "" {
 		if at := slices.IndexFunc(to, func(t *task) bool { return t.name == name || t.path == name }); at >= 0 && from.index(to[at].name) < 0 {
@@ -128,8 +128,8 @@ func (m Move) find(was *task, from, to list) int {
 	return to.index(was.name)
 }
 
-// place is find for the task of a frame, which keeps the name that its keys are made of.
-func (m mover) place(f *frame, was *task, from, to list) (int, error) {
+// position finds f's task in the new list. It keeps the task's original name in f, because effect keys are built from it.
+func (m mover) position(f *frame, was *task, from, to list) (int, error) {
 	at, path, began := m.find(was, from, to), cmp.Or(was.path, was.name), cmp.Or(f.FormerName, was.name)
 	switch {
 	case at < 0:
@@ -145,7 +145,7 @@ func (m mover) place(f *frame, was *task, from, to list) (int, error) {
 	return at, nil
 }
 
-// list moves a frame from one list to another.
+// list migrates f from the old task list to the new one.
 func (m mover) list(f *frame, from, to list) (err error) {
 	switch {
 	case f.At >= len(from):
@@ -155,7 +155,7 @@ func (m mover) list(f *frame, from, to list) (err error) {
 		return nil
 	}
 	was := from[f.At]
-	if f.At, err = m.place(f, was, from, to); err != nil {
+	if f.At, err = m.position(f, was, from, to); err != nil {
 		return err
 	}
 	return m.task(f, was, to[f.At])
@@ -170,21 +170,21 @@ func (m mover) task(f *frame, from, to *task) error {
 		if m.Waiting && slices.Contains(items(f.Items.data), nil) {
 			return fmt.Errorf("the run has some of the events of the task %s, which listens for others in the newest definition: migrate it when it has all", path)
 		}
-		f.Items, f.Outputs = nil, nil // they belong to the former filters
+		f.Items, f.Outputs = nil, nil // discard the state of the old filters
 	}
 	waits := m.Waiting && (f.Arguments != nil || f.Failure != nil || f.Until != 0)
 	switch {
 	case f.Children == nil && f.Items == nil && f.Result == nil && !waits:
 		if sameKind && bytes.Equal(encode(from.definition), encode(to.definition)) {
-			f.Arguments = nil // they may come of an entry of "use", which may have changed
+			f.Arguments = nil // the arguments may depend on an entry of "use" that has changed
 		} else {
-			f.beginAnew()
+			f.restart()
 		}
 		return nil
 	case !sameKind:
 		return fmt.Errorf("the run stands within the task %s, which is of another kind in the newest definition: keep its kind", path)
 	case f.Arguments != nil && f.Promise == nil && !m.sameCall(from, to):
-		f.beginAnew()
+		f.restart()
 	}
 	were, are := tasksWithin(from, f), tasksWithin(to, f)
 	if fork, is := to.body.(forkTask); is {
@@ -198,19 +198,19 @@ func (m mover) task(f *frame, from, to *task) error {
 	return nil
 }
 
-// beginAnew leaves a frame only its input, and the key of its call.
-func (f *frame) beginAnew() {
+// restart resets f so that its task starts again. It keeps the input and the fields that determine the call's key.
+func (f *frame) restart() {
 	*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, FormerName: f.FormerName, Raw: f.Raw, Asked: f.Asked, Unsure: f.Unsure}
 }
 
-// sameCall reports whether two tasks make their effects of the same fields.
+// sameCall reports whether two tasks agree on all the fields that their effects are built from.
 func (m mover) sameCall(from, to *task) bool {
 	differs := func(field string) bool { return !sameField(from.definition, to.definition, field) }
 	return !slices.ContainsFunc([]string{"input", "with", "emit", "run"}, differs) &&
 		(m.sameLogins || !bytes.Contains(encode(object(from.definition)["with"]), []byte(`"use":`)))
 }
 
-// taskKind is the same for tasks whose frames mean the same.
+// taskKind classifies tasks. Two tasks of the same kind have compatible frames.
 type taskKind struct {
 	body, effect reflect.Type
 	parallel     bool
@@ -227,7 +227,7 @@ func kindOfTask(t *task) taskKind {
 	return k
 }
 
-// tasksWithin returns the list in which the children of a task's frame are.
+// tasksWithin returns the nested task list of t that f's child frames refer to.
 func tasksWithin(t *task, f *frame) list {
 	switch b := t.body.(type) {
 	case doTask:
@@ -247,11 +247,11 @@ func tasksWithin(t *task, f *frame) list {
 	return nil
 }
 
-// branches puts the frames of a fork into the new order. Each keeps its Round, and so the keys of its effects.
+// branches reorders a fork's frames to match the new definition. Each keeps its Round, so its effect keys do not change.
 func (m mover) branches(f *frame, from, to list, compete bool) error {
 	moved := make([]*frame, len(to))
 	for i, branch := range f.Children {
-		at, err := m.place(branch, from[i], from, to)
+		at, err := m.position(branch, from[i], from, to)
 		switch {
 		case err != nil && branch.Lost:
 			continue

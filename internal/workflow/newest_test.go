@@ -84,7 +84,7 @@ func TestAWaitingRunKeepsWhatItWaitsFor(t *testing.T) {
 	t.Parallel()
 	call, other := "{"+post("/a", "now")+"}", "{"+post("/b", "1")+"}"
 	hears := func(filters string) string { return "a: {listen: {to: {all: [" + filters + "]}}}" }
-	// pending describes all of a step that the world would notice.
+	// pending describes the externally visible parts of a Step.
 	pending := func(s Step) (text string) {
 		for _, e := range s.Effects {
 			text += e.Key + " " + e.Request.URL.Path + " " + string(e.Request.Body) + " "
@@ -99,7 +99,7 @@ func TestAWaitingRunKeepsWhatItWaitsFor(t *testing.T) {
 	for _, c := range []struct {
 		name, from, to, rename string
 		then                   func(*Run, Step)
-		at, want               string // want is "" if the same is pending
+		at, want               string // want is "" if the migration must not change what is pending
 	}{
 		{"a sleep", "a: {wait: PT1H}", "b: {wait: PT2H}", "a=b", nil, "b", ""},
 		{"a call", "a: " + call, "n: " + other + ", b: {output: {as: '1'}, " + call[1:], "a=b", nil, "b", ""},

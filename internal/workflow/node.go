@@ -15,7 +15,7 @@ import (
 
 // Problem is one mistake in a definition.
 type Problem struct {
-	Line    int    // from 1; 0: not known
+	Line    int    // 1-based; 0 if unknown
 	Field   string // such as do[1].charge.with.endpoint
 	Message string
 }
@@ -43,14 +43,14 @@ func (ps Problems) distinct() Problems {
 	return slices.Compact(ps)
 }
 
-// node is a place in a definition. Its methods report what is wrong there, and then return zero values, so that one pass finds
-// all mistakes. They report nothing about a field that is left out.
+// node is a location in a definition. On invalid data its methods record a problem and return zero values, so that one pass finds
+// all mistakes. They record nothing for an absent field.
 type node struct {
 	c       *compiler
 	data    any
 	given   bool
 	field   string
-	pointer string // as in RFC 6901
+	pointer string // JSON pointer (RFC 6901)
 	line    int
 }
 
@@ -66,7 +66,7 @@ func (n node) problem(format string, args ...any) {
 	n.c.spend(cost{steps: 100 * maxProblems})
 }
 
-// refuse reports a field, if it is given, that is valid in the language and that we do not run.
+// refuse records a problem if n is present. It is for fields that the language allows but Sidestep does not support.
 func (n node) refuse(instead string) {
 	if n.given {
 		n.problem("is not supported: %s", instead)
@@ -93,7 +93,7 @@ func (n node) get(key string) node {
 	return n.child(data, given, memberField(n.field, key), pointerEscapes.Replace(key))
 }
 
-// need is get for a field that an object must have.
+// need is like get, but records a problem if the field is missing.
 func (n node) need(key string) node {
 	member := n.get(key)
 	if n.isObject() && !member.given && !n.c.misspelt[member.field] {
@@ -112,7 +112,7 @@ func (n node) isString() bool {
 	return is
 }
 
-// as returns the data of n as a T. want describes that.
+// as returns n's data as a T, or records a problem. want describes T in the message.
 func as[T any](n node, want string) T {
 	data, is := n.data.(T)
 	if n.given && !is {
@@ -131,7 +131,7 @@ func (n node) members() iter.Seq2[string, node] {
 	}
 }
 
-// only returns n, which must be an object without other fields than the known ones.
+// only checks that n is an object with no fields other than the known ones, and returns n.
 func (n node) only(known ...string) node {
 	for key, member := range n.members() {
 		if slices.Contains(known, key) {
@@ -145,7 +145,7 @@ func (n node) only(known ...string) node {
 	return n
 }
 
-// hint ends the message about an unknown word.
+// hint returns a suffix for an error about an unknown word: the closest match, or the list of known words.
 func hint(word string, known []string) string {
 	if meant := notation.Nearest(word, slices.Values(known)); meant != "" {
 		return fmt.Sprintf("; did you mean %q?", meant)
@@ -164,7 +164,7 @@ func (n node) items() []node {
 	return items
 }
 
-// namedItems reads a list whose items each have one field: the item's name.
+// namedItems reads a list of single-key objects, in which the key is the item's name.
 func (n node) namedItems() (names []string, items []node) {
 	all, used := n.items(), map[string]bool{}
 	if _, isList := n.data.([]any); isList && len(all) == 0 {
@@ -190,12 +190,12 @@ func (n node) namedItems() (names []string, items []node) {
 func (n node) text() string  { return as[string](n, "a string") }
 func (n node) boolean() bool { return as[bool](n, "true or false") }
 
-// integer takes a number in quotes too, as values of metadata are often written.
-func (n node) integer(least, most int) int {
+// integer reads an integer in the given range. It accepts a quoted number too, because metadata values are often quoted.
+func (n node) integer(lo, hi int) int {
 	text, _ := scalarText(n.data)
 	whole, err := json.Number(text).Int64()
-	if n.given && (err != nil || whole < int64(least) || whole > int64(most)) {
-		n.problem("want a whole number from %d to %d", least, most)
+	if n.given && (err != nil || whole < int64(lo) || whole > int64(hi)) {
+		n.problem("want a whole number from %d to %d", lo, hi)
 		return 0
 	}
 	return int(whole)
@@ -209,7 +209,7 @@ func (n node) oneOf(allowed ...string) string {
 	return word
 }
 
-// declared returns the entry of a section of "use" that n names.
+// declared looks up the name at n in the given section of "use", and records a problem if it is not there.
 func (n node) declared(section string) node {
 	all := n.c.root.get("use").get(section)
 	entry := all.get(n.text())

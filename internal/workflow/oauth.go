@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// client gets tokens by the client credentials grant of OAuth 2.0 (RFC 6749, 4.4).
-// docs/design/payloads-and-http.md says why golang.org/x/oauth2 does not.
+// client fetches tokens with the OAuth 2.0 client credentials grant (RFC 6749, 4.4). docs/design/payloads-and-http.md explains
+// why we do not use golang.org/x/oauth2.
 type client struct {
 	authority string
-	discovery string            // the URL at which the authority tells its token endpoint; "": it is not asked
-	fields    map[string]string // of the login
-	issuer    *string           // that the authority has named; nil: it was not asked
+	discovery string            // URL of the OpenID discovery document; empty if discovery is not used
+	fields    map[string]string // the login's evaluated fields
+	issuer    *string           // issuer from the discovery document; nil if that was not fetched
 }
 
 const (
@@ -27,7 +27,7 @@ const (
 	secretInHeader    = "client_secret_basic"
 )
 
-// clientChoices are the values that we run of some fields of a login. The first is the default.
+// clientChoices lists the supported values of some login fields. The first value is the default.
 var clientChoices = map[string][]string{
 	"grant":                 {clientCredentials},
 	"client.authentication": {"client_secret_post", secretInHeader},
@@ -76,10 +76,10 @@ func (r *resolution) setClient(l login, fields map[string]string) error {
 			return ConfigurationError("the %s of the login must be %s", path, strings.Join(choices, " or "))
 		}
 	}
-	if _, err := parseURL(fields["authority"]); err != nil { // whose text has the value, and that may be a secret in the wrong key
+	if _, err := parseURL(fields["authority"]); err != nil { // do not return err: it quotes the value, which may be a misplaced secret
 		return ConfigurationError("the authority of the login must be a URL with http:// or https://, and without a password")
 	}
-	authority, _, isDocument := strings.Cut(fields["authority"], discoveryPath) // the language's reference writes it so
+	authority, _, isDocument := strings.Cut(fields["authority"], discoveryPath) // the language reference includes this path in the authority
 	r.client = &client{authority: strings.TrimSuffix(authority, "/"), fields: fields}
 	if isDocument && (l.kind == "oidc" || fields["endpoints.token"] == "") {
 		r.client.discovery = fields["authority"]
@@ -97,10 +97,10 @@ func (c *client) authorization() string {
 	return basic(url.QueryEscape(c.fields["client.id"]), url.QueryEscape(c.fields["client.secret"]))
 }
 
-// NeedsToken reports whether UseToken must come before Apply.
+// NeedsToken reports whether UseToken must be called before Apply.
 func (a *Access) NeedsToken() bool { return a.client != nil }
 
-// Identity is the same for two attempts that log in as the same caller.
+// Identity returns a hash that is equal for attempts that authenticate as the same caller.
 func (a *Access) Identity() [sha256.Size]byte {
 	who := cmp.Or(a.client, new(client))
 	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q", who.fields, who.discovery, a.ownAuthorization()))
@@ -113,7 +113,7 @@ func (a *Access) ownAuthorization() string {
 	return a.authorization
 }
 
-// UseToken has requests sent with a token.
+// UseToken sets the bearer token that Apply adds to requests.
 func (a *Access) UseToken(token string) {
 	a.authorization = "Bearer " + token
 	a.Mask.add(token)
@@ -127,13 +127,13 @@ type Token struct {
 
 const (
 	maxToken = 16 << 10 // bytes
-	// A token lasts for usualTokenLife unless its server says otherwise. It is renewed tokenMargin before its end, or after half
-	// of a short life.
+	// usualTokenLife is the lifetime assumed if the server does not specify one. A token is renewed tokenMargin before it
+	// expires, or halfway through a short lifetime.
 	usualTokenLife = 5 * time.Minute
 	tokenMargin    = 30 * time.Second
 )
 
-// FetchToken gets a token. send makes a request; an error of send is returned as it is, and all others are an *Error.
+// FetchToken fetches a token, using send for its requests. Errors from send are returned unchanged; all others are an *Error.
 func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error) {
 	c := a.client
 	endpoint, err := a.tokenEndpoint(send)
@@ -159,7 +159,7 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 	} else if len(audiences) > 1 {
 		body["audience"] = audiences
 	}
-	answer, err := a.ask(send, map[string]any{"method": "POST", "uri": endpoint, "headers": headers, "body": body})
+	answer, err := a.callAuthority(send, map[string]any{"method": "POST", "uri": endpoint, "headers": headers, "body": body})
 	if err != nil {
 		return Token{}, err
 	}
@@ -172,15 +172,15 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 		return Token{}, authenticationError("the token is from %.200q, which is not among the issuers of the login", a.Mask.Text(issuer))
 	}
 	life := usualTokenLife
-	text, _ := scalarText(answer["expires_in"]) // some servers put quotes around it
+	text, _ := scalarText(answer["expires_in"]) // some servers send the number as a string
 	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 {
 		life = time.Duration(min(seconds, MaxLife.Seconds()) * float64(time.Second))
 	}
 	return Token{token, life - min(tokenMargin, life/2)}, nil
 }
 
-// issuerOf returns the claim iss of a JWT. Its signature is left to the server that gets it. For an opaque token, the issuer
-// is the one that discovery has named.
+// issuerOf returns the iss claim of a JWT. Verifying the signature is left to the server that receives the token. For an opaque
+// token, it returns the issuer from the discovery document.
 func (c *client) issuerOf(token string) (issuer string, known bool) {
 	if parts := strings.Split(token, "."); len(parts) == 3 {
 		payload, _ := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
@@ -194,7 +194,7 @@ func (c *client) issuerOf(token string) (issuer string, known bool) {
 	return *c.issuer, true
 }
 
-// lists reports whether an issuer is among those of the login.
+// lists reports whether issuer is in the login's "issuers" field.
 func (c *client) lists(issuer string) bool {
 	return slices.ContainsFunc(strings.Fields(c.fields["issuers"]), func(listed string) bool {
 		return strings.TrimSuffix(listed, "/") == strings.TrimSuffix(issuer, "/")
@@ -206,7 +206,7 @@ func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, e
 	if c.discovery == "" {
 		return c.authority + "/" + strings.TrimPrefix(cmp.Or(c.fields["endpoints.token"], "/oauth2/token"), "/"), nil
 	}
-	answer, err := a.ask(send, map[string]any{"method": "GET", "uri": c.discovery})
+	answer, err := a.callAuthority(send, map[string]any{"method": "GET", "uri": c.discovery})
 	if err != nil {
 		return "", err
 	}
@@ -222,8 +222,8 @@ func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, e
 	return endpoint, nil
 }
 
-// OtherIssuer reports whether FetchToken has found an issuer that is not the authority (OpenID Connect Discovery, 4.3). Some
-// providers answer so by design, as does any that is called by its name within a cluster.
+// OtherIssuer reports whether FetchToken discovered an issuer that differs from the authority (OpenID Connect Discovery, 4.3).
+// Some providers do that by design, and it also happens when a provider is called by its cluster-internal name.
 func (a *Access) OtherIssuer() (issuer string, isOther bool) {
 	c := a.client
 	if c.issuer == nil || strings.TrimSuffix(*c.issuer, "/") == c.authority || c.lists(*c.issuer) {
@@ -232,8 +232,8 @@ func (a *Access) OtherIssuer() (issuer string, isOther bool) {
 	return a.Mask.Text(*c.issuer), true
 }
 
-// ask returns the object with which the authority answers a request.
-func (a *Access) ask(send func(*Request) (*Outcome, error), arguments map[string]any) (map[string]any, error) {
+// callAuthority sends a request to the authorization server and returns the JSON object in the response.
+func (a *Access) callAuthority(send func(*Request) (*Outcome, error), arguments map[string]any) (map[string]any, error) {
 	r, err := newRequest(arguments, nil)
 	if err != nil {
 		return nil, err
@@ -242,7 +242,7 @@ func (a *Access) ask(send func(*Request) (*Outcome, error), arguments map[string
 	if err != nil {
 		return nil, err
 	}
-	data, _ := decode(o.Data) // the caller misses its fields
+	data, _ := decode(o.Data) // the caller reports invalid JSON as missing fields
 	answer := object(data)
 	if o.Status > 299 {
 		code, _ := answer["error"].(string)
@@ -250,7 +250,7 @@ func (a *Access) ask(send func(*Request) (*Outcome, error), arguments map[string
 		fault := authenticationError("%s", a.Mask.Text(strings.TrimSpace(
 			fmt.Sprintf("%s%s has answered %d %s %s", r.URL.Host, shownPath(r.URL), o.Status, code, description))))
 		if refused := o.Status == 400 || o.Status == 401 || o.Status == 403; !refused {
-			// A catch must not take the authority's 404 for the answer to the call itself.
+			// A catch must not mistake the authorization server's 404 for the response to the call itself.
 			fault.Type, fault.Status = standardTypes+"communication", max(o.Status, 500)
 		}
 		return nil, fault

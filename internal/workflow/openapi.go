@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Operation is the call of an operation of an OpenAPI document.
+// Operation is a call to an OpenAPI operation, with its parameters.
 type Operation struct {
 	id          string
 	parameters  map[string]any
@@ -22,7 +22,7 @@ type Operation struct {
 type openAPICall struct {
 	document endpoint
 	with     template             // operationId, and the parameters that read no secret
-	login    *credentialsTemplate // with the other parameters as its headers, until placeSecrets; nil: none
+	login    *credentialsTemplate // may be nil; its headers hold the secret parameters until placeSecrets sorts them
 	answers  answerOptions
 }
 
@@ -65,14 +65,14 @@ func (t openAPICall) describe(e *Effect, arguments map[string]any) error {
 
 func (t openAPICall) result(_ map[string]any, o *Outcome) (any, error) { return t.answers.result(o) }
 
-// Document is an OpenAPI document of version 2.0 or 3. It does not change.
+// Document is a parsed OpenAPI 2.0 or 3 document. It is immutable.
 type Document struct {
 	root   map[string]any
 	from   *url.URL
 	memory int
 }
 
-// maxDocumentNodes bounds a document in YAML before it is parsed. One of MaxData bytes has about half as many.
+// maxDocumentNodes limits the nodes of a YAML document before it is parsed. A document of MaxData bytes has about half as many.
 const maxDocumentNodes = 700_000
 
 // MemoryToParse returns about how many bytes ParseDocument needs for a text.
@@ -80,7 +80,7 @@ func MemoryToParse(text []byte) int {
 	if json.Valid(text) {
 		return MemoryOf(text)
 	}
-	// Its nodes are in memory together with the data, in which an object of three nodes is the largest.
+	// The YAML nodes and the decoded data are in memory together. At worst, every three nodes become one object.
 	return 2*len(text) + (yamlNodeBytes+objectBytes(1)/3)*min(yamlNodes(text), maxDocumentNodes)
 }
 
@@ -90,13 +90,13 @@ func (d *Document) Memory() int { return d.memory }
 // ParseDocument reads a document in JSON or YAML that was fetched from a URL. The error is an *Error.
 func ParseDocument(text []byte, from *url.URL) (*Document, error) {
 	const what = "the OpenAPI document"
-	y := yamlReader{room: MaxData, anchored: map[*yaml.Node]any{}}
+	y := yamlReader{remaining: MaxData, anchored: map[*yaml.Node]any{}}
 	data, err := decode(text)
 	if errors.Is(err, errTooManyValues) || err != nil && yamlNodes(text) > maxDocumentNodes {
 		return nil, TooLarge(what)
 	}
 	if parsed := new(yaml.Node); err != nil && yaml.Unmarshal(text, parsed) == nil {
-		if data = y.read(parsed, "", 0); y.room < 0 {
+		if data = y.read(parsed, "", 0); y.remaining < 0 {
 			return nil, LimitError("%s is larger than %d MiB, or nested more than %d deep", what, MaxData>>20, maxDepth)
 		}
 	}
@@ -117,11 +117,11 @@ func ParseDocument(text []byte, from *url.URL) (*Document, error) {
 
 func (d *Document) isVersion2() bool { return d.root["swagger"] != nil }
 
-// maxRedirects bounds the redirects on the way to a document.
+// maxRedirects is the maximum number of redirects followed when fetching an OpenAPI document.
 const maxRedirects = 5
 
-// Redirect returns the request for a document that has moved, after so many earlier redirects. It has the login only if it goes to
-// the same origin. The error is an *Error.
+// Redirect returns the request that follows a redirect for an OpenAPI document. earlier is the number of redirects so far.
+// Credentials are forwarded only to the same origin. The error is an *Error.
 func Redirect(allowed []string, from *Request, answer *Outcome, earlier int) (*Request, error) {
 	refuse := func(why string) error {
 		return ConfigurationError("the OpenAPI document at %s%.100s answers with the redirect %d, %s", from.URL.Host, shownPath(from.URL), answer.Status, why)
@@ -141,7 +141,7 @@ func Redirect(allowed []string, from *Request, answer *Outcome, earlier int) (*R
 	case !Allows(allowed, to):
 		return nil, refuse("to " + hostOf(to) + ": write its new address, or add that host to sidestep.dev/allow-hosts in document.metadata")
 	}
-	addQuery(to, "") // escapes its spaces
+	addQuery(to, "") // escapes spaces in the query
 	r := &Request{Method: from.Method, URL: to}
 	if sameOrigin(from.URL, to) {
 		r.Credentials = from.Credentials
@@ -154,7 +154,7 @@ func items(data any) []any {
 	return all
 }
 
-// textOf returns "" unless data is a string, number or boolean.
+// textOf returns a string, number or boolean as a string, and "" for anything else.
 func textOf(data any) string {
 	text, _ := scalarText(data)
 	return text

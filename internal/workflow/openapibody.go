@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// setBody makes the body of the parameters that OpenAPI 2.0 declares for it, or in 3 of those that are not declared.
+// setBody builds the request body from the declared body parameters (OpenAPI 2.0) or from the undeclared parameters (OpenAPI 3).
 func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map[string]any) error {
 	r.files = c.files
 	described, err := c.resolve(c.levels[0]["requestBody"])
@@ -35,12 +35,12 @@ func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map
 	return r.setBody(body)
 }
 
-// chooseType sets the content type, unless the call has given it. It returns the offered type that it falls under, if any.
+// chooseType sets the content type, unless the call specifies one. It returns the matching entry of offered, if any.
 func (c *operationCall) chooseType(r *Request, offered []string, body any) (string, error) {
 	if len(offered) > maxParameters || slices.ContainsFunc(offered, func(t string) bool { return len(t) > maxName }) {
 		return "", LimitError("the operation %s has more than %d media types, or one of more than %d bytes", c.id, maxParameters, maxName)
 	}
-	if r.files.isReference(body) { // it keeps its own type, unless the operation only takes bytes as such
+	if r.files.isReference(body) { // a file keeps its own content type, unless the operation accepts only application/octet-stream
 		if len(offered) == 1 && offered[0] == bytesType {
 			r.Header["content-type"] = cmp.Or(r.Header["content-type"], bytesType)
 		}
@@ -99,7 +99,7 @@ func (c *operationCall) setRequestBody(r *Request, content, fields map[string]an
 	for _, contentType := range offered {
 		schemas = append(schemas, object(content[contentType])["schema"])
 	}
-	schema, _ := c.partsOf(schemas...) // only an upload cannot do without it
+	schema, _ := c.partsOf(schemas...) // only multipart uploads require the schema, and they check it again
 	var body any = fields
 	switch whole, named := fields["body"]; {
 	case len(fields) == 0 && required && schema.text("type") == "object" && schema.at("required") == nil:
@@ -127,7 +127,7 @@ func (c *operationCall) setRequestBody(r *Request, content, fields map[string]an
 	return r.setBody(body)
 }
 
-// hasStyle reports whether the encoding of a field is that of a parameter in a query. Else it goes by a content type.
+// hasStyle reports whether a form field is encoded like a query parameter, rather than according to a content type.
 func hasStyle(encoding map[string]any) bool {
 	return encoding["style"] != nil || encoding["explode"] != nil || encoding["allowReserved"] != nil
 }
@@ -164,7 +164,7 @@ func (c *operationCall) setEncodedForm(r *Request, members, encodings map[string
 	return failure
 }
 
-// fieldTexts returns the values of a form's field that has no style. Without a content type, objects are JSON.
+// fieldTexts returns the values of a form field that has no OpenAPI style. Objects are encoded as JSON by default.
 func fieldTexts(name, contentType string, data any) (texts []any, err error) {
 	contentType = mediaTypeOf(contentType[:min(len(contentType), 128)])
 	if IsJSON(contentType) && data != nil && !isJSONDocument(textOf(data)) {
@@ -199,7 +199,7 @@ func (c *operationCall) setEncodedUpload(r *Request, members, media map[string]a
 		rule, err := c.ruleOf(name, schema.at("properties", name), encoding)
 		switch {
 		case err != nil:
-		case hasStyle(encoding) && !rule.isFile && !strings.HasPrefix(textOf(c.root["openapi"]), "3.0"): // there, parts have no styles
+		case hasStyle(encoding) && !rule.isFile && !strings.HasPrefix(textOf(c.root["openapi"]), "3.0"): // OpenAPI 3.0 has no styles for parts
 			err = c.addStyled(u, parameter{name, "query", encoding}, data)
 		case IsJSON(rule.contentType) && !rule.isFile:
 			err = u.add(name, data, rule)
@@ -214,7 +214,7 @@ func (c *operationCall) setEncodedUpload(r *Request, members, media map[string]a
 	return nil
 }
 
-// ruleOf reads the schemas and the encoding of a part.
+// ruleOf derives a partRule from the OpenAPI schemas and encoding object of a part.
 func (c *operationCall) ruleOf(name string, schemas []any, encoding map[string]any) (rule partRule, _ error) {
 	for header, data := range object(encoding["headers"]) {
 		if fields, err := c.resolve(data); err != nil {
@@ -252,7 +252,7 @@ func (c *operationCall) addStyled(u *upload, p parameter, data any) error {
 	return err
 }
 
-// setFormData sends the parameters that OpenAPI 2.0 has in formData.
+// setFormData builds the request body from OpenAPI 2.0 formData parameters.
 func (c *operationCall) setFormData(r *Request, declared []parameter) (failure error) {
 	isFile := func(p parameter) bool {
 		return p.fields["type"] == "file" || object(p.fields["items"])["type"] == "file"

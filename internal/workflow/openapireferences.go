@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Limits of references. With them a short document can have one long part any number of times.
+// These limits are needed because, with $ref, a short document can repeat a large part any number of times.
 const (
-	maxReferences   = 16 // in a row
-	searchedSchemas = 64 // for one property
+	maxReferences   = 16 // length of a chain of $refs
+	searchedSchemas = 64 // schemas searched for one property
 	maxParameters   = 4096
 	maxName         = 1024 // bytes
 )
@@ -36,7 +36,7 @@ func (r *references) target(reference string) (any, error) {
 	return target, nil
 }
 
-// resolve returns an object, or the one that it refers to.
+// resolve follows $refs from data and returns the object that they lead to.
 func (r *references) resolve(data any) (_ map[string]any, err error) {
 	for n := 0; ; n++ {
 		reference, refers := object(data)["$ref"].(string)
@@ -55,7 +55,7 @@ func (r *references) resolve(data any) (_ map[string]any, err error) {
 // schemaParts is a schema, and the schemas that it refers to or is composed of.
 type schemaParts []map[string]any
 
-// partsOf returns the parts that can be found, also beside an error.
+// partsOf collects schemas and their $ref, allOf, oneOf and anyOf parts. On error it still returns the parts that it found.
 func (r *references) partsOf(schemas ...any) (parts schemaParts, err error) {
 	for i := 0; i < len(schemas) && i < searchedSchemas; i++ {
 		part := object(schemas[i])
@@ -76,7 +76,7 @@ func (r *references) partsOf(schemas ...any) (parts schemaParts, err error) {
 	return parts, err
 }
 
-// at returns what the parts have beneath some keys, such as "properties" and a name.
+// at returns the values that the parts have at a key path, such as ("properties", name).
 func (parts schemaParts) at(keys ...string) (found []any) {
 	for _, part := range parts {
 		var data any = part
@@ -97,7 +97,7 @@ func (parts schemaParts) text(keyword string) (text string) {
 	return text
 }
 
-// isFile knows the ways of OpenAPI 3.0 and of 3.1 to say so.
+// isFile reports whether the schema describes a file, in the notation of either OpenAPI 3.0 or 3.1.
 func (parts schemaParts) isFile() bool {
 	return slices.Contains(parts.at("format"), any("binary")) || parts.text("contentMediaType") != "" && parts.text("contentEncoding") == ""
 }

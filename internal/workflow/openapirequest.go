@@ -14,7 +14,7 @@ type operationCall struct {
 	references
 
 	method, path string
-	// levels are the operation, its path item, and the item that this refers to. Each overrides the later ones.
+	// levels holds the operation, its path item, and the target of the path item's $ref. Earlier entries override later ones.
 	levels [3]map[string]any
 }
 
@@ -67,7 +67,7 @@ func (d *Document) Request(o *Operation) (*Request, error) {
 
 var operationKeys = []string{"get", "post", "put", "patch", "delete", "head", "options", "query", "trace"}
 
-// find sets the method, the path and the levels.
+// find looks up the operation by its ID, and sets c.method, c.path and c.levels.
 func (c *operationCall) find() error {
 	if len(c.id) > maxName {
 		return LimitError("the operationId is longer than %d bytes", maxName)
@@ -106,7 +106,7 @@ func (c *operationCall) find() error {
 	return err
 }
 
-// firstOf returns a member of the first object that has it.
+// firstOf returns the value of key from the first object that has it.
 func firstOf(key string, objects ...map[string]any) any {
 	for _, o := range objects {
 		if o[key] != nil {
@@ -116,11 +116,11 @@ func firstOf(key string, objects ...map[string]any) any {
 	return nil
 }
 
-// inherited returns a list of the operation, or else the document's.
+// inherited returns the operation's list under key, falling back to the document's top-level list.
 func (c *operationCall) inherited(key string) []any { return items(firstOf(key, c.levels[0], c.root)) }
 
-// declared returns the parameters in the order of their names. Beside the document's, there are those for API keys, and Accept and
-// Content-Type, which choose among the media types.
+// declared returns the operation's parameters, sorted by name. It adds implicit parameters for API keys, and for the Accept and
+// Content-Type headers, which select a media type.
 func (c *operationCall) declared() (all []parameter, _ error) {
 	written := slices.Concat(items(c.levels[0]["parameters"]), items(firstOf("parameters", c.levels[1:]...)))
 	if len(written) > maxParameters || len(c.path) > maxRequestHead {
@@ -140,7 +140,7 @@ func (c *operationCall) declared() (all []parameter, _ error) {
 		if p.in == "header" {
 			identity[1] = strings.ToLower(p.name)
 		}
-		if !seen[identity] { // else the operation has overridden it
+		if !seen[identity] { // an operation's parameter overrides that of its path item
 			all, seen[identity], names[p.name] = append(all, p), true, true
 		}
 	}
@@ -160,7 +160,7 @@ func (c *operationCall) apiKeys() (keys []parameter) {
 	}
 	for _, requirement := range c.inherited("security") {
 		for _, name := range slices.Sorted(maps.Keys(object(requirement))) {
-			scheme, _ := c.resolve(schemes[name]) // the call may log in by another one
+			scheme, _ := c.resolve(schemes[name]) // ignore a broken scheme, since the call may use another one
 			p := parameter{name: textOf(scheme["name"]), in: textOf(scheme["in"])}
 			if scheme["type"] == "apiKey" && len(p.name)+len(p.in) <= maxName && len(keys) < maxParameters {
 				keys = append(keys, p)
@@ -170,7 +170,7 @@ func (c *operationCall) apiKeys() (keys []parameter) {
 	return keys
 }
 
-// needs reports whether the call must give a parameter. It need not give a header that OpenAPI 3 reserves, or that is sent anyway.
+// needs reports whether the call must supply p. Headers that OpenAPI 3 reserves, or that are sent anyway, are never required.
 func (c *operationCall) needs(p parameter) bool {
 	switch name := strings.ToLower(p.name); {
 	case p.fields["required"] != true:
@@ -237,7 +237,7 @@ func (c *operationCall) head(given []parameter) (*Request, error) {
 	return r, r.checkHead()
 }
 
-// valueOf returns what the call gives for a parameter, and the style to write it in.
+// valueOf returns the call's value for p, and the style to serialize it in.
 func (c *operationCall) valueOf(p parameter) (s style, data any, err error) {
 	data = c.parameters[p.name]
 	content := object(p.fields["content"])
@@ -246,7 +246,7 @@ func (c *operationCall) valueOf(p parameter) (s style, data any, err error) {
 	}
 	for contentType := range content {
 		if text, isText := data.(string); isText && IsJSON(contentType) && isJSONDocument(text) {
-			break // the workflow has encoded it
+			break // the workflow has already encoded the value as JSON
 		}
 		if data, err = inMediaType(p.name, contentType, data); err != nil {
 			return s, nil, err
@@ -256,12 +256,12 @@ func (c *operationCall) valueOf(p parameter) (s style, data any, err error) {
 	return s, data, err
 }
 
-// accept returns the header Accept if the operation succeeds only with JSON, as some servers insist on their own type of it.
-// Among other types the server chooses.
+// accept returns an Accept header if all successful responses of the operation are JSON, because some servers insist on their own
+// JSON media type. Otherwise it returns "" and lets the server choose.
 func (c *operationCall) accept() string {
 	types, responses := textsOf(c.inherited("produces")), object(c.levels[0]["responses"])
 	for _, status := range []string{"200", "201", "202", "2XX"} {
-		response, _ := c.resolve(responses[status]) // the request is right without it
+		response, _ := c.resolve(responses[status]) // a broken $ref in a response must not fail the request
 		types = slices.AppendSeq(types, maps.Keys(object(response["content"])))
 	}
 	slices.Sort(types)
@@ -269,15 +269,15 @@ func (c *operationCall) accept() string {
 	if all == "" || len(all) > maxName || strings.Contains(all, "*") || slices.ContainsFunc(types, func(t string) bool { return !IsJSON(t) }) {
 		return ""
 	}
-	return all + ", */*;q=0.1" // documents forget the types of files and errors
+	return all + ", */*;q=0.1" // documents often omit the media types of files and errors
 }
 
-// server returns the URL that the path is beneath.
+// server returns the base URL of the operation.
 func (c *operationCall) server() (string, error) {
 	if c.isVersion2() {
 		scheme := c.from.Scheme
 		if schemes := textsOf(c.inherited("schemes")); len(schemes) > 0 && !slices.Contains(schemes, scheme) {
-			scheme = slices.Min(schemes) // http or https, before ws
+			scheme = slices.Min(schemes) // http and https sort before ws
 		}
 		return scheme + "://" + cmp.Or(textOf(c.root["host"]), c.from.Host) + textOf(c.root["basePath"]), nil
 	}

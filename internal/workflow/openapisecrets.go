@@ -2,7 +2,7 @@ package workflow
 
 import "strings"
 
-// secretParameters splits the parameters of a call: openapi into the fields that read no secret, and the fields that do. Either may be nil.
+// secretParameters splits an OpenAPI call's parameters into those that read no secret and those that do. Either may be nil.
 func (c *compiler) secretParameters(n node) (open, secret template) {
 	if !n.given {
 		return nil, nil
@@ -15,7 +15,7 @@ func (c *compiler) secretParameters(n node) (open, secret template) {
 	return open, secret
 }
 
-// HasSecretParameter reports whether a call: openapi in a Program.Text reads a secret in its parameters.
+// HasSecretParameter reports whether any OpenAPI call in a Program.Text reads a secret in its parameters.
 func HasSecretParameter(text string) bool {
 	if !strings.Contains(text, secretsVariable) || !strings.Contains(text, "openapi") {
 		return false
@@ -24,8 +24,8 @@ func HasSecretParameter(text string) bool {
 	return err == nil && p.secretParameter
 }
 
-// placeSecrets makes each parameter that reads a secret a header or a field of the query, as the operation declares it.
-// It returns the names of these parameters.
+// placeSecrets puts each parameter that reads a secret into the headers or the query, as the operation declares. It returns the
+// names of these parameters.
 func (c *operationCall) placeSecrets(declared []parameter) (placed map[string]bool, _ error) {
 	if c.credentials == nil || c.credentials.template.headers == nil {
 		return nil, nil

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// style is how the value of a parameter, or of a field of a form, is written.
+// style describes how a parameter or form field is serialized.
 type style struct {
-	name          string // as in OpenAPI 3
-	delimiter     string // between the items of a value that is not exploded
+	name          string // OpenAPI 3 style name
+	delimiter     string // separates the items of a value that is not exploded
 	explode       bool
 	allowReserved bool
 }
 
 var (
-	// stylesIn has the styles of each place. The first is the default.
+	// stylesIn lists the styles allowed for each parameter location. The first is the default.
 	stylesIn = map[string][]string{
 		"path": {"simple", "label", "matrix"}, "query": {"form", "spaceDelimited", "pipeDelimited", "deepObject"},
 		"header": {"simple"}, "cookie": {"form"}, "formData": {"form"},
@@ -25,7 +25,7 @@ var (
 	collectionFormats = map[string]string{"csv": ",", "ssv": " ", "tsv": "\t", "pipes": "|", "multi": ","}
 )
 
-// styleOf reads the style of a parameter, and checks that it can write data.
+// styleOf returns the style of p, and checks that data can be serialized in that style.
 func (d *Document) styleOf(p parameter, data any) (style, error) {
 	known := stylesIn[p.in]
 	if known == nil {
@@ -43,7 +43,7 @@ func (d *Document) styleOf(p parameter, data any) (style, error) {
 		return s, nil
 	}
 	s := style{name: cmp.Or(textOf(p.fields["style"]), known[0]), allowReserved: p.in == "query" && p.fields["allowReserved"] == true}
-	if !isComposite(data) && (s.name == "form" || s.name == "simple") { // documents mix these up, and mean the plain value
+	if !isComposite(data) && (s.name == "form" || s.name == "simple") { // documents confuse these two styles; both mean the plain value
 		s.name = known[0]
 	}
 	if !slices.Contains(known, s.name) {
@@ -63,7 +63,7 @@ func (s style) write(to *form, name string, data any, escape func(string) string
 	own, joins := to.fields[first:], isComposite(data) && !s.explode && s.name != "deepObject"
 	var texts []string
 	for i, f := range own {
-		if joins && s.delimiter != "," && strings.Contains(f.text, s.delimiter) { // only a comma differs from its escaped form
+		if joins && s.delimiter != "," && strings.Contains(f.text, s.delimiter) { // other delimiters are escaped like the items, so they would be ambiguous
 			return validationError("an item of the parameter %s has %q in it, which separates its items", name, s.delimiter)
 		}
 		if own[i] = (formField{escape(f.name), escape(f.text)}); s.allowReserved {
@@ -86,7 +86,7 @@ func (s style) write(to *form, name string, data any, escape func(string) string
 	return nil
 }
 
-// reservedUnescapes leaves & + # [ ] escaped, with which a value would change the query around it, or be read as another.
+// reservedUnescapes implements allowReserved. It leaves & + # [ ] escaped, because they would change how the query is parsed.
 var reservedUnescapes = strings.NewReplacer(
 	"%3A", ":", "%2F", "/", "%3F", "?", "%40", "@", "%21", "!", "%24", "$", "%27", "'", "%28", "(", "%29", ")", "%2A", "*", "%2C", ",",
 	"%3B", ";", "%3D", "=",
@@ -132,7 +132,7 @@ func (s style) text(name string, data any, escape func(string) string) (string, 
 	return prefix + strings.Join(texts, cmp.Or(prefix, ",")), nil
 }
 
-// inMediaType returns the text of a parameter that has a media type in place of a style.
+// inMediaType serializes a parameter that declares a media type instead of a style.
 func inMediaType(name, contentType string, data any) (string, error) {
 	if IsJSON(contentType) {
 		text, err := encodeWhole(data, "the parameter "+name)

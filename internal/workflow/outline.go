@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// A task's path is its name behind the names of the tasks around it: "deliver/both/ship", and in a catch
-// "deliver/catch/refund". Unlike its pointer it stays the same when an edit puts other tasks before it, so runs of older
-// definitions fit into the outline of the newest. The tasks of a function have the path of the task that calls it.
+// A task's path is its name prefixed with the names of its enclosing tasks: "deliver/both/ship", or "deliver/catch/refund" in a
+// catch. Unlike a JSON pointer, a path does not change when other tasks are inserted, so runs of older definitions still fit the
+// newest outline. The tasks of a function use the path of the calling task.
 
-// Outlined is the shape of one task. It has none of the task's arguments, expressions or logins.
+// Outlined describes the structure of one task, without its arguments, expressions or credentials.
 type Outlined struct {
 	Path, Name string
-	// Parent is the Path of the task around it, and List the field of that task that has it, such as "catch.do".
+	// Parent is the Path of the enclosing task. List is the parent's field that contains this task, such as "catch.do".
 	Parent, List string
 	// Kind is the field that names the task's type. Calls is the callee of a call: a protocol, or a function.
 	Kind, Calls string
-	// Conditional: it has an "if". Competes: its first branch that succeeds ends it. Retries: its catch does.
+	// Conditional is set if the task has an "if", Competes if it is a fork whose branches race, and Retries if its catch retries.
 	Conditional, Competes, Retries bool
-	// Parallel is how many rounds of a loop run at once; 0: one after the other.
+	// Parallel is the number of loop iterations that run concurrently. 0 means sequential.
 	Parallel int
-	// Then is its directive, and Cases are the ways that it chooses among.
+	// Then is the task's "then" directive. Cases lists the alternatives of a switch or try.
 	Then  string
 	Cases []Case
 }
@@ -56,8 +56,8 @@ func (p *Program) Outline() []Outlined {
 	return all
 }
 
-// TargetsOf returns the targets and inner workflows that the task with a path may call. For the call of a function they are
-// those of all functions.
+// TargetsOf returns the targets and nested workflows that the task at path may call. For a function call, it returns the targets
+// of all functions.
 func (p *Program) TargetsOf(path string) (names []string) {
 	for _, t := range p.tasks {
 		if t.path != path {
@@ -91,10 +91,10 @@ func casesOf(fields map[string]any) (all []Case) {
 	return all
 }
 
-// listed is a task in a list. Its name is escaped as in a pointer.
+// listed identifies a task by its list and its name. The name is escaped as in a JSON pointer.
 type listed struct{ list, name string }
 
-// routeOf returns the tasks from the root down to the task with the pointer; none for the tasks of a function.
+// routeOf returns the chain of tasks from the root to the task at pointer. It returns nil for tasks inside a function.
 func routeOf(pointer string) (route []listed) {
 	if strings.HasPrefix(pointer, "/use/") {
 		return nil
@@ -108,7 +108,7 @@ func routeOf(pointer string) (route []listed) {
 	}
 }
 
-// maxPath bounds a path, in bytes: it is a label of metrics, and is stored with runs.
+// maxPath limits the length of a task path in bytes, because paths are used as metric labels and stored with runs.
 const maxPath = 120
 
 func pathOf(route []listed) string {
@@ -118,7 +118,7 @@ func pathOf(route []listed) string {
 		case m.list == "catch.do":
 			names = append(names, "catch")
 		case m.name == "", m.list == "try" && m.name == "catch":
-			m.name = "~" + m.name // no escaped name begins so
+			m.name = "~" + m.name // cannot collide with an escaped name, where 0 or 1 follows every ~
 		}
 		names = append(names, m.name)
 	}

@@ -87,7 +87,7 @@ paths:
 	}
 }
 
-// FuzzParse also runs what it could parse, up to the first effects, and saves that.
+// FuzzParse also runs each valid definition up to its first effects, and saves the run.
 func FuzzParse(f *testing.F) {
 	for _, c := range mistakes {
 		f.Add(header + c.text)

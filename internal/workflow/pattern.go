@@ -9,21 +9,21 @@ import (
 	"unicode/utf8"
 )
 
-// maxPattern bounds the instructions of a regular expression.
+// maxPattern is the maximum number of instructions in a compiled regular expression.
 const maxPattern = 100_000
 
-// pattern is what a regular expression costs. That is known before it is compiled: (?:text){1000} has 1,000 copies of its text.
+// pattern holds the cost of a regular expression, estimated before compiling it: (?:text){1000} expands to 1,000 copies of text.
 type pattern struct {
 	// runnable is the text to compile.
 	runnable string
-	// size is how many instructions it has, at most, and groups how many parts it captures.
+	// size is an upper bound on the number of instructions, and groups is the number of capture groups.
 	size, groups int
-	// memory is what it takes once it is compiled.
+	// memory is the estimated size of the compiled pattern, in bytes.
 	memory int
 }
 
-// parsingPattern is the cost of parsing a regular expression. A class such as \pL has hundreds of ranges, and where case
-// is ignored each letter of a range is looked up.
+// parsingPattern returns the cost of parsing a regular expression. A class such as \pL has hundreds of ranges, and in
+// case-insensitive mode the parser looks up every character of a range.
 func parsingPattern(text string) cost {
 	const classBytes, rangeSteps = 16 << 10, 50_000
 	classes := strings.Count(text, `\p`) + strings.Count(text, `\P`)
@@ -48,7 +48,7 @@ func parsingPattern(text string) cost {
 
 var ignoresCase = regexp.MustCompile(`\(\?[msU]*i`)
 
-// parsePattern costs parsingPattern.
+// parsePattern parses a regular expression. The caller must charge parsingPattern(text) for it.
 func parsePattern(text string) (*syntax.Regexp, error) {
 	parsed, err := syntax.Parse(text, syntax.Perl)
 	if wrong := (*syntax.Error)(nil); errors.As(err, &wrong) {
@@ -57,7 +57,7 @@ func parsePattern(text string) (*syntax.Regexp, error) {
 	return parsed, err
 }
 
-// pattern checks a regular expression, and charges its parsing. flags, such as (?i), are put in front of it when it is compiled.
+// pattern validates a regular expression and charges for parsing it. flags, such as (?i), is the prefix it will be compiled with.
 func (l *loading) pattern(flags, text string) (pattern, error) {
 	const tooLarge = "the regular expression is too large: make it shorter, or have it repeat less"
 	parsing := parsingPattern(flags + text)
@@ -74,11 +74,11 @@ func (l *loading) pattern(flags, text string) (pattern, error) {
 	if p.size > maxPattern || p.matchingBytes() > patternBytes {
 		return pattern{}, errors.New(tooLarge)
 	}
-	// For a pattern that begins with ^, Go makes a table of all letters for each instruction: ^\pL{1,400}$ takes megabytes.
-	// An empty group in front means the same, and gets no tables.
-	const mostTables = 16 << 10
+	// For a pattern that starts with ^, Go builds a character table per instruction, so ^\pL{1,400}$ takes megabytes. Prepending
+	// an empty group avoids the tables without changing the meaning.
+	const maxTables = 16 << 10
 	tables := 16 * p.size * runes
-	if tables > mostTables {
+	if tables > maxTables {
 		p.runnable, tables = "(?:)"+text, 0
 	}
 	p.memory = 1024 + 88*p.size + 8*runes + tables
@@ -90,10 +90,10 @@ func compileWithin(before, text, after string) (*regexp.Regexp, error) {
 	if re, err := regexp.Compile(before + text + after); err == nil {
 		return re, nil
 	}
-	return regexp.Compile(before + text + `\E` + after) // it ends within a \Q
+	return regexp.Compile(before + text + `\E` + after) // text ends inside an unterminated \Q
 }
 
-// sizeOfPattern returns how many instructions r becomes at most, and how many letters and ends of ranges are in it.
+// sizeOfPattern returns an upper bound on r's instructions, and the number of literal characters and range bounds in r.
 func sizeOfPattern(r *syntax.Regexp) (size, runes int) {
 	runes = len(r.Rune)
 	for _, part := range r.Sub {
@@ -132,7 +132,7 @@ type compiledPattern struct {
 // String returns the regular expression as it was written.
 func (p *compiledPattern) String() string { return p.text }
 
-// matches searches a text under the meter. The result means nothing if that has met a limit.
+// matches reports whether text matches, and charges the work to m. The result is invalid if m has exceeded a limit.
 func (p *compiledPattern) matches(text string, m *meter) bool {
 	const short = 1 << 16 // instructions times bytes: a millisecond at most
 	if work := p.size * len(text); work <= short {
@@ -141,17 +141,16 @@ func (p *compiledPattern) matches(text string, m *meter) bool {
 	return p.MatchReader(&meteredText{rest: text, size: p.size, meter: m})
 }
 
-// matchesPerStep instructions of a regular expression count as a step, for each byte: seldom are all of them at work.
+// matchesPerStep is how many regexp instructions count as one step, per input byte. Usually only a few are active at once.
 const matchesPerStep = 64
 
-// meteredText is a text that ends early when the meter has met a limit.
+// meteredText is an io.RuneReader that charges a meter as it is read, and returns EOF early once a limit is exceeded.
 type meteredText struct {
 	rest       string
 	size, owed int
 	meter      *meter
 }
 
-// ReadRune implements io.RuneReader.
 func (t *meteredText) ReadRune() (rune, int, error) {
 	const batch = 256 * matchesPerStep
 	if t.owed += t.size; t.owed >= batch {

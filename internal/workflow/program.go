@@ -9,46 +9,46 @@ import (
 
 // Program is a compiled definition. It does not change, and any number of runs may use it at once.
 type Program struct {
-	// Namespace and Name are the document's, in lower case.
+	// Namespace and Name are document.namespace and document.name, in lower case.
 	Namespace, Name string
 	// Text is the definition as JSON, for Compile.
 	Text string
 	// Digest is a hash of Text.
 	Digest string
-	// Schedule says what starts runs, beside requests.
+	// Schedule describes the times and events that start runs automatically.
 	Schedule Schedule
-	// Hosts are the hosts that the definition spells out, each as host:port.
+	// Hosts lists the hosts that appear literally in the definition, each as host:port.
 	Hosts []string
 	// Secrets are the names in use.secrets.
 	Secrets []string
-	// Env has the values of $env; nil: the document has no EnvKey.
+	// Env holds the values of $env. It is nil if the document has no EnvKey.
 	Env map[string]any
-	// Emits and Targets are the places that need a Broker, and a target with a name.
+	// Emits locates the emit tasks, which need a Broker. Targets locates the calls that need a named target.
 	Emits, Targets []Place
-	// Listens need a Broker too, and Filters are theirs. Flows are the workflows of the namespace that "run" names:
-	// each is the target of its name.
+	// Listens locates the listen tasks, which need a Broker, and Filters holds their event filters. Flows lists the workflows in
+	// the same namespace that "run" tasks start; each is called as a target with the workflow's name.
 	Listens, Flows []Place
 	Filters        []*Filter
-	// Literals are the texts that seem to have an expression within them, and are taken as they are.
+	// Literals locates strings that seem to embed an expression but are used verbatim.
 	Literals []Place
-	// BadPatterns are the values in event filters that look like regular expressions and are none. Their Names say why.
+	// BadPatterns locates event filter values that look like regular expressions but do not compile. Each Name holds the reason.
 	BadPatterns []Place
-	// ErrorComparisons are the expressions that OtherErrorDomain is about.
+	// ErrorComparisons locates the expressions that deserve the OtherErrorDomain warning.
 	ErrorComparisons []Place
-	// CatchTraps are the catches that seldom do what is meant. Their Names say why, and what to write. Compile leaves them out.
+	// CatchTraps locates catches that are probably mistakes. Each Name holds the reason and a fix. Compile leaves this empty.
 	CatchTraps []Place
-	// EnvTraps are the durations and URLs that a value of $env spoils. Their Names say how.
+	// EnvTraps locates durations and URLs that a $env value makes invalid. Each Name holds the reason.
 	EnvTraps []Place
 
 	root       *task
-	tasks      []*task // all, as they are written
+	tasks      []*task // all tasks, in source order
 	definition any
 	labels     []label
 	memory     int
 
 	unrepeatableBranch bool
 	secretParameter    bool
-	keeps              bool // it has a KeepKey
+	keeps              bool // the definition uses KeepKey
 }
 
 // taskBytes is the memory of a compiled task, without its expressions and schemas.
@@ -57,7 +57,7 @@ const taskBytes = 1 << 10
 // Memory returns about how many bytes the Program takes.
 func (p *Program) Memory() int { return p.memory }
 
-// Description returns the exported fields of p alone, for those who keep them and start no run.
+// Description returns a copy of p without its compiled code, for callers that need the exported fields but start no runs.
 func (p *Program) Description() *Program {
 	d := *p
 	d.root, d.tasks, d.definition, d.labels, d.Filters = nil, nil, nil, nil, nil
@@ -67,7 +67,7 @@ func (p *Program) Description() *Program {
 	return &d
 }
 
-// Place is a field of a definition that refers to something outside of it.
+// Place is the location of a field in a definition. Name is what the field refers to, or a warning about it.
 type Place struct {
 	Line        int
 	Field, Name string
@@ -78,21 +78,21 @@ func (n node) place(name string) Place { return Place{Line: n.line, Field: n.fie
 // compiler is the state of one compilation.
 type compiler struct {
 	loading
-	at       Place // that was last looked at
+	at       Place // most recently visited field
 	program  *Program
 	root     node
 	lines    map[string]int
 	problems Problems
-	misspelt map[string]bool // fields that are missing because of a typo that is reported
+	misspelt map[string]bool // fields that are missing because of a typo that was already reported
 
-	expressions   map[[2]string]*expression // by text and known variables
+	expressions   map[[2]string]*expression // keyed by source and by the variables in scope
 	functions     map[string]*function
-	variables     []string // of the loops and catches around the task at hand
+	variables     []string // variables declared by the enclosing loops and catches
 	inCredentials bool     // $secrets is allowed
 	tasks         int
-	scheduleSize  int // of the patterns in schedule.on
-	computed      int // expressions so far, and calls of functions
-	unrepeatable  int // tasks so far, and calls of functions that have some
+	scheduleSize  int // total size of the regular expressions in schedule.on
+	computed      int // number of expressions and function calls compiled so far
+	unrepeatable  int // number of unrepeatable tasks so far, plus calls of functions that contain one
 }
 
 // Parse compiles a file with one document in YAML or JSON. The error is of type Problems.
@@ -107,9 +107,9 @@ func Parse(text []byte) (*Program, error) {
 	return FromYAML(&document, nil)
 }
 
-// FromYAML is Parse for a document that is parsed already. env overrides the values under its EnvKey.
+// FromYAML is like Parse for an already parsed document. env overrides the document's $env values.
 func FromYAML(document *yaml.Node, env map[string]string) (*Program, error) {
-	y := yamlReader{lines: map[string]int{"": document.Line}, room: MaxDefinition}
+	y := yamlReader{lines: map[string]int{"": document.Line}, remaining: MaxDefinition}
 	definition := y.read(document, "", 0)
 	if y.problems = append(y.problems, overrideEnv(definition, env, y.lines)...); len(y.problems) > 0 {
 		return nil, y.problems
@@ -117,7 +117,7 @@ func FromYAML(document *yaml.Node, env map[string]string) (*Program, error) {
 	return compile(definition, y.lines)
 }
 
-// Compile makes the Program again that has this Text.
+// Compile rebuilds a Program from its Text.
 func Compile(text string) (*Program, error) {
 	definition, err := decode([]byte(text))
 	if err != nil {

@@ -19,18 +19,18 @@ import (
 //
 //	{sidestepReference: ID, size, contentType, sha256}
 //
-// The ID leads to the run's own list of files and nowhere else, so a reference that is made up or copied opens nothing.
+// The ID is only looked up in the run's own list of files, so a forged or copied reference gives access to nothing.
 
-// KeepKey in the metadata of a call makes a File of its answer, and in that of the document of the run's input.
+// KeepKey is the metadata key that turns data into a File: the response if set on a call, or the run's input if set on the document.
 const KeepKey = ownPrefix + "keep"
 
 const (
 	referenceField = "sidestepReference"
 	maxFiles       = 4096
-	fileBytes      = 768 // of memory
+	fileBytes      = 768 // estimated memory per File
 )
 
-// File is stored with its run.
+// File describes data that a run passes on by reference. The description is saved with the run.
 type File struct {
 	ID          string `json:"id,omitempty"`
 	Size        int64  `json:"size"`
@@ -38,23 +38,23 @@ type File struct {
 	SHA256      string `json:"sha256"`
 	// Claim tells the FileStore where the data is.
 	Claim string `json:"claim"`
-	// Shared: an event may need the data after the run has ended.
+	// Shared is set if a stored event may need the data after the run has ended.
 	Shared bool `json:"shared,omitempty"`
-	// LinkedUntil is when its last signed URL expires.
+	// LinkedUntil is when the file's last signed URL expires.
 	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
 	// Data is set in place of Claim in a run without a FileStore, as in a test. Such a run is never saved.
 	Data []byte `json:"-"`
 }
 
-// FileStore is what a run asks of whoever stores its files. The methods do no I/O.
+// FileStore is a run's interface to the store that holds its files. Its methods do no I/O.
 type FileStore interface {
-	// SignedURL returns a URL that serves a file for some time; with 0, for the usual time.
+	// SignedURL returns a URL that serves f for the duration life. 0 selects the default duration.
 	SignedURL(f *File, from time.Time, life time.Duration) (url string, until time.Time, _ error)
 	// StoresEvents reports whether the events for an Effect.Target are stored, and so may outlive the run.
 	StoresEvents(target string) bool
 }
 
-// Insert is a file that belongs into the Body of a Request, before the byte At.
+// Insert is a file to be spliced into Request.Body at the byte offset At.
 type Insert struct {
 	At int
 	File
@@ -77,7 +77,7 @@ func KeepsInput(text string) bool {
 
 func (r *Run) mayHaveFiles() bool { return r.program.keeps || r.state.Files != nil }
 
-// keep compiles a KeepKey. form is the field that says how the same data is read.
+// keep compiles the KeepKey entry n and reports whether it is present. form is the "output" or "read" field for the same data.
 func (c *compiler) keep(n, form node) bool {
 	if n.oneOf("reference") != "" && form.data == "raw" {
 		form.problem("raw gives the data itself, and %s a reference to it: leave out one of them", KeepKey)
@@ -107,7 +107,7 @@ func FilesIn(saved io.Reader) (files []*File, _ error) {
 	return files, nil
 }
 
-// WantsAnswer reports whether Mail with a promised answer is to have Data, and whether a File. Before the promise it may be either.
+// WantsAnswer reports whether the named late answer is needed as Data or as a File. Before Promise is called, both may be true.
 func (r *Run) WantsAnswer(name string) (data, file bool) {
 	data, file = true, r.program.keeps
 	r.state.Root.walk(func(f *frame) {
@@ -127,7 +127,7 @@ func (r *Run) file(id string) *File {
 	return nil
 }
 
-// addFile makes the data of m a file of the run. key tells it from the others, and is the same in a replay.
+// addFile registers m's data as a file of the run. key distinguishes it from other files, and must be the same in a replay.
 func (r *Run) addFile(m *Message, key string) error {
 	var f File
 	switch {
@@ -150,7 +150,7 @@ func (r *Run) addFile(m *Message, key string) error {
 	return nil
 }
 
-// readMail leaves the Data or the File in a promised answer that may have both.
+// readMail chooses between the Data and the File of a late answer, which may carry both, according to what the task expects.
 func (r *Run) readMail(l *Mail, p *promise) error {
 	switch f := l.File; {
 	case p.Keeps && l.Choice == nil && l.Failure == nil:
@@ -166,7 +166,7 @@ func (f *File) reference() map[string]any {
 	return map[string]any{referenceField: f.ID, "size": int(f.Size), "contentType": f.ContentType, "sha256": f.SHA256}
 }
 
-// isReference is false for an object with further fields, which would be lost.
+// isReference reports whether data is a file reference. An object with extra fields is not, because those fields would be lost.
 func isReference(data any) bool {
 	members := object(data)
 	if members[referenceField] == nil {
@@ -180,41 +180,41 @@ func isReference(data any) bool {
 	return true
 }
 
-// fileSet has copies of the files that some data refers to, by their IDs. Any goroutine may read it. It is nil in a workflow
-// without files, whose data means nothing special.
+// fileSet holds copies of the files that some data refers to, keyed by ID. Any goroutine may read it. It is nil in a workflow
+// without files, where objects that look like references are ordinary data.
 type fileSet map[string]File
 
-// filesOf looks for references down to a depth.
+// filesOf returns the files that data refers to, searching at most depth levels deep.
 func (r *Run) filesOf(data any, depth int) fileSet {
 	if !r.mayHaveFiles() {
 		return nil
 	}
 	set := fileSet{}
-	var look func(data any, depth int)
-	look = func(data any, depth int) {
+	var visit func(data any, depth int)
+	visit = func(data any, depth int) {
 		if isReference(data) {
 			if f := r.file(textOf(object(data)[referenceField])); f != nil {
 				set[f.ID] = *f
 			}
 		} else if depth > 0 {
 			for _, member := range object(data) {
-				look(member, depth-1)
+				visit(member, depth-1)
 			}
 			for _, item := range items(data) {
-				look(item, depth-1)
+				visit(item, depth-1)
 			}
 		}
 	}
-	look(data, depth)
+	visit(data, depth)
 	return set
 }
 
-// deepestReference is where the arguments of a call can have one: in parameters.body.FIELD[].content.
+// deepestReference is the maximum depth of a file reference in a call's arguments: parameters.body.FIELD[].content.
 const deepestReference = 5
 
 func (s fileSet) isReference(data any) bool { return s != nil && isReference(data) }
 
-// find returns the file that data refers to, with the content type that data has; nil if data is no reference.
+// find returns the file that data refers to, or nil if data is not a reference. The reference's content type overrides the file's.
 func (s fileSet) find(data any) (*File, error) {
 	if !s.isReference(data) {
 		return nil, nil
@@ -230,7 +230,7 @@ func (s fileSet) find(data any) (*File, error) {
 	return &f, nil
 }
 
-// setFile makes a file the whole body.
+// setFile uses f as the entire request body.
 func (r *Request) setFile(f *File) error {
 	if given := strings.ToLower(r.Header["content-type"]); mediaTypeOf(given) == multipartType && !strings.Contains(given, "boundary") {
 		return expressionError("the body is a reference, but for %s it must be an object with the parts, such as {file: ${ . }}", multipartType)
@@ -242,7 +242,7 @@ func (r *Request) setFile(f *File) error {
 	return nil
 }
 
-// withoutFile moves the data of an event to its effect, if that is a reference.
+// withoutFile checks whether the event's data is a file reference. If so, it sets e.File and returns the event without its data.
 func withoutFile(e *Effect, event map[string]any) (_ map[string]any, err error) {
 	if e.File, err = e.files.find(event["data"]); e.File != nil {
 		event = maps.Clone(event)
@@ -251,7 +251,7 @@ func withoutFile(e *Effect, event map[string]any) (_ map[string]any, err error) 
 	return event, err
 }
 
-// signedURL is the function signed_url of jq. life is nil, or a duration.
+// signedURL implements the jq function signed_url. life is a duration, or nil for the default.
 func (m *meter) signedURL(reference, life any) any {
 	r := m.run
 	if r == nil || r.program == nil {

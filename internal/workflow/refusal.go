@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Refusal is the answer behind an error, for a catch alone. It is stored with the run in a field that earlier releases ignore.
+// Refusal is the HTTP response that caused an Error. Only a catch sees it. It is saved in a field that earlier releases ignore.
 type Refusal struct {
 	Body   string            `json:"body,omitempty"`
 	Header map[string]string `json:"header,omitempty"`
@@ -15,17 +15,17 @@ type Refusal struct {
 // MaxRefusal bounds the body of a Refusal, in bytes.
 const MaxRefusal = 64 << 10
 
-// refusal returns the error of an answer whose status is above highest, or nil.
+// refusal returns an error if the response status is above highest, and nil otherwise.
 func (o *Outcome) refusal(highest int) error {
 	if o.Status <= highest {
 		return nil
 	}
 	text := bytes.TrimPrefix(o.UTF8(), []byte("\ufeff"))
-	start := func(most int) string { return strings.TrimSpace(string(text[:min(len(text), most)])) }
+	start := func(maxBytes int) string { return strings.TrimSpace(string(text[:min(len(text), maxBytes)])) }
 	fault := newError(standardTypes+"communication", o.Status, "Answered "+strconv.Itoa(o.Status), "%s", start(maxDetail))
 	fault.Refusal = &Refusal{Body: strings.Clone(strings.ToValidUTF8(start(MaxRefusal), "")), Header: map[string]string{}}
 	for name, value := range o.Header {
-		if name != "set-cookie" { // many a catch passes all of its error on, and this may be a session
+		if name != "set-cookie" { // a cookie may hold a session, and catches often forward the whole error
 			fault.Refusal.Header[strings.ToValidUTF8(name, "")] = strings.ToValidUTF8(value, "\ufffd")
 		}
 	}
@@ -44,8 +44,8 @@ func (e *Error) refusalMemory() int {
 	return memory
 }
 
-// refusalMemory returns the bytes of all refusals that the run holds. They have a bound of their own beside the run's data, so
-// that many error pages at once fail no run that catches them.
+// refusalMemory returns the bytes of all error responses that the run holds. They are limited separately from the run's data, so
+// that a run that catches many large error pages at once does not fail.
 func (r *Run) refusalMemory() (memory int) {
 	r.state.Root.walk(func(f *frame) { memory += f.Failure.refusalMemory() + f.Caught.refusalMemory() })
 	return memory

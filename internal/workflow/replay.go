@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// ErrOtherWay says that a tape is not of this run, or that this release computes it otherwise than the one that has made it.
+// ErrOtherWay means that a replay diverged: the tape belongs to another run, or was recorded by a release that behaves differently.
 var ErrOtherWay = errors.New("the recorded results do not fit the run")
 
-// Replayer tells a run once more what its tape has. The run is as it was when the tape began, and does not record meanwhile.
+// Replayer feeds a recorded tape to a run. The run must be in the state in which the tape began, and must not be recording.
 type Replayer struct {
 	Run *Run
-	// Clock only says when to give way.
+	// Clock is only used to decide when to yield the CPU.
 	Clock func() time.Time
-	// Noted gets what Run.Note was given, and Delivered is told of each outcome.
+	// Noted is called for each entry recorded by Run.Note, and Delivered for each replayed outcome.
 	Noted     func(kind byte, text []byte)
 	Delivered func(*Effect, Outcome)
 
@@ -28,7 +28,7 @@ type Replayer struct {
 	broken bool
 }
 
-// Replay goes through one result of TakeTape. It computes, as Advance does.
+// Replay applies one result of TakeTape to the run. Like Advance, it can be CPU-intensive.
 func (p *Replayer) Replay(data []byte) error {
 	r := p.Run
 	for p.rest = data; len(p.rest) > 0 && !p.broken; {
@@ -66,10 +66,10 @@ func (p *Replayer) Replay(data []byte) error {
 	return nil
 }
 
-// HasUnseenMail reports whether the run has been woken with mail that the tape does not have.
+// HasUnseenMail reports whether the run has received signals (Mail) that are not on the tape.
 func (p *Replayer) HasUnseenMail() bool { return len(p.Run.tape.unseen) > 0 }
 
-// Resume lets the run go on and record. It gets its unseen mail, and the calls that were under way have their time anew.
+// Resume ends the replay and turns recording on. It restores signals missing from the tape, and pauses the timeouts of pending calls.
 func (p *Replayer) Resume() {
 	r := p.Run
 	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })
@@ -114,20 +114,20 @@ func (p *Replayer) advance() {
 	}
 }
 
-// replaceMail gives the run the unopened mail of the tape in place of its own. More may have come since.
+// replaceMail replaces the run's unopened signals with those on the tape. Signals that arrived later are moved to tape.unseen.
 func (p *Replayer) replaceMail() {
 	r, t := p.Run, &p.Run.tape
-	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *keptMail) bool {
+	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {
 		if l.Opened == 0 {
 			t.unseen = append(t.unseen, l)
 		}
 		return l.Opened == 0
 	})
 	for p.flag() {
-		seen := new(keptMail)
+		seen := new(bufferedMail)
 		p.json(seen)
 		r.state.Mail = append(r.state.Mail, seen)
-		t.unseen = slices.DeleteFunc(t.unseen, func(l *keptMail) bool { return l.For == seen.For && l.Event == seen.Event })
+		t.unseen = slices.DeleteFunc(t.unseen, func(l *bufferedMail) bool { return l.For == seen.For && l.Event == seen.Event })
 	}
 	r.sortMail()
 }
@@ -150,14 +150,14 @@ func (p *Replayer) outcome() Outcome {
 		return o
 	}
 	o.Header, o.Attributes, o.ContentType = p.fields(), p.fields(), string(p.text())
-	if p.flag() { // an opaque URL is written as it is
+	if p.flag() { // URL.String returns Opaque verbatim, so the URL need not be parsed
 		o.Request.Method, o.Request.URL.Opaque, o.Request.Header = string(p.text()), string(p.text()), p.fields()
 	}
 	o.Data = p.text()
 	return o
 }
 
-// number returns 0 once the tape is broken, which ends every list.
+// number reads a varint. Once the tape is found corrupt it returns 0, which terminates every loop that reads a list.
 func (p *Replayer) number() int64 {
 	n, length := binary.Varint(p.rest)
 	if p.broken = p.broken || length <= 0; p.broken {

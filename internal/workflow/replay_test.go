@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// twins returns a run that records, and the Replayer of another, whose clock is days ahead.
+// twins returns a recording run, and a Replayer for a second run whose clock is days ahead.
 func twins(t testing.TB, tasks string) (*Run, *Replayer) {
 	t.Helper()
 	p, err := Parse([]byte(header + "timeout: {after: PT10M}\ndo: " + tasks))

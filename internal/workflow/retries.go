@@ -9,13 +9,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// RetryKey in the metadata of a task or the document gives the calls within it their Retries. The innermost one counts.
+// RetryKey is the metadata key that sets Retries for all calls inside a task or document. The innermost setting wins.
 const RetryKey = ownPrefix + "retry"
 
 // HasRetries reports whether a Program.Text has a RetryKey.
 func HasRetries(text string) bool { return strings.Contains(text, `"`+RetryKey+`":`) }
 
-// Retries has the fields of a step's delivery that are about attempts. Those that are left out are nil or "".
+// Retries mirrors the retry fields of a step's delivery spec. Unset fields are nil or "".
 type Retries struct {
 	Retry                                   *int
 	BackoffPolicy                           string
@@ -57,7 +57,7 @@ func (n node) pause() *time.Duration {
 	return &d
 }
 
-// fault returns the error that a task gets from a call that has failed, or nil.
+// fault returns the error that a task sees for a failed call, or nil if the call succeeded.
 func (o *Outcome) fault() (fault *Error) {
 	if !errors.As(o.failure(), &fault) {
 		errors.As(o.refusal(399), &fault)
@@ -65,14 +65,14 @@ func (o *Outcome) fault() (fault *Error) {
 	return fault
 }
 
-// MayPass reports whether the outcome is one that Retries are for: no answer, 408, 429 or 5xx.
+// MayPass reports whether the failure may be transient and can be retried: no response, 408, 429 or 5xx.
 func (o *Outcome) MayPass() bool {
 	f := o.fault()
 	return f != nil && (f.Type == standardTypes+"communication" || f.Type == standardTypes+"timeout") &&
 		(f.Status == 408 || f.Status == 429 || f.Status >= 500)
 }
 
-// DealsWith reports whether a catch would take the failure of an effect, or a rival branch make up for it. It computes, as Advance does.
+// DealsWith reports whether a catch or a competing branch would handle e's failure. Like Advance, it can be CPU-intensive.
 func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	shared := o.fault()
 	if e.hasRival || shared == nil {
@@ -90,7 +90,7 @@ func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	return false
 }
 
-// wouldTake is also true if a condition fails, so that the author hears of that at once.
+// wouldTake reports whether t would catch fault. It also returns true if a condition has an error, so that the error surfaces at once.
 func (t tryTask) wouldTake(at activation, fault *Error) bool {
 	if !t.filter.matches(fault) {
 		return false

@@ -11,69 +11,69 @@ import (
 
 // Run is one execution of a Program. It belongs to one goroutine at a time.
 type Run struct {
-	// Draining keeps parallel loops from beginning more rounds, so that a moment comes without any call under way.
+	// Draining stops parallel loops from starting new iterations, so that the run reaches a point with no calls in flight.
 	Draining bool
-	// Began, unless nil, is called with the path of each task that begins.
+	// Began, if not nil, is called with the path of each task that starts.
 	Began func(task string)
-	// Took, unless nil, is called when a task takes mail.
+	// Took, if not nil, is called when a task consumes a signal (a late answer or an event).
 	Took func(task string, l *Mail)
-	// Lost, unless nil, is called with the error by which a competing branch loses. Nobody else hears of it.
+	// Lost, if not nil, is called when a competing branch fails and drops out. That error is not reported anywhere else.
 	Lost func(task string, fault *Error)
-	// Gate is passed when Advance or Save turns out to need much memory.
+	// Gate is acquired when Advance or Save turns out to need a lot of memory.
 	Gate Gate
-	// GiveWay, unless nil, is called every 50 ms of an Advance, and to wait for the Gate.
+	// GiveWay, if not nil, is called every 50 ms during Advance to yield the CPU, and also to wait for the Gate.
 	GiveWay GiveWay
-	// FileStore must be set if the run gets files with claims.
+	// FileStore must be set if the run receives files that have a Claim.
 	FileStore FileStore
 	// UnrepeatableTargets are the targets whose tasks count as unrepeatable, whatever their own metadata says.
 	UnrepeatableTargets []string
 
 	program *Program
 	state   state
-	visits  int // walks over the values
-	entered int // bytes of data that the run has read or made, and that its values may still hold: see tidy
+	visits  int // number of eachValue calls so far
+	entered int // bytes that the run has read or created and that its values may still retain; see tidy
 	ledger  ledger
 	tape    tape
 
-	// These are for one Advance.
+	// The fields below are reset by each Advance.
 	now     time.Time
 	meter   meter
 	step    Step
-	waiting int    // branches
-	opening moment // when the mail was sent that is being opened; 0: none is
+	waiting int    // number of waiting branches
+	opening moment // send time of the signal being processed, or 0
 }
 
-// Step is where a run stands after Advance. At most one of Output and Fault is set, and then nothing else is but Tasks.
+// Step is the state of a run after Advance. If Output or Fault is set (never both), Effects, Waits and Wake are empty.
 type Step struct {
-	// Output is the JSON that a completed run gives.
+	// Output is the JSON result of a completed run.
 	Output []byte
-	// OutputFile is set beside an Output that is a reference.
+	// OutputFile is set if Output is a file reference.
 	OutputFile *File
-	// Fault is an error that nothing has caught. The run stands before the failing task: another Advance begins there.
+	// Fault is an uncaught error. The run stays in front of the failed task, so another Advance tries that task again.
 	Fault *Error
-	// Effects are all that the run waits for. An effect keeps its address until it is delivered or no longer wanted.
+	// Effects lists all pending effects. Each keeps the same pointer across Steps until it is delivered or abandoned.
 	Effects []*Effect
-	// Waits are the answers and events that the run waits for, beside its Effects.
+	// Waits lists the late answers and events that the run is waiting for.
 	Waits []Wait
-	// Wake is when Advance is due even if no effect has ended; zero: never.
+	// Wake is when Advance must be called even if no effect has completed. Zero means never.
 	Wake time.Time
-	// Tasks are the paths of the tasks that wait, or of the task with the Fault. They have none for a fault of the whole run.
+	// Tasks holds the paths of the waiting tasks, or of the task that failed. It is empty if the Fault belongs to the run as a whole.
 	Tasks []string
 }
 
-// errWaiting is returned by a task that needs an effect, or time.
+// errWaiting is returned by a task that is blocked on an effect, a signal or a timer.
 var errWaiting = errors.New("waiting")
 
-// ended is returned by a task with "then: end", through all tasks around it.
+// ended is returned by a task with "then: end", and propagates through all enclosing tasks.
 type ended struct{ output *value }
 
 func (ended) Error() string { return "ended" }
 
-// Start begins a run. id must be unique: the ids of the run's events are made of it. The error is an *Error.
+// Start creates a run. id must be unique, because the IDs of the run's events are derived from it. The error is an *Error.
 func (p *Program) Start(id string, input Message) (*Run, error) {
 	r := &Run{program: p, state: state{ID: id, Context: &value{data: map[string]any{}}}}
 	if p.root.keeps {
-		_ = r.addFile(&input, "") // it is the first
+		_ = r.addFile(&input, "") // the first file cannot exceed maxFiles
 	}
 	data, err := p.Schedule.input(input)
 	if err != nil {
@@ -87,7 +87,7 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 	return r, nil
 }
 
-// Advance runs tasks until the run has ended, or all its branches wait. clock tells the time.
+// Advance runs tasks until the run has ended or all of its branches are waiting.
 func (r *Run) Advance(clock func() time.Time) Step {
 	r.startMeter(clock)
 	r.state.Root.walk((*frame).addQueued)
@@ -134,15 +134,15 @@ func (r *Run) advance() Step {
 			return Step{Output: text, OutputFile: file}
 		}
 	}
-	r.ledger.totals, r.ledger.tails = nil, tails{} // they may hold a result that was refused
-	r.state.Root.walk(func(f *frame) {             // a run that goes on later has its time anew, and asks again for its answers
+	r.ledger.totals, r.ledger.tails = nil, tails{} // these caches may retain a rejected result
+	r.state.Root.walk(func(f *frame) {             // if the run is resumed, its timeouts restart and calls awaiting late answers are repeated
 		f.Left, f.clock = 0, nil
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
 			f.forgetEffect()
 		}
-		f.Unsure, f.Conflict, f.Attempts = f.Unsure || f.effect != nil, 0, nil // the calls of other branches are cut off
+		f.Unsure, f.Conflict, f.Attempts = f.Unsure || f.effect != nil, 0, nil // calls in other branches are aborted
 	})
-	for _, l := range r.state.Mail { // its events are still there, however late it goes on
+	for _, l := range r.state.Mail { // mark events as unopened, so that they do not expire before the run is resumed
 		if l.Event != "" {
 			l.Opened = 0
 		}
@@ -158,29 +158,29 @@ func (r *Run) startMeter(clock func() time.Time) {
 	r.now = r.meter.read.Truncate(time.Millisecond)
 }
 
-// activation is a task at its frame, for the time of one Advance.
+// activation pairs a task with its frame for the duration of one Advance.
 type activation struct {
 	*Run
 	task  *task
 	frame *frame
 	scope scope
 
-	then              directive // chosen by the body, in place of the task's
+	then              directive // set by the task's body to override task.then
 	rawOutput, output *value
 }
 
-// scope is what a task has from the tasks around it.
+// scope is what a task inherits from its enclosing tasks.
 type scope struct {
-	// key names the way from the root, with the round of each loop and try on it. It is the same after a crash, in whichever
-	// order branches have run.
+	// key encodes the path from the root, including the iteration of each enclosing loop and try. It is the same after a crash,
+	// regardless of the order in which branches ran.
 	key       string
-	task      string // the path
+	task      string // path of the current task
 	variables *variable
 	retries   *Retries
-	try       *activation // the innermost one that may deal with its failures
-	competes  bool        // another branch may make up for them
-	once      bool        // it must not be repeated
-	onceWins  bool        // that was said further in than retries
+	try       *activation // innermost try that may catch the task's failures
+	competes  bool        // a competing branch may succeed if this one fails
+	once      bool        // the task must not be repeated
+	onceWins  bool        // once was declared on a more deeply nested task than retries, so it takes precedence
 }
 
 type variable struct {
@@ -194,7 +194,7 @@ func (s scope) with(name string, data any) scope {
 	return s
 }
 
-// runList goes on with a list of tasks at the frame f. It may be called again after the list has ended.
+// runList resumes a list of tasks from the frame f. It is safe to call again after the list has ended.
 func (r *Run) runList(tasks list, f *frame, outer scope) (*value, error) {
 	for f.At < len(tasks) {
 		t := tasks[f.At]
@@ -231,17 +231,17 @@ func (r *Run) callsUnrepeatableTarget(t *task) bool {
 	return sendsEvent && slices.Contains(r.UnrepeatableTargets, call.target)
 }
 
-// run goes on with the task as far as it can.
+// run executes the task until it completes, fails or has to wait.
 func (at *activation) run() (*value, error) {
 	before := at.step
 	output, err := at.proceed()
 	if errors.Is(err, errWaiting) {
 		return nil, err
 	}
-	at.step = before // the effects of its branches are no longer wanted
+	at.step = before // the task has ended, so drop the pending effects of its branches
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		fault.Instance, fault.task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.task, at.scope.task)
-		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil { // else the call has succeeded, and must not be made again
+		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil { // keep the result of a call that must not be made again
 			at.frame.forgetEffect()
 		}
 	}
@@ -270,7 +270,7 @@ func (at *activation) proceed() (output *value, err error) {
 	return at.finish(output)
 }
 
-// begin makes the task's input, unless its condition skips it.
+// begin starts the task and computes its input. It returns false if the task's "if" condition skips it.
 func (at *activation) begin() (wanted bool, err error) {
 	t, f := at.task, at.frame
 	if at.state.Tasks++; at.state.Tasks > maxTasks {
@@ -295,10 +295,10 @@ func (at *activation) begin() (wanted bool, err error) {
 	return true, err
 }
 
-// hasWaited gives the run its maxTasks anew. That limit is for runaways, and a run that waits has MaxLife.
+// hasWaited resets the count for maxTasks. That limit only stops runaway loops; a run that waits is limited by MaxLife.
 func (r *Run) hasWaited() { r.state.Tasks = 0 }
 
-// finish makes the task's output, and the run's context.
+// finish computes the task's output and updates the run's context.
 func (at *activation) finish(raw *value) (_ *value, err error) {
 	t := at.task
 	at.rawOutput = raw
@@ -321,7 +321,7 @@ func (at *activation) finish(raw *value) (_ *value, err error) {
 	return at.output, nil
 }
 
-// within sets a deadline when it is first asked, and returns an error once that has passed. limit may be nil.
+// within sets *deadline on the first call, and returns a timeout error once it has passed. A nil limit means no timeout.
 func (at *activation) within(limit *span, deadline *moment) error {
 	if limit == nil {
 		return nil
@@ -346,7 +346,7 @@ func (r *Run) wakeAt(m moment) {
 	}
 }
 
-// sleepUntil returns nil once the moment has come.
+// sleepUntil makes the task wait until m. It returns nil once m has passed.
 func (at *activation) sleepUntil(m moment) error {
 	if at.hasCome(m) {
 		return nil

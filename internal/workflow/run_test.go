@@ -24,7 +24,7 @@ func mustParse(t *testing.T, text string) *Program {
 	return p
 }
 
-// world runs workflows in virtual time. By default its servers answer by the path:
+// world runs workflows in virtual time. By default, the URL path determines how its fake servers respond:
 //
 //	/status/N  with that status       /slow  after a minute       /flaky  with 503, twice       else with the body
 type world struct {
@@ -32,7 +32,7 @@ type world struct {
 	saves    bool // the run is saved and restored before each Advance
 	perform  func(*Effect) Outcome
 	advanced func(*Run, Step)
-	calls    []string // as "second path"
+	calls    []string // one entry per call: the time in seconds, then the URL path
 	keys     []string
 	tasks    []string
 }
@@ -47,7 +47,7 @@ func (w *world) start(p *Program, input string) (Step, *Run) {
 }
 
 func (w *world) finish(r *Run) (Step, *Run) {
-	ends := map[string]time.Time{} // of the effects under way
+	ends := map[string]time.Time{} // completion times of the effects in flight
 	compiled, err := Compile(r.program.Text)
 	if err != nil {
 		panic(err)
@@ -201,7 +201,7 @@ func TestAnUnrepeatableCallIsNotMadeAgainAfterItsOutputHasFailed(t *testing.T) {
 	}
 }
 
-// randomTasks returns a list of tasks that take and give a number.
+// randomTasks returns a random list of tasks whose input and output are numbers.
 func randomTasks(random *rand.Rand, depth int) string {
 	var tasks []string
 	for i := range 1 + random.IntN(3) {

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Schedule says what starts runs, beside requests.
+// Schedule describes the times and events that start runs automatically.
 type Schedule struct {
-	// On is set if events of the Broker do. An event must have all attributes of one of the Filters; without Filters, all do.
+	// On is set if Broker events start runs. An event must match all attributes of one filter. With no Filters, every event matches.
 	On      *Place
 	Filters []map[string]string
-	// After is the time from the end of a scheduled run to the start of the next; 0: the schedule is not of that kind.
+	// After is the delay between the end of one scheduled run and the start of the next, or 0 if schedule.after is not set.
 	After time.Duration
-	// SkipsOverlap: a time of Next starts no run while that of an earlier time lasts.
+	// SkipsOverlap is set if a scheduled run is skipped while an earlier one is still running.
 	SkipsOverlap bool
 
 	read  string
@@ -20,7 +20,7 @@ type Schedule struct {
 	every time.Duration
 }
 
-// OverlapKey in document.metadata sets Schedule.SkipsOverlap.
+// OverlapKey is the key in document.metadata that sets Schedule.SkipsOverlap.
 const OverlapKey = "sidestep.dev/overlap"
 
 // minEvery is the shortest time between scheduled runs.
@@ -62,7 +62,7 @@ func (c *compiler) schedule(n node) (s Schedule) {
 	return s
 }
 
-// interval reads a time between runs.
+// interval compiles schedule.every or schedule.after.
 func (c *compiler) interval(n node) time.Duration {
 	if !n.given {
 		return 0
@@ -85,9 +85,9 @@ func (c *compiler) eventFilter(n node) map[string]string {
 		} else if !attributeName.MatchString(name) {
 			attribute.problem("the name of an attribute has only lower-case letters and digits")
 		} else if p := c.valuePattern(attribute, text); p != nil {
-			const mostSize = 4096 // the Broker matches them, outside of any turn
-			if c.scheduleSize += p.Size; c.scheduleSize > mostSize {
-				attribute.problem("the regular expressions of a schedule have %d letters at most, with their repetitions written out", mostSize)
+			const maxSize = 4096 // kept small because the Broker matches these patterns without metering
+			if c.scheduleSize += p.Size; c.scheduleSize > maxSize {
+				attribute.problem("the regular expressions of a schedule have %d letters at most, with their repetitions written out", maxSize)
 			}
 		}
 		filter[name] = text

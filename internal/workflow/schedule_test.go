@@ -9,7 +9,7 @@ import (
 func TestCronWhenTheClocksChange(t *testing.T) {
 	t.Parallel()
 	const layout = "2006-01-02T15:04"
-	// Each time, in UTC, is the next after the one before it.
+	// times lists consecutive firing times, in UTC.
 	for _, c := range []struct{ cron, times string }{
 		{"Europe/Rome 30 2 * * *", "2026-03-28T01:30 2026-03-29T01:00 2026-03-30T00:30"},
 		{"Europe/Rome 0,30 2,3 * * *", "2026-03-29T00:00 2026-03-29T01:00 2026-03-29T01:30 2026-03-30T00:00"},

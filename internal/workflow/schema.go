@@ -14,7 +14,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 )
 
-// maxSubschemas bounds a schema with its references written out.
+// maxSubschemas limits the size of a schema with its references expanded.
 const maxSubschemas = 10_000
 
 func (c *compiler) schema(n node) *jsonschema.Schema {
@@ -46,7 +46,7 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 		return nil, references.err
 	}
 	var size schemaSize
-	if size.add(document, "", "", 0); size.strays > 0 { // a reference can make a subschema of any value
+	if size.add(document, "", "", 0); size.strays > 0 { // a $ref can turn any value into a subschema
 		size = schemaSize{all: true}
 		size.add(document, "", "", 0)
 	}
@@ -57,9 +57,9 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 
 	const name = "urn:schema"
 	patterns := l
-	defer func() { patterns = nil }() // a compiled schema may keep the function below, and is not to keep the compiler alive
+	defer func() { patterns = nil }() // the compiled schema may retain the closure below, which must not keep the compiler alive
 	compiler := jsonschema.NewCompiler()
-	compiler.UseLoader(jsonschema.SchemeURLLoader{}) // it loads nothing
+	compiler.UseLoader(jsonschema.SchemeURLLoader{}) // an empty loader disables external references
 	compiler.UseRegexpEngine(func(text string) (jsonschema.Regexp, error) { return patterns.compilePattern(text) })
 	if err := compiler.AddResource(name, document); err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 	return compiler.Compile(name)
 }
 
-// compilePattern compiles each regular expression of a definition's schemas once.
+// compilePattern compiles a regular expression in a schema, and caches it for the whole definition.
 func (l *loading) compilePattern(text string) (jsonschema.Regexp, error) {
 	if known := l.patterns[text]; known != nil {
 		return known, nil
@@ -88,7 +88,7 @@ func (l *loading) compilePattern(text string) (jsonschema.Regexp, error) {
 	return l.patterns[text], nil
 }
 
-// lastCause returns the most specific part of an error of the library, without making the text of all the others.
+// lastCause returns the message of the most specific cause of a jsonschema error, without formatting all the other causes.
 func lastCause(err error) string {
 	var invalid *jsonschema.SchemaValidationError
 	var cause *jsonschema.ValidationError
@@ -104,27 +104,27 @@ func lastCause(err error) string {
 	return shorten(err.Error())
 }
 
-// maxSchemaParts bounds the values in a schema that could be subschemas. The library checks each, and keeps several errors
-// for each wrong one.
+// maxSchemaParts limits the number of values in a schema that could be subschemas. The jsonschema library checks each of them,
+// and keeps several errors for each invalid one.
 const maxSchemaParts = 2 * maxSubschemas
 
-// schemaSize measures what the library does to compile a schema, which cannot be interrupted.
+// schemaSize estimates the cost of compiling a schema in advance, because the jsonschema library cannot be interrupted.
 type schemaSize struct {
 	all bool // enums and examples count as parts too
 
 	parts      int // values that are not within an enum or an example
 	subschemas int
 	paths      int // bytes in the paths of the subschemas
-	strays     int // references to a place that is not known as a subschema: each makes the library copy its tables
-	steps      int // for numbers, and to see that the items of lists are unique
-	bytes      int // for numbers
+	strays     int // $refs that point outside $defs and definitions; each makes the library copy its tables
+	steps      int // steps for parsing numbers and for checking that list items are unique
+	bytes      int // memory for parsed numbers
 }
 
-// add measures data, which is under keyword, and that under parent. It returns the steps of comparing data with something.
+// add measures data and returns the steps that one comparison with it takes. keyword is data's key, and parent the key above it.
 func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing int) {
 	s.parts++
 	switch v := data.(type) {
-	case json.Number: // it is made a fraction for each comparison
+	case json.Number: // the library converts a number to a big.Rat for each comparison
 		digits := len(v) + abs(decimalOf(v).exponent)
 		s.steps, s.bytes = s.steps+digits, s.bytes+digits
 		return 10 + digits/4
@@ -147,7 +147,7 @@ func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing 
 				containers++
 			}
 		}
-		// The library compares all pairs of a short list. In a long one it goes by hashes, which containers can share.
+		// The library compares all pairs in a short list. In a long list it uses hashes, which can collide for lists and objects.
 		const short = 20
 		if len(v) <= short {
 			containers = len(v)
@@ -170,7 +170,7 @@ var (
 
 func abs(n int) int { return max(n, -n) }
 
-// cost has squares, as the library searches a list for each subschema.
+// cost returns the estimate. It has quadratic terms because the library does a linear search for each subschema.
 func (s *schemaSize) cost() cost {
 	return cost{
 		steps: s.steps + 100*s.subschemas + s.paths + s.subschemas*s.subschemas/16 + s.strays*s.subschemas,
@@ -178,7 +178,7 @@ func (s *schemaSize) cost() cost {
 	}
 }
 
-// referenceCheck refuses references that lead out of a schema or in a circle.
+// referenceCheck rejects external and circular references in a schema.
 type referenceCheck struct {
 	root    any
 	visited int

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A run never has a secret. The parts of a call that may need a secret stay templates until the call is made:
+// A run's state never contains a secret. The parts of a call that may read one stay unevaluated until the request is sent:
 //
 //	Request.Credentials --Resolve(secrets)--> Access --Apply--> the request that is sent
 //	                                            '-----Mask----> the answer, as the run may have it
@@ -20,13 +20,12 @@ const secretsVariable = "$secrets"
 
 var (
 	secretName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,251}[a-zA-Z0-9])?$`)
-	// secretMention finds $secrets, and the name after it if that is written out.
+	// secretMention matches $secrets, and captures the secret's name if it is a literal.
 	secretMention = regexp.MustCompile(`\$secrets\b(?:\.([a-zA-Z_]\w*)|\.?\[?\s*"([^"\\]+)")?`)
-	// dashedSecret finds a name that jq takes for a subtraction.
+	// dashedSecret matches a secret name with a dash, which jq would parse as a subtraction.
 	dashedSecret = regexp.MustCompile(`\$secrets\.(\w+-[\w-]+)`)
 )
 
-// declareSecrets reads use.secrets.
 func (c *compiler) declareSecrets(n node) {
 	for _, item := range n.items() {
 		if name := item.text(); item.isString() && !secretName.MatchString(name) {
@@ -36,7 +35,7 @@ func (c *compiler) declareSecrets(n node) {
 	}
 }
 
-// checkSecret reports at n unless the secret is declared.
+// checkSecret records a problem at n if name is not declared in use.secrets.
 func (c *compiler) checkSecret(n node, name string) {
 	if !slices.Contains(c.program.Secrets, name) {
 		n.problem("use.secrets has no %.40q%s", name, hint(name, c.program.Secrets))
@@ -64,7 +63,7 @@ func (c *compiler) secretsOf(n node, e *expression) (names []string) {
 	return names
 }
 
-// withSecrets is template for a field in which $secrets is allowed.
+// withSecrets compiles a template in which $secrets is allowed.
 func (c *compiler) withSecrets(n node) template {
 	c.inCredentials = true
 	defer func() { c.inCredentials = false }()
@@ -104,17 +103,17 @@ func splitSecret(t template) (open, secret template) {
 		slices.DeleteFunc(slices.Clone(members), func(m member) bool { return !readsSecrets(m.template) })
 }
 
-// credentialsTemplate is the login of a request, and its URL, headers and query as far as they read secrets.
+// credentialsTemplate holds a request's login, and those parts of its URL, headers and query that read secrets.
 type credentialsTemplate struct {
 	login          login
 	uri            *expression
 	headers, query template
-	written        []string // values of the header authorization in the file; the request has them already
+	written        []string // literal authorization headers in the definition; already in the request, listed here for masking
 
-	secrets, variables []string // that they read
+	secrets, variables []string // names of the secrets and variables that the templates read
 }
 
-// newCredentials returns nil if there are none.
+// newCredentials builds a credentialsTemplate. It returns nil if all arguments are empty.
 func newCredentials(l login, uri *expression, headers, query template) *credentialsTemplate {
 	if l.kind == "" && uri == nil && headers == nil && query == nil {
 		return nil
@@ -146,7 +145,7 @@ func (t *credentialsTemplate) remember(at *activation, arguments map[string]any)
 	}
 }
 
-// of returns the Credentials of an effect, whose arguments remember has seen. t may be nil.
+// of returns the Credentials for e. arguments must have been passed to remember before. t may be nil.
 func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentials {
 	if t == nil {
 		return nil
@@ -168,16 +167,16 @@ type Credentials struct {
 // Secrets returns the names of the secrets that Resolve needs.
 func (c *Credentials) Secrets() []string { return c.template.secrets }
 
-// Access has the values that Credentials add to one attempt at a request.
+// Access holds the resolved Credentials for one attempt at a request.
 type Access struct {
 	// Mask hides the secrets that the attempt sends.
 	Mask Mask
 
 	authorization string
 	header        map[string]string
-	url           *url.URL // nil: it has no secret
+	url           *url.URL // nil unless the URL contains a secret
 	query         string
-	client        *client // nil: the login needs no token
+	client        *client // nil unless the login needs an OAuth token
 }
 
 // resolution is the state of one Resolve.
@@ -188,7 +187,7 @@ type resolution struct {
 	secrets map[string]map[string]string
 }
 
-// Resolve computes the credentials with secrets, which has the keys and values of each by its name. The error is an *Error.
+// Resolve evaluates the credentials. secrets maps each secret's name to its keys and values. The error is an *Error.
 func (c *Credentials) Resolve(secrets map[string]map[string]string, clock func() time.Time) (*Access, error) {
 	all := make(map[string]any, len(secrets))
 	for name, keys := range secrets {
@@ -230,7 +229,7 @@ func (r *resolution) resolve(t *credentialsTemplate) error {
 	return r.resolveURL(t.uri)
 }
 
-// fill fills the template of headers or a query, which may be nil, and hides its secrets.
+// fill evaluates a template for headers or a query, and adds its secrets to the mask. t may be nil.
 func (r *resolution) fill(t template, what string) (any, error) {
 	if t == nil {
 		return nil, nil
@@ -245,7 +244,7 @@ func (r *resolution) fill(t template, what string) (any, error) {
 	return data, r.hide(t, data)
 }
 
-// hide adds to the mask the texts that t has made of secrets. data is the result of t.
+// hide adds the values that t derived from secrets to the mask. data is the result of evaluating t.
 func (r *resolution) hide(t template, data any) (err error) {
 	switch t := t.(type) {
 	case listTemplate:
@@ -260,7 +259,7 @@ func (r *resolution) hide(t template, data any) (err error) {
 		if t.secrets == nil {
 			return nil
 		}
-		if data == nil { // else a misspelt key would send the request without it
+		if data == nil { // otherwise a misspelt key would send the request without the secret
 			return r.lacks(t.secrets[0], t.text+" is null")
 		}
 		if text, isScalar := scalarText(data); isScalar {
@@ -271,8 +270,8 @@ func (r *resolution) hide(t template, data any) (err error) {
 	return err
 }
 
-// hideWithin adds the values of secrets to the mask that are in JSON. The longest are taken out first: a name such as "shop" is not
-// sent just because a token has it.
+// hideWithin masks the values of the named secrets that occur in the JSON text sent. It removes the longest values first, so that
+// a short value such as "shop" is not masked merely because a token contains it.
 func (r *resolution) hideWithin(sent string, names []string) {
 	var values []string
 	for _, name := range names {
@@ -287,7 +286,7 @@ func (r *resolution) hideWithin(sent string, names []string) {
 	}
 }
 
-// lacks returns the error of a secret without a key that is needed.
+// lacks returns the error for a secret that is missing a required key.
 func (r *resolution) lacks(secret, what string) *Error {
 	return ConfigurationError("%.100s: the secret %s has the keys [%s]", what, secret, strings.Join(slices.Sorted(maps.Keys(r.secrets[secret])), ", "))
 }

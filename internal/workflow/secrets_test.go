@@ -18,7 +18,7 @@ var granted = map[string]map[string]string{
 
 const useSecrets = "use: {secrets: [shop, my-idp]}\n"
 
-// sent returns a request with its credentials.
+// sent resolves the credentials of open and returns the request as it would be sent.
 func sent(t *testing.T, open *Request, secrets map[string]map[string]string) (*Request, *Access) {
 	t.Helper()
 	access, err := open.Credentials.Resolve(secrets, time.Now)

@@ -14,9 +14,9 @@ import (
 
 var (
 	leadingOrigin = regexp.MustCompile(`(?i)^"(https?://[\w.:\[\]-]+)[/?]`)
-	// keyMention is secretMention with the key after it.
+	// keyMention is like secretMention, but also captures the key that follows the secret's name.
 	keyMention = regexp.MustCompile(secretMention.String() + `\]?(?:\.([a-zA-Z_]\w*)|\.?\[?"([^"\\]+)")`)
-	// credentialInQuery finds values by their names. To hide all would spoil answers that have a "true" or the date of a version.
+	// credentialInQuery matches query values with credential-like names. Masking all values, such as "true", would corrupt responses.
 	credentialInQuery = regexp.MustCompile(`(?i)(?:key|tok|token|secret|sig|signature|pass|password|pwd|auth|code)=([^&#]+)`)
 )
 
@@ -31,7 +31,7 @@ func placeholderOf(uri *expression) string {
 func ShownURL(u *url.URL) string { return u.Scheme + "://" + u.Host + shownPath(u) }
 
 func shownPath(u *url.URL) string {
-	if u.Path == "/"+hidden { // a placeholder
+	if u.Path == "/"+hidden { // the placeholder for a secret URL
 		return u.Path
 	}
 	segments := strings.Split(u.EscapedPath(), "/")
@@ -43,7 +43,7 @@ func shownPath(u *url.URL) string {
 	return strings.Join(segments, "/")
 }
 
-// MaskOfPath hides the tokens that a definition has written into the path or query of a URL. Error pages tend to repeat them.
+// MaskOfPath returns a Mask for the tokens in u's path or query that are hard-coded in definition. Error pages often echo them.
 func MaskOfPath(u *url.URL, definition string) *Mask {
 	m := new(Mask)
 	for _, token := range address.TokensOf(u.String()) {
@@ -61,7 +61,7 @@ func (r *Request) HostIsSecret() bool {
 
 // resolveURL computes the URL, and adds its secret parts to the mask.
 func (r *resolution) resolveURL(uri *expression) error {
-	for _, found := range keyMention.FindAllStringSubmatch(uri.text, -1) { // jq joins a text with null, and says nothing
+	for _, found := range keyMention.FindAllStringSubmatch(uri.text, -1) { // check the keys first, because jq silently concatenates null
 		secret, key := cmp.Or(found[1], found[2]), cmp.Or(found[3], found[4])
 		if _, given := r.secrets[secret][key]; secret != "" && !given {
 			return r.lacks(secret, "the endpoint needs the key "+key)
@@ -75,29 +75,29 @@ func (r *resolution) resolveURL(uri *expression) error {
 	if len(text) > maxRequestHead {
 		return LimitError("the URL is longer than %d KiB", maxRequestHead>>10)
 	}
-	if r.url, _ = parseURL(text); r.url == nil { // its error quotes the URL
+	if r.url, _ = parseURL(text); r.url == nil { // discard the error, because it quotes the URL
 		return expressionError("%.100s: want a URL with http:// or https://, and without a password; the result has a secret in it, and is not shown", uri.text)
 	}
 	found, unescaped := false, withoutEscapes(text)
 	for _, name := range uri.secrets {
 		for _, secret := range r.secrets[name] {
 			isSent := strings.Contains(text, secret) || strings.Contains(unescaped, strings.ReplaceAll(secret, "+", " "))
-			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.text, secret) { // else it is there by chance
+			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.text, secret) { // skip values that match only by chance
 				r.Mask.addPartOfURL(secret)
 				found = true
 			}
 		}
 	}
-	if r.Mask.add(text); !found { // the secret was encoded or cut, so any part may have it
+	if r.Mask.add(text); !found { // the secret was encoded or truncated, so it could be in any part of the URL
 		r.Mask.addPartOfURL(text)
 	}
 	return nil
 }
 
-// addPartOfURL hides a secret, and the pieces that a server may repeat alone: its path, its query, each value that is named
-// like a credential, and each segment or value that is too long to be an ordinary word.
+// addPartOfURL masks a secret that is part of a URL. It also masks the pieces that a server may echo separately: the path, the
+// query, values with credential-like names, and segments or values that are too long to be ordinary words.
 func (m *Mask) addPartOfURL(secret string) {
-	const shortestPath, shortestToken, mostTokens = 8, 16, 16
+	const shortestPath, shortestToken, maxTokens = 8, 16, 16
 	m.add(secret)
 	if u, err := url.Parse(secret); err == nil && u.Host != "" {
 		secret = u.RequestURI()
@@ -107,7 +107,7 @@ func (m *Mask) addPartOfURL(secret string) {
 			m.add(piece)
 		}
 	}
-	for _, found := range credentialInQuery.FindAllStringSubmatch(secret, mostTokens) {
+	for _, found := range credentialInQuery.FindAllStringSubmatch(secret, maxTokens) {
 		m.add(found[1])
 		if value, err := url.QueryUnescape(found[1]); err == nil {
 			m.add(value)
@@ -115,14 +115,14 @@ func (m *Mask) addPartOfURL(secret string) {
 	}
 	tokens := 0
 	for piece := range strings.FieldsFuncSeq(secret, func(c rune) bool { return strings.ContainsRune("/?&=", c) }) {
-		if len(piece) >= shortestToken && tokens < mostTokens {
+		if len(piece) >= shortestToken && tokens < maxTokens {
 			m.add(piece)
 			tokens++
 		}
 	}
 }
 
-// urlFor returns the URL to which a request is sent, without the query of its credentials.
+// urlFor returns the URL to send a request to, before the secret query parameters are added.
 func (a *Access) urlFor(open *Request) (url.URL, error) {
 	if a.url == nil {
 		return *open.URL, nil

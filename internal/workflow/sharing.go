@@ -13,16 +13,16 @@ import (
 // jq copies only what it changes, so the values of a run share most of their parts. A shared part counts once, and stays
 // shared when the run is copied or stored.
 
-// identity is where a list, an object or a text is in memory. It keeps that alive.
+// identity identifies a list, object or string by its memory address. Holding an identity keeps the data alive.
 type identity struct {
 	address unsafe.Pointer
-	length  int // of a list or a text: a slice begins where its whole does
+	length  int // distinguishes a list or string from its prefixes, which have the same address
 }
 
-// sharedText is the length from which a text can count as shared.
+// sharedText is the minimum length of a string for which sharing is tracked.
 const sharedText = 64
 
-// identityOf reports false for data that is too small for its sharing to matter.
+// identityOf returns the identity of data, and whether data is large enough for sharing to matter.
 func identityOf(data any) (_ identity, matters bool) {
 	switch v := data.(type) {
 	case string:
@@ -35,21 +35,21 @@ func identityOf(data any) (_ identity, matters bool) {
 	return identity{}, false
 }
 
-// identical reports whether a and b are one value, without reading them.
+// identical reports whether a and b are the same value in memory, without a deep comparison.
 func identical(a, b any) bool {
 	x, _ := identityOf(a)
 	y, _ := identityOf(b)
 	return x == y && reflect.TypeOf(a) == reflect.TypeOf(b) && (isContainer(a) || a == b)
 }
 
-// census measures data, and each shared part once.
+// census measures data, counting each shared part once.
 type census struct {
 	extent
 	copies bool
 	seen   map[identity]any
 }
 
-// add returns data, or a copy of it that holds no other memory.
+// add measures data and returns it. If c.copies is set, it returns a deep copy that retains no other memory.
 func (c *census) add(data any) any {
 	id, matters := identityOf(data)
 	if c.nodes++; matters {
@@ -85,7 +85,7 @@ func (c *census) add(data any) any {
 	return data
 }
 
-// cloneTop copies data without its items and members.
+// cloneTop returns a shallow copy of data.
 func cloneTop(data any) any {
 	switch v := data.(type) {
 	case string:
@@ -104,12 +104,12 @@ func cloneTop(data any) any {
 	return data
 }
 
-// A stored run lists its repeats: the places with a part that an earlier place has too. Places are numbered in the order of
-// the text, without those within a repeat. Each repeat is two varints: how far it is from the last one, and the earlier place.
+// A saved run lists its repeats: nodes that share their data with an earlier node. Nodes are numbered in JSON order, skipping
+// those inside a repeat. Each repeat is two varints: the distance from the previous repeat, and the number of the earlier node.
 
-// folding finds the repeats.
+// folding finds the shared parts of a run's values when the run is saved.
 type folding struct {
-	omits       bool // a repeat becomes null
+	omits       bool // replace each repeated part with null
 	first       map[identity]int
 	place, last int
 	repeats     []byte
@@ -136,10 +136,10 @@ func (f *folding) fold(data any) any {
 	return data
 }
 
-// unfold puts the earlier parts at the repeats in some values that have just been read.
+// unfold restores sharing in freshly decoded values, by replacing each repeat with the earlier part that it refers to.
 func unfold(values []any, repeats []byte) {
 	next := func() int {
-		n, length := binary.Uvarint(repeats) // 0 at the end
+		n, length := binary.Uvarint(repeats) // returns 0 when repeats is exhausted
 		repeats = repeats[length:]
 		return int(n)
 	}
@@ -157,7 +157,7 @@ func unfold(values []any, repeats []byte) {
 	eachPart(values, visit, true)
 }
 
-// eachPart visits the items or members of data in order, and may replace them with the results.
+// eachPart visits the items or members of data in order. If replaces is set, it stores visit's results in their place.
 func eachPart(data any, visit func(any) any, replaces bool) {
 	switch v := data.(type) {
 	case []any:

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// span is a duration, which may be computed.
+// span is a duration that is either fixed or computed by an expression.
 type span struct {
 	fixed    time.Duration
 	computed template
@@ -55,13 +55,13 @@ func durationOf(data any) (time.Duration, error) {
 	return d, err
 }
 
-// timeLeft is durationOf for a wait, which is often computed as a deadline minus now, and may be over already.
+// timeLeft is like durationOf, but turns a negative duration into 0. A wait is often computed from a deadline that may have passed.
 func timeLeft(data any) (time.Duration, error) {
 	d, err := signedDuration(data)
 	return max(d, 0), err
 }
 
-// negativeISO matches -PT5S, and PT-5S as an expression makes it of a negative number.
+// negativeISO matches -PT5S, and also PT-5S, which results from interpolating a negative number.
 var negativeISO = regexp.MustCompile(`^(PT?)?-`)
 
 func signedDuration(data any) (time.Duration, error) {

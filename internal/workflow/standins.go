@@ -8,22 +8,22 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/address"
 )
 
-// These match in a Program.Text, where the quotes of jq are escaped.
+// These patterns are applied to a Program.Text, which is JSON, so quotes inside jq expressions are escaped.
 var (
 	secretKeyMention = regexp.MustCompile(`\$secrets` + strings.Repeat(`(?:\.([a-zA-Z_]\w*)|\.?\[?\\"([^"\\]+)\\"\]?)`, 2))
 	loginFromSecret  = regexp.MustCompile(`"(basic|bearer|oauth2|oidc)":\{"use":"([^"]+)"`)
 	keyOfURL         = regexp.MustCompile(`(?i)authority|url|uri|endpoint`)
 )
 
-// StandIns returns what a test needs to run a Program.Text: its values of $env, with URLs masked, and made-up values
-// for the keys that it reads of secrets.
+// StandIns returns what a test needs to run a Program.Text: the $env values with URLs masked, and dummy values for the secret
+// keys that the workflow reads.
 func StandIns(text string) (env map[string]string, secrets map[string]map[string]string) {
 	definition, _ := decode([]byte(text))
 	metadata := object(object(object(definition)["document"])["metadata"])
 	env, secrets = map[string]string{}, map[string]map[string]string{}
 	for name, value := range object(metadata[EnvKey]) {
 		env[name], _ = scalarText(value)
-		if strings.Contains(env[name], "://") && !strings.Contains(env[name], "{") { // a template has to keep its variables
+		if strings.Contains(env[name], "://") && !strings.Contains(env[name], "{") { // masking would destroy the variables of a URI template
 			env[name] = address.Display(env[name])
 		}
 	}
@@ -52,7 +52,7 @@ func StandIns(text string) (env map[string]string, secrets map[string]map[string
 	return env, secrets
 }
 
-// SeesBytes reports whether a Program.Text has a call that gives the bytes or the content type of its answer.
+// SeesBytes reports whether any call in a Program.Text outputs the raw bytes or the content type of its response.
 func SeesBytes(text string) bool {
 	return strings.Contains(text, `"output":"raw"`) || strings.Contains(text, `"output":"response"`)
 }

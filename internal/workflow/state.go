@@ -8,87 +8,89 @@ import (
 	"time"
 )
 
-// state is all that a run must remember. It is stored as JSON, so later releases have to read its fields.
+// state is the persistent part of a run. It is stored as JSON, so later releases must be able to read its fields.
 type state struct {
-	// Files come first, for FilesIn.
+	// Files must be the first field, because FilesIn reads only the start of the JSON.
 	Files []*File `json:"files,omitempty"`
 
 	ID      string `json:"id"`
-	Tasks   int    `json:"tasks"` // that have begun since the last wait
+	Tasks   int    `json:"tasks"` // number of tasks started since the last wait
 	Context *value `json:"context"`
 	Root    *frame `json:"root"`
-	// Mail waits for a task to take it, and Heard are hashes of the last events that were taken.
-	Mail  []*keptMail `json:"letters,omitempty"`
-	Heard []string    `json:"heard,omitempty"`
-	// UnsureUntil: the run is unsure of the calls that it begins before then. See unsure.go.
+	// Mail holds the signals that no task has consumed yet. Heard holds hashes of recently consumed events, to drop duplicates.
+	Mail  []*bufferedMail `json:"letters,omitempty"`
+	Heard []string        `json:"heard,omitempty"`
+	// UnsureUntil is the time until which new calls are marked Unsure, as another process may have sent them. See unsure.go.
 	UnsureUntil moment `json:"unsureUntil,omitempty"`
 	// Moved is Move.At of the last MoveTo.
 	Moved moment `json:"moved,omitempty"`
-	// Bookmark is for whoever keeps the tape.
+	// Bookmark is an opaque string for the code that stores the tape. See SetBookmark.
 	Bookmark string `json:"bookmark,omitempty"`
 }
 
 // frame is a position in a list of tasks, and the progress of the task there.
 type frame struct {
-	// Round tells the frames of one task apart: it is the number of the loop's round, the fork's branch or the try's attempt.
+	// Round distinguishes the child frames of one task. It is the number of the loop iteration, fork branch or try attempt.
 	Round int `json:"round,omitempty"`
-	// Lap counts the directives that have led back in the list.
+	// Lap counts how often a "then" directive has jumped backwards in the list.
 	Lap int `json:"lap,omitempty"`
 	At  int `json:"at,omitempty"`
-	// FormerName is the name that the task began with, if a move has renamed it. The keys of its effects keep that name.
+	// FormerName is the task's original name if a migration renamed it. Effect keys keep using that name.
 	FormerName string `json:"formerName,omitempty"`
-	// Exited: the list was left with "exit". Lost: the branch has failed, and others still compete.
+	// Exited is set if the list was left with "then: exit". Lost is set if the branch failed while others were still competing.
 	Exited bool `json:"exited,omitempty"`
 	Lost   bool `json:"lost,omitempty"`
-	// Raw is the input as it came; at the end of the list, the list's output. Input is nil until the task has begun.
+	// Raw is the task's untransformed input, or the list's output once the list has ended. Input is nil until the task starts.
 	Raw      *value   `json:"raw"`
 	Input    *value   `json:"input,omitempty"`
 	Started  moment   `json:"started,omitempty"`
 	Deadline moment   `json:"deadline,omitempty"`
 	Children []*frame `json:"children,omitempty"`
 
-	// Until ends a wait, or the pause before a retry.
+	// Until is when a wait task, or the delay before a retry, ends.
 	Until moment `json:"until,omitempty"`
 
-	// A loop has Items. A parallel loop has begun the rounds before Next, and collects their Outputs. A listen has both, too.
+	// Items is a loop's list, Next the first iteration not yet started, and Outputs the results of a parallel loop. A listen task
+	// uses Items and Outputs too.
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
-	// UsualNames are further names that a listen waits for, by the written ones: see listen.go.
+	// UsualNames maps a listen task's wait names to their canonical variants, which it also waits for. See listen.go.
 	UsualNames map[string]string `json:"usualNames,omitempty"`
 
-	// A try has Caught an error once its catch runs.
+	// Caught is the error that a try task's catch is handling.
 	Caught          *Error `json:"caught,omitempty"`
 	AttemptDeadline moment `json:"attemptDeadline,omitempty"`
 
-	// An effect is made of Arguments, and ends with Result or Failure.
+	// Arguments holds the evaluated inputs of the task's effect. Result or Failure is set when the effect completes.
 	Arguments *value `json:"arguments,omitempty"`
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
-	// Its call may end with a Promise. Asked counts the broken promises: their links are spent, so the next call has a new key.
+	// Promise is set if the call will answer late. Asked counts failed promises; each uses up its link, so the next call gets a
+	// new key.
 	Promise *promise `json:"promise,omitempty"`
 	Asked   int      `json:"asked,omitempty"`
-	// Unsure: an attempt under the call's key may still be at work. Conflict is when the server has first said so.
+	// Unsure is set if the server may still be processing an earlier attempt with this key. Conflict is the time of its first 409.
 	Unsure   bool   `json:"unsure,omitempty"`
 	Conflict moment `json:"conflict,omitempty"`
-	// LimitKey is evaluated with the Arguments.
+	// LimitKey is the call's key in its Limit. It is evaluated together with Arguments.
 	LimitKey string `json:"limitKey,omitempty"`
-	// Attempts is nil until one has failed.
+	// Attempts is nil until an attempt has failed.
 	Attempts *Attempts `json:"attempts,omitempty"`
-	// Left, unless 0, is the milliseconds of a call's timeout that stands still, in place of Deadline: see calltime.go.
+	// Left is the remaining milliseconds of a paused call timeout. If it is not 0, Deadline is ignored. See calltime.go.
 	Left  moment `json:"left,omitempty"`
 	clock *callTime
-	taped timers // as Replay has them
+	taped timers // the timer values that a replay of the tape would arrive at
 }
 
-// moment is a time in Unix milliseconds; 0 is none.
+// moment is a time in Unix milliseconds. 0 means unset.
 type moment int64
 
 func momentOf(t time.Time) moment { return moment(t.UnixMilli()) }
 func (m moment) time() time.Time  { return time.UnixMilli(int64(m)).UTC() }
 
-// only returns the frame's one child, which begins with the input.
+// only returns f's single child frame, creating it with input if necessary.
 func (f *frame) only(input *value) *frame {
 	if f.Children == nil {
 		f.Children = []*frame{{Raw: input}}
@@ -100,7 +102,7 @@ func (f *frame) forgetEffect() {
 	if f.Promise != nil && f.Promise.Until != 0 {
 		f.Asked, f.Unsure = f.Asked+1, false
 	}
-	f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // a call that is under way is cut off
+	f.Unsure, f.Conflict = f.Unsure || f.effect != nil, 0 // aborting a call in flight leaves its outcome unknown
 	f.Arguments, f.Result, f.Failure, f.effect, f.Promise, f.Attempts = nil, nil, nil, nil, nil, nil
 	f.Left, f.clock = 0, nil
 }
@@ -124,7 +126,7 @@ func (s *state) eachReference(visit func(**value)) {
 	})
 }
 
-// eachValue visits each value of the run once, and some others, which may be nil.
+// eachValue calls visit once for each distinct value in the run and in others, skipping nil.
 func (r *Run) eachValue(visit func(*value), others ...*value) {
 	r.visits++
 	once := func(v *value) {
@@ -139,19 +141,19 @@ func (r *Run) eachValue(visit func(*value), others ...*value) {
 	}
 }
 
-// Size returns about how many bytes the run's data has as JSON, with its shared parts written out.
+// Size estimates the bytes of the run's data as JSON, with shared parts expanded.
 func (r *Run) Size() (size int) {
 	r.eachValue(func(v *value) { size += v.size })
 	return size
 }
 
-// saved is a run as JSON. Its frames refer to values by their positions.
+// saved is the JSON form of a run. Its frames refer to values by their index in Values.
 type saved struct {
 	Format int `json:"format"`
 	state
 	Values     []json.RawMessage `json:"values"`
 	Definition json.RawMessage   `json:"definition"`
-	// Kinds has the result of kindsOf for the values that need it, by their positions.
+	// Kinds holds the result of kindsOf for the values that need it, keyed by index in Values.
 	Kinds map[int]string `json:"kinds,omitempty"`
 	// Repeats are the shared parts of the Values: see sharing.go.
 	Repeats []byte `json:"repeats,omitempty"`
@@ -161,24 +163,23 @@ type saved struct {
 const (
 	plainFormat   = 1
 	escapedFormat = 2
-	// foldedFormat is escapedFormat with null for each repeat. It is only for runs that releases without it fail as too large.
+	// foldedFormat extends escapedFormat by storing repeated parts as null. It is only used for runs too large for older releases.
 	foldedFormat = 3
-	// filesFormat is foldedFormat for a run with files, which releases without it would lose.
+	// filesFormat is foldedFormat for a run with files. It has its own number because older releases would lose the files.
 	filesFormat = 4
 )
 
-// MaxSaved bounds the result of Save, in bytes. JSON may need six bytes for one of a text.
+// MaxSaved is the maximum size of Save's result, in bytes. JSON escaping can expand one byte of a string to six.
 const MaxSaved = 16 * MaxData
 
-// MarshalJSON implements json.Marshaler.
+// MarshalJSON encodes v as its index in saved.Values.
 func (v *value) MarshalJSON() ([]byte, error) {
 	return strconv.AppendInt(nil, int64(v.number), 10), nil
 }
 
-// UnmarshalJSON implements json.Unmarshaler.
 func (v *value) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, &v.number) }
 
-// Save returns the run as JSON, with its definition: a run ends by the definition with which it began.
+// Save serializes the run as JSON. It includes the definition, so that a run finishes with the definition that it started with.
 func (r *Run) Save() []byte {
 	s := saved{Format: plainFormat, state: r.state, Definition: json.RawMessage(r.program.Text), Kinds: map[int]string{}}
 	r.startMeter(func() time.Time { return r.now })
@@ -186,7 +187,7 @@ func (r *Run) Save() []byte {
 	r.meter.needs(writingCopies * max(r.valueMemory(), r.entered))
 	var values []any
 	r.eachValue(func(v *value) { v.number, values = len(values), append(values, v.data) })
-	if size := r.Size(); size > MaxData/16 { // a small run loses little with its sharing
+	if size := r.Size(); size > MaxData/16 { // preserving shared parts is not worthwhile for a small run
 		f := folding{omits: size > MaxData, first: map[identity]int{}}
 		eachPart(values, f.fold, true)
 		if s.Repeats = f.repeats; f.omits && f.repeats != nil {
@@ -221,8 +222,8 @@ func (r *Run) Save() []byte {
 	return text.Bytes()
 }
 
-// Restore undoes Save. It trusts the text, so the caller must know that Save has made it. program is Compile, or a cache
-// in front of it.
+// Restore loads a run from the output of Save. It does not validate text, so text must come from a trusted source. program is
+// Compile or a caching wrapper around it.
 func Restore(text []byte, program func(text string) (*Program, error)) (*Run, error) {
 	var s saved
 	if err := json.Unmarshal(text, &s); err != nil {

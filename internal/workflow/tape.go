@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// A run has no I/O and no clock, so its way follows from what it is told. Its tape has all of that. Replay tells it the same
-// again, from the same start, and it arrives where it was.
+// A run does no I/O and has no clock of its own, so its inputs fully determine its behavior. The tape records those inputs.
+// Replaying the tape from the same starting state brings the run to the same point.
 
-// The operations on a tape. They are a stored format: each is this byte, and then varints and texts with their lengths.
+// These are the tape's opcodes, which are a stored format. Each is followed by varints and length-prefixed strings.
 const (
 	opAdvance = iota + 1
 	opDeliver
@@ -21,17 +21,17 @@ const (
 	opDeliverFile
 )
 
-// tape is what a run has been told since TakeTape.
+// tape records a run's inputs since the last TakeTape.
 type tape struct {
 	on   bool
 	data []byte
 
-	// A long Advance reads the clock again. ticks counts the places where the run could notice that, and readings has where it did.
+	// ticks counts the calls of Run.tick in this Advance. readings records the ticks at which the run's time moved forward.
 	ticks     int
 	readings  []clockReading
 	replaying bool
-	// unseen is the mail that the run has, and that it had not got when the tape was made.
-	unseen []*keptMail
+	// unseen holds the signals that arrived after the tape was recorded.
+	unseen []*bufferedMail
 }
 
 type clockReading struct {
@@ -50,17 +50,17 @@ func (f *frame) timers() timers {
 	return t
 }
 
-// Record turns the tape on or off.
+// Record turns recording on or off, and clears the tape.
 func (r *Run) Record(on bool) { r.tape = tape{on: on} }
 
-// TakeTape returns what the run has been told since the last call.
+// TakeTape returns what has been recorded since the last call.
 func (r *Run) TakeTape() []byte {
 	data := r.tape.data
 	r.tape.data = nil
 	return data
 }
 
-// Note puts something of the caller's own on the tape. Replay hands it back.
+// Note records caller-defined data on the tape. A replay passes it to Replayer.Noted.
 func (r *Run) Note(kind byte, text []byte) {
 	if r.tape.on {
 		r.tape.numbers(opNote, int64(kind))
@@ -68,13 +68,13 @@ func (r *Run) Note(kind byte, text []byte) {
 	}
 }
 
-// Now returns the time that the run's tasks see. In a replay it is the tape's.
+// Now returns the time that the run's tasks see. During a replay it is the recorded time.
 func (r *Run) Now() time.Time { return r.now }
 
-// Bookmark returns what SetBookmark was given before the run was saved; "" if a release without tapes has saved it.
+// Bookmark returns the string last passed to SetBookmark. It is "" if the run was saved by a release without tapes.
 func (r *Run) Bookmark() string { return r.state.Bookmark }
 
-// SetBookmark has Save keep a text that says where the run's tape goes on.
+// SetBookmark sets a string that is saved with the run and tells the caller where the run's tape continues.
 func (r *Run) SetBookmark(text string) { r.state.Bookmark = text }
 
 func (t *tape) numbers(all ...int64) {
@@ -90,7 +90,7 @@ func putText[T string | []byte](t *tape, all ...T) {
 	}
 }
 
-// flag returns is, so that the caller can write what depends on it.
+// flag writes a boolean and returns it, so that the caller can write optional data after it.
 func (t *tape) flag(is bool) bool {
 	if is {
 		t.numbers(1)
@@ -109,13 +109,13 @@ func (t *tape) fields(all map[string]string) {
 	}
 }
 
-// json is for what is rare, and is stored as JSON in a saved run, too.
+// json writes v as JSON. It is used for rare values that a saved run also stores as JSON.
 func (t *tape) json(v any) {
-	text, _ := json.Marshal(v) // of texts, numbers and times
+	text, _ := json.Marshal(v) // strings, numbers and times always marshal
 	putText(t, text)
 }
 
-// tick lets the run see the clock's latest reading: a timeout that begins after long computing must not have lost that time.
+// tick moves r.now to the latest clock reading, so that a timeout that starts after a long computation gets its full duration.
 func (r *Run) tick() {
 	t := &r.tape
 	switch t.ticks++; {
@@ -149,7 +149,7 @@ func (r *Run) tapeAdvance() {
 	t.flag(false)
 }
 
-// tapeReadings ends what tapeAdvance has begun.
+// tapeReadings completes the entry that tapeAdvance started, by appending the clock readings taken during the Advance.
 func (r *Run) tapeReadings() {
 	for _, read := range r.tape.readings {
 		r.tape.numbers(int64(read.tick), int64(read.now))
@@ -158,7 +158,7 @@ func (r *Run) tapeReadings() {
 	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })
 }
 
-// tapeEffect begins an operation on an effect, and reports whether that is to go on. An effect that is no longer wanted changes nothing.
+// tapeEffect starts a tape entry for e. It writes nothing and returns false if recording is off or e is no longer pending.
 func (r *Run) tapeEffect(op int64, e *Effect) bool {
 	if all := r.step.Effects; !r.tape.on || e.number >= len(all) || all[e.number] != e {
 		return false
@@ -167,10 +167,10 @@ func (r *Run) tapeEffect(op int64, e *Effect) bool {
 	return true
 }
 
-// checksumOf lets Replay notice that a run has taken another way.
+// checksumOf hashes e's key, so that Replay can detect when a run diverges from its tape.
 func checksumOf(e *Effect) int64 { return int64(crc32.ChecksumIEEE([]byte(e.Key))) }
 
-// tapeOutcome leaves out the header fields that the task does not read: they are many bytes, and may have a session.
+// tapeOutcome records o. It omits the headers unless the task reads them, because they are large and may contain a session.
 func (r *Run) tapeOutcome(e *Effect, o *Outcome) {
 	t := &r.tape
 	t.numbers(int64(o.Status), int64(o.RetryAfter))

@@ -22,26 +22,26 @@ type task struct {
 	timeout               *span
 	then                  directive
 	unrepeatable          bool
-	keeps                 bool // its answer is a File; of the whole workflow, its input
+	keeps                 bool // the response is stored as a File; on the root task, this applies to the run's input
 	answersWithin         time.Duration
 	retries               *Retries
 	limit                 *Limit
 	body                  body
 }
 
-// body is the work of one kind of task.
+// body implements one kind of task.
 type body interface {
-	// resume goes on from the frame as far as it can. The error is errWaiting, ended or an *Error.
+	// resume continues from the frame until the task completes or has to wait. The error is errWaiting, ended or an *Error.
 	resume(at *activation) (output *value, err error)
 }
 
-// transform is one of the fields input, output and export. Both parts are optional.
+// transform is a task's compiled "input", "output" or "export" field. The template and the schema may each be nil.
 type transform struct {
 	template template
 	schema   *jsonschema.Schema
 }
 
-// directive says which task is next: one with a name, or as a constant says. "" is continue.
+// directive is the value of a "then" field: the name of the next task, or one of the constants below. "" means continue.
 type directive string
 
 const (
@@ -50,7 +50,7 @@ const (
 	thenEnd      directive = "end"
 )
 
-// list is tasks that run one after the other.
+// list is a sequence of tasks.
 type list []*task
 
 // Keys in the metadata of a task.
@@ -61,7 +61,7 @@ const (
 	answersKey    = ownPrefix + "answers-within"
 )
 
-// siblings are the directives that the tasks of a list may have, beside continue and end.
+// siblings lists the valid "then" values for the tasks of one list, apart from continue and end.
 type siblings []string
 
 func (c *compiler) list(n node) list { return c.listWith(n, string(thenExit)) }
@@ -75,7 +75,7 @@ func (c *compiler) listWith(n node, directives ...string) (tasks list) {
 	return tasks
 }
 
-// kindFields are the fields that say which kind a task is, each with the other fields of that kind. "for" comes before "do".
+// kindFields lists the fields of each kind of task; the first identifies the kind. "for" precedes "do" because a loop has both.
 var kindFields = [][]string{
 	{"call", "with"},
 	{"for", "while", "do"},

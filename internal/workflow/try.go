@@ -19,18 +19,18 @@ type tryTask struct {
 	handlers list
 	then     directive
 
-	place    Place // of the catch
-	computes bool  // its tasks may have expressions
+	place    Place // location of the catch in the definition
+	computes bool  // the tasks in the try may contain expressions
 }
 
-// condition is the fields when and exceptWhen, which are both optional.
+// condition holds the optional "when" and "exceptWhen" fields.
 type condition struct{ when, exceptWhen *expression }
 
 type retryPolicy struct {
 	condition
 	delay                *span
 	backoff              string
-	retries              int // negative: any number
+	retries              int // negative means unlimited
 	attemptTime, allTime *span
 	jitterFrom, jitterTo *span
 }
@@ -86,7 +86,7 @@ func (c *compiler) retry(n node) *retryPolicy {
 	return p
 }
 
-// catchable returns err if it is an error of the language that a task may deal with, else nil.
+// catchable returns err as an *Error if a workflow may catch it, and nil otherwise.
 func catchable(err error) *Error {
 	if fault := (*Error)(nil); errors.As(err, &fault) && fault.Type != limitType {
 		return fault
@@ -128,7 +128,7 @@ func (t tryTask) attempt(at *activation) (*value, error) {
 	return output, err
 }
 
-// catch prepares the next attempt, or the handlers. It returns the error if that is to be passed on.
+// catch sets up either a retry or the catch's handler tasks. It returns an error if the fault must propagate instead.
 func (t tryTask) catch(outer *activation, fault *Error) error {
 	fault.Instance = cmp.Or(fault.Instance, outer.task.pointer)
 	at, f := *outer, outer.frame
@@ -157,7 +157,7 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 	return nil
 }
 
-// onlyRetries reports whether the catch passes on the errors after which it does not retry.
+// onlyRetries reports whether the catch has a retry policy but no handlers, so that errors it does not retry propagate.
 func (t tryTask) onlyRetries() bool { return t.retry != nil && t.handlers == nil && t.then == "" }
 
 func (filter *Error) matches(e *Error) bool {
@@ -188,8 +188,8 @@ func (c condition) holds(at *activation) (bool, error) {
 	return !excepted, err
 }
 
-// pauseBefore returns whether there is an nth retry, and the pause before it. p may be nil.
-func (p *retryPolicy) pauseBefore(at *activation, n int, least time.Duration) (pause time.Duration, again bool, err error) {
+// pauseBefore returns the delay before the nth retry, and whether that retry is allowed. p may be nil.
+func (p *retryPolicy) pauseBefore(at *activation, n int, minDelay time.Duration) (pause time.Duration, again bool, err error) {
 	if p == nil || p.retries >= 0 && n > p.retries {
 		return 0, false, nil
 	}
@@ -212,8 +212,8 @@ func (p *retryPolicy) pauseBefore(at *activation, n int, least time.Duration) (p
 	case "exponential":
 		factor = math.Exp2(float64(min(n-1, 64)))
 	}
-	pause = max(least, time.Duration(min(float64(delay)*factor, float64(MaxLife)))) + from
-	if to > from { // by a hash and not by chance, so that a run that is repeated takes the same way
+	pause = max(minDelay, time.Duration(min(float64(delay)*factor, float64(MaxLife)))) + from
+	if to > from { // derive the jitter from a hash, so that a repeated run behaves identically
 		h := fnv.New64a()
 		h.Write([]byte(strconv.Itoa(n) + at.state.ID + at.scope.key))
 		pause += time.Duration(h.Sum64() % uint64(to-from))

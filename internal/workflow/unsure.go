@@ -2,32 +2,32 @@ package workflow
 
 import "time"
 
-// A call whose outcome is unknown may still be at work. Its server then answers a repeat under the same key with 409, which is
-// not the call's result. So a run remembers of which calls it is unsure, for as long as they have their keys.
+// A server may still be processing a call whose outcome is unknown. It then answers a retry with the same idempotency key with
+// 409, which is not the call's real result. So a run marks such calls as unsure for as long as they keep their key.
 
-// Patience is for how long a call that may still be at work is repeated after a 409.
+// Patience is how long a call that the server may still be processing is retried after its first 409.
 const Patience = time.Minute
 
-// Doubt notes that an attempt at an effect has an unknown outcome.
+// Doubt records that the outcome of an attempt at e is unknown.
 func (r *Run) Doubt(e *Effect) {
 	if e.frame.effect == e {
 		e.frame.Unsure = true
 	}
 }
 
-// DoubtAll notes that another process may have taken the run further before some time. Nobody knows how far, so the run is unsure
-// of all calls that it begins while those of that process may be at work.
+// DoubtAll records that another process may have advanced the run until the given time. Its calls are unknown and may still be in
+// progress, so every call that the run starts until Patience after that time is marked as unsure.
 func (r *Run) DoubtAll(before time.Time) {
 	r.state.UnsureUntil = max(r.state.UnsureUntil, momentOf(before.Add(Patience)))
 }
 
-// IsUnsure reports whether the run stands at a call that may still be at work.
+// IsUnsure reports whether the run has a call that a server may still be processing.
 func (r *Run) IsUnsure() (unsure bool) {
 	r.state.Root.walk(func(f *frame) { unsure = unsure || f.Unsure })
 	return unsure
 }
 
-// Conflict notes that an effect has got a 409. It returns when it got its first, and whether the effect is to be tried again.
+// Conflict records a 409 response to e. It returns the time of e's first 409, and whether e should be retried.
 func (r *Run) Conflict(e *Effect, now time.Time) (since time.Time, again bool) {
 	f := e.frame
 	if f.effect != e || !f.Unsure {

@@ -15,16 +15,16 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
 )
 
-// The library compiles schemas and words the errors, but it does not validate: it cannot be interrupted, keeps an error for
-// each wrong item, and can be made to compare all pairs of a list. So this file walks the compiled schema under the meter, and
-// stops at the first mismatch. A test holds its verdicts to the library's.
+// We use the jsonschema library to compile schemas and format errors, but not to validate. Its validator cannot be interrupted,
+// keeps an error for each invalid item, and can take quadratic time on a list. This file walks the compiled schema under the
+// meter instead, and stops at the first mismatch. A test checks that both validators agree.
 
-// validate checks a value against s, which may be nil. what names the value.
+// validate checks v against s, which may be nil. what names the value in errors.
 func (at *activation) validate(s *jsonschema.Schema, v *value, what string) error {
 	if s == nil {
 		return nil
 	}
-	if err := v.checkWhole(4*MaxData, "the "+what); err != nil { // comparing two items cannot give way
+	if err := v.checkWhole(4*MaxData, "the "+what); err != nil { // comparing two items cannot be interrupted, so limit their size
 		return err
 	}
 	at.meter.begin("the check of a schema", briefSteps)
@@ -47,7 +47,7 @@ type mismatch struct {
 
 func fails(k jsonschema.ErrorKind) *mismatch { return &mismatch{kind: k} }
 
-// stopped is the mismatch of a validation that has met a limit.
+// stopped returns a placeholder mismatch that ends a validation once a limit is exceeded.
 func stopped() *mismatch { return fails(&kind.FalseSchema{}) }
 
 func (m *mismatch) within(segment string) *mismatch {
@@ -63,23 +63,23 @@ func (m *mismatch) String() string {
 	return e.Error()
 }
 
-// clip shortens a text from outside, so that a message has room for more.
+// clip truncates untrusted text, so that it does not crowd out the rest of an error message.
 func clip(text string) string {
-	const most = 100
-	if len(text) <= most {
+	const maxBytes = 100
+	if len(text) <= maxBytes {
 		return text
 	}
-	return strings.ToValidUTF8(text[:most], "") + "..."
+	return strings.ToValidUTF8(text[:maxBytes], "") + "..."
 }
 
-// validation is one check of a value.
+// validation is the state of validating one value against a schema.
 type validation struct {
 	*meter
 	depth int
 }
 
-// evaluated notes the items of a list, or the members of an object in the order of their names, that a keyword has seen.
-// It is nil unless unevaluatedItems or unevaluatedProperties is going to ask.
+// evaluated marks the list items, or the object members in name order, that some keyword has evaluated. It is nil unless
+// unevaluatedItems or unevaluatedProperties needs it.
 type evaluated []bool
 
 func (e evaluated) add(i int) {
@@ -90,7 +90,7 @@ func (e evaluated) add(i int) {
 
 // apply checks data against s. If it matches, the parts that s has evaluated are added to outer.
 func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mismatch {
-	// A schema can hide a reference to itself from the check at load, under a name that is also a keyword.
+	// The load-time check misses a circular reference that sits under a name that is also a keyword.
 	if v.depth > 4*maxDepth || s.DynamicRef != nil || s.RecursiveRef != nil {
 		v.exceeded = cmp.Or(v.exceeded, LimitError("the schema refers to itself"))
 	}
@@ -106,7 +106,7 @@ func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mis
 	var seen evaluated
 	if outer != nil || s.UnevaluatedItems != nil || s.UnevaluatedProperties != nil {
 		seen = make(evaluated, len(items(data))+len(object(data)))
-		_ = v.spend(len(seen)/4, 0) // the next subschema notices
+		_ = v.spend(len(seen)/4, 0) // the next subschema checks for an exceeded limit
 	}
 	v.depth++
 	wrong := v.keywords(s, asJSON(data), seen)
@@ -163,7 +163,7 @@ func (v *validation) anyType(s *jsonschema.Schema, data any) *mismatch {
 		return nil
 	}
 	check, price := s.Format.Validate, cost{steps: len(text) / 16}
-	if s.Format.Name == "regex" { // the library would compile it
+	if s.Format.Name == "regex" { // only parse the pattern; the library would also compile it
 		check, price = func(any) error { _, err := parsePattern(text); return err }, parsingPattern(text)
 	}
 	if price.bytes > patternBytes {
@@ -195,7 +195,7 @@ func (v *validation) isAmong(data any, values ...any) bool {
 			return true
 		}
 	}
-	_ = v.spend(work.steps(), 0) // it is bounded by the size of the schema
+	_ = v.spend(work.steps(), 0) // charging afterwards is safe, because the schema's size bounds the work
 	return false
 }
 
@@ -203,7 +203,7 @@ func (v *validation) object(s *jsonschema.Schema, members map[string]any, seen e
 	missing := func(names []string) (lacking []string) {
 		_ = v.spend(len(names)/16, 0)
 		for _, name := range names {
-			if _, has := members[name]; !has && len(lacking) < mostNamed {
+			if _, has := members[name]; !has && len(lacking) < maxNamed {
 				lacking = append(lacking, name)
 			}
 		}
@@ -234,8 +234,8 @@ func (v *validation) object(s *jsonschema.Schema, members map[string]any, seen e
 	return cmp.Or(eachEntry(s.Dependencies, depends), eachEntry(s.DependentRequired, depends), eachEntry(s.DependentSchemas, depends))
 }
 
-// mostNamed is how many missing or surplus members a message names.
-const mostNamed = 16
+// maxNamed is the maximum number of missing or unexpected members that an error message lists.
+const maxNamed = 16
 
 func eachEntry[V any](entries map[string]V, check func(string, any) *mismatch) *mismatch {
 	for name, entry := range entries {
@@ -280,7 +280,7 @@ func (v *validation) members(s *jsonschema.Schema, members map[string]any, seen 
 		if other, is := s.AdditionalProperties.(*jsonschema.Schema); is && len(schemas) == 0 {
 			schemas = append(schemas, other)
 		}
-		if len(schemas) == 0 && s.AdditionalProperties == false && len(surplus) < mostNamed {
+		if len(schemas) == 0 && s.AdditionalProperties == false && len(surplus) < maxNamed {
 			surplus = append(surplus, clip(name))
 		}
 		if len(schemas) > 0 || s.AdditionalProperties != nil {
@@ -380,7 +380,7 @@ func (v *validation) text(s *jsonschema.Schema, text string) *mismatch {
 }
 
 func (v *validation) matches(r jsonschema.Regexp, text string) bool {
-	p, _ := r.(*compiledPattern) // our compiler makes no others
+	p, _ := r.(*compiledPattern) // compilePattern returns no other type
 	return p.matches(text, v.meter)
 }
 
@@ -389,7 +389,7 @@ func (v *validation) number(s *jsonschema.Schema, number json.Number) *mismatch 
 		return nil
 	}
 	n, _ := new(big.Rat).SetString(string(number))
-	// Fractions take time by their digits, so the clock is read after each long one.
+	// Arithmetic on long numbers is slow, so charge for each operand by its length.
 	for _, operand := range [...]*big.Rat{n, s.Minimum, s.Maximum, s.ExclusiveMinimum, s.ExclusiveMaximum, s.MultipleOf} {
 		if operand != nil && v.spend((operand.Num().BitLen()+operand.Denom().BitLen())/512, 0) != nil {
 			return stopped()
@@ -410,7 +410,7 @@ func (v *validation) number(s *jsonschema.Schema, number json.Number) *mismatch 
 	return nil
 }
 
-// combinations reports the mismatch of the last alternative where none matches.
+// combinations checks not, allOf, anyOf, oneOf and if. When no alternative matches, it returns the last one's mismatch.
 func (v *validation) combinations(s *jsonschema.Schema, data any, seen evaluated) (wrong *mismatch) {
 	if s.Not != nil && v.apply(s.Not, data, nil) == nil {
 		return fails(&kind.Not{})

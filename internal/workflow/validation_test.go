@@ -13,15 +13,15 @@ import (
 
 func pick[T any](random *rand.Rand, from ...T) T { return from[random.IntN(len(from))] }
 
-func several(random *rand.Rand, least, most int, one func() string) string {
-	parts := make([]string, least+random.IntN(most-least+1))
+func several(random *rand.Rand, lo, hi int, one func() string) string {
+	parts := make([]string, lo+random.IntN(hi-lo+1))
 	for i := range parts {
 		parts[i] = one()
 	}
 	return strings.Join(parts, ",")
 }
 
-// randomData has few names and values, so that schemas often have something to say about it.
+// randomData returns random JSON. It uses few distinct names and values, so that random schemas often apply to it.
 func randomData(random *rand.Rand, depth int) string {
 	inner := func() string { return randomData(random, depth-1) }
 	switch which := random.IntN(3); {
@@ -123,7 +123,7 @@ func signs(length int) string {
 	return strings.Join(lists, ",")
 }
 
-// It is not parallel, as it counts what the process allocates.
+// This test is not parallel, because it measures the allocations of the whole process.
 func TestValidationTakesLittleMemoryAndEnds(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector changes what is allocated")

@@ -10,32 +10,32 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// value is JSON data as jq has it, with its size. Frames share a value by its address, so that it counts, and is saved, once.
+// value is JSON data in jq's representation, with its size. Frames share values by pointer, so each is counted and saved once.
 type value struct {
 	data    any
-	size    int  // if it shared nothing
-	memory  int  // likewise
-	counted bool // in the run's ledger
+	size    int  // size with shared parts counted at every occurrence
+	memory  int  // memory with shared parts counted at every occurrence
+	counted bool // already counted in the run's ledger
 
-	number int // its position in a saved run
-	visit  int // the last walk that has seen it
+	number int // index in saved.Values
+	visit  int // number of the last eachValue call that visited this value
 }
 
-// extent measures data. Parts of data may be shared, so that [., .] doubles it for nothing: the walk stops at a limit.
+// extent measures data. The walk stops at a limit, because [., .] doubles the size of shared data at almost no cost.
 type extent struct {
 	nodes, bytes int
 	memory       int
-	digits       int // of long numbers, which the size leaves out
-	limit        int // of size
+	digits       int // digits of long numbers, which size does not include
+	limit        int // size at which the walk stops
 	unfit        bool
 }
 
-// nodeSize is what each number, string, array or object counts for, beside the bytes of texts.
+// nodeSize is the size counted for each number, string, array or object, in addition to the bytes of strings.
 const nodeSize = 8
 
 func (e *extent) size() int { return e.nodes*nodeSize + e.bytes }
 
-// measure returns the extent of data. Its size is beyond limit if the data is too large, too deep, or has too long a number.
+// measure returns the extent of data. The size exceeds limit if data is too large, is nested too deeply or has an overlong number.
 func measure(data any, limit int) extent {
 	e := extent{limit: limit}
 	if e.add(data, 0); e.unfit {
@@ -73,7 +73,7 @@ func (e *extent) addOwn(data any) {
 	switch v := data.(type) {
 	case string:
 		e.bytes, e.memory = e.bytes+len(v), e.memory+textBytes(len(v))
-	case json.Number: // exact arithmetic on a long number, or on its exponent, takes minutes
+	case json.Number: // exact arithmetic can take minutes on a long number or a large exponent
 		exponent := strings.IndexAny(string(v), "eE")
 		e.unfit = len(v) > maxDigits || exponent >= 0 && len(v)-exponent > len("e+308")
 		e.memory, e.digits = e.memory+textBytes(len(v)), e.digits+max(len(v)-nodeSize, 0)
@@ -96,7 +96,7 @@ func unfitError(what string) error {
 	return LimitError("%s is nested more than %d deep, or has a number of more than %d digits", what, maxDepth, maxDigits)
 }
 
-// newValue returns data as a value, or the limit that it exceeds. what names the data for that error.
+// newValue wraps data in a value, or returns an error if data exceeds a limit. what names the data in the error.
 func newValue(data any, what string) (*value, error) {
 	switch e := measure(data, MaxData); {
 	case e.unfit:
@@ -108,12 +108,12 @@ func newValue(data any, what string) (*value, error) {
 	}
 }
 
-// emptyList returns a list of n nulls, which its task replaces one by one.
+// emptyList returns a list of n nulls, to be filled in by collect.
 func emptyList(n int) *value {
 	return &value{data: make([]any, n), size: nodeSize * (1 + n), memory: listBytes(n)}
 }
 
-// collect puts an item in place of a null of an emptyList.
+// collect stores item at the given index of a list created by emptyList.
 func (r *Run) collect(list *value, at int, item *value) error {
 	r.count(list, list.size)
 	r.count(item, item.size)
@@ -124,21 +124,21 @@ func (r *Run) collect(list *value, at int, item *value) error {
 	return r.checkGrowth()
 }
 
-// TooLarge is the error of data beyond MaxData.
+// TooLarge returns the error for data that exceeds MaxData.
 func TooLarge(what string) *Error {
 	return LimitError("%s is larger than %d MiB%s", what, MaxData>>20, keepHints[what])
 }
 
-// keepHints say how such data may be of any size.
+// keepHints holds suffixes for TooLarge that explain how to avoid the size limit.
 var keepHints = map[string]string{
 	"the answer": "; to pass it on unread, give the task metadata: {" + KeepKey + ": reference}",
 	"the input":  "; to pass it on unread, give the document metadata: {" + KeepKey + ": reference}",
 }
 
-// errTooManyValues is the error of JSON whose data would be beyond MaxData, and take hundreds of megabytes to find that out.
+// errTooManyValues rejects JSON that would exceed MaxData, before hundreds of megabytes are spent on decoding it.
 var errTooManyValues = errors.New("it has too many values")
 
-// decode reads JSON. Numbers stay as they are written.
+// decode parses JSON. Numbers keep their spelling, as json.Number.
 func decode(text []byte) (data any, err error) {
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	if len(text) > MaxData/nodeSize && surveyJSON(text).nodes > MaxData/nodeSize {
@@ -150,14 +150,13 @@ func decode(text []byte) (data any, err error) {
 	return decodeAll(text)
 }
 
-// unread takes any JSON, and keeps nothing.
+// unread is a json.Unmarshaler that discards its input.
 type unread struct{}
 
-// UnmarshalJSON implements json.Unmarshaler.
 func (*unread) UnmarshalJSON([]byte) error { return nil }
 
 func encode(data any) []byte {
-	text, _ := gojq.Marshal(data) // it has no errors
+	text, _ := gojq.Marshal(data) // gojq.Marshal never fails
 	return text
 }
 

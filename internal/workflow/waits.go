@@ -8,60 +8,59 @@ import (
 	"time"
 )
 
-// A run may wait for things that no call under way will bring: an answer that a call has promised, or an event. Each such
-// Wait has a name, and ends by Mail for that name. Mail may come before its wait begins, so the run keeps it for a while.
+// A run can wait for a signal: a late answer that a call has promised, or an event. Each Wait has a name, and ends when a signal
+// (type Mail) with that name arrives. A signal can arrive before its wait begins, so the run buffers it for a while.
 
 // Wait is a promised answer or an event that a run waits for.
 type Wait struct {
-	// Name is the name given to Promise, or for an event one of Filter.Names.
+	// Name is the name passed to Promise or, for an event, one of the names that Filter.Names returns.
 	Name string
 	// Task is the path of the task that waits.
 	Task string
-	// Event: a listen waits.
+	// Event is set if a listen task is waiting for an event.
 	Event bool
-	// Until is when a promise is broken; zero: never.
+	// Until is the deadline for a promised answer. Zero means no deadline.
 	Until time.Time
 }
 
-// Mail ends the Wait with the name For.
+// Mail is a signal for a run: a late answer or an event. It ends the Wait whose Name equals For.
 type Mail struct {
 	For string `json:"for"`
-	// At is when it was sent. It beats a timeout that ends later, however late the run gets it.
+	// At is when the signal was sent. A signal sent before a deadline counts as on time, however late the run receives it.
 	At time.Time `json:"at"`
-	// Event is the EventName of an event for a listen, "" for an answer. A run takes an event once.
+	// Event is the event's EventName, or "" for a late answer. A run consumes each event only once.
 	Event string `json:"event,omitempty"`
 	Message
-	// Choice is set if the answer is only a choice, as by a button.
+	// Choice is set if the answer is just a selected option, such as a clicked button.
 	Choice  *string `json:"choice,omitempty"`
 	Failure *Error  `json:"failure,omitempty"`
 }
 
-// EventName returns the Event of Mail. No two pairs of source and id have one name.
+// EventName returns the value for Mail.Event. Distinct pairs of source and id get distinct names.
 func EventName(source, id string) string {
-	if strings.ContainsAny(source, ` "`) { // no URI has these, but nothing refuses them
+	if strings.ContainsAny(source, ` "`) { // these characters are invalid in a URI, but nothing rejects them earlier
 		source = strconv.Quote(source)
 	}
 	return source + " " + id
 }
 
-// keptMail is mail that no task has taken yet.
-type keptMail struct {
+// bufferedMail is a signal that no task has consumed yet.
+type bufferedMail struct {
 	Mail
-	// Opened is when tasks first saw it; 0: not yet.
+	// Opened is when the signal became visible to tasks, or 0 if it is not visible yet.
 	Opened moment `json:"opened,omitempty"`
 }
 
-// Limits of waits and mail.
 const (
-	// EarlyEvent is how long an event waits for a listen that has not begun yet.
+	// EarlyEvent is how long an event is buffered for a listen task that has not started yet.
 	EarlyEvent = 10 * time.Minute
-	// earlyAnswer is the same for the answer to a call, which may have to be tried again before it has made its promise.
+	// earlyAnswer is how long an answer is buffered before its call returns a promise. The call may need retries to get that far.
 	earlyAnswer = 24 * time.Hour
 	maxWaits    = 2 * MaxCalls
-	maxMail     = 256 // pieces that a run keeps, and events that it remembers to have taken
+	maxMail     = 256 // limits both the buffered signals and the consumed events that a run remembers
 )
 
-// promise is an answer that comes by mail.
+// promise records that a call's answer will arrive later, as a signal.
 type promise struct {
 	Name    string   `json:"name"`
 	Until   moment   `json:"until,omitempty"`
@@ -69,7 +68,7 @@ type promise struct {
 	Keeps   bool     `json:"keeps,omitempty"`
 }
 
-// Promise ends the call of an effect, whose answer is to come by Mail for the name. With choices, no other answer is valid.
+// Promise ends e's call and makes its task wait for a signal with the given name. If choices is set, the answer must be one of them.
 func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string) {
 	if f := e.frame; f.effect == e {
 		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices, Keeps: e.Keeps}); !until.IsZero() {
@@ -81,7 +80,7 @@ func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string)
 	}
 }
 
-// Extend asks, for each promise that is broken by now, until when it is to last instead.
+// Extend calls later for each promise that has expired by now, and extends the promise to the returned time.
 func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	r.state.Root.walk(func(f *frame) {
 		if p := f.Promise; p != nil && f.Result == nil && p.Until != 0 && !now.Before(p.Until.time()) {
@@ -90,27 +89,27 @@ func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	})
 }
 
-// Post gives the run mail. Advance opens mail piece by piece, in the order in which it was sent.
+// Post delivers a signal to the run. Advance processes signals one at a time, in the order in which they were sent.
 func (r *Run) Post(l Mail) {
 	if l.Event != "" {
 		if l.Event = shortHash(l.Event); slices.Contains(r.state.Heard, l.Event) {
 			return
 		}
 	}
-	if !slices.ContainsFunc(r.state.Mail, func(kept *keptMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
+	if !slices.ContainsFunc(r.state.Mail, func(kept *bufferedMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
 		if l.File != nil {
-			_ = r.addFile(&l.Message, l.For) // so that it is renewed; the task that takes it gets the error
+			_ = r.addFile(&l.Message, l.For) // add the file now so that its claim is renewed; the consuming task gets any error
 		}
-		r.state.Mail = append(r.state.Mail, &keptMail{Mail: l})
+		r.state.Mail = append(r.state.Mail, &bufferedMail{Mail: l})
 		r.sortMail()
 	}
 }
 
 func (r *Run) sortMail() {
-	slices.SortStableFunc(r.state.Mail, func(a, b *keptMail) int { return a.At.Compare(b.At) })
+	slices.SortStableFunc(r.state.Mail, func(a, b *bufferedMail) int { return a.At.Compare(b.At) })
 }
 
-// openMail lets tasks see one more piece of mail. It reports false if all is open.
+// openMail makes the next buffered signal visible to tasks. It returns false if all signals are already visible.
 func (r *Run) openMail() bool {
 	for _, l := range r.state.Mail {
 		if l.Opened == 0 {
@@ -122,21 +121,21 @@ func (r *Run) openMail() bool {
 	return false
 }
 
-// hasCome reports whether a moment has come, and was not beaten by the mail that is being opened.
+// hasCome reports whether m has passed. It returns false while the run is processing a signal that was sent before m.
 func (r *Run) hasCome(m moment) bool {
 	return !r.now.Before(m.time()) && (r.opening == 0 || m <= r.opening)
 }
 
-// takeMail returns the first open mail for one of some names, or nil.
+// takeMail removes and returns the first visible signal for any of names. It returns nil if there is none.
 func (at *activation) takeMail(names ...string) *Mail {
 	r := at.Run
-	i := slices.IndexFunc(r.state.Mail, func(l *keptMail) bool { return l.Opened != 0 && slices.Contains(names, l.For) })
+	i := slices.IndexFunc(r.state.Mail, func(l *bufferedMail) bool { return l.Opened != 0 && slices.Contains(names, l.For) })
 	if i < 0 {
 		return nil
 	}
 	r.hasWaited()
 	l := r.state.Mail[i]
-	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(other *keptMail) bool { return other == l || l.Event != "" && other.Event == l.Event })
+	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(other *bufferedMail) bool { return other == l || l.Event != "" && other.Event == l.Event })
 	if l.Event != "" {
 		r.state.Heard = append(r.state.Heard[max(0, len(r.state.Heard)+1-maxMail):], l.Event)
 	}
@@ -146,10 +145,10 @@ func (at *activation) takeMail(names ...string) *Mail {
 	return &l.Mail
 }
 
-// dropMail drops the open mail that has waited for too long, or that there is no room for.
+// dropMail discards opened signals that have expired or that exceed the buffer's limits.
 func (r *Run) dropMail() {
 	count, size := 0, 0
-	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *keptMail) bool {
+	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {
 		keep := earlyAnswer
 		if l.Event != "" {
 			keep = EarlyEvent
@@ -165,7 +164,7 @@ func (r *Run) dropMail() {
 	})
 }
 
-// await has the task wait for mail.
+// await makes the task wait for a signal.
 func (at *activation) await(waits ...Wait) error {
 	end := momentOf(at.state.Root.Started.time().Add(MaxLife))
 	if at.hasCome(end) {
@@ -181,7 +180,7 @@ func (at *activation) await(waits ...Wait) error {
 	return at.wait()
 }
 
-// awaitAnswer is the body of a task whose call has promised an answer.
+// awaitAnswer resumes a task whose call has promised a late answer.
 func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	f, p := at.frame, at.frame.Promise
 	l := at.takeMail(p.Name)
@@ -222,7 +221,7 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	return f.Result, err
 }
 
-// AnswerError is the failure of a call whose promised answer has turned out to be none.
+// AnswerError returns the error for a call that promised a late answer and then failed.
 func AnswerError(status int, title, reason string) *Error {
 	return newError(standardTypes+"communication", status, title, "%s", cmp.Or(reason, "no reason is given"))
 }

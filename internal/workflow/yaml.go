@@ -12,23 +12,23 @@ import (
 
 // yamlReader turns YAML into JSON data, and notes the line of each field.
 type yamlReader struct {
-	lines    map[string]int // by field; nil: they are not wanted
-	room     int            // bytes that may still come: aliases can make much of a short text
-	problems Problems
-	// anchored has the data that aliases share. It is nil if each alias is to be read again, for the lines of its fields.
+	lines     map[string]int // line of each field; nil if lines are not needed
+	remaining int            // bytes that may still be produced; aliases can expand a short text enormously
+	problems  Problems
+	// anchored caches the data of anchors for their aliases. If it is nil, each alias is read again to record its fields' lines.
 	anchored map[*yaml.Node]any
-	memory   int // of the data
+	memory   int // estimated memory of the resulting data
 }
 
-// yamlNodeBytes is the memory of a parsed node, with its place in the list of its parent.
+// yamlNodeBytes is the memory of a parsed yaml.Node, including its parent's pointer to it.
 const yamlNodeBytes = 192
 
-// yamlNodes returns how many nodes the parser can make of a text at most: [0,0] takes a hundred times its length.
+// yamlNodes returns an upper bound on the nodes that parsing text creates. Parsed, [0,0] takes a hundred times its length.
 func yamlNodes(text []byte) int {
 	nodes := 2
 	for i, c := range text {
 		switch c {
-		case ',', ':', '?', '{': // it may stand for a name and its value, both left out
+		case ',', ':', '?', '{': // each of these can imply an empty key and an empty value
 			nodes += 2
 		case '[':
 			nodes++
@@ -41,7 +41,7 @@ func yamlNodes(text []byte) int {
 	return nodes
 }
 
-// CheckLength refuses the text of a file that is too large to be parsed. Whatever has MaxDefinition bytes as JSON passes.
+// CheckLength rejects a file that is too large to parse. Any definition that fits in MaxDefinition bytes as JSON passes.
 func CheckLength(text []byte) error {
 	if yamlNodes(text) > MaxDefinition+MaxDefinition/4 {
 		return fmt.Errorf("is larger than %d KiB", MaxDefinition>>10)
@@ -49,9 +49,9 @@ func CheckLength(text []byte) error {
 	return nil
 }
 
-// DataOf reads any document as that of a definition is read: as JSON data, with the line of each field. The error is of type Problems.
+// DataOf converts YAML to JSON data by the rules for definitions, and returns each field's line. The error is of type Problems.
 func DataOf(document *yaml.Node, maxBytes int) (data any, lines map[string]int, _ error) {
-	y := yamlReader{lines: map[string]int{"": document.Line}, room: maxBytes}
+	y := yamlReader{lines: map[string]int{"": document.Line}, remaining: maxBytes}
 	if data = y.read(document, "", 0); len(y.problems) > 0 {
 		return nil, nil, y.problems
 	}
@@ -66,26 +66,26 @@ func (y *yamlReader) problem(n *yaml.Node, field, format string, args ...any) {
 
 func (y *yamlReader) read(n *yaml.Node, field string, depth int) any {
 	if y.anchored == nil || n.Anchor == "" {
-		return y.readAnew(n, field, depth)
+		return y.readUncached(n, field, depth)
 	}
 	data, known := y.anchored[n]
 	if !known {
-		data = y.readAnew(n, field, depth)
+		data = y.readUncached(n, field, depth)
 		y.anchored[n] = data
 	}
 	return data
 }
 
-func (y *yamlReader) readAnew(n *yaml.Node, field string, depth int) any {
+func (y *yamlReader) readUncached(n *yaml.Node, field string, depth int) any {
 	if y.lines == nil {
 		field = ""
 	}
-	if y.room < 0 {
+	if y.remaining < 0 {
 		return nil
 	}
-	if y.room -= 2 + len(n.Value) + len(field)/16; y.room < 0 || depth > maxDepth {
+	if y.remaining -= 2 + len(n.Value) + len(field)/16; y.remaining < 0 || depth > maxDepth {
 		y.problem(n, "", "is too large, or nested too deeply")
-		y.room = -1
+		y.remaining = -1
 		return nil
 	}
 	switch n.Kind {
@@ -97,7 +97,7 @@ func (y *yamlReader) readAnew(n *yaml.Node, field string, depth int) any {
 		items := make([]any, len(n.Content))
 		y.memory += listBytes(len(items))
 		for i, item := range n.Content {
-			if y.room < 0 {
+			if y.remaining < 0 {
 				break
 			}
 			items[i] = y.readAt(item, item, itemField(field, i), depth)
@@ -120,11 +120,11 @@ func (y *yamlReader) readAt(at, n *yaml.Node, field string, depth int) any {
 func (y *yamlReader) mapping(n *yaml.Node, field string, depth int) map[string]any {
 	members := make(map[string]any, len(n.Content)/2)
 	var merged []*yaml.Node
-	for i := 0; i < len(n.Content) && y.room >= 0; i += 2 {
+	for i := 0; i < len(n.Content) && y.remaining >= 0; i += 2 {
 		key, member := n.Content[i], n.Content[i+1]
 		_, twice := members[key.Value]
 		y.memory += keyBytes(len(key.Value))
-		switch y.room -= min(max(y.room, 0), len(key.Value)); {
+		switch y.remaining -= min(max(y.remaining, 0), len(key.Value)); {
 		case key.Kind != yaml.ScalarNode:
 			y.problem(key, field, "want a name before the colon; put quotes around a value that begins with a brace")
 		case key.ShortTag() == "!!merge" && member.Kind == yaml.SequenceNode:
@@ -140,8 +140,8 @@ func (y *yamlReader) mapping(n *yaml.Node, field string, depth int) map[string]a
 	for _, from := range merged {
 		defaults, _ := y.read(from, field, depth+1).(map[string]any)
 		for key, member := range defaults {
-			if y.anchored != nil { // else it has been charged for being read again
-				y.room -= nodeSize + len(key)
+			if y.anchored != nil { // without the cache, y.read has already charged for these members
+				y.remaining -= nodeSize + len(key)
 			}
 			if _, given := members[key]; !given {
 				members[key] = member

@@ -1,5 +1,5 @@
-// Package schemas has the JSON Schemas with which editors check and complete Sidestep's files. They are edited by hand, and tests
-// hold them to the loaders.
+// Package schemas holds the JSON Schemas that editors use to validate and complete Sidestep's files. The schemas are written by
+// hand, and tests check that they agree with the loaders.
 package schemas
 
 import _ "embed"

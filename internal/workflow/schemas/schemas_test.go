@@ -81,7 +81,7 @@ func eachObject(s *jsonschema.Schema, data any, visit func(*jsonschema.Schema, m
 	}
 }
 
-// with calls f while an object has other fields. nil stands for none.
+// with applies changes to object, calls f, and restores object. A nil value removes the field.
 func with(object, changes map[string]any, f func()) {
 	before := maps.Clone(object)
 	for key, value := range changes {
@@ -96,8 +96,8 @@ func with(object, changes map[string]any, f func()) {
 
 const noField = "sidestep.dev/no-such-field"
 
-// fieldsOfLoader returns the fields that the loader knows in an object of a document. Where its message does not list them, all
-// that package manifest knows anywhere are tried.
+// fieldsOfLoader returns the fields that the loader accepts in one object of a document. If the loader's error message does not
+// list them, it tries every field that package manifest knows.
 func fieldsOfLoader(document any, object map[string]any) (known []string) {
 	with(object, map[string]any{noField: 1}, func() {
 		if list := regexp.MustCompile(`known are ([^;\n]*)`).FindStringSubmatch(load(document).Error()); list != nil {
@@ -138,7 +138,7 @@ func TestTheSchemaOfWorkflowsAgreesWithTheLoader(t *testing.T) {
 					}
 				})
 			}
-			isTask := strings.HasSuffix(s.Location, "/task") // its kind decides which fields the loader knows
+			isTask := strings.HasSuffix(s.Location, "/task") // the fields that the loader accepts depend on the kind of task
 			if closed := s.AdditionalProperties == false || s.PropertyNames != nil; closed && (used[s] == nil || isTask) {
 				agree(noField, 1)
 				for _, field := range fieldsOfLoader(document, object) {
@@ -177,7 +177,7 @@ func TestTheSchemaOfWorkflowsAgreesWithTheLoader(t *testing.T) {
 	}
 }
 
-// The loader of tests knows the fields of the types of package testfile.
+// The loader of test files accepts exactly the fields of the structs in package testfile.
 func TestTheSchemaOfTestsAgreesWithTheLoader(t *testing.T) {
 	t.Parallel()
 	var compare func(schema any, of reflect.Type)

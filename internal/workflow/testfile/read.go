@@ -18,10 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// maxBytes bounds a file with its aliases written out.
+// maxBytes limits the size of a file with its YAML aliases expanded.
 const maxBytes = 32 << 20
 
-// Read reads a document, whose data means what it would in a workflow. The error is of type workflow.Problems.
+// Read parses one document of a test file, by the same YAML rules as a workflow. The error is of type workflow.Problems.
 func Read(document *yaml.Node) (*File, error) {
 	data, lines, err := workflow.DataOf(document, maxBytes)
 	if err != nil {
@@ -35,7 +35,7 @@ func Read(document *yaml.Node) (*File, error) {
 	return f, nil
 }
 
-// reader fills the types of a File by their JSON tags. Unlike encoding/json it names the line of each mistake.
+// reader fills in a File according to its JSON tags. Unlike encoding/json, it reports the line of each mistake.
 type reader struct {
 	lines    map[string]int
 	problems workflow.Problems
@@ -47,16 +47,16 @@ func (r *reader) problem(at, format string, args ...any) {
 	}
 }
 
-// JSON returns data as it would be written by hand.
+// JSON encodes data without HTML escaping or a trailing newline.
 func JSON(data any) json.RawMessage {
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)
 	e.SetEscapeHTML(false)
-	_ = e.Encode(data) // it is JSON's data, or a type of this package
+	_ = e.Encode(data) // decoded JSON and this package's types always encode
 	return bytes.TrimSpace(text.Bytes())
 }
 
-// Hint ends the message about an unknown word.
+// Hint returns a suffix for an error about an unknown word: the closest match, or the list of known words.
 func Hint(word string, known []string) string {
 	if meant := notation.Nearest(word, slices.Values(known)); meant != "" {
 		return "; did you mean " + meant + "?"
@@ -73,7 +73,7 @@ func (r *reader) read(at string, data any, into reflect.Value) {
 	}
 }
 
-// fill returns what it wants in place of data that is of no use.
+// fill stores data in into and returns "". If data is invalid, it returns a description of what was expected.
 func (r *reader) fill(at string, data any, into reflect.Value) (want string) {
 	members, isObject := data.(map[string]any)
 	items, isList := data.([]any)
@@ -180,7 +180,7 @@ func (r *reader) fillStruct(at string, members map[string]any, into reflect.Valu
 	}
 }
 
-// check has the rules that the types do not tell.
+// check enforces the rules that the Go types cannot express.
 func (r *reader) check(at string, members map[string]any, filled any) {
 	oneOf := func(names ...string) {
 		if names = slices.DeleteFunc(names, func(name string) bool { _, given := members[name]; return !given }); len(names) > 1 {

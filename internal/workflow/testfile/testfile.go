@@ -1,5 +1,5 @@
-// Package testfile is the format of the files *.test.yaml, which "sidestep capture" writes and "sidestep test" runs.
-// docs/testing.md says what each field means, and ../schemas/test.json tells editors.
+// Package testfile defines the format of *.test.yaml files, which "sidestep capture" writes and "sidestep test" runs.
+// docs/testing.md explains each field, and ../schemas/test.json is the schema for editors.
 package testfile
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// File has the cases of one workflow. Its paths count from its own folder.
+// File holds the test cases of one workflow. Paths in it are relative to the test file's directory.
 type File struct {
 	Workflow  string            `json:"workflow"`
 	Name      string            `json:"name,omitzero"`
@@ -21,14 +21,14 @@ type File struct {
 	Cases []Case `json:"cases"`
 }
 
-// Given is what a file says for all its cases, and a case for itself.
+// Given holds the fixtures that can be set for a whole file or for a single case.
 type Given struct {
 	Env     map[string]string            `json:"env,omitempty"`
 	Secrets map[string]map[string]string `json:"secrets,omitempty"`
 	Calls   map[string]Answers           `json:"calls,omitempty"`
 }
 
-// Case is one run.
+// Case is a test case, which runs the workflow once.
 type Case struct {
 	Name       string            `json:"name"`
 	ID         string            `json:"id,omitzero"`
@@ -44,13 +44,13 @@ type Case struct {
 	Line int `json:"-"`
 }
 
-// Answers are those of one task: one for each call, or with Always the only one for all calls.
+// Answers holds the mock answers for one task, one per call. If Always is set, a single answer serves all calls.
 type Answers struct {
 	List   []Answer
 	Always bool
 }
 
-// MarshalJSON implements json.Marshaler.
+// MarshalJSON encodes a single answer if Always is set, and a list otherwise.
 func (a Answers) MarshalJSON() ([]byte, error) {
 	if a.Always {
 		return json.Marshal(a.List[0])
@@ -58,7 +58,7 @@ func (a Answers) MarshalJSON() ([]byte, error) {
 	return json.Marshal(a.List)
 }
 
-// Answer is how one attempt ends.
+// Answer is the mock result of one attempt at a call.
 type Answer struct {
 	To       *Request          `json:"to,omitzero"`
 	After    Duration          `json:"after,omitzero"`
@@ -78,7 +78,7 @@ const (
 	Timeout = "timeout"
 )
 
-// Later is what is posted to the link of a call.
+// Later is a late answer, which is posted to the call's callback link.
 type Later struct {
 	After  Duration        `json:"after,omitzero"`
 	Choice *string         `json:"choice,omitzero"`
@@ -86,7 +86,7 @@ type Later struct {
 	Failed *string         `json:"failed,omitzero"`
 }
 
-// Event comes from the Broker, some time after the start.
+// Event is an event that the Broker delivers some time after the case starts.
 type Event struct {
 	After      Duration          `json:"after,omitzero"`
 	Type       string            `json:"type"`
@@ -94,7 +94,7 @@ type Event struct {
 	Data       json.RawMessage   `json:"data,omitzero"`
 }
 
-// Error is that of a flow which is called, or the one that is expected of the run.
+// Error is either the mock error of a called flow or the error that the run is expected to fail with.
 type Error struct {
 	Type   string `json:"type,omitzero"`
 	Status int    `json:"status,omitzero"`
@@ -103,7 +103,7 @@ type Error struct {
 	Task   string `json:"task,omitzero"`
 }
 
-// Expect is what a case checks. Without Error and Waiting the run has to complete.
+// Expect holds the assertions of a case. Unless Error or Waiting is set, the run must complete.
 type Expect struct {
 	Output    json.RawMessage   `json:"output,omitzero"`
 	OutputHas json.RawMessage   `json:"outputHas,omitzero"`
@@ -115,14 +115,14 @@ type Expect struct {
 	Took      *Span             `json:"took,omitzero"`
 }
 
-// Calls are expected of one task.
+// Calls describes the calls that one task is expected to make.
 type Calls struct {
 	Times    *int      `json:"times,omitzero"`
 	Request  *Request  `json:"request,omitzero"`
 	Requests []Request `json:"requests,omitzero"`
 }
 
-// Request is one that was made, or those parts of it that are expected.
+// Request is a recorded request, or the parts of a request that a case expects.
 type Request struct {
 	After   *Duration          `json:"after,omitzero"`
 	Method  string             `json:"method,omitzero"`

@@ -22,14 +22,14 @@ import (
 	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
 
-// dispatcher is a real one, with its store and history, in the test's process.
+// dispatcher is a real dispatcher, with its store and history, that runs in the test's process.
 type dispatcher struct {
 	t     *testing.T
-	urls  map[string]string // by the names of objects
+	urls  map[string]string // keyed by object name
 	admin atomic.Pointer[string]
 }
 
-// Write takes a line of the log.
+// Write receives one line of the dispatcher's log.
 func (d *dispatcher) Write(line []byte) (int, error) {
 	var l struct{ Msg, Admin string }
 	if json.Unmarshal(line, &l) == nil && l.Msg == "serving" {
@@ -61,7 +61,7 @@ func startDispatcher(t *testing.T, c standalone.Config, objects int) *dispatcher
 	return d
 }
 
-// sidestep returns what a command prints, in one line.
+// sidestep runs a CLI command and returns its output as one line.
 func (d *dispatcher) sidestep(args ...string) string {
 	var out, notes strings.Builder
 	command.Run(d.t.Context(), command.Program{Args: append(args, "--address", *d.admin.Load()), Stdout: &out, Stderr: &notes})

@@ -15,7 +15,7 @@ import (
 // verdict has the reasons why a case fails.
 type verdict struct{ failures []string }
 
-// fail also ends the case, if that is still running.
+// fail records a failure, which also stops the case if it is still running.
 func (v *verdict) fail(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); len(v.failures) < 20 && !slices.Contains(v.failures, text) {
 		v.failures = append(v.failures, text)
@@ -33,7 +33,7 @@ func fits(got, want testfile.Request) bool {
 	return v.failures == nil
 }
 
-// plain returns a value as the data of its JSON.
+// plain converts v to generic maps and slices by a round trip through JSON.
 func plain(v any) (data any) {
 	d := json.NewDecoder(bytes.NewReader(testfile.JSON(v)))
 	d.UseNumber()
@@ -46,7 +46,7 @@ type fields bool
 
 const (
 	whole fields = true
-	named fields = false // those that are expected; null also stands for one that is missing
+	named fields = false // compare only the expected fields; an expected null also matches a missing field
 )
 
 // compare fails the case for each difference.
@@ -78,7 +78,7 @@ func (v *verdict) compare(at string, got, want any, which fields) {
 	for same < min(len(a), len(b)) && a[same] == b[same] {
 		same++
 	}
-	if same > mostShown/2 { // else both might be cut before they differ
+	if same > maxShown/2 { // skip the common prefix, or truncation might hide the difference
 		a, b = append([]byte("..."), a[same-20:]...), append([]byte("..."), b[same-20:]...)
 	}
 	v.fail("%s: got %s, want %s", at, brief(a), brief(b))
@@ -99,17 +99,17 @@ func (v *verdict) compareObjects(at string, got, want map[string]any, which fiel
 }
 
 func sameNumber(a, b json.Number) bool {
-	const precision = 512 // bits, for the 128 digits that a run may have
+	const precision = 512 // bits; enough for the 128 digits that a number in a run may have
 	x, okX := new(big.Float).SetPrec(precision).SetString(string(a))
 	y, okY := new(big.Float).SetPrec(precision).SetString(string(b))
 	return a == b || okX && okY && x.Cmp(y) == 0
 }
 
-const mostShown = 200
+const maxShown = 200
 
 func brief(text []byte) string {
-	if len(text) > mostShown {
-		text = append(text[:mostShown:mostShown], "..."...)
+	if len(text) > maxShown {
+		text = append(text[:maxShown:maxShown], "..."...)
 	}
 	return strings.ToValidUTF8(string(text), "")
 }

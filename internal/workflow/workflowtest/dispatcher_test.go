@@ -22,34 +22,34 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// drawing is a random workflow with one case. Nothing in it depends on speed: a timeout only ends a wait that would last for a
-// day, a race has a sure winner, and no branch of a fork can cut another off.
+// drawing is a random workflow with one test case. Its result does not depend on timing: timeouts only end waits that would last
+// a day, every race has a certain winner, and no fork branch can abort another.
 type drawing struct {
 	*rand.Rand
 	name, server string
 	file         strings.Builder
 	names        int
 
-	mu sync.Mutex // for Expect, which gets what the real dispatcher does
+	mu sync.Mutex // guards Expect, which records what the real dispatcher does
 	testfile.Case
 }
 
 func pick[T any](d *drawing, among ...T) T { return among[d.IntN(len(among))] }
 
-// place is where a task is drawn.
-type place struct {
+// position is the location in the workflow for which a random task is generated.
+type position struct {
 	path    string
 	depth   int
 	repeats bool
 	targets *[]string
 }
 
-func (p place) in(name string) place {
+func (p position) in(name string) position {
 	p.path, p.depth = p.path+name+"/", p.depth+1
 	return p
 }
 
-func (d *drawing) workflow(name string, at place) {
+func (d *drawing) workflow(name string, at position) {
 	at.targets = new([]string)
 	tasks := d.tasks(at)
 	fmt.Fprintf(&d.file, "---\ndocument: {dsl: 1.0.3, namespace: t, name: %s, version: 1.0.0, metadata: {sidestep.dev/broker: news, %s\n"+
@@ -57,7 +57,7 @@ func (d *drawing) workflow(name string, at place) {
 		name, pick(d, "", "sidestep.dev/retry: {retry: 2},"), strings.Join(*at.targets, ", "), tasks)
 }
 
-func (d *drawing) tasks(at place) string {
+func (d *drawing) tasks(at position) string {
 	var tasks []string
 	for range 1 + d.IntN(3) {
 		d.names++
@@ -67,7 +67,7 @@ func (d *drawing) tasks(at place) string {
 	return "[" + strings.Join(tasks, ",") + "]"
 }
 
-func (d *drawing) task(name string, at place) string {
+func (d *drawing) task(name string, at position) string {
 	const noted = `do: [note: {set: '{got: ., error: ($error | {type, status, title, instance}), context: $context}'}]`
 	kinds, again := 16, at
 	if again.repeats = true; at.depth > 3 {
@@ -100,10 +100,10 @@ func (d *drawing) task(name string, at place) string {
 	return d.call(name, at)
 }
 
-func (d *drawing) call(name string, at place) string {
+func (d *drawing) call(name string, at position) string {
 	task, late := strings.TrimSuffix(at.path, "/"), d.IntN(4) == 0
 	var answers testfile.Answers
-	for i := range 14 { // five may fail, and a task runs eight times at most
+	for i := range 14 { // enough answers for five failures and up to eight executions of the task
 		a := testfile.Answer{Body: pick(d, testfile.JSON(map[string]int{"n": d.IntN(100)}), testfile.JSON("text"), nil)}
 		switch kind := d.IntN(10); {
 		case i < 5 && kind == 0:
@@ -120,7 +120,7 @@ func (d *drawing) call(name string, at place) string {
 	if strings.Contains(metadata, "repeatable") && at.depth > 2 {
 		metadata = ""
 	}
-	if strings.Contains(metadata, "retry: 3") && d.IntN(2) == 0 { // only here: around its start a dispatcher doubts any 409
+	if strings.Contains(metadata, "retry: 3") && d.IntN(2) == 0 { // send 409 only here, since a just-started dispatcher retries any 409
 		answers.List[0], answers.List[1] = pick(d, testfile.Answer{Status: 502}, testfile.Answer{NoAnswer: testfile.Closed}), testfile.Answer{Status: 409}
 	}
 	if late {
@@ -152,7 +152,7 @@ func post(ctx context.Context, url string, body []byte, header ...string) (statu
 	return response.StatusCode, answer
 }
 
-// ServeHTTP answers as the case says.
+// ServeHTTP serves the case's mock answers.
 func (d *drawing) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	task, body := r.PathValue("task"), must(io.ReadAll(r.Body))
 	d.mu.Lock()
@@ -184,7 +184,7 @@ func (d *drawing) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// runAt runs the case in a dispatcher, and expects what that gives.
+// runAt runs the case on a real dispatcher, and stores the result as the case's expectation.
 func (d *drawing) runAt(ctx context.Context, urls map[string]string) error {
 	for _, e := range d.Events {
 		status, answer := post(ctx, urls["news"], e.Data, "ce-specversion", "1.0", "ce-id", e.Type, "ce-source", "/test", "ce-type", e.Type)
@@ -201,7 +201,7 @@ func (d *drawing) runAt(ctx context.Context, urls map[string]string) error {
 		d.Expect.Output = answer
 	case status == http.StatusBadGateway && json.Unmarshal(answer, &failure) == nil && failure.Error != nil:
 		if d.Expect.Error = failure.Error; failure.Error.Title == "No answer" || failure.Error.Title == "Timed out" {
-			failure.Error.Detail = "" // it has the words of the network, or the time of day
+			failure.Error.Detail = "" // the detail may contain a network error message or a timestamp
 		}
 	default:
 		return fmt.Errorf("%s answers %d %s:\n%s", d.name, status, answer, &d.file)
@@ -219,14 +219,14 @@ func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
 	first, count := must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEED"), "1"))), must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEEDS"), "20")))
 	mux, flows, objects := http.NewServeMux(), t.TempDir(), 1
 	server := httptest.NewServer(mux)
-	server.Config.SetKeepAlivesEnabled(false) // a request is sent again at once if a kept connection closes
+	server.Config.SetKeepAlivesEnabled(false) // the client retries immediately if a reused connection closes
 	t.Cleanup(server.Close)
 	save(t, flows, "news.yaml", "{apiVersion: eventing.knative.dev/v1, kind: Broker, metadata: {name: news, namespace: t}}")
 	var all []*drawing
 	for seed := first; seed < first+count; seed++ {
 		d := &drawing{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), name: "seed" + strconv.Itoa(seed), server: server.URL}
 		d.Name, d.Input, d.Calls, d.Expect.Calls = d.name, testfile.JSON(seed), map[string]testfile.Answers{}, map[string]testfile.Calls{}
-		d.workflow(d.name, place{})
+		d.workflow(d.name, position{})
 		save(t, flows, d.name+".yaml", d.file.String())
 		mux.Handle("/"+d.name+"/{task...}", d)
 		all, objects = append(all, d), objects+strings.Count(d.file.String(), "---")

@@ -2,9 +2,9 @@
 //
 //	file.go    loads a file and its workflows, as a dispatcher would
 //	world.go   the clock of a case, its servers and its Broker
-//	run.go     stands for a stint and a mailbox; the calls and their retries are channel.DryRun's
-//	expect.go  compares what has happened with what is expected; compare.go names the differences
-//	report.go  for people, and as JUnit XML
+//	run.go     simulates a run's activations and its mailbox; channel.DryRun handles calls and retries
+//	expect.go  checks the results against the expectations; compare.go describes the differences
+//	report.go  prints the results as text or as JUnit XML
 //
-// A test draws cases at random, and compares their results with those of a real dispatcher.
+// A test generates random cases and compares their results with those of a real dispatcher.
 package workflowtest

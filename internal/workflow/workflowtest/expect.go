@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// checkTasks fails for unknown tasks: "times: 0" would hold of any misspelt name.
+// checkTasks fails the case if it names an unknown task. Otherwise "times: 0" would pass for any misspelt name.
 func (w *world) checkTasks() {
 	known := w.suite.tested.tasks.calling()
 	check := func(field string, tasks []string) {

@@ -22,7 +22,7 @@ import (
 
 var testName = regexp.MustCompile(`(?i)\.test\.ya?ml$`)
 
-// Find returns the test files in a folder and beneath it, or the file that path names. A workflow's file stands for its test.
+// Find returns the test files under a directory, or the file at path. For a workflow file, it returns the test file next to it.
 func Find(path string) (files []string, _ error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -53,7 +53,7 @@ func Find(path string) (files []string, _ error) {
 	return files, err
 }
 
-// Run runs the cases of some files whose names match. It fails only when ctx ends.
+// Run runs the cases in files whose case names match names. It returns an error only if ctx is done.
 func Run(ctx context.Context, files []string, names *regexp.Regexp) (*Report, error) {
 	report := new(Report)
 	for _, path := range files {
@@ -93,12 +93,12 @@ type suite struct {
 	path   string
 	report *Report
 
-	env       map[string]string      // with which the workflows were loaded
-	workflows map[string]*definition // by "namespace/name"
+	env       map[string]string      // $env overrides that the workflows were loaded with
+	workflows map[string]*definition // keyed by "namespace/name"
 	tested    *definition
 }
 
-// definition is a workflow as a dispatcher has it.
+// definition is a workflow, loaded the way a dispatcher loads it.
 type definition struct {
 	*flow.Workflow
 	channel *channel.Channel
@@ -119,7 +119,7 @@ func (s *suite) run(ctx context.Context, names *regexp.Regexp, result *FileResul
 		}
 		began, w := time.Now(), newWorld(s, &c)
 		w.play(ctx)
-		result.Cases = append(result.Cases, CaseResult{Name: c.Name, Line: c.Line, Failures: w.failures, Took: time.Since(began), way: w.way})
+		result.Cases = append(result.Cases, CaseResult{Name: c.Name, Line: c.Line, Failures: w.failures, Took: time.Since(began), timeline: w.timeline})
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func merged[V any](usual, own map[string]V) map[string]V {
 	return all
 }
 
-// beside returns the file that the test file means by a path, also by one that was written on Windows.
+// beside resolves path relative to the test file's directory. It accepts Windows separators too.
 func (s *suite) beside(path string) string {
 	if filepath.IsAbs(path) {
 		return path
@@ -193,7 +193,7 @@ func (s *suite) choose(channels []*channel.Channel) (string, error) {
 	switch {
 	case len(all) == 0:
 		return "", fmt.Errorf("%s: workflow: %s has no workflow", s.path, s.Workflow)
-	case len(all) == 1: // on a cluster, where a case was captured, it may have another name
+	case len(all) == 1: // ignore the name, which may differ on the cluster where the case was captured
 		return all[0], nil
 	case len(meant) != 1:
 		return "", fmt.Errorf("%s: name: want one of the workflows in %s: %s", s.path, s.Workflow, strings.Join(all, ", "))
@@ -201,7 +201,7 @@ func (s *suite) choose(channels []*channel.Channel) (string, error) {
 	return meant[0], nil
 }
 
-// calls reports whether a task of d with this path makes calls. The tasks of an inner workflow follow the task that runs it.
+// calls reports whether d's task at path makes calls. A nested workflow's tasks are prefixed with the path of the task that runs it.
 func (s *suite) calls(d *definition, path string) bool {
 	return slices.ContainsFunc(d.tasks.calling(), func(task string) bool {
 		rest, within := strings.CutPrefix(path, task+"/")

@@ -14,65 +14,65 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// Report has the results of some files.
+// Report holds the results of a set of test files.
 type Report struct {
 	Files     []FileResult
 	workflows []*coverage
 }
 
-// FileResult has the cases that were run. Err says why the file, or its workflow, cannot be used.
+// FileResult holds the results of one file's cases. Err is set if the file or its workflow cannot be loaded.
 type FileResult struct {
 	Path  string
 	Cases []CaseResult
 	Err   error
 }
 
-// CaseResult has no Failures if the case has passed. Took is real time.
+// CaseResult is the result of one case. Failures is empty if it passed. Took is real time, not simulated time.
 type CaseResult struct {
 	Name     string
 	Line     int
 	Failures []string
 	Took     time.Duration
-	way      way
+	timeline timeline
 }
 
-// way is what a case has done. Of a long one it has the beginning and the end.
-type way struct {
-	lines   []wayLine
+// timeline logs what happened in a case. For a long case, only the first and last lines are kept.
+type timeline struct {
+	lines   []timelineEntry
 	omitted int
 }
 
-type wayLine struct {
+type timelineEntry struct {
 	at         testfile.Duration
 	task, text string
 }
 
-const wayHead, wayTail = 40, 40
+const timelineHead, timelineTail = 40, 40
 
-func (w *way) add(l wayLine) {
+func (w *timeline) add(l timelineEntry) {
 	for i := len(w.lines) - 1; l.text != "" && i >= 0 && w.lines[i].at == l.at; i-- {
-		if w.lines[i].task == l.task && w.lines[i].text == "" { // it only says that the task has begun
+		if w.lines[i].task == l.task && w.lines[i].text == "" { // the new line replaces one that only marks the task's start
 			w.lines = slices.Delete(w.lines, i, i+1)
 			break
 		}
 	}
-	if w.lines = append(w.lines, l); len(w.lines) > wayHead+wayTail {
-		w.lines = slices.Delete(w.lines, wayHead, wayHead+1)
+	if w.lines = append(w.lines, l); len(w.lines) > timelineHead+timelineTail {
+		w.lines = slices.Delete(w.lines, timelineHead, timelineHead+1)
 		w.omitted++
 	}
 }
 
-// details returns the way and the failures, indented.
+// details returns the timeline and the failures, indented.
 func (c *CaseResult) details() string {
 	var table, out strings.Builder
 	columns := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
-	for i, l := range c.way.lines {
-		if i == wayHead && c.way.omitted > 0 {
-			fmt.Fprintf(columns, "...\t\t%d lines more\n", c.way.omitted)
+	for i, l := range c.timeline.lines {
+		if i == timelineHead && c.timeline.omitted > 0 {
+			fmt.Fprintf(columns, "...\t\t%d lines more\n", c.timeline.omitted)
 		}
 		fmt.Fprintf(columns, "%v\t%s\t%s\n", l.at, terminal.Text(l.task), terminal.Text(l.text))
 	}
-	_ = columns.Flush() // into memory
+	_ = columns.Flush() // writing to a strings.Builder cannot fail
 	for line := range strings.Lines(table.String()) {
 		fmt.Fprintf(&out, "        %s\n", strings.TrimSpace(line))
 	}
@@ -82,12 +82,12 @@ func (c *CaseResult) details() string {
 	return out.String()
 }
 
-// coverage has the tasks of a workflow that cases have reached, from whichever file.
+// coverage records which tasks of a workflow were reached by any case in any file.
 type coverage struct {
 	name    string
 	outline []workflow.Outlined
 	reached map[string]bool
-	tested  bool // it is not only an inner workflow
+	tested  bool // the workflow is tested directly, not just called by another one
 }
 
 func (r *Report) coverageOf(name string, outline []workflow.Outlined) *coverage {
@@ -131,14 +131,14 @@ func (r *Report) Count() (passed, failed, unusable int) {
 	return passed, failed, unusable
 }
 
-// Print writes the report for people. With allWays it has the ways of the cases that have passed, too.
-func (r *Report) Print(w io.Writer, allWays bool) {
+// Print writes the report as text. If verbose is set, it includes the timelines of passing cases.
+func (r *Report) Print(w io.Writer, verbose bool) {
 	for _, f := range r.Files {
 		fmt.Fprintln(w, terminal.Text(f.Path))
 		for _, c := range f.Cases {
 			if c.Failures != nil {
 				fmt.Fprintf(w, "FAIL  %s (%s:%d)\n%s", terminal.Text(c.Name), terminal.Text(f.Path), c.Line, c.details())
-			} else if fmt.Fprintf(w, "ok    %s\n", terminal.Text(c.Name)); allWays {
+			} else if fmt.Fprintf(w, "ok    %s\n", terminal.Text(c.Name)); verbose {
 				fmt.Fprint(w, c.details())
 			}
 		}
@@ -204,6 +204,6 @@ func (r *Report) JUnit() []byte {
 		suite.Tests = len(suite.Cases)
 		all.Suites = append(all.Suites, suite)
 	}
-	text, _ := xml.MarshalIndent(all, "", "  ") // of texts and numbers: it cannot fail
+	text, _ := xml.MarshalIndent(all, "", "  ") // strings and numbers always marshal
 	return slices.Concat([]byte(xml.Header), text, []byte("\n"))
 }

@@ -15,29 +15,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// flowPatience is how long the call of a flow is under way. After that its answer comes by mail.
-const flowPatience = time.Second
+// flowCallTimeout is how long a call to a flow stays in flight. After that, the flow's answer arrives as a signal.
+const flowCallTimeout = time.Second
 
-// run is the run that is tested, or one that this has started.
+// run is the run under test, or a nested run that it started.
 type run struct {
 	*channel.DryRun
 	world  *world
 	of     *definition
-	prefix string // of its tasks' names in the case
+	prefix string // prepended to this run's task paths in the test case
 	done   func(workflow.Step)
 
 	step     workflow.Step
 	ended    time.Time
-	due      bool // to be advanced
+	due      bool // the run needs to be advanced
 	wakes    map[int64]bool
-	underWay map[*workflow.Effect]bool
-	// As in a dispatcher, a run begins to listen, and opens its mail, only while none of its calls is under way.
+	inFlight map[*workflow.Effect]bool
+	// As in a dispatcher, a run starts listening and receives its signals only while it has no calls in flight.
 	listens []workflow.Wait
 	mail    []workflow.Mail
 }
 
 func (w *world) start(d *definition, prefix, id string, input workflow.Message, done func(workflow.Step)) *run {
-	r := &run{world: w, of: d, prefix: prefix, done: done, due: true, wakes: map[int64]bool{}, underWay: map[*workflow.Effect]bool{}}
+	r := &run{world: w, of: d, prefix: prefix, done: done, due: true, wakes: map[int64]bool{}, inFlight: map[*workflow.Effect]bool{}}
 	var err error
 	if r.DryRun, err = channel.NewDryRun(d.channel, d.program, id, input, w.clock); errors.As(err, &r.step.Fault) {
 		r.end()
@@ -72,13 +72,13 @@ func (r *run) end() {
 	r.done(r.step)
 }
 
-// advance begins the effects that are due.
+// advance advances the run and starts the effects that are due.
 func (r *run) advance(ctx context.Context) {
 	w, before := r.world, r.step
 	r.step, r.due = r.Advance(w.clock), false
 	for _, e := range before.Effects {
-		if r.underWay[e] && !slices.Contains(r.step.Effects, e) {
-			delete(r.underWay, e)
+		if r.inFlight[e] && !slices.Contains(r.step.Effects, e) {
+			delete(r.inFlight, e)
 			w.note(r.prefix+e.Task, "is cut off")
 		}
 	}
@@ -89,16 +89,16 @@ func (r *run) advance(ctx context.Context) {
 	r.wakeAt(r.step.Wake)
 	for _, e := range r.step.Effects {
 		switch due := r.Attempts(e).Due; {
-		case r.underWay[e]:
+		case r.inFlight[e]:
 		case due.After(w.now):
 			r.wakeAt(due)
 		default:
-			if r.StopClock(e); len(r.underWay) < workflow.MaxCalls && !r.due {
+			if r.StopClock(e); len(r.inFlight) < workflow.MaxCalls && !r.due {
 				r.begin(ctx, e)
 			}
 		}
 	}
-	if len(r.underWay) == 0 && !r.due {
+	if len(r.inFlight) == 0 && !r.due {
 		r.openMailbox()
 	}
 }
@@ -122,15 +122,15 @@ func (r *run) openMailbox() {
 	if r.of.Broker == "" && slices.ContainsFunc(r.listens, func(wait workflow.Wait) bool { return wait.Event }) {
 		w.fail("listen needs a Broker: name one with sidestep.dev/broker in document.metadata")
 	}
-	w.early = slices.DeleteFunc(w.early, func(e heardEvent) bool { return w.now.Sub(e.At) > workflow.EarlyEvent || r.hears(e) })
+	w.early = slices.DeleteFunc(w.early, func(e heardEvent) bool { return w.now.Sub(e.At) > workflow.EarlyEvent || r.offer(e) })
 	for _, l := range r.mail {
 		r.Post(l)
 	}
 	r.mail, r.due = nil, len(r.mail) > 0
 }
 
-// hears takes an event that the run listens for.
-func (r *run) hears(e heardEvent) bool {
+// offer delivers e if the run is listening for it, and reports whether it did.
+func (r *run) offer(e heardEvent) bool {
 	named := func(wait workflow.Wait) bool { return wait.Name == e.For }
 	wanted := e.by == r.of && slices.ContainsFunc(r.listens, named) && slices.ContainsFunc(r.step.Waits, named)
 	if wanted {
@@ -145,7 +145,7 @@ func (r *run) begin(ctx context.Context, e *workflow.Effect) {
 	if r.IsStopped(e) {
 		r.wakeAt(r.StartClock(e, r.world.now, func() time.Duration { return 0 }))
 	}
-	r.underWay[e] = true
+	r.inFlight[e] = true
 	var err error
 	switch task := r.prefix + e.Task; {
 	case e.Request == nil && e.Target == "":
@@ -161,15 +161,15 @@ func (r *run) begin(ctx context.Context, e *workflow.Effect) {
 	}
 }
 
-// settle ends a call, and reports whether the run still wants it.
-func (r *run) settle(e *workflow.Effect) (wanted bool) {
-	wanted, r.due = r.underWay[e], true
-	delete(r.underWay, e)
+// endCall marks e as no longer in flight, and reports whether the run still needs its outcome.
+func (r *run) endCall(e *workflow.Effect) (wanted bool) {
+	wanted, r.due = r.inFlight[e], true
+	delete(r.inFlight, e)
 	return wanted
 }
 
 func (r *run) deliver(e *workflow.Effect, o workflow.Outcome) {
-	if r.settle(e) {
+	if r.endCall(e) {
 		r.EndAttempt(e, true)
 		r.Deliver(e, o)
 	}
@@ -215,7 +215,7 @@ func (r *run) callServer(ctx context.Context, e *workflow.Effect, task string) e
 		w.fail("calls.%s: the link would refuse the later answer: want a choice among %s", task, strings.Join(attempt.Choices, ", "))
 	}
 	w.after(attempt.Takes, func() {
-		if !r.settle(e) {
+		if !r.endCall(e) {
 			return
 		}
 		got := fmt.Sprint(attempt.Status)
@@ -248,7 +248,7 @@ func (r *run) answerLater(e *workflow.Effect, task string, later *testfile.Later
 	}})
 }
 
-// callFlow takes the case's answer if it has one, and else runs the inner workflow.
+// callFlow uses the case's mock answer for task if there is one. Otherwise it runs the nested workflow.
 func (r *run) callFlow(e *workflow.Effect, task string) error {
 	input, request, err := r.Event(e)
 	if err != nil {
@@ -262,8 +262,8 @@ func (r *run) callFlow(e *workflow.Effect, task string) error {
 		r.deliver(e, workflow.Outcome{Status: http.StatusAccepted})
 		done = func(workflow.Step) {}
 	}
-	w.after(flowPatience, func() {
-		if r.settle(e) {
+	w.after(flowCallTimeout, func() {
+		if r.endCall(e) {
 			r.EndAttempt(e, true)
 			r.Promise(e, e.Key, time.Time{}, nil)
 		}
@@ -294,14 +294,14 @@ func (r *run) flowHasEnded(e *workflow.Effect, end workflow.Step) {
 		l.Failure = r.ErrorOfFlow(end.Fault)
 		o.Err = l.Failure
 	}
-	if r.underWay[e] {
+	if r.inFlight[e] {
 		r.deliver(e, o)
 	} else {
 		r.receive(l)
 	}
 }
 
-// faultOf returns the error of a flow, or nil. Its defaults are those of a Sequence that has failed.
+// faultOf converts a flow's mock error, which may be nil. Unset fields default to what a failed Sequence returns.
 func faultOf(e *testfile.Error) *workflow.Error {
 	if e == nil {
 		return nil

@@ -84,7 +84,7 @@ func TestFilesAreReadAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-// testdata/manual/PAGE.test.yaml is about the files that docs/PAGE.md shows. The tutorial shows its own tests.
+// testdata/manual/PAGE.test.yaml tests the workflows shown in docs/PAGE.md. The tutorial includes its own tests.
 func TestTheExamplesOfTheManual(t *testing.T) {
 	t.Parallel()
 	shown := regexp.MustCompile("(?ms)^```yaml\n((?:# (\\S+\\.yaml)\n|document:).*?)^```$")

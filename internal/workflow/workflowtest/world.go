@@ -22,39 +22,39 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// Limits of a case. They end one that polls for ever, and the requests of a case are kept until its end.
+// These limits stop a case that polls forever. They also bound memory, since a case keeps all its requests until it ends.
 const (
 	maxTurns = 200_000
-	maxRuns  = 1_000 // at once
+	maxRuns  = 1_000 // concurrent runs
 	maxSent  = 256 << 20
 )
 
-// world is all that is outside the runs of one case.
+// world simulates the environment of one test case: the clock, the servers and the Broker.
 type world struct {
 	suite *suite
 	*testfile.Case
 
 	now    time.Time
-	agenda []appointment // by their times
+	agenda []appointment // sorted by time
 	turns  int
-	runs   []*run // that have not ended
+	runs   []*run // runs that have not ended
 	early  []heardEvent
 
-	requests map[string][]testfile.Request // by task
+	requests map[string][]testfile.Request // keyed by task path
 	emitted  []any
-	sent     int // bytes of both
-	way      way
+	sent     int // total bytes of requests and emitted events
+	timeline timeline
 	verdict
 }
 
 type appointment struct {
 	at time.Time
-	// outside: it comes after all that runs do at the same time, so a task that begins then hears of it.
+	// outside marks external input. It is ordered last within its instant, so that a task starting at that instant receives it.
 	outside bool
 	do      func()
 }
 
-// heardEvent is an event as one filter of a workflow has named it.
+// heardEvent is an event that matched one of a workflow's filters.
 type heardEvent struct {
 	by *definition
 	workflow.Mail
@@ -73,7 +73,7 @@ func (w *world) clock() time.Time { return w.now }
 func (w *world) elapsed() testfile.Duration { return testfile.Duration(w.now.Sub(w.Start)) }
 
 func (w *world) note(task, format string, args ...any) {
-	w.way.add(wayLine{w.elapsed(), task, fmt.Sprintf(format, args...)})
+	w.timeline.add(timelineEntry{w.elapsed(), task, fmt.Sprintf(format, args...)})
 }
 
 func (w *world) after(d time.Duration, do func()) { w.plan(appointment{at: w.now.Add(d), do: do}) }
@@ -106,7 +106,7 @@ func (w *world) play(ctx context.Context) {
 			w.runs[due].advance(ctx)
 		case w.StopAfter != nil && w.agenda[0].at.Sub(w.Start) > time.Duration(*w.StopAfter):
 			w.now, w.runs = w.Start.Add(time.Duration(*w.StopAfter)), nil
-		default: // there is always one: a run that waits has a time to wake, if only the end of its year
+		default: // the agenda is never empty: a waiting run always has a wake-up time, at the latest after MaxLife
 			next := w.agenda[0]
 			w.now, w.agenda = next.at, w.agenda[1:]
 			next.do()
@@ -117,7 +117,7 @@ func (w *world) play(ctx context.Context) {
 	}
 }
 
-// input returns the event that starts the run. A text stands for the bytes of a file, if the workflow takes one.
+// input returns the event that starts the run. If the workflow takes a file as input, a string is used as the file's content.
 func (w *world) input(id string) workflow.Message {
 	m := message(id, workflow.InputType, w.Attributes, w.Input)
 	if w.suite.tested.channel.KeepsInput && len(w.Input) > 0 {
@@ -135,7 +135,7 @@ func message(id, eventType string, attributes map[string]string, data []byte) wo
 	return workflow.Message{ContentType: contentType, Data: data, Attributes: merged(usual, attributes)}
 }
 
-// publish brings an event to the runs that listen to a Broker, or with "" to any.
+// publish delivers an event to the runs that listen on broker. An empty broker matches every Broker.
 func (w *world) publish(task, broker string, m workflow.Message) {
 	var heard, kept bool
 	w.early = slices.DeleteFunc(w.early, func(e heardEvent) bool { return w.now.Sub(e.At) > workflow.EarlyEvent })
@@ -148,7 +148,7 @@ func (w *world) publish(task, broker string, m workflow.Message) {
 				e := heardEvent{d, workflow.Mail{For: name, At: w.now, Event: workflow.EventName(m.Attributes["source"], m.Attributes["id"]), Message: m}}
 				taken := false
 				for _, r := range w.runs {
-					taken = r.hears(e) || taken
+					taken = r.offer(e) || taken
 				}
 				if heard = heard || taken; !taken && f.Correlates() {
 					w.early, kept = append(w.early, e), true
@@ -168,7 +168,7 @@ func (w *world) publish(task, broker string, m workflow.Message) {
 	}
 }
 
-// record notes the request of a task.
+// record saves a task's request, to be checked against the expectations later.
 func (w *world) record(task string, r *workflow.Request) {
 	query, header := map[string]*string{}, map[string]*string{}
 	for name, value := range r.Header {
@@ -192,7 +192,7 @@ func contentOf(m workflow.Message) json.RawMessage {
 	return testfile.JSON(data)
 }
 
-// answer returns the answer to the last request of a task: the first that is left, and is not meant for another request.
+// answer returns the first unused mock answer that matches the task's latest request.
 func (w *world) answer(task string) testfile.Answer {
 	answers, given := w.Calls[task]
 	n := len(w.requests[task])
@@ -213,7 +213,7 @@ func (w *world) answer(task string) testfile.Answer {
 	return testfile.Answer{}
 }
 
-// response returns an answer as it comes from a server.
+// response converts a mock answer to the Outcome that a real server would produce.
 func response(a testfile.Answer) workflow.Outcome {
 	o := workflow.Outcome{Status: cmp.Or(a.Status, http.StatusOK), Header: lowerKeys(a.Headers), TimedOut: a.NoAnswer == testfile.Timeout}
 	var text string
@@ -265,7 +265,7 @@ func (w *world) document(e *workflow.Effect, u *url.URL) (text []byte) {
 	}
 	f, err := os.Open(w.suite.beside(path))
 	if err == nil {
-		defer f.Close() // it is only read
+		defer f.Close()
 		if text, err = io.ReadAll(io.LimitReader(f, workflow.MaxData+1)); len(text) > workflow.MaxData {
 			err = workflow.TooLarge(path)
 		}

@@ -1,7 +1,8 @@
-// Package history says what is remembered of runs, and how it is asked for. It needs only the standard library.
+// Package history defines what is recorded about runs and how to query it. It also turns failed attempts into readable reasons
+// (reason.go). It depends only on the standard library.
 //
 //	dispatcher --Entry--> backlog --Batch--> Store --Run, Summary, Count--> why, runs, the page
 //
-// A dispatcher writes one Entry for each stint of a run. Entries may come twice and in any order, so a run's Summary is
-// made by Summary.Add, which gives the same result in every order.
+// A dispatcher writes one Entry per activation, which is a run's stretch of work between two waits. Entries may arrive twice and
+// in any order, so Summary.Add gives the same result for every order.
 package history

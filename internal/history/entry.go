@@ -10,69 +10,69 @@ type Key struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Flow is the flow's name, without the namespace.
 	Flow string `json:"flow,omitempty"`
-	// Run tells the run from all others of the flow, also from those with the same sender's id.
+	// Run is unique within the flow, even among runs whose events have the same id.
 	Run string `json:"run,omitempty"`
 }
 
-// Entry returns the entry of the accepted event that the run follows from. Run is that entry, and mostly a dot and more: one
-// event may enter a flow several times.
+// Entry returns the ID that Sidestep gave the accepted event behind this run. Key.Run is that ID, usually followed by a dot and a
+// suffix, because one event may enter a flow several times.
 func (k Key) Entry() string {
 	entry, _, _ := strings.Cut(k.Run, ".")
 	return entry
 }
 
-// Status is how a run stands.
+// Status is the state of a run.
 type Status string
 
 // The values of Status.
 const (
 	Unfinished Status = "unfinished"
 	Completed  Status = "completed"
-	// Faulted: it has ended with an error, and nothing is left to redrive.
+	// Faulted means that the run ended with an error and cannot be redriven.
 	Faulted Status = "faulted"
-	// Dead: it is a dead letter. A redrive makes it Unfinished, and it ends again.
+	// Dead means that the run is a dead letter. A redrive makes it Unfinished again.
 	Dead      Status = "dead"
 	Cancelled Status = "cancelled"
-	// Unknown: the run no longer works or waits, and its end was not recorded. Any later entry corrects that.
+	// Unknown means that the run is neither running nor waiting, but its end was not recorded. Any later entry overrides it.
 	Unknown Status = "unknown"
 )
 
-// Statuses returns the values of Status. A run has the last of them that one of its branches has.
+// Statuses returns all statuses in ascending precedence. A run takes the highest status among its branches.
 func Statuses() []Status { return []Status{Completed, Faulted, Unknown, Unfinished, Dead, Cancelled} }
 
 // MaxLabels is how many labels a run may have.
 const MaxLabels = 8
 
-// OtherBranches is the Branch of an entry that speaks for all branches of its run that have not ended.
+// OtherBranches is the Entry.Branch value that stands for all unfinished branches of the run.
 const OtherBranches = "*"
 
-// MaxData is the size in bytes at which the Body of Data is cut.
+// MaxData is the size in bytes at which Data.Body is truncated.
 const MaxData = 16 << 10
 
-// Entry is one stint of a run: what it did between being read from a log and being stored again, or ending.
-// A Store keeps it as JSON, so a new field needs no migration.
+// Entry records one activation of a run: its work from being read from a log until it is stored again or ends. A Store saves
+// entries as JSON, so a new field needs no migration.
 type Entry struct {
 	Key
-	// Activation tells the entry from the run's others. An entry whose Stint the run already has is ignored.
+	// Activation identifies the entry within its run. A second entry with the same value is ignored.
 	Activation string `json:"stint,omitempty"`
-	// Branch names a part of the run that ends by itself, such as one Trigger of several; "" for most.
+	// Branch names a part of the run that ends independently, such as one of several Triggers. It is usually empty.
 	Branch string `json:"branch,omitempty"`
-	// Opens names branches that the run has from now on. Each is Unfinished until an entry says otherwise.
+	// Opens lists the branches that this activation started. Each is Unfinished until an entry sets its status.
 	Opens []string `json:"opens,omitempty"`
-	// Seq says which Status of a branch counts: that with the highest. Ended decides between those with the same Seq.
+	// Seq orders the entries of a branch: the highest Seq determines the status. Ended breaks ties.
 	Seq int64 `json:"seq,omitempty"`
 
 	// ID, Source and Type are those of the sender's event.
 	ID     string `json:"id,omitempty"`
 	Source string `json:"source,omitempty"`
 	Type   string `json:"type,omitempty"`
-	// Caller names the answer that is kept for the sender, and is not to be shown. WorkflowID is $workflow.id. Like Type, they
-	// are in the run's first stint.
+	// Caller is the key of the answer stored for the sender, and must not be shown to users. WorkflowID is $workflow.id. Like
+	// Type, both are set in the run's first activation.
 	Caller     string `json:"caller,omitempty"`
 	WorkflowID string `json:"workflowId,omitempty"`
-	// Kind is the flow's, such as "Workflow" or "Sequence".
+	// Kind is the kind of flow, such as "Workflow" or "Sequence".
 	Kind string `json:"kind,omitempty"`
-	// Definition is the Digest of the Definition that the stint has followed, and Version is what its author calls it.
+	// Definition is the digest of the definition that the activation followed. Version is the author's name for that version.
 	Definition string `json:"definition,omitempty"`
 	Version    string `json:"version,omitempty"`
 	// Labels need to be in only one entry of the run.
@@ -80,26 +80,26 @@ type Entry struct {
 	// Keep is how long the run is kept after its end.
 	Keep time.Duration `json:"keepNs,omitempty"`
 
-	// Accepted is when the run began, if the stint knows. Began and Ended are the stint's own times.
+	// Accepted is when the run began, if known. Began and Ended are the start and end of this activation.
 	Accepted time.Time `json:"accepted,omitzero"`
 	Began    time.Time `json:"began,omitzero"`
 	Ended    time.Time `json:"ended,omitzero"`
-	// Steps are in the order in which the run has learnt of them.
+	// Steps are in the order in which the run observed them.
 	Steps []Step `json:"steps,omitempty"`
 
-	// Status is how the branch stands after the stint. "": the entry does not change that.
+	// Status is the branch's status after the activation. Empty means unchanged.
 	Status Status `json:"status,omitempty"`
 	Error  *Error `json:"error,omitempty"`
-	// Input is the run's, in its first stint, and Output in its last.
+	// Input is set in the run's first activation, and Output in its last.
 	Input  *Data `json:"input,omitempty"`
 	Output *Data `json:"output,omitempty"`
-	// Files are those of a workflow's run at the end of the stint; nil if it has none. They are not to be shown.
+	// Files describes a workflow run's files at the end of the activation, or is nil. It must not be shown to users.
 	Files *Files `json:"files,omitempty"`
 }
 
-// Files says what a workflow's run has in the payload store, so that it can be erased with the run.
+// Files lists a workflow run's files in the payload store, so that they can be erased with the run.
 type Files struct {
-	// Own are the files that nothing else needs, each as its store, a space and its object. Only a run's last stint lists any.
+	// Own lists the files that only this run uses, each as "STORE OBJECT". It is set only in the run's last activation.
 	Own []string `json:"own,omitempty"`
 	// Others counts the files that Own does not list.
 	Others int `json:"others,omitempty"`
@@ -107,93 +107,93 @@ type Files struct {
 	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
 }
 
-// StepKind is what a Step tells of.
+// StepKind is the kind of occurrence that a Step records.
 type StepKind string
 
 // The values of StepKind.
 const (
 	Call       StepKind = "call"        // one attempt to call a service or a flow
 	Emit       StepKind = "emit"        // one attempt to send an event
-	Task       StepKind = "task"        // a task has begun; these give the way that the run took
+	Task       StepKind = "task"        // a task began; these steps trace the run's path
 	Wait       StepKind = "wait"        // the run has begun to wait
-	Answer     StepKind = "answer"      // a late answer has come
-	Heard      StepKind = "heard"       // an event has come that the run listened for
-	Failed     StepKind = "failed"      // an expression has failed in a competing branch, and the other branches go on
-	Recovered  StepKind = "recovered"   // the run has gone on after a crash, which may have cut off a call of the task
-	Redriven   StepKind = "redriven"    // the dead run was taken up again
-	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply
+	Answer     StepKind = "answer"      // a late answer arrived
+	Heard      StepKind = "heard"       // an event that the run was listening for arrived
+	Failed     StepKind = "failed"      // an expression failed in a competing branch; the other branches continue
+	Recovered  StepKind = "recovered"   // the run resumed after a crash, which may have interrupted the task's call
+	Redriven   StepKind = "redriven"    // the run was resumed from its dead letter
+	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply destination
 	DeadLetter StepKind = "dead-letter" // the run has become a dead letter: in the store, or at the sink in Target
-	Dropped    StepKind = "dropped"     // it was deleted, by a command or because no dead letters are kept
-	Expired    StepKind = "expired"     // its dead letter was deleted for its age, or for lack of room
-	Cancel     StepKind = "cancel"      // an operator has cancelled it
+	Dropped    StepKind = "dropped"     // the run was deleted, by a command or because dead letters are not stored
+	Expired    StepKind = "expired"     // the run's dead letter was deleted for its age or for lack of space
+	Cancel     StepKind = "cancel"      // an operator cancelled the run
 )
 
 // The values of Step.For.
 const (
-	ForTime   = "time"   // a wait task, the pause of a catch, or an event that is to be delivered later
-	ForAnswer = "answer" // a late answer, or that of another flow
+	ForTime   = "time"   // a wait task, a catch's retry delay, or delayed delivery
+	ForAnswer = "answer" // a step's late answer, or another flow's answer
 	ForEvent  = "event"
-	ForParts  = "parts" // of a join
-	ForLimit  = "limit" // a limit by key
+	ForParts  = "parts" // the missing parts of a join
+	ForLimit  = "limit" // a per-key limit
 )
 
-// Step is one thing that happened in a stint.
+// Step is one thing that happened during an activation.
 type Step struct {
 	Kind StepKind `json:"kind"`
-	// Task is the path of a workflow's task, or the name of another flow's step.
+	// Task is the task's path in a workflow, or the step's name in any other flow.
 	Task string        `json:"task,omitempty"`
 	At   time.Time     `json:"at,omitzero"`
 	Took time.Duration `json:"tookNs,omitempty"`
 	// Subscription is the name of the step's subscription; "" in a workflow.
 	Subscription string `json:"subscription,omitempty"`
-	// Times is how often a Task has begun since the last step of another kind; 0 stands for once.
+	// Times counts how often the task began since the last step of another kind. Zero means once.
 	Times int `json:"times,omitempty"`
-	// Method is that of a workflow's HTTP call.
+	// Method is the HTTP method of a workflow's call.
 	Method string `json:"method,omitempty"`
 	// Target is what was called, without credentials or query.
 	Target string `json:"target,omitempty"`
-	// Caller names the answer that the flow in Target keeps for this call, and is not to be shown.
+	// Caller is the key of the answer that the called flow stores for this call. It must not be shown to users.
 	Caller string `json:"caller,omitempty"`
-	// Attempt counts from 1. Status is the HTTP status; 0: there was no answer.
+	// Attempt counts from 1. Status is the HTTP status, or 0 if there was no response.
 	Attempt int    `json:"attempt,omitempty"`
 	Status  int    `json:"status,omitempty"`
 	Error   *Error `json:"error,omitempty"`
-	// Pause is the time until the next attempt, if Sidestep makes one by itself.
+	// Pause is the delay until the next automatic retry, if there is one.
 	Pause time.Duration `json:"pauseNs,omitempty"`
-	// Again: the attempt was not the first, although Attempt may be 1: see Run.NumberAttempts.
+	// Again is set for a retry, even if Attempt is still 1. See Run.NumberAttempts.
 	Again bool `json:"again,omitempty"`
-	// Abandoned: the run has cut the call off, for a timeout or because another branch has won.
+	// Abandoned is set if the run cancelled the call, after a timeout or because another branch won.
 	Abandoned bool `json:"abandoned,omitempty"`
-	// For is what a Wait is for, and Until is when it ends by itself.
+	// For is what a Wait step is waiting for, such as ForTime. Until is when the wait ends by itself.
 	For   string    `json:"for,omitempty"`
 	Until time.Time `json:"until,omitzero"`
-	// Input is what a call got. Output is what it gave, or the late answer, or the heard event.
+	// Input is a call's request. Output is its response, the late answer, or the event received.
 	Input  *Data `json:"input,omitempty"`
 	Output *Data `json:"output,omitempty"`
 }
 
-// Error is why a run or a call has failed. Type is that of a workflow's error, or else a cause such as "timeout" or "answered-5xx".
+// Error describes why a run or call failed. Type is a workflow error type, or a cause such as "timeout" or "answered-5xx".
 type Error struct {
 	Type   string `json:"type,omitempty"`
 	Status int    `json:"status,omitempty"`
 	Title  string `json:"title,omitempty"`
 	Task   string `json:"task,omitempty"`
-	// Detail may quote data, so it is kept and shown only where Data is. A Summary never has it.
+	// Detail may quote event data, so it is stored and shown under the same conditions as Data. A Summary never includes it.
 	Detail string `json:"detail,omitempty"`
 }
 
-// Data is a body with its secrets masked. Only flows that ask for it have any.
+// Data is a message body with its secrets masked. It is recorded only for flows that opt in.
 type Data struct {
 	ContentType string `json:"contentType,omitempty"`
-	// Attributes are an event's.
+	// Attributes holds the CloudEvent attributes if the message is an event.
 	Attributes map[string]string `json:"attributes,omitempty"`
 	Body       []byte            `json:"body,omitempty"`
-	// Cut: Body is only the beginning of Size bytes.
+	// Cut is set if Body is truncated. Size is then the original length in bytes.
 	Cut  bool  `json:"cut,omitempty"`
 	Size int64 `json:"size,omitempty"`
 }
 
-// Definition is the text of a flow: a workflow as JSON, and else {"steps": [names]}. It is stored once, however many runs follow it.
+// Definition is a flow's text, stored once for all its runs. The text is a workflow's JSON, or {"steps": [names]} for other flows.
 type Definition struct {
 	Namespace string `json:"namespace"`
 	Flow      string `json:"flow"`
@@ -201,23 +201,23 @@ type Definition struct {
 	Text      string `json:"text"`
 }
 
-// DefinitionGrace is how long a Definition is kept after it was last written, even if no run follows it. A writer
-// sends it again well within that time, for as long as it writes entries that name it.
+// DefinitionGrace is how long an unused Definition is kept after its last write. Writers must resend a definition well within
+// this time for as long as their entries refer to it.
 const DefinitionGrace = 24 * time.Hour
 
-// Gap is a time of which entries are missing. Writing one with the same Namespace, Flow and From again can only widen it.
+// Gap is a period for which entries are missing. Rewriting a gap with the same Namespace, Flow and From can only widen it.
 type Gap struct {
-	// Namespace and Flow are "" if all are concerned.
+	// Namespace and Flow are empty if the gap affects all namespaces or flows.
 	Namespace string    `json:"namespace,omitempty"`
 	Flow      string    `json:"flow,omitempty"`
 	From      time.Time `json:"from"`
 	Until     time.Time `json:"until"`
-	// Entries is how many are missing; 0: that is not known.
+	// Entries is the number of missing entries, or 0 if unknown.
 	Entries int64  `json:"entries,omitempty"`
 	Reason  string `json:"reason,omitempty"`
 }
 
-// Batch is what is written at once.
+// Batch is the data for one call to Store.Write.
 type Batch struct {
 	Entries     []Entry      `json:"entries,omitempty"`
 	Definitions []Definition `json:"definitions,omitempty"`

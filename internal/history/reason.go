@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// This file says in words why an attempt has failed, for commands, the page and waiting callers alike.
+// This file turns failed attempts into readable reasons for the command line, the web page and waiting callers.
 
 // Reason returns why an attempt has failed, or "" if it has not. status is the answer's HTTP status, 0
 // for none; err is the text of the error, and answer the beginning of the body.
 func Reason(status int, err, answer string) string {
 	var address string
 	if strings.HasPrefix(err, "post to ") {
-		address, err, _ = strings.Cut(err, ": ") // the address is known
+		address, err, _ = strings.Cut(err, ": ") // drop the address, which the reader already knows
 	}
 	switch {
 	case err == "" && status == 0, status >= 200 && status <= 299 && err == "":
@@ -23,7 +23,7 @@ func Reason(status int, err, answer string) string {
 	case status != 0 && (status < 200 || status > 299):
 		text := fmt.Sprintf("answered %d", status)
 		if line, _, _ := strings.Cut(strings.TrimSpace(answer), "\n"); status == http.StatusForbidden && line != "" {
-			text += ": " + line // a refusal mostly names the remedy; other bodies may be long
+			text += ": " + line // a 403 body usually names the remedy; other bodies may be long
 		} else if m := envoyLostStep.FindStringSubmatch(line); m != nil {
 			text += ": its proxy got no answer from it (" + m[1] + ")"
 		}
@@ -52,7 +52,7 @@ func Reason(status int, err, answer string) string {
 
 const hungUp = "it closed the connection without an answer"
 
-// clusterService matches the address of a Kubernetes Service. A mesh's proxy resets a connection without its TLS.
+// clusterService matches the address of a Kubernetes Service, where a mesh proxy may reset connections that lack mTLS.
 var clusterService = regexp.MustCompile(`://[^/]+\.svc([.:/]|$)`)
 
 // envoyLostStep matches the body that Envoy makes up for a step that cannot be reached or has hung up.
@@ -61,7 +61,7 @@ var envoyLostStep = regexp.MustCompile(`^upstream connect error or disconnect/re
 // NotHTTP is the reason for an answer whose header cannot be read.
 const NotHTTP = "its answer is not HTTP"
 
-// unreadable matches the errors of the two HTTP clients for such an answer.
+// unreadable matches the errors that our two HTTP clients return for a response that is not HTTP.
 var unreadable = regexp.MustCompile(`^error when reading response headers: .*(status code|first line|HTTP version)|malformed HTTP`)
 
 var missingAttribute = regexp.MustCompile(`^attribute ([a-z0-9]+) is missing`)

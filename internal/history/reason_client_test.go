@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// The texts of errors are those of the real client.
+// This test uses the error messages of the real HTTP client.
 func TestNonsenseIsSaidInWords(t *testing.T) {
 	t.Parallel()
 	for answer, want := range map[string]string{

@@ -10,15 +10,15 @@ import (
 // Run is all that is known of a run.
 type Run struct {
 	Summary
-	// Entries are ordered by Began. Of a very long run they are the first and the last, and Omitted counts those between.
+	// Entries are ordered by Began. For a very long run the middle entries are left out, and Omitted counts them.
 	Entries []Entry `json:"entries"`
 	Omitted int     `json:"omitted,omitempty"`
-	// Definitions has the texts that the entries name, by digest.
+	// Definitions holds the definition texts that the entries refer to, keyed by digest.
 	Definitions map[string]string `json:"definitions,omitempty"`
 }
 
-// NumberAttempts gives each attempt of a step a number of its own. The engine only counts the attempts that use up the step's
-// retries, and not those that a busy server refuses. A workflow counts both by itself.
+// NumberAttempts gives each attempt of a step a distinct number. The engine counts only attempts that use up a retry, so attempts
+// refused by a busy server would share a number. Workflows already count both kinds.
 func (r *Run) NumberAttempts() {
 	type leg struct {
 		branch, subscription string
@@ -40,7 +40,7 @@ func (r *Run) NumberAttempts() {
 	}
 }
 
-// Summary is a run in a list. It has no data. A Store keeps its times to the microsecond.
+// Summary describes a run in a list, without its data. A Store keeps its times with microsecond precision.
 type Summary struct {
 	Key
 	ID         string            `json:"id"`
@@ -53,13 +53,13 @@ type Summary struct {
 	Status     Status            `json:"status"`
 	Error      *Error            `json:"error,omitempty"`
 	Started    time.Time         `json:"started"`
-	// Ended is zero while the run is Unfinished. Updated is the end of its latest stint.
+	// Ended is zero while the run is Unfinished. Updated is the end of its latest activation.
 	Ended   time.Time `json:"ended,omitzero"`
 	Updated time.Time `json:"updated"`
-	// Calls counts attempts, and Retries those of them that were not the first.
+	// Calls counts all attempts, and Retries those after a call's first attempt.
 	Calls   int `json:"calls"`
 	Retries int `json:"retries,omitempty"`
-	// Cursor is the position in a list: Query.After lists the runs behind it.
+	// Cursor is the position in the list. Pass it as Query.After to get the following runs.
 	Cursor string `json:"cursor,omitempty"`
 
 	Progress Progress `json:"-"`
@@ -67,26 +67,26 @@ type Summary struct {
 
 // Took returns the time from the run's start to its end, if history has both.
 func (s *Summary) Took() (_ time.Duration, known bool) {
-	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0 // only a pod has seen an event that entered its flow there
+	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0 // Type is unknown if the event entered the flow inside a pod
 	return s.Ended.Sub(s.Started), hasStart && s.Status != Unfinished && s.Status != Unknown
 }
 
-// Progress is what Add has to remember beside the other fields of a Summary. A Store keeps it as JSON.
+// Progress is the per-branch state that Summary.Add needs between calls. A Store saves it as JSON.
 type Progress struct {
 	Branches map[string]Standing `json:"b,omitempty"`
 }
 
-// Standing is what the latest stint of a branch has said.
+// Standing is the state of a branch after its latest activation.
 type Standing struct {
 	Seq    int64  `json:"n,omitempty"`
 	At     int64  `json:"t"` // Unix microseconds
 	Status Status `json:"s"`
 	Error  *Error `json:"e,omitempty"`
-	// Death is the Seq of the death whose time and error a dropped dead letter keeps.
+	// Death is set for a dropped dead letter. It is the Seq of the Dead entry that At and Error were copied from.
 	Death int64 `json:"d,omitempty"`
 }
 
-// Add takes an entry of the run into account. Each is added once, in any order.
+// Add merges an entry into the summary. Each entry must be added only once, but the order does not matter.
 func (s *Summary) Add(e *Entry) {
 	s.Key = e.Key
 	s.ID, s.Source, s.Type, s.Kind = cmp.Or(s.ID, e.ID), cmp.Or(s.Source, e.Source), cmp.Or(s.Type, e.Type), cmp.Or(s.Kind, e.Kind)
@@ -156,7 +156,7 @@ func (p *Progress) merge(branch string, next Standing) {
 
 func (s Standing) replaces(old Standing) bool {
 	if s.Seq == old.Seq && s.Status == old.Status && (s.Status == Completed || s.Status == Faulted || s.Status == Cancelled) {
-		return s.At < old.At // what is said again after a crash, or when a cancelled record is due, does not move the end
+		return s.At < old.At // keep the first end: it may be reported again after a crash, or when a cancelled record falls due
 	}
 	if order := cmp.Or(cmp.Compare(s.Seq, old.Seq), cmp.Compare(s.At, old.At)); order != 0 {
 		return order > 0

@@ -8,24 +8,24 @@ import (
 
 // Store is the database of runs. It is safe for concurrent use.
 type Store interface {
-	// Write stores a batch, and does not change it. After an error, write it again: nothing is counted twice. No
-	// content makes it fail for ever. Batches of some hundred entries cost least.
+	// Write stores a batch without modifying it. It is idempotent, so retry after an error; no batch content causes a permanent
+	// failure. Batches of a few hundred entries are the most efficient.
 	Write(ctx context.Context, b *Batch) error
 	// List returns the runs that q chooses, the latest start first.
 	List(ctx context.Context, q Query) ([]Summary, error)
 	// Run returns one run with its data, or ErrNotFound.
 	Run(ctx context.Context, key Key) (*Run, error)
-	// RunPage is Run with one page of consecutive entries, after the first skip. Omitted counts the entries before and after it.
+	// RunPage is like Run, but returns one page of consecutive entries, starting at offset skip. Omitted counts all other entries.
 	RunPage(ctx context.Context, key Key, skip int) (*Run, error)
-	// Count counts the runs that q chooses, whatever its Limit and After: by status, and as by says. The earliest come first.
+	// Count counts the runs matching q, grouped by status and by the Grouping, earliest first. It ignores q.Limit and q.After.
 	Count(ctx context.Context, q Query, by Grouping) ([]Count, error)
-	// Forget erases a run, and ignores its entries from then on, but for those of a later redrive. It returns ErrNotFound or ErrUnfinished.
+	// Forget erases a run and ignores its future entries, except those of a later redrive. It may return ErrNotFound or ErrUnfinished.
 	Forget(ctx context.Context, key Key) error
-	// Extent says how complete the history of the Namespaces and the Flow of q is.
+	// Extent reports how complete the history is for q.Namespaces and q.Flow.
 	Extent(ctx context.Context, q Query) (Extent, error)
 }
 
-// Errors of a Store. Any other means that the database is away, slow, full or damaged.
+// Errors returned by a Store. Any other error means that the database is unavailable, slow, full or damaged.
 var (
 	ErrNotFound   = errors.New("history has no such run")
 	ErrUnfinished = errors.New("the run has not ended")
@@ -35,8 +35,8 @@ var (
 	ErrOff = errors.New("history is off")
 )
 
-// Source returns the Store that has the runs of a namespace now; for "", that of all. If there is none, the error wraps
-// ErrOff, and nothing is to be recorded. It is cheap, and never waits.
+// Source returns the current Store for a namespace, or for all namespaces if it is empty. If there is no Store, the error wraps
+// ErrOff and nothing should be recorded. A Source is cheap and never blocks.
 type Source func(namespace string) (Store, error)
 
 // The default and the largest Query.Limit.
@@ -45,22 +45,22 @@ const (
 	MaxLimit     = 10_000
 )
 
-// Query chooses runs. A field with its zero value chooses all.
+// Query selects runs. A field with its zero value matches every run.
 type Query struct {
 	Namespaces []string `json:"namespaces,omitempty"`
 	Flow       string   `json:"flow,omitempty"`
-	// ID and Source are the sender's. If no run has that ID, it may be a $workflow.id.
+	// ID and Source match the sender's event. If no run has that ID, it is tried as a $workflow.id.
 	ID       string   `json:"id,omitempty"`
 	Source   string   `json:"source,omitempty"`
 	Statuses []Status `json:"statuses,omitempty"`
 	// Definition is a digest.
 	Definition string `json:"definition,omitempty"`
-	// The run has started at or after Since, and before Until.
+	// Since (inclusive) and Until (exclusive) bound the run's start time.
 	Since time.Time `json:"since,omitzero"`
 	Until time.Time `json:"until,omitzero"`
 	// Labels must all match.
 	Labels map[string]string `json:"labels,omitempty"`
-	// SlowerThan chooses runs that have ended more than this after their start.
+	// SlowerThan selects finished runs that took longer than this.
 	SlowerThan time.Duration `json:"slowerThanNs,omitempty"`
 
 	Limit int `json:"limit,omitempty"`
@@ -68,11 +68,11 @@ type Query struct {
 	After string `json:"after,omitempty"`
 }
 
-// Grouping says what is counted apart, beside each status.
+// Grouping selects how counts are grouped in addition to status.
 type Grouping struct {
-	// Every is the length of the periods, counted from 1970 in UTC, into which runs fall by their start. Whole minutes cost least.
+	// Every groups runs by start time into periods of this length, aligned to the Unix epoch. Whole minutes are the cheapest.
 	Every time.Duration `json:"everyNs,omitempty"`
-	// Version counts each definition of each flow apart.
+	// Version groups runs by flow and definition.
 	Version bool `json:"version,omitempty"`
 }
 
@@ -80,7 +80,7 @@ type Grouping struct {
 type Count struct {
 	Status Status `json:"status"`
 	Runs   int64  `json:"runs"`
-	// From is the start of the period, with Grouping.Every.
+	// From is the start of the period. It is set only if Grouping.Every is.
 	From time.Time `json:"from,omitzero"`
 	// These are set with Grouping.Version.
 	Namespace  string `json:"namespace,omitempty"`
@@ -93,13 +93,13 @@ type Count struct {
 type Extent struct {
 	// Oldest is the start of the oldest run; zero if there is none.
 	Oldest time.Time `json:"oldest,omitzero"`
-	// Trimmed is the latest start of a run that the cap has deleted before its time; zero if there is none.
+	// Trimmed is the start of the newest run that was deleted early to meet the size cap, or zero if there is none.
 	Trimmed time.Time `json:"trimmed,omitzero"`
-	// Gaps are the latest hundred, the latest first.
+	// Gaps lists the latest 100 gaps, newest first.
 	Gaps []Gap `json:"gaps,omitempty"`
-	// Damaged: a damaged file was set aside and is still there, out of the reach of Forget.
+	// Damaged is set while a damaged database file remains on disk. Forget cannot erase runs from that file.
 	Damaged bool `json:"damaged,omitempty"`
-	// ErasedInFiles: SQLite's files still have the bytes of a forgotten run, because a reader has been using them.
+	// ErasedInFiles is set while SQLite's files still contain a forgotten run, because a reader has blocked the checkpoint.
 	ErasedInFiles bool `json:"erasedInFiles,omitempty"`
 	// Bytes is the size of the whole history, and MaxBytes its cap.
 	Bytes    int64 `json:"bytes"`

@@ -16,13 +16,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/letters/listed"
 )
 
-// asked is an Operator that notes what it is asked for.
+// asked is a fake Operator that records its arguments.
 type asked struct {
 	choice Choice
 	rate   float64
 	data   bool
 	paused bool
-	during func(ctx context.Context, tell func(Progress)) error
+	during func(ctx context.Context, report func(Progress)) error
 }
 
 func (a *asked) Flows(_ context.Context, c Choice) ([]Step, error) {
@@ -35,14 +35,14 @@ func (a *asked) DeadLetters(_ context.Context, c Choice, data bool) ([]DeadLette
 	return []DeadLetter{{DeadLetter: listed.DeadLetter{ID: "1"}, Data: []byte("x")}}, nil
 }
 
-func (a *asked) Redrive(ctx context.Context, c Choice, rate float64, tell func(Progress)) error {
+func (a *asked) Redrive(ctx context.Context, c Choice, rate float64, report func(Progress)) error {
 	a.choice, a.rate = c, rate
-	return a.during(ctx, tell)
+	return a.during(ctx, report)
 }
 
-func (a *asked) Drop(ctx context.Context, c Choice, tell func(Progress)) error {
+func (a *asked) Drop(ctx context.Context, c Choice, report func(Progress)) error {
 	a.choice = c
-	return a.during(ctx, tell)
+	return a.during(ctx, report)
 }
 
 func (a *asked) Pause(_ context.Context, c Choice, paused bool) ([]Step, error) {
@@ -87,9 +87,9 @@ func TestWhatAClientAsksForArrives(t *testing.T) {
 
 func TestProgressIsToldToItsEnd(t *testing.T) {
 	broken := errors.New("the backend is away: try again")
-	a := &asked{during: func(_ context.Context, tell func(Progress)) error {
+	a := &asked{during: func(_ context.Context, report func(Progress)) error {
 		for i := range int64(1000) {
-			tell(Progress{Of: 1000, Looked: i + 1, Done: i + 1})
+			report(Progress{Of: 1000, Looked: i + 1, Done: i + 1})
 		}
 		return broken
 	}}
@@ -114,16 +114,16 @@ func TestProgressIsToldToItsEnd(t *testing.T) {
 	}
 }
 
-// A process that ends, or is gone, is told apart from one that cannot go on: another one can.
+// The client distinguishes a stopped or dead process from a failed action, because another process can take over.
 func TestAnEndOfTheProcessIsTold(t *testing.T) {
 	ways := map[string]func(context.Context, func(Progress)) error{
 		"stopped": func(context.Context, func(Progress)) error { return ErrBroken },
 		"killed":  func(context.Context, func(Progress)) error { panic(http.ErrAbortHandler) },
 	}
 	for name, during := range ways {
-		c := serve(t, &asked{during: func(ctx context.Context, tell func(Progress)) error {
-			tell(Progress{Of: 9, Looked: 2, Done: 2})
-			return during(ctx, tell)
+		c := serve(t, &asked{during: func(ctx context.Context, report func(Progress)) error {
+			report(Progress{Of: 9, Looked: 2, Done: 2})
+			return during(ctx, report)
 		}}, nil)
 		if last, err := c.Redrive(t.Context(), Choice{All: true}, 0, nil); !errors.Is(err, ErrBroken) || last.Done != 2 {
 			t.Errorf("%s: %+v, %v", name, last, err)
@@ -136,7 +136,7 @@ func TestAnEndOfTheProcessIsTold(t *testing.T) {
 	}
 }
 
-// cutOff is a way through a cluster, which says itself why it ends.
+// cutOff simulates a connection through a cluster that breaks with its own error.
 type cutOff struct{}
 
 func (cutOff) RoundTrip(*http.Request) (*http.Response, error) {
@@ -249,8 +249,8 @@ func TestPagesAndStrangersMayNotAct(t *testing.T) {
 	}
 }
 
-// An event that a flow sends to an admin address must not act as a command: the author of the flow, as of one
-// in a file of "sidestep capture", may have no right to give commands.
+// An event that a flow sends to an admin address must not act as a command. The flow may come from an untrusted author, for
+// example in a capture file.
 func TestOnlyCommandsMayAct(t *testing.T) {
 	binary := []string{"Ce-Id", "1", "Ce-Source", "/a", "Ce-Type", "t", "Ce-Specversion", "1.0"}
 	for _, tt := range []struct {

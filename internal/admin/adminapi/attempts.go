@@ -8,36 +8,36 @@ import (
 	"time"
 )
 
-// AttemptsPath is the route of the attempts under way: one Attempt a line, the longest first.
+// AttemptsPath lists the attempts in flight: one Attempt per line, the longest-running first.
 const AttemptsPath = "/api/v1/attempts"
 
-// Attempt is a call of a step that is not over. Each process tells of its own.
+// Attempt is an in-flight call to a step. Each process reports only its own calls.
 type Attempt struct {
 	// Channel and Subscription identify the step, as in Step.
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
-	// ID, Source and Type identify the event that the step has.
+	// ID, Source and Type identify the event being delivered.
 	ID     string `json:"id"`
 	Source string `json:"source"`
 	Type   string `json:"type"`
-	// Step is its Name. Entry is the Run's, whose record the subscription StoredFor has meanwhile; "" until
-	// the step has a place for the event.
+	// Step is the step's display name. Entry is the Run.Entry, and StoredFor is the subscription whose log holds the run's record
+	// during the call. Entry and StoredFor are empty until the call gets a slot at the step.
 	Step      string `json:"step,omitempty"`
 	Entry     string `json:"entry,omitempty"`
 	StoredFor string `json:"storedFor,omitempty"`
 	// Task is the Path of the workflow's task that makes the call.
 	Task string `json:"task,omitempty"`
-	// Attempt counts from 1. It was begun at Since, and ends at Until if the step has not answered by then; nil:
-	// it may go on for any time, or waits for a place at the step.
+	// Attempt counts from 1. Since is when the attempt began, and Until is when it times out. Until is nil if there is no
+	// timeout, or if the call is still waiting for a slot.
 	Attempt int        `json:"attempt"`
 	Since   time.Time  `json:"since"`
 	Until   *time.Time `json:"until,omitempty"`
 }
 
-// longest returns at most so many attempts, the longest first.
-func longest(all []Attempt, most int) []Attempt {
+// longest returns up to limit attempts, the longest-running first.
+func longest(all []Attempt, limit int) []Attempt {
 	slices.SortFunc(all, func(a, b Attempt) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID)) })
-	return all[:min(len(all), most)]
+	return all[:min(len(all), limit)]
 }
 
 // AttemptsHandler serves AttemptsPath. A nil guard admits every caller.
@@ -52,7 +52,7 @@ func AttemptsHandler(of func(c Choice) []Attempt, guard Guard) http.Handler {
 	})
 }
 
-// Attempts lists the attempts under way at the chosen steps. OlderThan is their least duration.
+// Attempts lists the attempts in flight at the chosen steps. Choice.OlderThan sets their minimum duration.
 func (c *Client) Attempts(ctx context.Context, choice Choice) ([]Attempt, error) {
 	return list[Attempt](ctx, c, http.MethodGet, AttemptsPath, choice.Query())
 }

@@ -14,51 +14,47 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Choice says which flows, steps or dead letters are meant. Every field that is set must match.
-// Names of a flow, channel or subscription are "namespace/name"; without a slash they are in
-// Namespace, or where that is "" in any.
+// Choice selects flows, steps or dead letters. Every field that is set must match. Flows, channels and subscriptions are named
+// "namespace/name". A name without a slash is looked up in Namespace, or in all namespaces if Namespace is empty.
 type Choice struct {
 	Namespace    string
 	Flow         string
 	Channel      string
 	Subscription string
 
-	// These choose among dead letters. Reason is a cause (see Causes), or a part of the reason in
-	// words, in capital or small letters. ID, Source and Type are the event's; the first two may be its sender's.
+	// These fields filter dead letters. Reason is one of Causes, or a case-insensitive substring of the error text. ID, Source
+	// and Type match the event; ID and Source also match the values that its sender originally gave it.
 	Reason, ID, Source, Type string
-	// Entry is that of a Run, and is refused where something else is meant.
+	// Entry selects a run by its Run.Entry. Only the routes for runs accept it.
 	Entry string
-	// Run tells a run in history from the others with its id, and is refused where something else is meant.
+	// Run selects one of several runs in history that share an id. Only history routes accept it.
 	Run string
-	// Task is one of the Tasks of a Run, and is refused where something else is meant.
+	// Task selects the runs that are at this workflow task. Only RunsPath accepts it.
 	Task string
-	// OlderThan is how long ago it was given up, at least.
+	// OlderThan is the minimum age, such as the time since an event became a dead letter.
 	OlderThan time.Duration
-	// Limit is the most that are meant, the oldest first. 0: DefaultLimit where they are listed,
-	// or else all.
+	// Limit caps the number of matches, taking the oldest first. Zero means DefaultLimit for lists, and no limit for actions.
 	Limit int
-	// After is the Cursor of a dead letter: only the letters behind it are listed. Actions refuse it.
+	// After continues a list after the item with this Cursor. Actions reject it.
 	After string
 
 	// All must be set for an action on everything.
 	All bool
 
-	// NewestDefinition has a redrive give the runs of workflows the definition that these have now. All else refuses it.
+	// NewestDefinition makes a redrive switch workflow runs to the current definition. Other routes reject it.
 	NewestDefinition bool
-	// Renames are for such a redrive, and for a migration.
+	// Renames maps old task names to new ones, for a migration or a redrive with NewestDefinition.
 	Renames Renames
-	// SkipRemoved has a redrive send on the events whose step was removed, without that step. All else refuses it.
+	// SkipRemoved makes a redrive skip the failed step if that step has been removed. Other routes reject it.
 	SkipRemoved bool
 
-	// NamesOnly has flows listed at once, without the numbers that the broker has to be asked for:
-	// waiting events and dead letters.
+	// NamesOnly lists flows quickly by omitting the counts that need a broker query: waiting events and dead letters.
 	NamesOnly bool
 
-	// DataBytes is the most data that is shown of a dead letter, where data is asked for. 0:
-	// MaxDataBytes; more than that is shown of one alone.
+	// DataBytes caps the data returned per dead letter. Zero means MaxDataBytes; larger values require a Limit of 1.
 	DataBytes int
 
-	// Events chooses among events that are remembered, and is refused where something else is meant.
+	// Events filters the recent events that a process keeps in memory. Routes that do not use it reject it.
 	Events EventChoice
 }
 
@@ -78,16 +74,16 @@ const (
 	skipRemoved = "skip-removed"
 )
 
-// Rates of a redrive, in events a second.
+// Redrive rates, in events per second.
 const (
 	DefaultRate = 100.0
 	Unlimited   = -1.0
 )
 
-// names returns the parameters that say which flow, channel or subscription is meant.
+// names returns the fields that name a flow, channel or subscription.
 func (c *Choice) names() []*string { return []*string{&c.Flow, &c.Channel, &c.Subscription} }
 
-// texts returns the parameters that are taken as they are.
+// texts returns the string fields that need no parsing, keyed by query parameter.
 func (c *Choice) texts() map[string]*string {
 	return map[string]*string{
 		"namespace": &c.Namespace, "flow": &c.Flow, "channel": &c.Channel, "subscription": &c.Subscription,
@@ -95,7 +91,7 @@ func (c *Choice) texts() map[string]*string {
 	}
 }
 
-// Query encodes the choice as the routes take it.
+// Query encodes the choice as URL query parameters.
 func (c Choice) Query() url.Values {
 	q := make(url.Values)
 	for name, text := range c.texts() {
@@ -143,8 +139,8 @@ func (c Choice) Query() url.Values {
 	return q
 }
 
-// parseChoice undoes Query. Parameters in also are the caller's; any other is an error, as a
-// misspelt parameter would choose too much.
+// parseChoice is the inverse of Query. The argument also lists the extra parameters that the route accepts. Unknown parameters
+// are an error, because ignoring a misspelt filter would select too much.
 func parseChoice(q url.Values, also ...string) (Choice, error) {
 	var c Choice
 	texts := c.texts()
@@ -205,7 +201,7 @@ func parseChoice(q url.Values, also ...string) (Choice, error) {
 			return c, bad("there is no parameter %.32q: want one of %s", name, strings.Join(parameters(also), ", "))
 		}
 	}
-	return c, c.settle()
+	return c, c.resolveNamespace()
 }
 
 func parameters(also []string) []string {
@@ -217,8 +213,8 @@ func parameters(also []string) []string {
 	return all
 }
 
-// settle finds the one namespace that the choice is about, if there is one.
-func (c *Choice) settle() error {
+// resolveNamespace sets Namespace from any "namespace/name" in the choice. It fails if the namespaces conflict.
+func (c *Choice) resolveNamespace() error {
 	for _, name := range c.names() {
 		namespace, _, full := strings.Cut(*name, "/")
 		switch {
@@ -232,13 +228,13 @@ func (c *Choice) settle() error {
 	return nil
 }
 
-// narrow reports whether something is chosen, rather than all.
+// narrow reports whether at least one filter is set.
 func (c Choice) narrow() bool {
 	c.All, c.NewestDefinition, c.SkipRemoved, c.Renames, c.Limit = false, false, false, "", 0
 	return c != Choice{}
 }
 
-// Has reports whether a flow, channel and subscription are meant, each "namespace/name" or "".
+// Has reports whether the choice matches a flow, channel and subscription. Each argument is "namespace/name" or empty.
 func (c *Choice) Has(flow, channel, subscription string) bool {
 	return (c.Namespace == "" || strings.HasPrefix(channel, c.Namespace+"/")) &&
 		named(c.Flow, flow) && named(c.Channel, channel) && named(c.Subscription, subscription)
@@ -252,7 +248,7 @@ func named(want, full string) bool {
 	return want == name
 }
 
-// parseRate reads how many events a second are sent again.
+// parseRate parses a redrive or replay rate, in events per second.
 func parseRate(text string) (float64, error) {
 	switch text {
 	case "":
@@ -271,8 +267,8 @@ func bad(format string, v ...any) error {
 	return &Error{Status: http.StatusBadRequest, Text: fmt.Sprintf(format, v...)}
 }
 
-// FlowOfStep tells which flow a step is part of, by its channel and by the channel that gets its
-// answers, "namespace/name": a Trigger is part of its Broker, which gets its answers.
+// FlowOfStep returns the flow that a step belongs to, given its channel and its reply channel ("namespace/name"). A Trigger
+// belongs to the Broker that receives its replies.
 func FlowOfStep(channel, reply string) (flow, kind string) {
 	_, to, _ := strings.Cut(reply, "/")
 	_, own := sequence.OwnerOf(channel)
@@ -282,8 +278,8 @@ func FlowOfStep(channel, reply string) (flow, kind string) {
 	return FlowOf(channel)
 }
 
-// FlowOf tells which Sequence, Parallel or Broker a channel is part of, by the name that it was
-// given: "" and "" for none, and for a Trigger's channel, which does not name its Broker.
+// FlowOf derives from a channel's name the Sequence, Parallel or Broker that owns it. It returns empty strings for a standalone
+// channel, and for a Trigger's channel, whose name does not include the Broker.
 func FlowOf(channel string) (flow, kind string) {
 	if flow, kind = sequence.OwnerOf(channel); kind == sequence.TriggerKind {
 		return "", ""

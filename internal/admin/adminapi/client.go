@@ -18,7 +18,7 @@ import (
 type Client struct {
 	// URL of the server, such as http://127.0.0.1:9090.
 	URL string
-	// HTTP makes the calls; nil: http.DefaultClient. It must not limit how long an answer takes.
+	// HTTP makes the requests, and must have no response timeout. If nil, http.DefaultClient is used.
 	HTTP *http.Client
 	// Token identifies the caller. "" is enough for a local process.
 	Token string
@@ -27,8 +27,8 @@ type Client struct {
 // maxErrorBytes limits the size of an error that is read.
 const maxErrorBytes = 256 << 10
 
-// ErrBroken: the process, or the connection to it, ended during an action. The work done by then
-// stays done, and another process can go on.
+// ErrBroken means that the dispatcher stopped, or the connection broke, during an action. Finished work is not rolled back, and
+// another dispatcher can do the rest.
 var ErrBroken = errors.New("the dispatcher ended before it was over: ask for the same again, and it goes on with what is left")
 
 // Flows lists the steps chosen, in the order of their flows.
@@ -36,8 +36,7 @@ func (c *Client) Flows(ctx context.Context, choice Choice) ([]Step, error) {
 	return list[Step](ctx, c, http.MethodGet, FlowsPath, choice.Query())
 }
 
-// DeadLetters lists kept dead letters, the oldest of each subscription first, with attributes and
-// data if that is wanted.
+// DeadLetters lists stored dead letters, oldest first within each subscription. If data is set, it includes their attributes and data.
 func (c *Client) DeadLetters(ctx context.Context, choice Choice, data bool) ([]DeadLetter, error) {
 	q := choice.Query()
 	if data {
@@ -46,10 +45,9 @@ func (c *Client) DeadLetters(ctx context.Context, choice Choice, data bool) ([]D
 	return list[DeadLetter](ctx, c, http.MethodGet, DeadLettersPath, q)
 }
 
-// Redrive sends dead letters again, so many a second (0: DefaultRate; Unlimited: as fast as
-// possible), until ctx ends. tell, if it is not nil, is told how far it is. The last Progress is
-// returned, with an error also if not all was done.
-func (c *Client) Redrive(ctx context.Context, choice Choice, rate float64, tell func(Progress)) (Progress, error) {
+// Redrive resends dead letters at rate events per second (0 means DefaultRate; see also Unlimited), stopping early if ctx ends.
+// It calls report, if not nil, with each progress update. It returns the last Progress, plus an error if it did not finish.
+func (c *Client) Redrive(ctx context.Context, choice Choice, rate float64, report func(Progress)) (Progress, error) {
 	q := choice.Query()
 	switch {
 	case rate < 0:
@@ -57,12 +55,12 @@ func (c *Client) Redrive(ctx context.Context, choice Choice, rate float64, tell 
 	case rate > 0:
 		q.Set("rate", strconv.FormatFloat(rate, 'g', -1, 64))
 	}
-	return c.follow(ctx, RedrivePath, q, tell)
+	return c.follow(ctx, RedrivePath, q, report)
 }
 
 // Drop removes dead letters. See Redrive.
-func (c *Client) Drop(ctx context.Context, choice Choice, tell func(Progress)) (Progress, error) {
-	return c.follow(ctx, DropPath, choice.Query(), tell)
+func (c *Client) Drop(ctx context.Context, choice Choice, report func(Progress)) (Progress, error) {
+	return c.follow(ctx, DropPath, choice.Query(), report)
 }
 
 // Pause pauses the chosen steps, and returns the steps that are paused now.
@@ -70,18 +68,17 @@ func (c *Client) Pause(ctx context.Context, choice Choice) ([]Step, error) {
 	return list[Step](ctx, c, http.MethodPost, PausePath, choice.Query())
 }
 
-// Resume ends the pause of steps, and returns them.
+// Resume resumes the chosen steps and returns them.
 func (c *Client) Resume(ctx context.Context, choice Choice) ([]Step, error) {
 	return list[Step](ctx, c, http.MethodPost, ResumePath, choice.Query())
 }
 
-// Objects returns the objects that the process runs from, with possible secrets hidden. A
-// dispatcher of a cluster has none.
+// Objects returns the objects that the process loaded from files, with possible secrets hidden. A dispatcher on a cluster has none.
 func (c *Client) Objects(ctx context.Context) ([]map[string]any, error) {
 	return list[map[string]any](ctx, c, http.MethodGet, ObjectsPath, nil)
 }
 
-func (c *Client) follow(ctx context.Context, path string, q url.Values, tell func(Progress)) (last Progress, err error) {
+func (c *Client) follow(ctx context.Context, path string, q url.Values, report func(Progress)) (last Progress, err error) {
 	began := false
 	err = c.each(ctx, http.MethodPost, path, q, func(d *json.Decoder) error {
 		began = true
@@ -89,8 +86,8 @@ func (c *Client) follow(ctx context.Context, path string, q url.Values, tell fun
 		if err := d.Decode(&p); err != nil {
 			return err
 		}
-		if last = p; tell != nil {
-			tell(p)
+		if last = p; report != nil {
+			report(p)
 		}
 		return nil
 	})

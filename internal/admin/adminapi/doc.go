@@ -28,7 +28,6 @@
 //	POST /api/v1/send                   the response of the channel to the event in the request
 //	GET  /api/v1/objects                one object of the files a line, if the process runs from files
 //
-// All take a Choice as their query. Redrive, drop and replay end when the client goes away:
-// finished work stays done, and the rest stays as it was. A failure is answered with an Error: one
-// JSON object with a text that names the remedy.
+// Every route takes a Choice as its query. Redrive, drop and replay stop when the client disconnects; finished work is not rolled
+// back. A failed request returns an Error: one JSON object whose text names the remedy.
 package adminapi

@@ -10,17 +10,17 @@ import (
 	"time"
 )
 
-// EventChoice says which of the events are meant that a process remembers.
+// EventChoice filters the recent events that a process keeps in memory.
 type EventChoice struct {
-	// Find is a part of an event's id, type, source or trace, in capital or small letters.
+	// Find is a case-insensitive substring of an event's id, type, source or trace ID.
 	Find string
-	// Trace is the ID of a trace, or all of a traceparent.
+	// Trace is a trace ID or a complete traceparent header.
 	Trace string
-	// Troubled: only events that failed somewhere, were tried again, or were slow.
+	// Troubled selects only events that failed somewhere, were retried or were slow.
 	Troubled bool
-	// Before: only events that were seen last before that time. Zero: at any time.
+	// Before, if not zero, selects only events last seen before this time.
 	Before time.Time
-	// Names are events in full: see Names. Nothing else then chooses among events.
+	// Names lists exact events, encoded by the function Names. If it is set, the other event filters are ignored.
 	Names string
 }
 
@@ -63,7 +63,7 @@ func (c *EventChoice) parse(name, value string) (err error) {
 	return nil
 }
 
-// traceOf returns the ID in a traceparent, and any other text as it is.
+// traceOf extracts the trace ID from a traceparent. It returns any other text unchanged.
 func traceOf(text string) string {
 	if parts := strings.Split(text, "-"); len(parts) == 4 && len(parts[0]) == 2 && len(parts[1]) == 32 {
 		return parts[1]
@@ -71,10 +71,10 @@ func traceOf(text string) string {
 	return text
 }
 
-// EventName tells events apart: source and id.
+// EventName identifies an event by its source and id.
 type EventName [2]string
 
-// NamesIn returns all names that the events had on their ways, each once.
+// NamesIn returns every distinct source and id that appears in the events' hops.
 func NamesIn(events []Event) (names []EventName) {
 	known := make(map[EventName]bool)
 	add := func(n EventName) {
@@ -96,10 +96,10 @@ func NamesIn(events []Event) (names []EventName) {
 	return names
 }
 
-// Names returns all names that the event had on its way.
+// Names returns every source and id that the event has had. Steps may change them.
 func (e *Event) Names() []EventName { return NamesIn([]Event{*e}) }
 
-// ID returns the id that the event began with, as far as that is remembered.
+// ID returns the event's original id, judging by its earliest known hop.
 func (e *Event) ID() string {
 	for _, hops := range [][]Hop{e.Hops, e.UnderWay} {
 		if len(hops) > 0 {
@@ -109,7 +109,7 @@ func (e *Event) ID() string {
 	return ""
 }
 
-// Source returns the source that goes with ID.
+// Source returns the event's original source, judging by its earliest known hop.
 func (e *Event) Source() string {
 	for _, hops := range [][]Hop{e.Hops, e.UnderWay} {
 		if len(hops) > 0 {
@@ -123,12 +123,12 @@ func (e *Event) Source() string {
 func Names(of []EventName) string {
 	text, err := json.Marshal(of)
 	if err != nil {
-		panic(err) // of strings alone
+		panic(err) // marshalling strings cannot fail
 	}
 	return string(text)
 }
 
-// EventNames undoes Names; nil if there are none.
+// EventNames decodes c.Names. It returns nil if the field is empty or invalid.
 func (c *EventChoice) EventNames() (names []EventName) {
 	if c.Names == "" || json.Unmarshal([]byte(c.Names), &names) != nil {
 		return nil
@@ -136,13 +136,13 @@ func (c *EventChoice) EventNames() (names []EventName) {
 	return names
 }
 
-// AnyEvent reports whether the choice means all events of a namespace, or of all.
+// AnyEvent reports whether the choice has no filter other than the namespace and paging.
 func (c Choice) AnyEvent() bool {
 	c.Namespace, c.Limit, c.All, c.Events.Before = "", 0, false, time.Time{}
 	return c == Choice{}
 }
 
-// Troubled reports whether the attempt failed, was made again, was slow, or gave the event up.
+// Troubled reports whether the hop failed, was a retry, was slow, or sent a dead letter.
 func (h *Hop) Troubled() bool {
 	return h.Failed() || h.Slow || h.Attempt > 1 || h.Leg == ToDeadLetter
 }

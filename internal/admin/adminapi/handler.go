@@ -19,25 +19,24 @@ type Operator interface {
 	Flows(ctx context.Context, c Choice) ([]Step, error)
 	// DeadLetters lists the chosen dead letters, the oldest of each subscription first.
 	DeadLetters(ctx context.Context, c Choice, data bool) ([]DeadLetter, error)
-	// Redrive sends dead letters again, and Drop removes them; both tell how far they are.
-	// They end with an error when ctx does, and with ErrBroken when the process is being stopped.
-	Redrive(ctx context.Context, c Choice, rate float64, tell func(Progress)) error
-	Drop(ctx context.Context, c Choice, tell func(Progress)) error
+	// Redrive resends dead letters and Drop deletes them. Both report their progress. They return an error when ctx ends, and
+	// ErrBroken when the process is shutting down.
+	Redrive(ctx context.Context, c Choice, rate float64, report func(Progress)) error
+	Drop(ctx context.Context, c Choice, report func(Progress)) error
 	// Pause pauses or resumes the chosen steps.
 	Pause(ctx context.Context, c Choice, paused bool) ([]Step, error)
 }
 
-// Guard decides whether a request may look at a namespace, or act on its events; "" means all
-// namespaces. If it refuses, it has written the answer.
+// Guard decides whether a request may read a namespace or, if act is set, change its events. An empty namespace means all
+// namespaces. A Guard that returns false has already written the response.
 type Guard func(w http.ResponseWriter, r *http.Request, namespace string, act bool) bool
 
-// LongestAction is how long an action goes on for a caller that was admitted: after that it has to
-// be asked for again, with rights as they are then.
+// LongestAction limits how long one action may run. The caller must then repeat the request, so its permissions are checked again.
 const LongestAction = time.Hour
 
 const (
-	// tellEvery is the least time between two lines of progress.
-	tellEvery = 200 * time.Millisecond
+	// progressInterval is the minimum time between two progress lines.
+	progressInterval = 200 * time.Millisecond
 	// writeTimeout is how long a client may take to read a line. A client that stalls counts as gone.
 	writeTimeout = 30 * time.Second
 )
@@ -60,7 +59,7 @@ type handler struct {
 	guard Guard
 }
 
-// route answers one request whose choice was read.
+// route handles a request whose Choice has already been parsed.
 type route func(w http.ResponseWriter, r *http.Request, c Choice) error
 
 func (h *handler) read(do route, also ...string) http.HandlerFunc { return h.serve(do, false, also) }
@@ -69,7 +68,7 @@ func (h *handler) read(do route, also ...string) http.HandlerFunc { return h.ser
 func (h *handler) act(do route, also ...string) http.HandlerFunc {
 	return h.serve(func(w http.ResponseWriter, r *http.Request, c Choice) error {
 		switch {
-		// Browsers name the page that a POST comes from, and any page could make one.
+		// Any web page could send a POST here, but the browser then adds an Origin header.
 		case r.Header.Get("Origin") != "":
 			return &Error{Status: http.StatusForbidden, Text: "web pages may not do this: use the command sidestep, or curl"}
 		case !commanded(r):
@@ -81,13 +80,12 @@ func (h *handler) act(do route, also ...string) http.HandlerFunc {
 	}, true, also)
 }
 
-// CommandHeader marks a request as a command. Neither an event nor a foreign web page can set it: the
-// attributes of an event become headers that begin with Ce-, and a browser asks the server first (CORS).
+// CommandHeader marks a request as a command. An event cannot set it, because event attributes become Ce- headers. A foreign web
+// page cannot set it either, because the browser would first send a CORS preflight.
 const CommandHeader = "Sidestep-Command"
 
-// commanded reports whether a request is a command and not an event. Commands have the
-// CommandHeader; requests of older releases and of "curl -X POST" lack it, but have no body,
-// content type or attributes of an event.
+// commanded reports whether a request is a command rather than a delivered event. Commands carry CommandHeader. Older releases
+// and "curl -X POST" omit the header, and are recognised by having no body, content type or event attributes.
 func commanded(r *http.Request) bool {
 	if r.Header.Get(CommandHeader) != "" {
 		return true
@@ -144,16 +142,16 @@ func answer(w http.ResponseWriter, err error) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(known.Status)
-	_ = json.NewEncoder(w).Encode(known) // or else the client has left
+	_ = json.NewEncoder(w).Encode(known) // fails only if the client has disconnected
 }
 
-// lines writes each of all as a line of JSON.
+// lines writes each element as one line of JSON.
 func lines[T any](w http.ResponseWriter, all []T) {
 	w.Header().Set("Content-Type", "application/jsonl")
 	out := json.NewEncoder(w)
 	for i := range all {
 		if out.Encode(&all[i]) != nil {
-			return // the client has left
+			return // the client has disconnected
 		}
 	}
 }
@@ -178,17 +176,17 @@ func (h *handler) deadLetters(w http.ResponseWriter, r *http.Request, c Choice) 
 	return err
 }
 
-// pageOf checks how much of a list of stored events a request asks for, and sets the Limit.
+// pageOf validates the page size of a list request, defaults c.Limit, and reports whether event data was requested.
 func pageOf(r *http.Request, c *Choice) (data bool, err error) {
 	if data, err = wantsData(r); err != nil {
 		return false, err
 	}
-	most := MaxListed
+	limit := MaxListed
 	if data {
-		most = MaxListedWithData
+		limit = MaxListedWithData
 	}
-	if c.Limit > most {
-		return false, bad("limit is %d: want %d at most, and after=CURSOR for those behind the last one", c.Limit, most)
+	if c.Limit > limit {
+		return false, bad("limit is %d: want %d at most, and after=CURSOR for those behind the last one", c.Limit, limit)
 	}
 	if c.DataBytes > MaxDataBytes && c.Limit != 1 {
 		return false, bad("data-bytes is %d: more than %d are shown of one event alone, with limit=1", c.DataBytes, MaxDataBytes)
@@ -199,7 +197,7 @@ func pageOf(r *http.Request, c *Choice) (data bool, err error) {
 	return data, nil
 }
 
-// wantsData reads the parameter data.
+// wantsData parses the boolean query parameter "data".
 func wantsData(r *http.Request) (data bool, err error) {
 	text := r.URL.Query().Get("data")
 	if text == "" {
@@ -219,12 +217,12 @@ func (h *handler) redrive(w http.ResponseWriter, r *http.Request, c Choice) erro
 	if err != nil {
 		return err
 	}
-	follow(w, r, func(ctx context.Context, tell func(Progress)) error { return h.Redrive(ctx, c, rate, tell) })
+	follow(w, r, func(ctx context.Context, report func(Progress)) error { return h.Redrive(ctx, c, rate, report) })
 	return nil
 }
 
 func (h *handler) drop(w http.ResponseWriter, r *http.Request, c Choice) error {
-	follow(w, r, func(ctx context.Context, tell func(Progress)) error { return h.Drop(ctx, c, tell) })
+	follow(w, r, func(ctx context.Context, report func(Progress)) error { return h.Drop(ctx, c, report) })
 	return nil
 }
 
@@ -238,9 +236,8 @@ func (h *handler) pause(paused bool) route {
 	}
 }
 
-// follow does something that takes long, and writes how far it is, until it is over or the
-// client has gone away.
-func follow(w http.ResponseWriter, r *http.Request, do func(ctx context.Context, tell func(Progress)) error) {
+// follow runs a long action and streams its progress, until the action ends or the client disconnects.
+func follow(w http.ResponseWriter, r *http.Request, do func(ctx context.Context, report func(Progress)) error) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	out := http.NewResponseController(w)
@@ -251,17 +248,17 @@ func follow(w http.ResponseWriter, r *http.Request, do func(ctx context.Context,
 	}
 	var mu sync.Mutex
 	var last Progress
-	var told time.Time
+	var lastWrite time.Time
 	write := func() {
-		told = time.Now()
-		if out.SetWriteDeadline(told.Add(writeTimeout)) != nil || json.NewEncoder(w).Encode(&last) != nil || out.Flush() != nil {
+		lastWrite = time.Now()
+		if out.SetWriteDeadline(lastWrite.Add(writeTimeout)) != nil || json.NewEncoder(w).Encode(&last) != nil || out.Flush() != nil {
 			cancel()
 		}
 	}
 	err := do(ctx, func(p Progress) {
 		mu.Lock()
 		defer mu.Unlock()
-		if last = p; time.Since(told) >= tellEvery {
+		if last = p; time.Since(lastWrite) >= progressInterval {
 			write()
 		}
 	})

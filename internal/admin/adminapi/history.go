@@ -15,12 +15,12 @@ import (
 
 // The routes of a process's event history and activity.
 const (
-	EventsPath   = "/api/v1/events"   // one Seen
-	ActivityPath = "/api/v1/activity" // one Activity a line
-	HopsPath     = "/debug/hops"      // one Hop a line, as they happen
+	EventsPath   = "/api/v1/events"   // returns one Seen
+	ActivityPath = "/api/v1/activity" // returns one Activity per line
+	HopsPath     = "/debug/hops"      // streams hops live, one Hop per line
 )
 
-// Hop is one attempt to hand an event on.
+// Hop is one attempt to deliver an event to its next destination.
 type Hop struct {
 	// Start is when the attempt began; Took how long it lasted.
 	Start  time.Time     `json:"start"`
@@ -28,76 +28,74 @@ type Hop struct {
 	ID     string        `json:"id"`
 	Source string        `json:"source"`
 	Type   string        `json:"type"`
-	// RunID and RunSource are the id and source that the sender gave the event, if a step has given it others since.
+	// RunID and RunSource are the event's original id and source. They are set only if a step has changed them.
 	RunID     string `json:"runId,omitempty"`
 	RunSource string `json:"runSource,omitempty"`
 	// WorkflowID is the run's $workflow.id, if the step is a workflow.
 	WorkflowID string `json:"workflowId,omitempty"`
 	// Trace is the ID of the trace that the event travels with, "" if there is none.
 	Trace string `json:"trace,omitempty"`
-	// Bytes of data, handed over by Reference or by value.
+	// Bytes is the size of the data. Reference is set if the data was passed by reference rather than inline.
 	Bytes     int64 `json:"bytes"`
 	Reference bool  `json:"reference,omitempty"`
-	// Leg is the kind of destination, and Travel how the event had come there.
+	// Leg is the kind of destination, such as ToStep. Travel is how the event got here, such as Stored.
 	Leg          string `json:"leg"`
 	Travel       string `json:"travel"`
 	Namespace    string `json:"namespace"`
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
 	Dest         string `json:"dest"`
-	// Step is the Name of the Subscription's step.
+	// Step is the display name of the subscription's step.
 	Step    string `json:"step,omitempty"`
 	Attempt int    `json:"attempt"`
 	Status  int    `json:"status"`
 	Error   string `json:"error,omitempty"`
 	// Answer is the beginning of a failing step's response.
 	Answer string `json:"answer,omitempty"`
-	// Slow: it took several times as long as it does usually.
+	// Slow is set if the call took several times longer than usual.
 	Slow bool `json:"slow,omitempty"`
-	// Pause is how long the event waits after a failed attempt before the next one; 0 if there
-	// is none.
+	// Pause is the delay between this failed attempt and the next one, or 0 if there is none.
 	Pause time.Duration `json:"pauseNs,omitempty"`
-	// Answered: an event came back, which goes on. AnswerID and AnswerSource are its id and source,
-	// if these have changed.
+	// Answered is set if the step replied with an event. AnswerID and AnswerSource identify the reply if they differ from ID and
+	// Source.
 	Answered     bool   `json:"answered,omitempty"`
 	AnswerID     string `json:"answerId,omitempty"`
 	AnswerSource string `json:"answerSource,omitempty"`
-	// Task is the Path of the workflow's task that has made the call or has failed, or at which the run is stored. Began has
-	// the tasks since the run's last hop; of very many, the history has the first.
+	// Task is the path of the workflow task that made the call, that failed, or at which the run is stored. Began lists the tasks
+	// started since the run's previous hop; a very long list is truncated.
 	Task  string  `json:"task,omitempty"`
 	Began []Begun `json:"began,omitempty"`
-	// Abandoned: the workflow has cut the call off, as it no longer needs the answer.
+	// Abandoned is set if the workflow cancelled the call because it no longer needs the answer.
 	Abandoned bool `json:"abandoned,omitempty"`
-	// Final: the attempt has failed, and no other follows.
+	// Final is set if the attempt failed and will not be retried.
 	Final bool `json:"final,omitempty"`
-	// Onward: the step's answer goes on to where the subscription wants it.
+	// Onward is set if the step's answer is forwarded to the subscription's reply destination.
 	Onward bool `json:"onward,omitempty"`
-	// For names the subscriptions ("namespace/name", with commas between them) of the Triggers that an event
-	// for a Broker was stored for; "..." at the end stands for more of them.
+	// For lists the Trigger subscriptions that a Broker stored the event for, as comma-separated "namespace/name". A trailing
+	// "..." means that the list is truncated.
 	For string `json:"for,omitempty"`
-	// Late: the step has promised a late answer, or the hop begins or ends the wait for that.
+	// Late is set if the step promised to answer later, or if the hop begins or ends the wait for that answer.
 	Late bool `json:"late,omitempty"`
-	// Due is when an event that was stored is to be delivered; nil: at once.
+	// Due is when a stored event should be delivered. Nil means immediately.
 	Due *time.Time `json:"due,omitempty"`
-	// Ending is how the way of the event ended here, or of the dead letter: one of the values
-	// below. "": it did not, or that is plain.
+	// Ending is a special outcome for the event or its dead letter, such as Dropped or Redriven. It is empty for an ordinary hop.
 	Ending string `json:"ending,omitempty"`
-	// Why is why the attempt failed, in words; "" if it did not.
+	// Why is a readable reason for the failure. It is empty if the attempt succeeded.
 	Why string `json:"why,omitempty"`
-	// Pod ran the step; Spilled is why the event had been given back.
+	// Pod is the pod that ran the step. Spilled is the reason why a chain of direct calls was interrupted before this hop.
 	Pod     string `json:"pod,omitempty"`
 	Spilled string `json:"spilled,omitempty"`
-	// Missed hops before this one, which were too quick to be shown.
+	// Missed counts the hops dropped from the live stream before this one, because the reader could not keep up.
 	Missed int64 `json:"missed,omitempty"`
-	// Omitted calls came before this hop, in the middle of a long way. Began has their tasks too.
+	// Omitted counts the calls left out before this hop to shorten a long timeline. Began includes their tasks.
 	Omitted int `json:"omitted,omitempty"`
-	// Input and Output are what history has kept of a call, if that was asked for.
+	// Input and Output are the call's data from history. They are set only on request.
 	Input  *history.Data `json:"input,omitempty"`
 	Output *history.Data `json:"output,omitempty"`
 
-	// UnderWay: the attempt has begun and is not over, and Took is how long it has lasted. Called is when the destination had a place
-	// for the event, nil if it has none yet, and Timeout ends the attempt that long after it. Steps is how many
-	// steps a pod may run in it, this one first; 0: it is called by itself.
+	// UnderWay marks an attempt still in flight; Took is then its duration so far. Called is when the attempt got a slot at the
+	// destination, or nil while it waits for one. Timeout counts from Called. Steps is how many consecutive steps a pod may run
+	// in this attempt, or 0 for a call to a single step.
 	UnderWay bool          `json:"underWay,omitempty"`
 	Called   *time.Time    `json:"called,omitempty"`
 	Timeout  time.Duration `json:"timeoutNs,omitempty"`
@@ -118,26 +116,26 @@ const (
 
 // Values of a hop's Ending.
 const (
-	Unwanted = "unwanted"  // by any Trigger of the Broker
-	Repeat   = "repeat"    // the event was accepted before, and this post has begun no run
+	Unwanted = "unwanted"  // no Trigger of the Broker matched the event
+	Repeat   = "repeat"    // a duplicate of an accepted event; it started no run
 	Dropped  = "dropped"   // deleted without having been delivered
 	Redriven = "redriven"  // the dead letter, or a delivered event, was sent to its step once more
-	LeftOut  = "left-out"  // the event goes on without a RemovedStep; the hop's Subscription is only where it stood
+	LeftOut  = "left-out"  // the event skipped a removed step; Hop.Subscription is only where it was waiting
 	WayEnded = "way-ended" // after an edit no step is left for the answer, and the flow has no reply
 
-	// Of a workflow's run:
+	// Endings of a workflow run.
 	Completed = "completed"
-	Faulted   = "faulted" // by an error that it has raised, which is the hop's Answer
-	Sleeps    = "sleeps"  // in the hop's Task, until Due
+	Faulted   = "faulted" // the run raised an error, which is in Hop.Answer
+	Sleeps    = "sleeps"  // the run sleeps in Hop.Task until Hop.Due
 
-	// Only of a run in history, which may also end as Dead or Cancelled:
+	// Endings that occur only in runs from history. Such runs may also end as Dead or Cancelled.
 	Began    = "began"
-	Waits    = "waits"    // until its next hop
-	Answered = "answered" // a late answer has come
-	Heard    = "heard"    // an event has come that it listened for
+	Waits    = "waits"    // the run waits until its next hop
+	Answered = "answered" // a late answer arrived
+	Heard    = "heard"    // an event that the run was listening for arrived
 )
 
-// RemovedStep stands for the name of a step that an edit has taken out of its flow.
+// RemovedStep is the placeholder name of a step that an edit has removed from its flow.
 const RemovedStep = "a removed step"
 
 // Failed reports whether the attempt did not succeed.
@@ -145,7 +143,7 @@ func (h *Hop) Failed() bool {
 	return !h.UnderWay && (h.Error != "" || h.Status < 200 || h.Status > 299)
 }
 
-// EndsRun reports whether the hop is the failure of a workflow's run. A call that has led to that is a hop of its own.
+// EndsRun reports whether the hop records the failure of a workflow run. A call that caused the failure is a separate hop.
 func (h *Hop) EndsRun() bool { return h.Leg == ToStep && h.Final && h.Task+h.WorkflowID != "" }
 
 // IsCall reports whether the hop is an attempt to call a step, a sink or a workflow's inner flow.
@@ -153,41 +151,41 @@ func (h *Hop) IsCall() bool {
 	return h.Ending == "" && !h.EndsRun() && (strings.Contains(h.Dest, "://") || h.Leg == ToStep && h.Task != "")
 }
 
-// Seen is a process's history of events: the way of each, the most recently seen first.
+// Seen lists the recent events that a process keeps in memory, the most recently seen first.
 type Seen struct {
-	// Since then it remembers all hops; of older ones some.
+	// Since is the time from which all hops are still in memory. Only some older hops remain.
 	Since time.Time `json:"since"`
-	// Bytes of memory are taken for that, and at most MaxBytes; 0: nothing is remembered. Sample
-	// is the share of ordinary events, from 0 to 1, that is remembered for longer.
+	// Bytes is the memory used for hops, and MaxBytes is its limit; a limit of 0 disables recording. Sample is the fraction of
+	// ordinary events, from 0 to 1, that are retained for longer.
 	Bytes    int64   `json:"bytes"`
 	MaxBytes int64   `json:"maxBytes"`
 	Sample   float64 `json:"sample"`
 	Events   []Event `json:"events"`
-	// Searched: the store was asked for the chosen id. Stored is where the runs are of which no hop is remembered.
+	// Searched is set if the store was searched for the chosen id. Stored locates the runs found there that have no known hops.
 	Searched bool  `json:"searched,omitempty"`
 	Stored   []Now `json:"stored,omitempty"`
-	// Older, as EventChoice.Before, lists the events before these; nil: there are none.
+	// Older is the EventChoice.Before value for the next page, or nil on the last page.
 	Older *time.Time `json:"older,omitempty"`
-	// Reach, More and Next are those of Recorded, if history was asked.
+	// Reach, More and Next are copied from Recorded if history was queried.
 	Reach *Reach `json:"reach,omitempty"`
 	More  bool   `json:"more,omitempty"`
 	Next  string `json:"next,omitempty"`
 }
 
-// Event is the way of one event, and of the answers that it became: hops in the order in which
-// they began. Cut: there were more than are shown.
+// Event is the timeline of one event and of the replies that followed from it. Hops are ordered by start time. Cut is set if some
+// hops were left out.
 type Event struct {
 	Hops []Hop `json:"hops"`
 	Cut  bool  `json:"cut,omitempty"`
-	// UnderWay are attempts that have begun and are not over: see Hop.UnderWay.
+	// UnderWay lists the attempts still in flight. See Hop.UnderWay.
 	UnderWay []Hop `json:"underWay,omitempty"`
-	// Now is where the event is, in several places if it was sent to several steps.
+	// Now lists the event's current positions. There are several if it was sent to several steps.
 	Now []Now `json:"now,omitempty"`
 	// Run is set if the hops are from history.
 	Run *ToldRun `json:"run,omitempty"`
 }
 
-// ToldRun is what history has of a run beside its hops.
+// ToldRun holds the details that history records about a run, other than its hops.
 type ToldRun struct {
 	history.Summary
 	// Tasks and HasData are as in RecordedRun.
@@ -197,21 +195,21 @@ type ToldRun struct {
 	Output  *history.Data `json:"output,omitempty"`
 }
 
-// Activity counts a subscription's calls in one process over the last minute, or over the last
-// Seconds if the process has known it for less.
+// Activity counts a subscription's calls in one process over the last minute. Seconds is the actual window, which is shorter for
+// a new subscription.
 type Activity struct {
 	Channel      string  `json:"channel"`
 	Subscription string  `json:"subscription"`
 	Seconds      float64 `json:"seconds"`
-	// Calls were made of the step, of which Failed did, and InPod ran in one pod with others.
-	// Direct ones were short-circuited: the event came from the step before, and not from the log.
+	// Calls counts all calls to the step. Failed counts the failures, and InPod the calls run in a pod shared with other steps.
+	// Direct counts short-circuited calls, whose event came straight from the previous step instead of the log.
 	Calls  int64 `json:"calls"`
 	Failed int64 `json:"failed"`
 	InPod  int64 `json:"inPod"`
 	Direct int64 `json:"direct"`
-	// Recent are the calls in twelve times 5 s, the last ones last, without the 5 s under way.
+	// Recent counts calls in twelve 5-second buckets, oldest first. The current, incomplete bucket is excluded.
 	Recent [12]int64 `json:"recent"`
-	// Took is the time of all calls, and Pod the last pod that shared the step with others.
+	// Took is the total duration of all calls. Pod is the last pod that ran this step together with others.
 	Took time.Duration `json:"tookNs"`
 	Pod  string        `json:"pod,omitempty"`
 	// Problem is why the last call failed, if it did.
@@ -220,8 +218,7 @@ type Activity struct {
 
 // Historian keeps a history of events.
 type Historian interface {
-	// Events returns the events that a choice selects, at most Limit. ID, Source and Type may match
-	// any event on the way.
+	// Events returns up to c.Limit matching events. ID, Source and Type may match any hop of an event.
 	Events(c Choice) Seen
 	// Activity returns the activity of the chosen subscriptions.
 	Activity(c Choice) []Activity
@@ -261,8 +258,8 @@ func (c *Client) Activity(ctx context.Context, choice Choice) ([]Activity, error
 	return list[Activity](ctx, c, http.MethodGet, ActivityPath, choice.Query())
 }
 
-// Hops tells of each hop in a namespace ("": in all) as it happens, until ctx or the process ends.
-func (c *Client) Hops(ctx context.Context, namespace string, tell func(*Hop)) error {
+// Hops streams live hops to report until ctx ends or the process exits. An empty namespace means all namespaces.
+func (c *Client) Hops(ctx context.Context, namespace string, report func(*Hop)) error {
 	q := make(url.Values)
 	if namespace != "" {
 		q.Set("namespace", namespace)
@@ -271,7 +268,7 @@ func (c *Client) Hops(ctx context.Context, namespace string, tell func(*Hop)) er
 		var h Hop
 		err := d.Decode(&h)
 		if err == nil {
-			tell(&h)
+			report(&h)
 		}
 		return err
 	})

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// HoursPath is the route of the last hour: one Hour a line.
+// HoursPath returns per-minute statistics for the last hour, one Hour per line.
 const HoursPath = "/api/v1/hours"
 
 // HourMinutes is how many minutes an Hour has.
@@ -18,19 +18,19 @@ type Hour struct {
 	Channel      string    `json:"channel"`
 	Subscription string    `json:"subscription"`
 	Last         time.Time `json:"last"`
-	// Calls were made of the step, and Failed of them failed.
+	// Calls counts the step's calls, and Failed those that failed.
 	Calls  [HourMinutes]int64 `json:"calls"`
 	Failed [HourMinutes]int64 `json:"failed"`
-	// Lag is how many events had yet to be settled, or waited for a late answer or in a join; -1: that is not known.
+	// Lag counts the events that were unacked, awaiting a late answer or waiting in a join. It is -1 if unknown.
 	Lag [HourMinutes]int64 `json:"lag"`
 }
 
-// Join adds another process's numbers for the same subscription. All of them tell the same Lag.
+// Join adds another process's numbers for the same subscription. Lag is not summed, because every process reports the same backlog.
 func (h *Hour) Join(more *Hour) {
 	if more.Last.After(h.Last) {
 		*h, more = *more, &Hour{Last: h.Last, Calls: h.Calls, Failed: h.Failed, Lag: h.Lag}
 	}
-	late := int(h.Last.Sub(more.Last) / time.Minute) // it was asked before the minute was over
+	late := int(h.Last.Sub(more.Last) / time.Minute) // the processes may have been queried in different minutes
 	for i := late; i < HourMinutes; i++ {
 		at := i - late
 		h.Calls[at] += more.Calls[i]
@@ -48,7 +48,7 @@ func HoursHandler(of func(c Choice) []Hour, guard Guard) http.Handler {
 	})
 }
 
-// Hours tells of the last hour of the subscriptions chosen.
+// Hours returns the last hour's statistics for the chosen subscriptions.
 func (c *Client) Hours(ctx context.Context, choice Choice) ([]Hour, error) {
 	return list[Hour](ctx, c, http.MethodGet, HoursPath, choice.Query())
 }

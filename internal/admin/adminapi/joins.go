@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// The routes of joins. JoinsPath answers with one Join a line, the others with one Ended. Only the process that
-// leads a join knows its waits, and ends them.
+// The routes for joins. JoinsPath returns one Join per line, and the others return one Ended. Only the process that leads a join
+// can list or end its waits.
 const (
 	JoinsPath        = "/api/v1/joins"
 	ReleaseWaitsPath = "/api/v1/joins/release"
@@ -26,26 +26,26 @@ type Join struct {
 	Subscription string `json:"subscription"`
 	// Name is the name of the Parallel or the Trigger.
 	Name string `json:"name"`
-	// Parts are the names of the branches' steps, or the types; By is a Trigger's attribute. A join that was removed
-	// has none of them, and no Within.
+	// Parts lists the branch names of a Parallel, or the event types of a Trigger. By is the attribute that a Trigger joins on.
+	// Parts, By and Within are empty for a removed join.
 	Parts  []string      `json:"parts,omitempty"`
 	By     string        `json:"by,omitempty"`
 	Within time.Duration `json:"withinNs,omitempty"`
-	// Continues: when time is up, the parts that have come go on. Otherwise they are a dead letter.
+	// Continues is set if the parts that have arrived continue after a timeout. Otherwise they become a dead letter.
 	Continues bool `json:"continues,omitempty"`
 	// AnswersWithin is set for a step that answers late. Its waits have two parts, the event and the answer.
 	AnswersWithin time.Duration `json:"answersWithinNs,omitempty"`
-	// Workflow: the waits are a workflow's runs, and the answers and events that wait for a run.
+	// Workflow is set if the join belongs to a workflow. It then holds waiting runs, and the answers and events sent to them.
 	Workflow bool `json:"workflow,omitempty"`
-	// Leads: the process that was asked knows the waits. Unknown: it does not, and there may be some.
+	// Leads is set if the queried process leads the join. Unknown is set if waits may exist that this process cannot see.
 	Leads   bool `json:"leads,omitempty"`
 	Unknown bool `json:"unknown,omitempty"`
-	// Keys is how many wait. Waits are the chosen ones of them.
+	// Keys is the total number of waits. Waits lists those that match the query.
 	Keys  int    `json:"keys"`
 	Waits []Wait `json:"waits,omitempty"`
 }
 
-// Wait is a key of which some parts have come.
+// Wait is an incomplete join for one key: only some of its parts have arrived.
 type Wait struct {
 	// Key is a hash. ID is the value of a Trigger's attribute, or the id of the event that entered a Parallel.
 	Key   string     `json:"key"`
@@ -53,13 +53,13 @@ type Wait struct {
 	Since time.Time  `json:"since"`
 	Until time.Time  `json:"until"`
 	Parts []WaitPart `json:"parts"`
-	// RunID is the id that the sender gave the event, if that is not ID.
+	// RunID is the event's original id, if it differs from ID.
 	RunID string `json:"runId,omitempty"`
-	// Late is the name of the step, if the wait is about its late answer.
+	// Late is the name of the step whose late answer is awaited. It is empty for other waits.
 	Late string `json:"late,omitempty"`
 }
 
-// WaitPart is a branch or a type, and its outcome.
+// WaitPart is the state of one expected part of a join: a branch or an event type.
 type WaitPart struct {
 	Name string `json:"name"`
 	// Outcome is as in a joined event: arrived, missing, unwanted, empty, failed or lost.
@@ -69,7 +69,7 @@ type WaitPart struct {
 	Source string `json:"source,omitempty"`
 }
 
-// Names returns in words the parts that have come, and the parts that are missing.
+// Names returns comma-separated lists of the parts that have arrived and the parts that are missing.
 func (w *Wait) Names() (come, missing string) {
 	var lists [2][]string
 	for _, p := range w.Parts {
@@ -85,12 +85,12 @@ func (w *Wait) Names() (come, missing string) {
 	return strings.Join(lists[0], ", "), strings.Join(lists[1], ", ")
 }
 
-// Ended is how many waits were ended by hand.
+// Ended reports how many waits an operator's request released or dropped.
 type Ended struct {
 	Waits int `json:"waits"`
 }
 
-// WaitChoice chooses waits. Choice.ID is Wait.ID, or the id of a part or of its run.
+// WaitChoice selects waits. Choice.ID matches Wait.ID, the id of a part, or the id of a part's run.
 type WaitChoice struct {
 	Choice
 	// Keys are values of Wait.Key.
@@ -123,11 +123,11 @@ func waitChoiceOf(r *http.Request, c Choice) (WaitChoice, error) {
 	return choice, nil
 }
 
-// Joiner knows joins.
+// Joiner lists joins and ends their waits.
 type Joiner interface {
 	// Joins lists the chosen joins, each with up to Limit of its waits, the oldest first.
 	Joins(ctx context.Context, c WaitChoice) ([]Join, error)
-	// EndWaits has the parts of the chosen waits go on without the rest, or drops them.
+	// EndWaits releases the chosen waits without their missing parts. If drop is set, it deletes them instead.
 	EndWaits(ctx context.Context, c WaitChoice, drop bool) (int, error)
 }
 
@@ -163,7 +163,7 @@ func JoinsHandler(j Joiner, guard Guard) http.Handler {
 	return mux
 }
 
-// MergeJoins returns each join once, as its leader knows it, in the order of their names.
+// MergeJoins merges the lists of several processes, preferring the report of each join's leader. It sorts by subscription.
 func MergeJoins(answers ...[]Join) []Join {
 	rank := func(j *Join) int {
 		switch {

@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	// poolBytes is the limit of each pool, to which package fair adds a reserve for other namespaces.
+	// poolBytes is the limit of each pool. budget.Usage adds a reserve on top, so that one namespace cannot starve the others.
 	poolBytes = 64 << 20
 	// maxAnswerBytes is far above a page of any list. A larger answer is refused, not cut.
 	maxAnswerBytes = 64 << 20
 
-	// A request reserves so much of its pool while its answer is made. This also limits the requests at a time.
+	// Bytes that a request reserves in its pool while its response is built. These also limit concurrency.
 	runReservation    = 32 << 20
 	listReservation   = 16 << 20
 	smallReservation  = 4 << 20
 	actionReservation = 1 << 20
 
-	// Up to maxQueued requests wait for room, for maxQueueTime, and look for it every queuePoll.
+	// When a pool is full, up to maxQueued requests wait. Each retries every queuePoll and gives up after maxQueueTime.
 	maxQueued    = 256
 	maxQueueTime = 10 * time.Second
 	queuePoll    = 20 * time.Millisecond
 
-	// AnswerTimeout is how long a client may take to read a whole answer. It has writeTimeout for each chunkBytes of it.
+	// AnswerTimeout is how long a client may take to read a complete response. Each chunk must also be read within writeTimeout.
 	AnswerTimeout = 2 * time.Minute
 	chunkBytes    = 64 << 10
 )
@@ -44,7 +44,7 @@ var (
 
 // Limiter bounds the memory that the requests to one admin server take, and shares it among namespaces. The zero value is ready.
 type Limiter struct {
-	// There are several pools so that readers of large runs do not hold up the lists, and no reader an action or the metrics.
+	// Separate pools keep reads of large runs from blocking lists, and keep any read from blocking actions or metrics.
 	runs, lists, actions, forgets, metrics budget.Usage
 
 	queued  budget.Usage
@@ -53,14 +53,15 @@ type Limiter struct {
 
 type limiterKey struct{}
 
-// Wrap puts the routes of next that use Limited under l. Only a route knows the namespace that its caller has been admitted to.
+// Wrap puts l in the request context for Limited to use. Limits are applied per route, because only the route knows the
+// authorised namespace.
 func (l *Limiter) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), limiterKey{}, l)))
 	})
 }
 
-// Refused counts the requests that have found no room.
+// Refused returns how many requests were rejected because their pool was full.
 func (l *Limiter) Refused() uint64 { return l.refused.Load() }
 
 // LimitedHandler is Limited for a route that belongs to no namespace.
@@ -68,7 +69,7 @@ func LimitedHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Limited(w, r, Choice{}, next.ServeHTTP) })
 }
 
-// Limited serves a request within the share of the chosen namespace, or refuses it. A server without a Limiter serves all.
+// Limited serves a request within its namespace's memory share, or rejects it. Without a Limiter it serves every request.
 func Limited(w http.ResponseWriter, r *http.Request, c Choice, serve http.HandlerFunc) {
 	l, _ := r.Context().Value(limiterKey{}).(*Limiter)
 	if l == nil {
@@ -111,7 +112,7 @@ func (l *Limiter) refuse(w http.ResponseWriter, why error) {
 	answer(w, why)
 }
 
-// reservation is the part of a pool that one request has.
+// reservation is the memory that one request holds in a pool.
 type reservation struct {
 	pool      *budget.Usage
 	namespace string
@@ -126,11 +127,11 @@ func (held *reservation) resize(bytes int64) {
 func (l *Limiter) reservationFor(r *http.Request, c *Choice) *reservation {
 	data, _ := wantsData(r) // The route reports a wrong value.
 	switch path := r.URL.Path; {
-	case path == ForgetPath: // It reads the runs that it erases.
+	case path == ForgetPath: // Forgetting reads the runs before it erases them.
 		return &reservation{&l.forgets, c.Namespace, listReservation}
 	case r.Method == http.MethodPost:
 		return &reservation{&l.actions, c.Namespace, actionReservation}
-	case path == "/metrics": // Scrapers have no namespace, so they share by their addresses.
+	case path == "/metrics": // Scrapers have no namespace, so the pool is shared by client address.
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
 		return &reservation{&l.metrics, host, listReservation}
 	case path == RecordedPath, path == WhyPath:
@@ -141,7 +142,7 @@ func (l *Limiter) reservationFor(r *http.Request, c *Choice) *reservation {
 	return &reservation{&l.lists, c.Namespace, smallReservation}
 }
 
-// await takes a reservation, and reports whether there was room for it in time.
+// await waits for space in the pool and takes the reservation. It returns false if the queue is full or time runs out.
 func (l *Limiter) await(ctx context.Context, held *reservation) bool {
 	take := func() bool { return held.pool.Take(held.namespace, held.bytes, poolBytes) }
 	if take() {
@@ -163,7 +164,7 @@ func (l *Limiter) await(ctx context.Context, held *reservation) bool {
 	return true
 }
 
-// bufferedAnswer is made whole before it is sent. So a slow client holds only its bytes, and not all that they were made from.
+// bufferedAnswer buffers a complete response, so that a slow client pins only the encoded bytes and not the objects behind them.
 type bufferedAnswer struct {
 	header http.Header
 	status int
@@ -202,7 +203,7 @@ func (a *bufferedAnswer) send(w http.ResponseWriter) {
 	}
 }
 
-// pacedWriter gives up a client that stalls, or that is still reading at until, if that is set.
+// pacedWriter times out a client that stalls. The field until, if set, is a deadline for the entire response.
 type pacedWriter struct {
 	http.ResponseWriter
 	until time.Time
@@ -215,7 +216,7 @@ func (w *pacedWriter) extend() {
 	if !w.until.IsZero() && w.until.Before(deadline) {
 		deadline = w.until
 	}
-	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline) // If the connection is gone, the write says so.
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline) // The next write reports a closed connection.
 }
 
 func (w *pacedWriter) Write(p []byte) (written int, _ error) {

@@ -69,7 +69,7 @@ func TestLimiter_SlowReadersHoldUpOnlyTheirNamespaceAndNotForLong(t *testing.T) 
 	})
 }
 
-// stalledReader takes no byte until its channel is closed.
+// stalledReader simulates a client that reads nothing until its channel is closed.
 type stalledReader struct {
 	http.ResponseWriter
 	gone <-chan struct{}

@@ -6,6 +6,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	http.DefaultClient.Transport = new(http.Transport) // a test server that ends closes the connections of the default one
+	http.DefaultClient.Transport = new(http.Transport) // closing a test server closes the idle connections of DefaultTransport
 	m.Run()
 }

@@ -10,63 +10,63 @@ import (
 	"strings"
 )
 
-// The routes that give waiting runs the newest definition. MigratePath answers with one Migration, and MigratedPath with nothing.
+// The routes that migrate waiting runs to the newest definition. MigratePath returns one Migration; MigratedPath returns nothing.
 const (
 	MigratePath = "/api/v1/runs/migrate"
-	// MigratedPath tells a process that another one has migrated runs, which it would soon learn by itself.
+	// MigratedPath notifies a process of a migration made by another process, sooner than it would find out by itself.
 	MigratedPath = "/api/v1/runs/migrated"
 )
 
-// Migration is what has become of the waiting runs of a workflow, or in a DryRun would.
+// Migration is the result of migrating a workflow's waiting runs, or the predicted result if DryRun is set.
 type Migration struct {
 	DryRun bool `json:"dryRun,omitempty"`
-	// Moved runs get the newest definition, those that Stay do not fit into it, and Current ones have it already.
+	// Moved counts the migrated runs, Stay the runs that do not fit the newest definition, and Current the runs already on it.
 	Moved   int `json:"moved"`
 	Stay    int `json:"stay"`
 	Current int `json:"current"`
-	// Busy runs are at work, or due. They get the newest definition after their calls, if they still fit.
+	// Busy counts the runs that are executing or due. They migrate after their calls finish, if they still fit.
 	Busy int `json:"busy,omitempty"`
-	// Groups have the runs that move or stay: up to MostGroups of each.
+	// Groups summarises the runs that move and the runs that stay, with up to MostGroups groups of each kind.
 	Groups []MigratedRuns `json:"groups,omitempty"`
 }
 
 // MostGroups limits Migration.Groups.
 const MostGroups = 50
 
-// MigratedRuns are Runs that had one Version of the definition, and stood at the same Tasks. ID is the first one's.
+// MigratedRuns is a group of runs with the same definition version, waiting at the same tasks. ID is the id of the first run.
 type MigratedRuns struct {
 	Runs    int      `json:"runs"`
 	ID      string   `json:"id"`
 	Version string   `json:"version,omitempty"`
 	Tasks   []string `json:"tasks,omitempty"`
-	// Stay says why they do; "": they move.
+	// Stay is the reason why the runs cannot be migrated. It is empty if they can.
 	Stay string `json:"stay,omitempty"`
 }
 
 // Migrator moves waiting runs. An *Error that it returns sets the answer's status.
 type Migrator interface {
-	// Migrate moves the runs of the one workflow that is chosen, or those with the chosen ID.
+	// Migrate migrates the waiting runs of the chosen workflow. If c.ID is set, it migrates only the runs with that id.
 	Migrate(ctx context.Context, c Choice, dryRun bool) (Migration, error)
-	// Migrated has the process know of all migrations so far.
+	// Migrated makes the process load all migrations stored so far.
 	Migrated(ctx context.Context, c Choice) error
 }
 
 const (
 	renameParameter = "rename"
 	dryRunParameter = "dry-run"
-	mostRenameBytes = 4 << 10
+	maxRenameBytes  = 4 << 10
 )
 
-// Renames are pairs OLD=NEW of a task's name or path, with commas between them.
+// Renames is a comma-separated list of OLD=NEW pairs of task names or paths.
 type Renames string
 
-// Parse returns the new names by the old ones.
+// Parse returns a map from old names to new names.
 func (r Renames) Parse() (map[string]string, error) {
 	if r == "" {
 		return nil, nil
 	}
-	if len(r) > mostRenameBytes {
-		return nil, fmt.Errorf("has %d bytes: want %d at most", len(r), mostRenameBytes)
+	if len(r) > maxRenameBytes {
+		return nil, fmt.Errorf("has %d bytes: want %d at most", len(r), maxRenameBytes)
 	}
 	names := make(map[string]string)
 	for pair := range strings.SplitSeq(string(r), ",") {

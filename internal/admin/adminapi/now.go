@@ -2,56 +2,52 @@ package adminapi
 
 import "time"
 
-// Now is where an event is, and why: one of several places if it was sent to several steps.
+// Now describes an event's current position and why it is there. An event sent to several steps has several positions.
 type Now struct {
 	ID string `json:"id,omitempty"`
-	// State is one of the values below, and Text says all in words.
+	// State is one of the constants below, such as Waiting. Text is a readable description.
 	State string `json:"state"`
 	Text  string `json:"text"`
-	// Do is the command to type next.
+	// Do is the suggested next command for the operator.
 	Do string `json:"do,omitempty"`
-	// Entry tells the run from others with its id, if it was found in the store.
+	// Entry distinguishes runs that share an id. It is set if the run was found in the store.
 	Entry string `json:"entry,omitempty"`
-	// Since when it is so. Next is when the next attempt is due, and Until when the timeout of the present one
-	// ends.
+	// Since is when the event entered this state. Next is when the next attempt is due. Until is when the current attempt times out.
 	Since time.Time  `json:"since"`
 	Next  *time.Time `json:"next,omitempty"`
 	Until *time.Time `json:"until,omitempty"`
-	// Wakes: Until is when a workflow's run goes on by itself, be that after a sleep, a pause or a timeout.
+	// Wakes is set if a workflow run will resume by itself at Until, after a sleep, a retry delay or a timeout.
 	Wakes bool `json:"wakes,omitempty"`
-	// Because is why it waits or is a dead letter.
+	// Because is the reason why the event is waiting or became a dead letter.
 	Because string `json:"because,omitempty"`
-	// Step is the name of the step that it is at or waits for, Flow and Subscription are its own as in Step.
-	// They are "" where there is none.
+	// Step, Flow and Subscription identify the step that the event is at or waiting for. They are empty if there is no such step.
 	Step         string `json:"step,omitempty"`
 	Flow         string `json:"flow,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
-	// Tasks are the paths at which a workflow's run stands, or has failed.
+	// Tasks lists the paths of the tasks where a workflow run currently is, or where it failed.
 	Tasks []string `json:"tasks,omitempty"`
-	// Paused: it waits until somebody resumes the step.
+	// Paused is set if the event is waiting for an operator to resume the step.
 	Paused bool `json:"paused,omitempty"`
-	// Wait is the ID of the wait in a join that it is a part of.
+	// Wait is the Wait.ID if the event is waiting in a join.
 	Wait string `json:"wait,omitempty"`
-	// Late: that wait is for a late answer.
+	// Late is set if the event is waiting for a step's late answer.
 	Late bool `json:"late,omitempty"`
-	// Letter is the id of the dead letter in the store, and LetterSource its source: a step may have given the
-	// event other ones.
+	// Letter and LetterSource are the id and source of the stored dead letter. A step may have changed them from the original.
 	Letter       string `json:"letter,omitempty"`
 	LetterSource string `json:"letterSource,omitempty"`
-	// Seen are the steps that have answered, in their order.
+	// Seen lists the steps that have answered, in order.
 	Seen []string `json:"seenBy"`
-	// LeftOut are the steps that it has gone on without, as an edit has removed them. RemovedStep stands for all whose
-	// names are not known.
+	// LeftOut lists the steps that the event skipped because an edit removed them. Unknown names appear as one RemovedStep.
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 
-// Values of Now.State, beside Faulted.
+// Values of Now.State. Faulted is also a valid state.
 const (
-	Waiting   = "waiting"   // stored for a step that does not have it yet
-	AtStep    = "under way" // a step has it
+	Waiting   = "waiting"   // stored, and not yet sent to its step
+	AtStep    = "under way" // a step is processing the event
 	Dead      = "dead"      // a dead letter
-	Gone      = "dropped"   // or expired: it was deleted without having been delivered
+	Gone      = "dropped"   // dropped or expired without being delivered
 	Cancelled = "cancelled"
 	Done      = "done"
-	NotKnown  = "not known" // any more
+	NotKnown  = "not known" // the event's position is no longer known
 )

@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// PausedAnnotation of a SidestepChannel names its paused subscriptions, with commas between them;
-// "true": all.
+// PausedAnnotation lists the paused subscriptions of a SidestepChannel, separated by commas. The value "true" pauses all of them.
 const PausedAnnotation = "sidestep.dev/paused"
 
 const allPaused = "true"
@@ -24,8 +23,8 @@ func pausedNames(annotation string) []string {
 	return strings.FieldsFunc(annotation, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// SetPaused returns the annotation of a channel with these subscriptions once some of them are
-// paused, or go on. "": it has to go.
+// SetPaused returns the annotation's new value after pausing or resuming the subscriptions in some. The argument all lists every
+// subscription of the channel. An empty result means that the annotation should be removed.
 func SetPaused(annotation string, all, some []string, paused bool) string {
 	now := make([]string, 0, len(all))
 	for _, name := range all {

@@ -14,50 +14,51 @@ import (
 
 // The routes of the history of runs. Every dispatcher gives the same answers.
 const (
-	ReachPath     = "/api/v1/history"        // one Reach
-	SummariesPath = "/api/v1/history/runs"   // one history.Summary a line
-	CountsPath    = "/api/v1/history/counts" // one history.Count a line
-	RecordedPath  = "/api/v1/history/run"    // one Recorded
-	ForgetPath    = "/api/v1/history/forget" // one Forgotten
-	// ForgottenPath has a process hide its recent calls of a run that another one has erased.
+	ReachPath     = "/api/v1/history"        // returns one Reach
+	SummariesPath = "/api/v1/history/runs"   // returns one history.Summary per line
+	CountsPath    = "/api/v1/history/counts" // returns one history.Count per line
+	RecordedPath  = "/api/v1/history/run"    // returns one Recorded
+	ForgetPath    = "/api/v1/history/forget" // returns one Forgotten
+	// ForgottenPath makes a process hide its recent calls for a run that another process has erased.
 	ForgottenPath = "/api/v1/history/forgotten"
-	// WhyPath answers with one Seen: what history, the store and recent calls together say of an id.
+	// WhyPath returns one Seen for an id, combining history, the store and recent calls.
 	WhyPath = "/api/v1/history/why"
 )
 
-// Reach says whether history can be asked, and what it lacks.
+// Reach reports whether history is available and how complete it is.
 type Reach struct {
 	history.Extent
-	// Off is why there is no database, and Away why it does not answer.
+	// Off is the reason why history is disabled. Away is the reason why its database is unavailable.
 	Off  string `json:"off,omitempty"`
 	Away string `json:"away,omitempty"`
 }
 
-// Recorded has the runs with one id, the latest first. If history is off or away it has none, and Reach says so.
+// Recorded lists the runs with one id, latest first. If history is disabled or unavailable, Runs is empty and Reach gives the reason.
 type Recorded struct {
 	Runs []RecordedRun `json:"runs"`
-	// More runs have the id than are told.
+	// More is set if further runs with this id were left out.
 	More bool `json:"more,omitempty"`
-	// Next, as Choice.After, asks for the runs that were too large for this page.
+	// Next is the Choice.After value that fetches the runs that did not fit on this page.
 	Next  string `json:"next,omitempty"`
 	Reach Reach  `json:"reach"`
 }
 
-// RecordedRun is a run without the texts of its definitions, which may have logins.
+// RecordedRun is a run from history. It omits the definition texts, which may contain credentials.
 type RecordedRun struct {
 	history.Run
-	// NextEntries, as Choice.After, asks for a page of this run's entries: the first if its middle is omitted, else the next.
+	// NextEntries is the Choice.After value for the next page of entries. If the run's middle was omitted, it fetches the first page.
 	NextEntries string `json:"nextEntries,omitempty"`
-	// Whole is set by a client that has read those pages, and wants no call left out.
+	// Whole is set by a client that has read all pages of entries, so that the timeline is not shortened.
 	Whole bool `json:"-"`
-	// Tasks are those of the last definition that a workflow's run has followed.
+	// Tasks lists the tasks of the last definition that a workflow run followed.
 	Tasks []Task `json:"tasks,omitempty"`
-	// HasData: its data is kept, whether or not it was asked for.
+	// HasData is set if history stores the run's data, even if the request did not ask for it.
 	HasData bool `json:"hasData,omitempty"`
-	// Env and Secrets come with its data, for a test: the run's $env, and made-up values for the keys that it reads of secrets.
+	// Env is the run's $env, and Secrets holds made-up values for the secret keys that it reads. Both are sent with the data, for
+	// tests.
 	Env     map[string]string            `json:"env,omitempty"`
 	Secrets map[string]map[string]string `json:"secrets,omitempty"`
-	// SeesBytes: it may matter to the workflow how the JSON of an answer is written.
+	// SeesBytes is set if the workflow may depend on the exact bytes of a JSON response, not just on its value.
 	SeesBytes bool `json:"seesBytes,omitempty"`
 }
 
@@ -66,9 +67,9 @@ type Forgotten struct {
 	Runs []history.Summary `json:"runs"`
 	// Answers counts the answers that were kept for callers.
 	Answers int `json:"answers"`
-	// Files counts the files of workflows that are gone from the payload store.
+	// Files counts the workflow files deleted from the payload store.
 	Files int `json:"files,omitempty"`
-	// Remains says in words what is left of the runs.
+	// Remains describes, for the user, the traces of the runs that were not erased.
 	Remains []string `json:"remains"`
 }
 
@@ -99,16 +100,16 @@ func MayForget(id string, runs []history.Summary, damaged bool) error {
 	return nil
 }
 
-// OfID returns the choice of all that has the chosen name, in whichever flow.
+// OfID returns a choice with only the namespace, id and source of c, so that it matches in any flow.
 func (c Choice) OfID() Choice { return Choice{Namespace: c.Namespace, ID: c.ID, Source: c.Source} }
 
-// Archive has the history of runs. An *Error that it returns sets the answer's status.
+// Archive gives access to the history of runs. An *Error that it returns sets the response status.
 type Archive interface {
 	Reach(ctx context.Context, c Choice) (Reach, error)
 	// Summaries lists the chosen runs, the latest start first.
 	Summaries(ctx context.Context, c Choice, f RunFilter) ([]history.Summary, error)
 	Counts(ctx context.Context, c Choice, f RunFilter, by history.Grouping) ([]history.Count, error)
-	// Recorded returns the runs with the chosen ID, with their data if that is wanted.
+	// Recorded returns the runs with the chosen ID. It includes their data if data is set.
 	Recorded(ctx context.Context, c Choice, data bool) (Recorded, error)
 	// Forget erases the runs with the chosen ID. They must have one sender, and must all have ended.
 	Forget(ctx context.Context, c Choice) (Forgotten, error)
@@ -150,7 +151,7 @@ func ArchiveHandler(a Archive, why func(ctx context.Context, c Choice, data bool
 	return mux
 }
 
-// ofHistory refuses the parameters that history cannot choose by: to ignore them would choose too much.
+// ofHistory rejects the filters that history does not support, because ignoring them would select too much.
 func ofHistory[T any](ask func(*http.Request, Choice) ([]T, error)) route {
 	return func(w http.ResponseWriter, r *http.Request, c Choice) error {
 		if c.Subscription+c.Reason+c.Type != "" || c.OlderThan != 0 {

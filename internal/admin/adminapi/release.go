@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// ReleasePath is the route that has events which wait for a newer version of a flow go on by the version of the process asked.
+// ReleasePath releases events that are waiting for a newer version of their flow. They continue with this process's version.
 const ReleasePath = "/api/v1/release"
 
 // ReleaseHandler serves ReleasePath. A nil guard admits every caller.

@@ -10,31 +10,31 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The routes for events of removed flows. Only a process that runs from files has them; on a
-// cluster the API server has such events as SidestepChannels with the RemovedAnnotation.
+// The routes for events of removed flows. Only a process that runs from files serves them. On a cluster, such events belong to
+// SidestepChannels that carry RemovedAnnotation.
 const (
 	RemovedPath        = "/api/v1/removed"
 	DeliverRemovedPath = "/api/v1/removed/deliver"
 	DropRemovedPath    = "/api/v1/removed/drop"
 )
 
-// Annotations of a SidestepChannel that has the events which were left when a subscription was removed: the channel that
-// the subscription was of, and when the events are dropped.
+// Annotations on a SidestepChannel that holds the leftover events of a removed subscription. RemovedAnnotation names the original
+// channel, and UntilAnnotation is the time when the events will be dropped.
 const (
 	RemovedAnnotation = "sidestep.dev/removed-from"
 	UntilAnnotation   = "sidestep.dev/removed-until"
 )
 
-// Removed is a flow, channel or subscription that was removed, and whose events wait until somebody decides.
+// Removed is a deleted flow, channel or subscription whose events wait for an operator to deliver or drop them.
 type Removed struct {
 	Kind   string `json:"kind"` // such as "sequence"
 	Name   string `json:"name"` // "namespace/name"
 	Events int64  `json:"events"`
-	// Until is when they are dropped if nobody decides; nil: never.
+	// Until is when the events are dropped automatically. Nil means never.
 	Until *time.Time `json:"until,omitempty"`
 }
 
-// Holder knows the events of removed flows.
+// Holder manages the leftover events of removed flows.
 type Holder interface {
 	Removed(ctx context.Context) ([]Removed, error)
 	// Decide delivers or drops the events of everything that was removed under a name.
@@ -48,7 +48,7 @@ func FlowOfRemoved(channel string) (kind, name string) {
 	return strings.ToLower(kind), name
 }
 
-// HandleRemoved returns the handlers of the routes.
+// HandleRemoved returns the handlers for RemovedPath and the routes beneath it, keyed by ServeMux pattern.
 func HandleRemoved(o Holder) map[string]http.Handler {
 	h := new(handler)
 	decide := func(deliver bool) http.Handler {
@@ -94,9 +94,8 @@ func (c *Client) Decide(ctx context.Context, name string, deliver bool) error {
 	return err
 }
 
-// NextChannel returns the name of the channel behind a subscription of a flow's channel: that of a Sequence's next
-// step, or of the branch behind a filter. It is "" for any other subscription. The last step of a Sequence answers to
-// the flow's reply instead.
+// NextChannel returns the channel that follows a subscription within its flow: the next step of a Sequence, or the branch after a
+// filter. It returns "" for any other subscription. Note that the last step of a Sequence sends to the flow's reply instead.
 func NextChannel(channel, subscription string) string {
 	name, _ := sequence.OwnerOf(channel)
 	switch part := sequence.PartOf(channel, subscription); {

@@ -11,13 +11,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// The routes of events that were delivered and are kept, as their channel has spec.retain.
+// The routes for delivered events, which a channel retains if it sets spec.retain.
 const (
 	DeliveredPath = "/api/v1/delivered"
 	ReplayPath    = "/api/v1/delivered/replay"
 )
 
-// Delivered sums up the delivered events of a step that a choice selects.
+// Delivered summarises one step's retained events that match a Choice.
 type Delivered struct {
 	// Flow, Kind, Channel, Subscription and Destination identify the step, as in Step.
 	Flow         string `json:"flow,omitempty"`
@@ -25,33 +25,33 @@ type Delivered struct {
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
 	Destination  string `json:"destination,omitempty"`
-	// Step is the Name of the Step.
+	// Step is the step's display name.
 	Step string `json:"step,omitempty"`
 	// Retain is how long events are kept.
 	Retain time.Duration `json:"retainNs"`
-	// Events have so many Bytes of data. First and Last are when they were delivered, nil if there is
-	// none.
+	// Events counts the events, and Bytes is their total data size. First and Last are the earliest and latest delivery times, or
+	// nil if there are no events.
 	Events int64      `json:"events"`
 	Bytes  int64      `json:"bytes"`
 	First  *time.Time `json:"first,omitempty"`
 	Last   *time.Time `json:"last,omitempty"`
 }
 
-// Replay says, beside a Choice, which events are sent again, and where to. For a flow without a
-// step, the events that entered the flow are meant.
+// Replay adds a time range and a destination to a Choice of events to resend. If the Choice names a flow but no step, it selects
+// the events that entered the flow.
 type Replay struct {
-	// Since and Until bound when they were delivered. Zero: any time.
+	// Since and Until bound the delivery time. A zero value leaves that end open.
 	Since, Until time.Time
-	// To is a URL that gets the events, and no step does; "": they go through the flow.
+	// To is a URL that receives the events instead of the flow's steps. If it is empty, the events go through the flow.
 	To string
 }
 
-// Replayer sends events again that were delivered. An *Error that it returns sets the answer's status.
+// Replayer resends delivered events. An *Error that it returns sets the response status.
 type Replayer interface {
 	// Delivered sums up the selected events, for each step that keeps any.
 	Delivered(ctx context.Context, c Choice, r Replay) ([]Delivered, error)
-	// Replay sends it, and tells how far it is. It ends as Operator.Redrive does.
-	Replay(ctx context.Context, c Choice, r Replay, rate float64, tell func(Progress)) error
+	// Replay resends the selected events and reports its progress. It stops under the same conditions as Operator.Redrive.
+	Replay(ctx context.Context, c Choice, r Replay, rate float64, report func(Progress)) error
 }
 
 func (r *Replay) query(q url.Values) {
@@ -65,7 +65,7 @@ func (r *Replay) query(q url.Values) {
 	}
 }
 
-// parseReplay undoes query.
+// parseReplay is the inverse of Replay.query.
 func parseReplay(q url.Values) (r Replay, err error) {
 	for name, to := range map[string]*time.Time{"since": &r.Since, "until": &r.Until} {
 		if text := q.Get(name); text != "" {
@@ -86,7 +86,7 @@ func parseReplay(q url.Values) (r Replay, err error) {
 	return r, nil
 }
 
-// ParseTime reads a time in RFC 3339, or how long before now it was.
+// ParseTime parses an RFC 3339 time, or a duration such as "2h", which means that long before now.
 func ParseTime(text string, now time.Time) (time.Time, error) {
 	if ago, err := notation.ParseDuration(text); err == nil && ago >= 0 {
 		return now.Add(-ago), nil
@@ -94,7 +94,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	return time.Parse(time.RFC3339, text)
 }
 
-// ReplayHandler serves both routes. A nil guard admits every caller.
+// ReplayHandler serves DeliveredPath and ReplayPath. A nil guard admits every caller.
 func ReplayHandler(of Replayer, guard Guard) http.Handler {
 	h := &handler{guard: guard}
 	mux := http.NewServeMux()
@@ -119,13 +119,13 @@ func ReplayHandler(of Replayer, guard Guard) http.Handler {
 		if err != nil {
 			return err
 		}
-		follow(w, req, func(ctx context.Context, tell func(Progress)) error { return of.Replay(ctx, c, r, rate, tell) })
+		follow(w, req, func(ctx context.Context, report func(Progress)) error { return of.Replay(ctx, c, r, rate, report) })
 		return nil
 	}, "since", "until", "to", "rate"))
 	return mux
 }
 
-// Delivered sums up the delivered events that are kept, for each chosen step.
+// Delivered summarises the retained events of each chosen step.
 func (c *Client) Delivered(ctx context.Context, choice Choice, r Replay) ([]Delivered, error) {
 	q := choice.Query()
 	r.To = ""
@@ -133,8 +133,8 @@ func (c *Client) Delivered(ctx context.Context, choice Choice, r Replay) ([]Deli
 	return list[Delivered](ctx, c, http.MethodGet, DeliveredPath, q)
 }
 
-// Replay sends events again that were delivered. See Redrive.
-func (c *Client) Replay(ctx context.Context, choice Choice, r Replay, rate float64, tell func(Progress)) (Progress, error) {
+// Replay resends delivered events. See Redrive for rate and report.
+func (c *Client) Replay(ctx context.Context, choice Choice, r Replay, rate float64, report func(Progress)) (Progress, error) {
 	q := choice.Query()
 	r.query(q)
 	if rate < 0 {
@@ -142,5 +142,5 @@ func (c *Client) Replay(ctx context.Context, choice Choice, r Replay, rate float
 	} else {
 		q.Set("rate", strconv.FormatFloat(cmp.Or(rate, DefaultRate), 'g', -1, 64))
 	}
-	return c.follow(ctx, ReplayPath, q, tell)
+	return c.follow(ctx, ReplayPath, q, report)
 }

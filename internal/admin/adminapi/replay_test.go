@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// replayer notes what it is asked for.
+// replayer is a fake Replayer that records its arguments.
 type replayer struct {
 	choice adminapi.Choice
 	replay adminapi.Replay
@@ -24,9 +24,9 @@ func (r *replayer) Delivered(_ context.Context, c adminapi.Choice, p adminapi.Re
 	return []adminapi.Delivered{{Flow: "shop/greet", Events: 7}}, nil
 }
 
-func (r *replayer) Replay(_ context.Context, c adminapi.Choice, p adminapi.Replay, rate float64, tell func(adminapi.Progress)) error {
+func (r *replayer) Replay(_ context.Context, c adminapi.Choice, p adminapi.Replay, rate float64, report func(adminapi.Progress)) error {
 	r.choice, r.replay, r.rate = c, p, rate
-	tell(adminapi.Progress{Of: 7, Done: 3})
+	report(adminapi.Progress{Of: 7, Done: 3})
 	return errors.New("nobody is there")
 }
 

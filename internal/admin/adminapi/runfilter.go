@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// RunFilter chooses among the runs in history, beside a Choice. Its fields are those of history.Query.
+// RunFilter adds filters for runs in history to a Choice. Its fields are documented on history.Query.
 type RunFilter struct {
 	Statuses     []history.Status
 	Since, Until time.Time
@@ -22,14 +22,14 @@ type RunFilter struct {
 
 const (
 	runParameter   = "run"
-	labelParameter = "label" // the only one that may be repeated
+	labelParameter = "label" // the only parameter that may be repeated
 )
 
 func filterParameters() []string {
 	return []string{"status", "since", "until", labelParameter, "slower-than", "definition"}
 }
 
-// RunStatuses returns the values of the parameter status.
+// RunStatuses returns the valid values of the "status" parameter.
 func RunStatuses() []string {
 	return []string{"completed", "faulted", "dead", "cancelled", "unfinished", "unknown", "all"}
 }
@@ -65,7 +65,7 @@ func ParseRunFilter(q url.Values) (f RunFilter, err error) {
 	return f, err
 }
 
-// parseMoment is ParseTime that also takes the local days and times that people type.
+// parseMoment is like ParseTime, but also accepts "today", "yesterday", and dates and times in the local zone.
 func parseMoment(q url.Values, name string) (time.Time, error) {
 	text, now := q.Get(name), time.Now()
 	if text == "" {
@@ -141,7 +141,7 @@ func parseGrouping(q url.Values, f *RunFilter) (by history.Grouping, err error) 
 	return by, nil
 }
 
-// HistoryQuery returns the query for the chosen runs. A channel that is in no flow is a flow to history.
+// HistoryQuery returns the query for the chosen runs. History treats a standalone channel as a flow.
 func (c *Choice) HistoryQuery(f RunFilter) history.Query {
 	flow, _ := FlowOf(c.Channel)
 	flow = cmp.Or(c.Flow, flow, c.Channel)

@@ -11,45 +11,45 @@ import (
 	"time"
 )
 
-// The routes of runs. RunsPath answers with one Run a line, CancelPath with one, and CancelledPath with nothing.
+// The routes for runs. RunsPath returns one Run per line, CancelPath returns a single Run, and CancelledPath returns nothing.
 const (
 	RunsPath   = "/api/v1/runs"
 	CancelPath = "/api/v1/runs/cancel"
-	// CancelledPath tells a process of a run that another one has cancelled, which it would soon learn by itself.
+	// CancelledPath notifies a process that another process has cancelled a run, sooner than it would find out by itself.
 	CancelledPath = "/api/v1/runs/cancelled"
 )
 
-// Run is a place at which an unfinished run is stored. A run that is in several branches has several.
+// Run describes where an unfinished run is stored. A run with several active branches appears once per branch.
 type Run struct {
-	// ID and Source are the sender's. Entry tells the run from others that have them, too.
+	// ID and Source come from the sender's event. Entry distinguishes runs that share both.
 	ID     string `json:"id"`
 	Source string `json:"source"`
 	Entry  string `json:"entry"`
-	// Flow, Channel and Subscription are as in Step, and Step is its Name.
+	// Flow, Channel and Subscription identify the step. Step is its display name.
 	Flow         string `json:"flow,omitempty"`
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
 	Step         string `json:"step"`
-	// Tasks are the paths at which a workflow's run stands, or has failed.
+	// Tasks lists the paths of the tasks where a workflow run currently is, or where it failed.
 	Tasks []string `json:"tasks,omitempty"`
-	// Reason is why it is there: one of RunReasons. Because is the last failure, in words.
+	// Reason is why the run is waiting, one of RunReasons. Because describes its last failure.
 	Reason  string `json:"reason"`
 	Because string `json:"because,omitempty"`
-	// NewerVersion says that it waits for a process with a newer version of its flow than the process asked.
+	// NewerVersion is set if the run needs a newer version of its flow than the queried process has.
 	NewerVersion bool `json:"newerVersion,omitempty"`
-	// Since is when that began, and Until when it ends by itself; nil: it does not, or that is not known.
+	// Since is when the wait began. Until is when it ends by itself, or nil if it has no known end.
 	Since time.Time  `json:"since"`
 	Until *time.Time `json:"until,omitempty"`
-	// Join and Wait are the Name of a Join and the ID of a Wait. Missing are the parts that have not come.
+	// Join and Wait are the Join.Name and Wait.ID of a run waiting in a join. Missing lists the parts that have not arrived.
 	Join    string   `json:"join,omitempty"`
 	Wait    string   `json:"wait,omitempty"`
 	Missing []string `json:"missing,omitempty"`
-	// Limit is the name of the limit that it waits for, or a Service's limit-by, or else its address. Key is its key there.
+	// Limit identifies the limit that the run waits for: by name, or by a Service's limit-by or address. Key is the run's limit key.
 	Limit string `json:"limit,omitempty"`
 	Key   string `json:"key,omitempty"`
 	// Event is the event that is stored; nil for a cancelled run.
 	Event *StoredEvent `json:"event,omitempty"`
-	// Cursor is the position in the list: Choice.After lists the runs behind it.
+	// Cursor is the position in the list. Pass it as Choice.After to get the following runs.
 	Cursor string `json:"cursor,omitempty"`
 }
 
@@ -70,15 +70,15 @@ const StoredRunType = "dev.sidestep.run"
 
 // Values of Run.Reason, beside Cancelled.
 const (
-	ForTurn      = "turn" // its step does not have it yet
-	ForStep      = "step" // its step has it now
+	ForTurn      = "turn" // queued, and not yet sent to its step
+	ForStep      = "step" // the step is processing the event
 	ForRetry     = "retry"
 	ForDelay     = "delay"
 	ForResume    = "pause"
 	ForAnswer    = "answer"
 	ForParts     = "join"
 	ForLimit     = "limit"
-	ForFlow      = "removed" // its flow or step is removed, and its events are held
+	ForFlow      = "removed" // the flow or step was removed; the events await an operator's decision
 	AsDeadLetter = "dead-letter"
 )
 
@@ -87,8 +87,8 @@ func RunReasons() []string {
 	return []string{ForTurn, ForStep, ForLimit, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, ForFlow, AsDeadLetter, Cancelled}
 }
 
-// WithAttempts moves the runs whose calls are under way to the steps that have them. Their records stay where their
-// chains began.
+// WithAttempts updates each run that has a call in flight to show the step being called. The store alone would show the step
+// where the chain of calls began, because the record stays there.
 func WithAttempts(runs []Run, attempts []Attempt) {
 	byRecord := make(map[[2]string]*Attempt, len(attempts))
 	tasks := make(map[[2]string][]string)
@@ -111,7 +111,7 @@ func WithAttempts(runs []Run, attempts []Attempt) {
 	}
 }
 
-// OfRuns returns the choice of the runs that have the name of the chosen events.
+// OfRuns converts a choice of events into a choice of the runs with the same id and source.
 func (c Choice) OfRuns() Choice {
 	return Choice{Namespace: c.Namespace, Flow: c.Flow, Channel: c.Channel, ID: c.ID, Source: c.Source, Limit: DefaultLimit}
 }
@@ -119,11 +119,11 @@ func (c Choice) OfRuns() Choice {
 // RunKeeper finds, cancels and migrates runs. An *Error that it returns sets the answer's status.
 type RunKeeper interface {
 	Migrator
-	// Runs lists the chosen runs, step by step, with the attributes and data of their events if that is wanted.
+	// Runs lists the chosen runs, grouped by step. If data is set, it includes the attributes and data of their events.
 	Runs(ctx context.Context, c Choice, data bool) ([]Run, error)
-	// Cancel cancels the one run that is chosen. With wait it returns when all processes know; else the caller tells them.
+	// Cancel cancels the chosen run. If wait is set, it blocks until all processes know. Otherwise the caller must notify them.
 	Cancel(ctx context.Context, c Choice, wait bool) (Run, error)
-	// Cancelled has the process know of the cancellation with the Namespace and Entry of c.
+	// Cancelled notifies the process that the run identified by c.Namespace and c.Entry has been cancelled.
 	Cancelled(ctx context.Context, c Choice) error
 }
 
@@ -196,13 +196,13 @@ func (c *Client) Cancelled(ctx context.Context, choice Choice) error {
 	return err
 }
 
-// IsMissing reports whether a dispatcher has answered 404. For a list that means that it is of a release without the route.
+// IsMissing reports whether a dispatcher answered 404. For a list route, this means that the dispatcher's release predates the route.
 func IsMissing(err error) bool {
 	var refused *Error
 	return errors.As(err, &refused) && refused.Status == http.StatusNotFound
 }
 
-// LeavesStepOut reports whether the run waits to go on without its step, which an edit has removed.
+// LeavesStepOut reports whether the run will skip its step because an edit has removed the step.
 func (r *Run) LeavesStepOut() bool {
 	return r.Step == RemovedStep && (r.Reason == ForTurn || r.Reason == ForRetry || r.Reason == ForResume)
 }

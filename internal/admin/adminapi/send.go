@@ -26,7 +26,7 @@ func SendHandler(door Door, guard Guard) http.Handler {
 	})
 }
 
-// Message is a CloudEvent as HTTP has it. Length is the Body's length, negative if it is not known.
+// Message is a CloudEvent in HTTP form. Length is the size of Body, or negative if unknown.
 type Message struct {
 	Header http.Header
 	Body   io.Reader
@@ -46,6 +46,6 @@ func (c *Client) Send(ctx context.Context, choice Choice, e Message) (*http.Resp
 			req.Header[name] = values
 		}
 	}
-	req.Header.Set("Accept-Encoding", "identity") // so that the client leaves compressed data as it is
+	req.Header.Set("Accept-Encoding", "identity") // keeps net/http from decompressing the response
 	return c.client().Do(req)
 }

@@ -9,12 +9,11 @@ import (
 	"time"
 )
 
-// ShadowsPath is the route of shadows: one Shadow a line. With data=true it includes the data of
-// events that were answered differently.
+// ShadowsPath returns one Shadow per line. With data=true, it includes the event data in which the answers differ.
 const ShadowsPath = "/api/v1/shadows"
 
-// Shadow is a step that gets the same events as another one, and how its answers compare. Each
-// process tells of the events that it has sent.
+// Shadow compares a step with its shadow, a second service that receives the same events. Each process reports only the events
+// that it sent itself.
 type Shadow struct {
 	// Flow, Kind, Channel, Subscription and Destination identify the step, as in Step.
 	Flow         string `json:"flow,omitempty"`
@@ -22,50 +21,50 @@ type Shadow struct {
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
 	Destination  string `json:"destination"`
-	// Shadow is its address, and Share which part of the events it is to get.
+	// Shadow is the shadow's address, and Share is the fraction of events that it should receive.
 	Shadow string  `json:"shadow"`
 	Share  float64 `json:"share"`
-	// Name and ShadowName are the display names of the two, or "" if their addresses serve as names.
+	// Name and ShadowName are the display names of the step and the shadow. If empty, the address serves as the name.
 	Name       string `json:"name,omitempty"`
 	ShadowName string `json:"shadowName,omitempty"`
-	// Since then both are compared.
+	// Since is when the comparison began.
 	Since time.Time `json:"since"`
-	// Compared events were answered by both, of which Different differently. Failed ones got no
-	// answer from the shadow, the last one because of Problem. Skipped ones were not sent to it, for
-	// want of room.
+	// Compared counts the events that both services answered, and Different those whose answers differed. Failed counts the
+	// events that the shadow did not answer; Problem is the latest such error. Skipped counts the events not sent to the shadow
+	// for lack of capacity.
 	Compared  int64  `json:"compared"`
 	Different int64  `json:"different"`
 	Failed    int64  `json:"failed"`
 	Skipped   int64  `json:"skipped"`
 	Problem   string `json:"problem,omitempty"`
-	// StepTook and ShadowTook are the times of the events compared.
+	// StepTook and ShadowTook are the latencies for the compared events.
 	StepTook   Times `json:"stepTook"`
 	ShadowTook Times `json:"shadowTook"`
-	// Differences are places where answers differ, the most frequent first.
+	// Differences lists the fields in which the answers differ, the most frequent first.
 	Differences []Difference `json:"differences,omitempty"`
 }
 
-// Difference is a place where answers differ.
+// Difference is a field in which the answers of a step and its shadow differ.
 type Difference struct {
 	// At is "status", "type", "data", or with data=true the path within the data: "data.price".
 	At     string `json:"at"`
 	Events int64  `json:"events"`
-	// ID and Source identify the last such event. Step and Shadow are the two values there.
+	// ID and Source identify the last event with this difference. Step and Shadow are the values that each returned.
 	ID     string `json:"id"`
 	Source string `json:"source"`
 	Step   string `json:"step,omitempty"`
 	Shadow string `json:"shadow,omitempty"`
 }
 
-// Times are how long calls took, within 5 %.
+// Times summarises call latencies, accurate to within 5 %.
 type Times struct {
 	P50 time.Duration `json:"p50Ns"`
 	P99 time.Duration `json:"p99Ns"`
-	// Calls are how many took how long.
+	// Calls is the latency histogram.
 	Calls []Calls `json:"calls,omitempty"`
 }
 
-// Calls are so many that took so long.
+// Calls is a histogram bucket: the number of calls with a given duration.
 type Calls struct {
 	Took  time.Duration `json:"tookNs"`
 	Calls int64         `json:"calls"`
@@ -119,8 +118,7 @@ func (s *Shadow) Join(more *Shadow) {
 	slices.SortStableFunc(s.Differences, func(a, b Difference) int { return cmp.Compare(b.Events, a.Events) })
 }
 
-// ShadowHandler serves ShadowsPath. payloads: the answer may include events' data. A nil guard
-// admits every caller.
+// ShadowHandler serves ShadowsPath. The callback may include event data only if payloads is set. A nil guard admits every caller.
 func ShadowHandler(of func(c Choice, payloads bool) []Shadow, guard Guard) http.Handler {
 	h := &handler{guard: guard}
 	return h.read(func(w http.ResponseWriter, r *http.Request, c Choice) error {

@@ -5,10 +5,10 @@ import (
 	"net/http"
 )
 
-// TryNowPath is the route that has events be tried at once which wait for another attempt: one Tried.
+// TryNowPath immediately retries the events that are waiting for their next attempt. It returns one Tried.
 const TryNowPath = "/api/v1/try-now"
 
-// Tried is how many events are tried at once.
+// Tried reports how many events are being retried immediately.
 type Tried struct {
 	Events int64 `json:"events"`
 }
@@ -25,7 +25,7 @@ func TryNowHandler(do func(ctx context.Context, c Choice) (int64, error), guard 
 	})
 }
 
-// TryNow has the events that wait for another attempt at the steps chosen be tried at once.
+// TryNow immediately retries the events that are waiting for their next attempt at the chosen steps.
 func (c *Client) TryNow(ctx context.Context, choice Choice) (events int64, err error) {
 	all, err := list[Tried](ctx, c, http.MethodPost, TryNowPath, choice.Query())
 	if err != nil || len(all) == 0 {

@@ -14,126 +14,123 @@ const (
 	DropPath        = "/api/v1/dead-letters/drop"
 	PausePath       = "/api/v1/pause"
 	ResumePath      = "/api/v1/resume"
-	ObjectsPath     = "/api/v1/objects" // of a process that files feed; on a cluster the API server has them
+	ObjectsPath     = "/api/v1/objects" // only for a process that runs from files; on a cluster, query the API server
 )
 
 // Step is a subscription of a channel: where its events go, and its backlog. A channel without
 // subscriptions has one Step without a Subscription.
 type Step struct {
-	// Flow is the Sequence or Parallel that the step is part of, "namespace/name", and Kind
-	// which of them; both are "" for a channel of one's own.
+	// Flow is the "namespace/name" of the step's flow, and Kind is its kind, such as Sequence. Both are empty for a standalone channel.
 	Flow string `json:"flow,omitempty"`
 	Kind string `json:"kind,omitempty"`
 	// Channel and Subscription are "namespace/name".
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription,omitempty"`
-	// Name is the step's display name: the name that its author gave it, or else its address in
-	// short. Filter is which events a Trigger wants, "" for all.
+	// Name is the step's display name: the name that its author gave it, or else its shortened address. Filter describes a
+	// Trigger's filter, and is empty if the Trigger accepts all events.
 	Name   string `json:"name,omitempty"`
 	Filter string `json:"filter,omitempty"`
-	// PartName is the step's name in a joined event, if that is another one.
+	// PartName is the step's name in a joined event, if it differs from Name.
 	PartName string `json:"partName,omitempty"`
-	// CallsFlow is the flow, "namespace/name", that takes the place of a Destination.
+	// CallsFlow is the "namespace/name" of a flow that the step calls instead of a Destination.
 	CallsFlow string `json:"callsFlow,omitempty"`
-	// Workflow: the step is a workflow, which takes the place of a Destination. WorkflowsPath has its tasks.
+	// Workflow is set if the step runs a workflow instead of calling a Destination. WorkflowsPath lists its tasks.
 	Workflow bool `json:"workflow,omitempty"`
-	// Destination is the address that is called, "" if events go straight to Reply. Reply and
-	// DeadLetterSink are addresses, or "namespace/name" of a channel; "": there is none. Possible
-	// secrets in an address are hidden.
+	// Destination is the address to call, or empty if events go straight to Reply. Reply and DeadLetterSink are optional, and
+	// each is an address or a channel's "namespace/name". Possible secrets in addresses are hidden.
 	Destination    string `json:"destination,omitempty"`
 	Reply          string `json:"reply,omitempty"`
 	DeadLetterSink string `json:"deadLetterSink,omitempty"`
-	// URL is where events for the channel are posted; "": it takes none from outside, like a Trigger's channel.
+	// URL is where senders post events. It is empty if the channel accepts no outside events, as with a Trigger's channel.
 	URL string `json:"url,omitempty"`
-	// History: the runs of its flow are recorded.
+	// History is set if the flow's runs are recorded.
 	History bool `json:"history,omitempty"`
-	// PerKey: the channel keeps the order of the events of each key.
+	// PerKey is set if the channel delivers the events of each key in order.
 	PerKey bool `json:"perKey,omitempty"`
 
-	// Lag is how many events have yet to be settled, Waiting ones included; Oldest is when the
-	// oldest of them was stored, nil if there is none.
+	// Lag counts the unacked events, including those in Waiting. Oldest is when the oldest was stored, or nil if there are none.
 	Lag    int64      `json:"lag"`
 	Oldest *time.Time `json:"oldest,omitempty"`
-	// Waiting are set aside until their next attempt.
+	// Waiting counts the events stored in a side log until their next attempt.
 	Waiting int64 `json:"waiting"`
-	// Later are to be delivered later, as they say themselves. They are no part of Lag.
+	// Later counts the events that request delayed delivery. They are not included in Lag.
 	Later int64 `json:"later,omitempty"`
-	// Unanswered runs wait for a late answer of the step, and Unjoined ones in the join that it hosts. They are no part of
-	// Lag. Only the process that leads the join tells of them.
+	// Unanswered counts the runs waiting for the step's late answer, and Unjoined the runs waiting in the step's join. Neither is
+	// included in Lag. Only the process that leads the join reports them.
 	Unanswered int64 `json:"unanswered,omitempty"`
 	Unjoined   int64 `json:"unjoined,omitempty"`
-	// Limited runs wait for a limit by key, and are counted in the same way.
+	// Limited counts the runs waiting for a per-key limit. Like Unanswered, it is not in Lag, and only the leader reports it.
 	Limited int64 `json:"limited,omitempty"`
-	// UnansweredFormer: the step gives no late answers, and has the Unanswered waits from before an edit.
+	// UnansweredFormer is set if the Unanswered runs date from before an edit, and the current step gives no late answers.
 	UnansweredFormer bool `json:"unansweredFormer,omitempty"`
-	// InFlight are in the hands of the process that was asked.
+	// InFlight counts the events that the queried process is working on.
 	InFlight int `json:"inFlight"`
-	// Attempts are under way at the step, made by the process that was asked. They began at AttemptSince and later,
-	// and AttemptUntil is when the first of them that gets no answer ends; nil: there is none.
+	// Attempts counts the queried process's in-flight calls to the step. AttemptSince is their earliest start, and AttemptUntil
+	// their earliest timeout. Each is nil if there is none.
 	Attempts     int64      `json:"attempts,omitempty"`
 	AttemptSince *time.Time `json:"attemptSince,omitempty"`
 	AttemptUntil *time.Time `json:"attemptUntil,omitempty"`
-	// Passed events of Lag are at later steps already, and Arrived ones are at this step that are in the Lag of an
-	// earlier one, as far as the process that was asked has them.
+	// Passed counts the events in Lag that have already reached a later step. Arrived counts the events at this step that are
+	// still in an earlier step's Lag. Both cover only the queried process.
 	Passed  int64 `json:"passed,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
-	// DeadLetters are kept for want of a sink.
+	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
 	DeadLetters int64 `json:"deadLetters"`
-	// Paused: events are kept, and none is delivered.
+	// Paused is set while events are stored but not delivered.
 	Paused bool `json:"paused"`
 	// Limit is the step's limit on events, or nil if it has none.
 	Limit *Limit `json:"limit,omitempty"`
-	// Shadow is the address that gets the same events, for comparison; "": there is none.
+	// Shadow is the address, if any, that receives a copy of the events for comparison.
 	Shadow string `json:"shadow,omitempty"`
-	// Next is the subscription whose step a pod may hand answers to that has both; "": there is none.
+	// Next is the following subscription, if a pod that runs both steps may pass answers to it directly.
 	Next string `json:"next,omitempty"`
-	// RoundTrip is how long the network takes to the step and back at least; 0: that is not known.
+	// RoundTrip is the minimum network round-trip time to the step, or 0 if unknown.
 	RoundTrip time.Duration `json:"roundTripNs,omitempty"`
-	// Removed: the channel was removed, and drains.
+	// Removed is set if the channel was deleted and is draining.
 	Removed bool `json:"removed,omitempty"`
-	// Edited is when the process that was asked last saw the steps of the flow change, and EditedBefore the time
-	// before that. Zero: it has not.
+	// Edited and EditedBefore are the last two times that the queried process saw the flow's steps change. Zero means never.
 	Edited       time.Time `json:"edited,omitzero"`
 	EditedBefore time.Time `json:"editedBefore,omitzero"`
-	// Circle names the Triggers that answer each other in a circle just now, if this is one of them.
+	// Circle names the Triggers whose replies currently form a loop, if this step is one of them.
 	Circle string `json:"circle,omitempty"`
-	// Full is why the channel has no room for new events: a disk or a quota.
+	// Full is the reason why the channel cannot store new events: a full disk or an exceeded quota.
 	Full string `json:"full,omitempty"`
 	// Problem is why nothing can be received just now, or why Lag is not known.
 	Problem string `json:"problem,omitempty"`
 }
 
-// Here returns how many events are at the step or wait for it, whichever step's log has them.
+// Here counts the events at the step or waiting for it, regardless of which step's log stores them.
 func (s *Step) Here() int64 { return max(s.Attempts, s.Lag-s.Passed+s.Arrived) }
 
-// Limit is how many events a step gets, with all other steps of its Service.
+// Limit caps the load on a step. All steps of the same Service share the limit.
 type Limit struct {
-	// InFlight is how many at a time, and Rate how many a second; 0: any number.
+	// InFlight is the maximum number of concurrent events, and Rate the maximum per second. Zero means unlimited.
 	InFlight int     `json:"inFlight,omitempty"`
 	Rate     float64 `json:"rate,omitempty"`
-	// By is the attribute for each of whose values they hold.
+	// By names an event attribute. The limits apply separately to each of its values.
 	By string `json:"by,omitempty"`
 }
 
-// DeadLetter is a kept dead letter as the engine lists it, with words for people and, on request, its event.
+// DeadLetter is a stored dead letter as the engine lists it, plus readable descriptions and, on request, its event.
 type DeadLetter struct {
 	listed.DeadLetter
-	// Cause is the kind of its failure: see Causes. Why says it in words, as Hop.Why does.
+	// Cause is the category of the failure, one of Causes. Why is a readable reason, like Hop.Why.
 	Cause string `json:"cause"`
 	Why   string `json:"why,omitempty"`
-	// Step is the Name of the step that it failed at, "" if that is gone.
+	// Step is the display name of the step that failed. It is empty if the step no longer exists.
 	Step string `json:"step,omitempty"`
-	// Task is the Path of the workflow's task that it failed at.
+	// Task is the path of the workflow task that failed.
 	Task string `json:"task,omitempty"`
-	// Answered: the step has run, and its answer could not be delivered.
+	// Answered is set if the step succeeded but its answer could not be delivered.
 	Answered bool `json:"answered,omitempty"`
-	// InJoin: the join of its Parallel was told of the failure, and takes the answer of a redrive only while it still waits.
+	// InJoin is set if a Parallel's join was notified of the failure. The join accepts a redriven answer only while it is still
+	// waiting.
 	InJoin bool `json:"inJoin,omitempty"`
-	// Cursor is the letter's position: Choice.After lists the letters behind it.
+	// Cursor is the position in the list. Pass it as Choice.After to get the following dead letters.
 	Cursor string `json:"cursor,omitempty"`
 
-	// The fields below are set on request: all attributes of the event, its content type, how many
-	// bytes its data has, and the first MaxDataBytes of them, or Choice.DataBytes.
+	// The fields below are set only on request. Bytes is the full size of the data. Data is truncated to Choice.DataBytes, which
+	// defaults to MaxDataBytes.
 	Attributes  map[string]string `json:"attributes,omitempty"`
 	ContentType string            `json:"contentType,omitempty"`
 	Bytes       int64             `json:"bytes,omitempty"`
@@ -144,24 +141,23 @@ type DeadLetter struct {
 	State *RunState `json:"state,omitempty"`
 }
 
-// RunState is the data of a dead run as its author knows it: the JSON of the failing task's Input, and of $context.
+// RunState is the state of a failed workflow run: the failing task's input and $context, both as JSON.
 type RunState struct {
 	Input   string `json:"input"`
 	Context string `json:"context"`
-	// Cut: one of them is not whole. Error is why neither can be shown.
+	// Cut is set if Input or Context is truncated. Error is the reason why neither can be shown.
 	Cut   bool   `json:"cut,omitempty"`
 	Error string `json:"error,omitempty"`
 }
 
-// MaxDataBytes is the most data that is shown of each of several events, and MaxWholeData the most
-// of one alone.
+// MaxDataBytes caps the data returned per event in a list. MaxWholeData is the cap when a single event is requested.
 const (
 	MaxDataBytes = 64 << 10
 	MaxWholeData = 8 << 20
 )
 
-// Causes returns the values of DeadLetter.Cause, and of the label reason of the metric that counts
-// dead letters: few enough to be asked for by name.
+// Causes returns the values of DeadLetter.Cause, which are also the "reason" labels of the dead letter metric. The set is small
+// so that users can filter by name.
 func Causes() []string {
 	return []string{
 		"refused", "timeout", "answered-4xx", "answered-5xx", "too-large", "payload-lost", "step-removed", "not-joined",
@@ -169,20 +165,19 @@ func Causes() []string {
 	}
 }
 
-// Progress of a redrive, or of dropping.
+// Progress reports how far a redrive, drop or replay has got.
 type Progress struct {
-	// Of so many kept dead letters Looked have been looked at, and Done of them were sent again
-	// or dropped.
+	// Of is the total number of stored dead letters. Looked counts those examined so far, and Done those resent or dropped.
 	Of     int64 `json:"of"`
 	Looked int64 `json:"looked"`
 	Done   int64 `json:"done"`
-	// Failed were chosen and stay as they were; Why is the reason of the first one.
+	// Failed counts the selected events that could not be processed and remain unchanged. Why is the first error.
 	Failed int64  `json:"failed,omitempty"`
 	Why    string `json:"why,omitempty"`
-	// OrderLost: events of PerKey channels were sent again. They come after later ones of their key.
+	// OrderLost is set if events of a PerKey channel were resent. They arrive after newer events with the same key.
 	OrderLost bool `json:"orderLost,omitempty"`
-	// Over is set in the last line. Error says why it ended early, and names the remedy. Ending:
-	// because the process is being stopped; another one can go on.
+	// Over is set in the last line. Error explains an early end and names the remedy. Ending is set if the cause was a shutdown
+	// of the process, in which case another process can continue.
 	Over   bool   `json:"over,omitempty"`
 	Error  string `json:"error,omitempty"`
 	Ending bool   `json:"ending,omitempty"`
@@ -192,7 +187,7 @@ type Progress struct {
 type Error struct {
 	Status int    `json:"-"`
 	Text   string `json:"error"`
-	// Runs have the id of which one was to be cancelled: the first MostRunsOfError.
+	// Runs lists the candidates, up to MostRunsOfError, when a cancel request matches several runs.
 	Runs []Run `json:"runs,omitempty"`
 }
 

@@ -9,33 +9,32 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// maxHops bounds the way of one event.
+// maxHops limits the number of hops in one event's timeline.
 const maxHops = 1000
 
-// Ways makes ways of events out of hops, from one process or several. An event begins where it came
-// from outside, and goes on as the steps' answers.
+// Ways groups hops from one or more processes into one timeline per event. A timeline begins at ingress and follows the steps' answers.
 func Ways(hops []Hop) []Event {
 	hops = slices.Clone(hops)
 	slices.SortStableFunc(hops, func(a, b Hop) int { return a.Start.Compare(b.Start) })
 	at := make(map[visit]int)
-	parts := make(map[visit][]int) // the further ways that go on as a joined event, or as an answer to one
-	var ways []Event
+	parts := make(map[visit][]int) // for a joined event or a reply to it, the timelines of the other parts
+	var timelines []Event
 	for i := range hops {
 		h := &hops[i]
-		if h.Ending == Repeat { // later hops are the first post's
-			ways = append(ways, Event{Hops: []Hop{*h}})
+		if h.Ending == Repeat { // a duplicate stands alone: later hops belong to the original post
+			timelines = append(timelines, Event{Hops: []Hop{*h}})
 			continue
 		}
 		own := visit{h.Source, h.ID, visited(h.Namespace + "/" + h.Channel)}
-		way, known := at[own]
+		timeline, known := at[own]
 		if !known {
-			way, known = at[own.anywhere()]
+			timeline, known = at[own.anywhere()]
 		}
 		if !known || h.Leg == FromOutside {
-			way, ways = len(ways), append(ways, Event{})
+			timeline, timelines = len(timelines), append(timelines, Event{})
 			delete(parts, own.anywhere())
 		}
-		at[own], at[own.anywhere()] = way, way
+		at[own], at[own.anywhere()] = timeline, timeline
 		if h.AnswerID != "" {
 			answer := visit{h.AnswerSource, h.AnswerID, own.flow}
 			if other, joined := at[answer]; joined && h.Leg == ToReply && h.For != "" {
@@ -45,22 +44,22 @@ func Ways(hops []Hop) []Event {
 			} else if others := parts[own.anywhere()]; others != nil {
 				parts[answer.anywhere()] = others
 			}
-			at[answer], at[answer.anywhere()] = way, way
+			at[answer], at[answer.anywhere()] = timeline, timeline
 		}
-		ways[way].add(h)
+		timelines[timeline].add(h)
 		for _, other := range parts[own.anywhere()] {
-			if other != way {
-				ways[other].add(h)
+			if other != timeline {
+				timelines[other].add(h)
 			}
 		}
 	}
-	for i := range ways {
-		ways[i].Shorten()
+	for i := range timelines {
+		timelines[i].Shorten()
 	}
-	return ways
+	return timelines
 }
 
-// IsRepeat reports whether the way is only a post that has begun no run.
+// IsRepeat reports whether the event was a duplicate post, which started no run.
 func (e *Event) IsRepeat() bool { return len(e.Hops) > 0 && e.Hops[0].Ending == Repeat }
 
 func (e *Event) add(h *Hop) {
@@ -73,7 +72,7 @@ func (e *Event) add(h *Hop) {
 	}
 }
 
-// Shorten takes the middle out of a long way. Its end stays, as that says where the event is.
+// Shorten removes the middle of a long timeline. It keeps the end, which shows where the event is now.
 func (e *Event) Shorten() {
 	from, to := maxHops/2, len(e.Hops)-maxHops/2
 	if from >= to {
@@ -98,17 +97,17 @@ func (e *Event) Shorten() {
 	e.Hops, e.Cut = slices.Delete(e.Hops, from, to), true
 }
 
-// HopsOf undoes Ways. A hop of a joined event is in the way of each part, and is returned once.
-func HopsOf(ways []Event) (all []Hop) {
+// HopsOf is the inverse of Ways. A joined event's hops appear in the timeline of every part, but are returned only once.
+func HopsOf(timelines []Event) (all []Hop) {
 	type identity struct {
 		start                               int64
 		source, id, subscription, leg, dest string
 	}
-	first := make(map[identity]int) // the way that has it
-	for i := range ways {
-		for _, h := range slices.Concat(ways[i].Hops, ways[i].UnderWay) {
+	first := make(map[identity]int) // index of the first timeline that contains each hop
+	for i := range timelines {
+		for _, h := range slices.Concat(timelines[i].Hops, timelines[i].UnderWay) {
 			is := identity{h.Start.UnixNano(), h.Source, h.ID, h.Subscription, h.Leg, h.Dest}
-			if way, known := first[is]; !known || way == i {
+			if timeline, known := first[is]; !known || timeline == i {
 				first[is], all = i, append(all, h)
 			}
 		}
@@ -116,7 +115,7 @@ func HopsOf(ways []Event) (all []Hop) {
 	return all
 }
 
-// visit is an event in a flow. An event that was sent to several flows goes several ways at once.
+// visit identifies an event within one flow. An event sent to several flows has a separate timeline in each.
 type visit struct{ source, id, flow string }
 
 func (v visit) anywhere() visit { return visit{v.source, v.id, ""} }
@@ -135,7 +134,7 @@ func visited(channel string) string {
 	}
 }
 
-// Last returns when the event was seen last: its last hop ended, or an attempt was under way.
+// Last returns when the event was last seen, counting both finished and in-flight attempts.
 func (e *Event) Last() (last time.Time) {
 	for _, hops := range [][]Hop{e.Hops, e.UnderWay} {
 		for i := range hops {
@@ -150,22 +149,21 @@ func (e *Event) Last() (last time.Time) {
 // End returns when the attempt was over.
 func (h *Hop) End() time.Time { return h.Start.Add(h.Took) }
 
-// Newest returns up to most of the chosen events, the most recently seen first. The parts of a join were last seen at
-// the same time, and stay together: the next page begins before that time.
-func (c *Choice) Newest(events []Event, most int) []Event {
+// Newest returns up to limit matching events, the most recently seen first. It exceeds the limit rather than split events with
+// the same timestamp, such as the parts of a join, because the next page begins before that timestamp.
+func (c *Choice) Newest(events []Event, limit int) []Event {
 	events = slices.DeleteFunc(events, func(e Event) bool {
 		return !c.Events.Before.IsZero() && !e.Last().Before(c.Events.Before) ||
 			!slices.ContainsFunc(slices.Concat(e.Hops, e.UnderWay), func(h Hop) bool { return c.MeansHop(&h) })
 	})
 	slices.SortStableFunc(events, func(a, b Event) int { return b.Last().Compare(a.Last()) })
-	for most > 0 && most < len(events) && events[most].Last().Equal(events[most-1].Last()) {
-		most++
+	for limit > 0 && limit < len(events) && events[limit].Last().Equal(events[limit-1].Last()) {
+		limit++
 	}
-	return events[:min(len(events), most)]
+	return events[:min(len(events), limit)]
 }
 
-// older returns the EventChoice.Before that continues a list after these events; nil if they are fewer than were
-// asked for, so that there are no more.
+// older returns the EventChoice.Before value for the next page, or nil if events is not a full page.
 func (c *Choice) older(events []Event) *time.Time {
 	if len(events) < cmp.Or(c.Limit, DefaultLimit) {
 		return nil

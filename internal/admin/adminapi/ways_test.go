@@ -14,8 +14,8 @@ func at(ms int, channel, leg, id, answer string) Hop {
 	return h
 }
 
-// One event may be sent to several flows, and again to the same; what steps answer may have other
-// ids, and dispatchers tell of it in any order.
+// An event may be sent to several flows, or twice to the same flow. Steps may reply with new ids, and dispatchers report hops in
+// any order.
 func TestAnEventGoesOneWayInEachFlow(t *testing.T) {
 	t.Parallel()
 	ways := Ways([]Hop{

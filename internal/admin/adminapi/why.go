@@ -2,7 +2,6 @@ package adminapi
 
 import "github.com/sidestep-dev/sidestep/internal/history"
 
-// Why returns in words why an attempt has failed: status is the answer's HTTP status, 0 for none;
-// err and answer are the Error and Answer of a Hop, or the Reason and Answer of a DeadLetter. "":
-// it has not failed.
+// Why returns a readable reason for a failed attempt, or "" if the attempt succeeded. status is the HTTP status, or 0 without a
+// response. err and answer are the Error and Answer of a Hop, or the Reason and Answer of a DeadLetter.
 func Why(status int, err, answer string) string { return history.Reason(status, err, answer) }

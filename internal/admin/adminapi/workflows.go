@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// WorkflowsPath is the route of workflows and their tasks: one Workflow a line. With NamesOnly no stored run is counted.
+// WorkflowsPath lists workflows and their tasks, one Workflow per line. Choice.NamesOnly skips counting the stored runs.
 const WorkflowsPath = "/api/v1/workflows"
 
 // Workflow is a step that is a workflow, with the tasks of its present definition.
@@ -17,11 +17,11 @@ type Workflow struct {
 	Subscription string `json:"subscription"`
 	// Tasks are in the order in which they are written, each before its inner tasks.
 	Tasks []Task `json:"tasks"`
-	// Activity is that of one process over the last Seconds, by Task.Path. Quiet tasks are left out.
+	// Activity holds one process's recent counts, keyed by Task.Path and omitting idle tasks. Seconds is the length of the window.
 	Seconds  float64                 `json:"seconds"`
 	Activity map[string]TaskActivity `json:"activity,omitempty"`
-	// Stored counts the runs in the store, by Task.Path; runs of older definitions may be at other paths. Partly: there
-	// are more than MostCounted runs, or the store has not answered.
+	// Stored counts the stored runs, keyed by Task.Path; runs of older definitions may have other paths. Partly is set if the
+	// counts are incomplete, because there are more than MostCounted runs or the store did not respond.
 	Stored map[string]StoredAtTask `json:"stored,omitempty"`
 	Partly bool                    `json:"partly,omitempty"`
 }
@@ -29,25 +29,24 @@ type Workflow struct {
 // MostCounted limits the stored runs that are read for one Workflow.
 const MostCounted = 10_000
 
-// Task is the shape of a workflow's task. It has none of the task's arguments, expressions or logins.
+// Task describes the structure of a workflow task. It omits arguments, expressions and credentials.
 type Task struct {
-	// Path tells it from all others: its Name behind the names of its outer tasks, as in "deliver/ship", and in a catch
-	// "deliver/catch/refund".
+	// Path identifies the task by its name and those of its enclosing tasks, such as "deliver/ship" or "deliver/catch/refund".
 	Path string `json:"path"`
 	Name string `json:"name"`
-	// Parent is the Path of the task around it, and List the field of that task that has it, such as "catch.do".
+	// Parent is the Path of the enclosing task. List is the parent's field that contains this task, such as "catch.do".
 	Parent string `json:"parent,omitempty"`
 	List   string `json:"list"`
 	// Kind is the field that names the task's type. Calls is the callee of a call: a protocol, or a function.
 	Kind  string `json:"kind"`
 	Calls string `json:"calls,omitempty"`
-	// Conditional: it has an "if". Competes: its first branch that succeeds ends it. Retries: its catch does.
+	// Conditional is set if the task has an "if", Competes if its first successful branch ends it, and Retries if its catch retries.
 	Conditional bool `json:"conditional,omitempty"`
 	Competes    bool `json:"competes,omitempty"`
 	Retries     bool `json:"retries,omitempty"`
-	// Parallel is how many rounds of a loop run at once; 0: one after the other.
+	// Parallel is how many iterations of a loop run concurrently. Zero means sequential.
 	Parallel int `json:"parallel,omitempty"`
-	// Then is its directive, and Cases are the ways of a switch or a catch. A Default case has no condition.
+	// Then is the task's "then" directive. Cases lists the branches of a switch or catch; a Default case has no condition.
 	Then  string `json:"then,omitempty"`
 	Cases []struct {
 		Name    string `json:"name"`
@@ -56,14 +55,14 @@ type Task struct {
 	} `json:"cases,omitempty"`
 }
 
-// Begun is the Path of a task, and how often that has begun.
+// Begun records how many times the task with a given path has started.
 type Begun struct {
 	Task  string `json:"task"`
 	Times int    `json:"times"`
 }
 
-// TaskActivity counts how often a task has Begun, and its Calls, of which Failed did. Took is the time of all calls.
-// Faults are the runs that have failed at it. UnderWay runs have a call of it under way now.
+// TaskActivity counts a task's starts, calls and failed calls. Took is the total duration of the calls. Faults counts the runs
+// that failed at the task, and UnderWay the runs with a call in flight.
 type TaskActivity struct {
 	Begun    int64         `json:"begun,omitempty"`
 	Calls    int64         `json:"calls,omitempty"`

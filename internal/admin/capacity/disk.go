@@ -8,11 +8,11 @@ import (
 
 // The model of a store's disk is calculated from how the store syncs (docs/design/jetstream.md), not measured.
 const (
-	// streams is how many streams the logs are spread over. They sync side by side.
+	// streams is the number of streams that the logs are spread over. Streams sync concurrently.
 	streams = 64
-	// Writes a second of a busy consumer's position, two syncs each: in a store of one pod, and in a store of three.
+	// How often per second a busy consumer's position is written, in a one-pod and a three-pod store. Each write takes two syncs.
 	positionsAlone, positionsCopied = 1, 10
-	// slowSync is how long a sync may take on a busy disk before the plan has more disks.
+	// slowSync is the longest acceptable sync on a busy disk. Beyond it, the plan adds disks.
 	slowSync = 20 * time.Millisecond
 )
 
@@ -23,12 +23,12 @@ const (
 	maxBytes = 1 << 40
 )
 
-// Disk is that of each NATS broker, or of the embedded store, which has an event on it before the 202. With the zero
-// Disk, nothing is synced.
+// Disk describes the disk of each NATS broker, or of the embedded store. Events are synced to it before the sender gets a 202.
+// The zero Disk means that nothing is synced.
 type Disk struct {
 	// Sync is how long a sync takes.
 	Sync time.Duration `json:"syncNanoseconds,omitempty"`
-	// Syncs and Bytes are how many it takes a second; 0: any number.
+	// Syncs and Bytes are the disk's limits per second. Zero means unlimited.
 	Syncs float64 `json:"syncsPerSecond,omitempty"`
 	Bytes int64   `json:"bytesPerSecond,omitempty"`
 }
@@ -36,20 +36,20 @@ type Disk struct {
 // DefaultDisk is a cloud's usual volume, such as gp3 on AWS.
 var DefaultDisk = Disk{Sync: time.Millisecond, Syncs: 3000, Bytes: 125 << 20}
 
-// DiskUse is the work of the disks.
+// DiskUse is the predicted load on the disks.
 type DiskUse struct {
-	// Syncs a second, of each disk.
+	// Syncs is the number of syncs per second on each disk.
 	Syncs float64 `json:"syncsPerSecond"`
-	// Bytes a second, to each disk.
+	// Bytes is the number of bytes written per second to each disk.
 	Bytes float64 `json:"bytesPerSecond"`
-	// Wait is how long an event waits for syncs on its whole way.
+	// Wait is the total time that an event waits for syncs across its flow.
 	Wait time.Duration `json:"waitNanoseconds"`
 }
 
 func (l *Load) syncs() bool { return l.Disk.Sync > 0 && l.Broker != Kafka }
 
-// diskUse returns the work of each of so many disks. A disk that allows too few syncs makes each take longer, and then
-// more records share one.
+// diskUse returns the load per disk, given the number of disks. When a disk nears its sync limit, each sync takes longer and
+// therefore covers more records.
 func (l *Load) diskUse(disks int) *DiskUse {
 	for sync := l.Disk.Sync; ; sync = min(sync+sync/16+1, l.slowestSync()) {
 		u := l.allDisks(sync)
@@ -62,34 +62,34 @@ func (l *Load) diskUse(disks int) *DiskUse {
 
 func (l *Load) slowestSync() time.Duration { return max(l.Disk.Sync, slowSync) }
 
-// allDisks returns the work of all disks together, if a sync takes so long.
+// allDisks returns the combined load on all disks, given the duration of one sync.
 func (l *Load) allDisks(sync time.Duration) DiskUse {
 	records, logs := l.Events*float64(l.writes()), float64(l.Channels/l.Steps*l.writes())
-	// All records that come to a file during one sync share the next.
-	shared := func(files, most float64) float64 { return records / (1 + records/files/most) }
-	most, used := 1/sync.Seconds(), min(logs, streams)
+	// Records that reach a file during one sync are batched into the next sync.
+	shared := func(files, maxRate float64) float64 { return records / (1 + records/files/maxRate) }
+	maxRate, used := 1/sync.Seconds(), min(logs, streams)
 	copied, positions := l.Copies > 1 && l.Broker != Embedded, float64(positionsAlone)
 	if copied {
 		positions = positionsCopied
 	}
-	u := DiskUse{Syncs: shared(used, most) + 2*shared(logs, positions), Bytes: records * float64(l.Size)}
+	u := DiskUse{Syncs: shared(used, maxRate) + 2*shared(logs, positions), Bytes: records * float64(l.Size)}
 	// On a busy stream a record waits for the rest of one sync, and for its own.
-	u.Wait = time.Duration(float64(l.writes()) * float64(sync) * (1 + shared(used, most)/used/most/2))
+	u.Wait = time.Duration(float64(l.writes()) * float64(sync) * (1 + shared(used, maxRate)/used/maxRate/2))
 	switch {
-	case l.Size > inLog && l.Broker == Embedded: // each payload is a file on the same disk, synced before its folder
+	case l.Size > inLog && l.Broker == Embedded: // each payload is a file on the same disk; the file and its folder are both synced
 		u.Syncs, u.Wait = u.Syncs+2*records, u.Wait+2*time.Duration(l.writes())*sync
 	case l.Size > inLog:
-		u.Bytes = 0 // the payload store gets them
+		u.Bytes = 0 // large events are written to the payload store instead
 	}
 	if copied {
-		// Each consumer has a Raft log of deliveries and acks, and each record is in its stream's as well.
-		u.Syncs = (u.Syncs + 2*shared(logs, most)) * float64(l.Copies)
+		// Each consumer has a Raft log of deliveries and acks. Each record is also written to its stream's Raft log.
+		u.Syncs = (u.Syncs + 2*shared(logs, maxRate)) * float64(l.Copies)
 		u.Bytes *= 2 * float64(l.Copies)
 	}
 	return u
 }
 
-// disks returns how many disks the load keeps busy, each up to Busy.
+// disks returns how many disks the load needs at the target utilisation, Busy.
 func (l *Load) disks() (n float64) {
 	if !l.syncs() {
 		return 0
@@ -104,7 +104,7 @@ func (l *Load) disks() (n float64) {
 	return n / Busy
 }
 
-// neededDisk describes one disk that would carry the load, by what the given one lacks.
+// neededDisk describes the sync rate or throughput that a single disk would need, compared with the configured disk.
 func (l *Load) neededDisk() string {
 	all := l.allDisks(l.slowestSync())
 	if syncs := all.Syncs / Busy; l.Disk.Syncs > 0 && syncs > l.Disk.Syncs {
@@ -119,8 +119,8 @@ func (p *Plan) diskText() string {
 	if u == nil {
 		return wrapped("No write waits for a disk: a loss of power can lose accepted events.", "")
 	}
-	of := func(most float64, text string) string {
-		if most == 0 {
+	of := func(maxRate float64, text string) string {
+		if maxRate == 0 {
 			return ""
 		}
 		return " of " + text

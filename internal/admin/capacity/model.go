@@ -7,11 +7,11 @@ import (
 	"slices"
 )
 
-// Busy is how much of its processors a dispatcher or a broker is planned to use. The rest is for
-// bursts, and for working off a backlog. Dispatchers scale by the same share.
+// Busy is the target CPU utilisation of a dispatcher or broker. The headroom is for bursts and for draining a backlog. The
+// autoscaler uses the same target.
 const Busy = 0.75
 
-// Brokers. Embedded is a single process with its store within.
+// Values of Load.Broker. Embedded is a single process with a built-in store.
 const (
 	Embedded = "embedded"
 	NATS     = "nats"
@@ -25,7 +25,7 @@ const (
 	Colocated = "Colocated"
 )
 
-// Limits on a Load: beyond them the measurements say nothing.
+// Limits on a Load. The measurements cannot be extrapolated beyond them.
 const (
 	maxEvents   = 1e9
 	maxSize     = 5 << 30
@@ -42,21 +42,21 @@ const inLog = 256 << 10
 
 // Load describes the traffic to plan for.
 type Load struct {
-	// Events from outside a second, and the bytes of data of each.
+	// Events is the number of incoming events per second. Size is the data size of each, in bytes.
 	Events float64 `json:"events"`
 	Size   int64   `json:"size"`
-	// Steps of each flow: as many channels.
+	// Steps is the number of steps per flow. Each step has its own channel.
 	Steps    int `json:"steps"`
 	Channels int `json:"channels"`
-	// Hottest is how many of the events a second enter the busiest flow; 0: each gets as many.
+	// Hottest is the events per second that enter the busiest flow. Zero means that the load is spread evenly.
 	Hottest float64 `json:"hottest,omitempty"`
 	// Mode and Broker take the constants above.
 	Mode   string `json:"mode"`
 	Broker string `json:"broker"`
 	// Cores of each dispatcher and of each broker node.
 	Cores int `json:"cores"`
-	// Zones over which both are spread: the load is held when one is lost. With one zone it is held
-	// when one process is.
+	// Zones is the number of zones that dispatchers and brokers are spread over. The plan tolerates the loss of one zone or, if
+	// there is only one zone, of one process.
 	Zones int `json:"zones"`
 	// Copies of each record on the brokers.
 	Copies int `json:"copies"`
@@ -64,13 +64,13 @@ type Load struct {
 	Disk Disk `json:"disk,omitzero"`
 }
 
-// Group are processes that do the same.
+// Group is a set of identical processes: the dispatchers or the brokers.
 type Group struct {
 	Number int `json:"number"`
-	Cores  int `json:"cores"` // of each
-	// Busy is how many cores all of them use together.
+	Cores  int `json:"cores"` // per process
+	// Busy is the total number of cores that the group uses.
 	Busy float64 `json:"busy"`
-	// PerCore is how many events a second one busy core carries.
+	// PerCore is the throughput of one fully used core, in events per second.
 	PerCore float64 `json:"eventsPerCore"`
 	// Memory is the bytes that each process needs; 0 if that was not measured.
 	Memory int64 `json:"memory,omitempty"`
@@ -81,26 +81,25 @@ type Plan struct {
 	Load        Load  `json:"load"`
 	Dispatchers Group `json:"dispatchers"`
 	Brokers     Group `json:"brokers"` // none for Embedded
-	// Written is how many bytes a second each copy of the logs gets, or of larger events the payload
-	// store.
+	// Written is the bytes per second written to each replica of the logs or, for large events, to the payload store.
 	Written float64 `json:"writtenBytesPerSecond"`
-	// Disk is nil if nothing is synced. DiskBound: the disks need more brokers than the processors do.
+	// Disk is nil if nothing is synced. DiskBound is set if the disks, rather than the CPUs, determine the number of brokers.
 	Disk      *DiskUse `json:"disk,omitempty"`
 	DiskBound bool     `json:"diskBound,omitempty"`
-	// Partitions that the busiest channel needs, so that no dispatcher or broker has to carry all of it.
+	// Partitions is how many partitions the busiest channel needs so that it overloads no single dispatcher or broker.
 	Partitions int `json:"partitions"`
-	// Unmeasured says where this goes beyond the measurements.
+	// Unmeasured lists the plan's assumptions that no measurement backs.
 	Unmeasured []string `json:"unmeasured,omitempty"`
 }
 
-// ErrTooMuch is a load that no number of processes of that size can carry.
+// ErrTooMuch means that no number of processes of the given size can carry the load.
 var ErrTooMuch = errors.New("too much for processes of this size")
 
 func (l *Load) check() error {
 	for _, c := range []struct {
-		what       string
-		is         float64
-		least, max float64
+		what         string
+		is           float64
+		minimum, max float64
 	}{
 		{"events a second", l.Events, 0, maxEvents},
 		{"events a second in the busiest flow", l.Hottest, 0, max(l.Events, 0)},
@@ -114,8 +113,8 @@ func (l *Load) check() error {
 		{"syncs a second of a disk", l.Disk.Syncs, 0, maxSyncs},
 		{"bytes a second of a disk", float64(l.Disk.Bytes), 0, maxBytes},
 	} {
-		if !(c.is >= c.least && c.is <= c.max) { // also if it is not a number
-			return fmt.Errorf("%s: %v, want %.0f to %.0f", c.what, c.is, c.least, c.max)
+		if !(c.is >= c.minimum && c.is <= c.max) { // negated so that NaN fails too
+			return fmt.Errorf("%s: %v, want %.0f to %.0f", c.what, c.is, c.minimum, c.max)
 		}
 	}
 	if !slices.Contains([]string{Always, Never, Colocated}, l.Mode) {
@@ -172,18 +171,18 @@ func (l Load) Plan() (*Plan, error) {
 	return p, nil
 }
 
-// brokers returns how many there must be for need of them to work.
+// brokers returns how many brokers to run, including spares, given how many the load needs.
 func (l *Load) brokers(need float64) int {
-	if l.Copies == 1 { // no other broker has a lost broker's records
+	if l.Copies == 1 { // without replicas, a spare broker could not take over
 		return max(1, ceil(need))
 	}
 	return spread(need, l.Zones, l.Copies)
 }
 
-// spread returns how many processes there must be for need of them to be left when a zone is lost,
-// or, with one zone, a process. It returns no fewer than least.
-func spread(need float64, zones, least int) int {
-	n := max(least, ceil(need))
+// spread returns how many processes to run so that the needed number survives the loss of a zone, or of one process if there is a
+// single zone. The result is at least minimum.
+func spread(need float64, zones, minimum int) int {
+	n := max(minimum, ceil(need))
 	for ; ; n++ {
 		lost := 1
 		if zones > 1 {
@@ -197,7 +196,7 @@ func spread(need float64, zones, least int) int {
 
 func ceil(f float64) int { return int(math.Ceil(f - 1e-9)) }
 
-// writes returns how often an event is written to a log on its way.
+// writes returns how many times an event is written to a log as it passes through its flow.
 func (l *Load) writes() int {
 	if l.Mode == Never {
 		return l.Steps
@@ -205,13 +204,13 @@ func (l *Load) writes() int {
 	return 1
 }
 
-// cost returns the cost of an event on its whole way, in microseconds of processor time.
+// cost returns the CPU time, in microseconds, that one event takes to pass through its flow.
 func (l *Load) cost() (dispatcher, broker float64) {
 	mode, factor := l.Mode, 1.0
 	if mode == Colocated {
 		mode, factor = Always, colocated
 	}
-	// Measurements are never exact: a larger event, or one more step, counts as no cheaper.
+	// Measurements are noisy, so never let a larger event or an extra step come out cheaper.
 	at := func(size int64) (d, b float64) {
 		more := float64(l.Steps-1) / (measuredSteps - 1)
 		for _, s := range sizes {
@@ -236,7 +235,7 @@ func (l *Load) cost() (dispatcher, broker float64) {
 	return d * factor, b
 }
 
-// measuredSteps is how many steps the longer of the flows had that were measured.
+// measuredSteps is the number of steps in the longer of the two measured flows.
 const measuredSteps = 5
 
 // neighbours returns the two measured sizes between which the cost of a size is interpolated;
@@ -258,7 +257,7 @@ func costOf(broker, mode string, steps int, size int64) Cost {
 	i := slices.IndexFunc(costs, func(c Cost) bool {
 		return c.On == broker && c.Mode == mode && c.Steps == steps && c.Size == size
 	})
-	return costs[i] // the generator sees to it that all are there
+	return costs[i] // the generator guarantees that every combination exists
 }
 
 // resting returns how much of a core an idle dispatcher uses. Each dispatcher knows all channels.
@@ -267,22 +266,20 @@ func (l *Load) resting() float64 {
 	return r.Processor * float64(l.Channels) / float64(r.Channels)
 }
 
-// budget and besides are the memory that a dispatcher may use for events: the default of
-// dispatch.byteBudget, and the payloads that it has just stored.
+// The memory that a dispatcher may use for events: the default dispatch.byteBudget, plus recently stored payloads.
 const (
-	budget  = 256 << 20
-	besides = 16 << 20
+	budget         = 256 << 20
+	recentPayloads = 16 << 20
 )
 
 // memory estimates a dispatcher's memory: the measured value, scaled up for more channels, plus the
 // memory for events.
 func (l *Load) memory() int64 {
 	r := idle[l.Broker]
-	return int64(float64(r.Memory)*max(1, float64(l.Channels)/float64(r.Channels))) + budget + besides
+	return int64(float64(r.Memory)*max(1, float64(l.Channels)/float64(r.Channels))) + budget + recentPayloads
 }
 
-// manyMore is how many times as many events a second there have to be for brokers to store them in
-// much larger batches.
+// manyMore is the multiple of the measured event rate above which brokers write much larger batches.
 const manyMore = 10
 
 func (l *Load) unmeasured(dispatchers int) (all []string) {

@@ -24,7 +24,7 @@ func plan(t *testing.T, l Load) *Plan {
 	return p
 }
 
-// What was measured is what the model says of the same load, unless less was measured as dearer.
+// The model reproduces each measurement, unless a smaller load was measured as more expensive.
 func TestTheModelSaysWhatWasMeasured(t *testing.T) {
 	t.Parallel()
 	for _, c := range Costs() {
@@ -43,7 +43,7 @@ func TestTheModelSaysWhatWasMeasured(t *testing.T) {
 	}
 }
 
-// More of anything never needs less.
+// Increasing any part of the load never reduces the resources needed.
 func TestMoreNeedsMore(t *testing.T) {
 	t.Parallel()
 	more := map[string]func(*Load){
@@ -62,7 +62,7 @@ func TestMoreNeedsMore(t *testing.T) {
 					greater := l
 					edit(&greater)
 					if size <= inLog && greater.Size > inLog {
-						continue // it leaves the log for the payload store
+						continue // the larger event goes to the payload store instead of the log
 					}
 					p := plan(t, greater)
 					if p.Dispatchers.Busy < less.Dispatchers.Busy-1e-9 || p.Dispatchers.Number < less.Dispatchers.Number ||
@@ -122,7 +122,7 @@ func TestWhatCannotBeIsRefused(t *testing.T) {
 		}
 	}
 	for _, edit := range []func(*Load){
-		func(l *Load) { l.Broker, l.Events = Embedded, 1e6 }, // one process has to carry all
+		func(l *Load) { l.Broker, l.Events = Embedded, 1e6 }, // too much for a single process
 		func(l *Load) { l.Channels, l.Cores = maxChannels, 1 },
 	} {
 		l := load(edit)

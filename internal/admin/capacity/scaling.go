@@ -14,101 +14,94 @@ import (
 //	the brokers: events that wait --------------------------------------+--> Decide --> number, why
 //	the decisions of the last minutes (Past) ---------------------------'
 //
-// Events that wait do not call for more dispatchers by themselves: where steps are slow, more of them
-// would only wait beside the others. They count where the dispatchers have no processor time left,
-// or where a step gets as many events at a time as one dispatcher may send it, and takes them well.
+// A backlog alone does not justify more dispatchers: if steps are slow, extra dispatchers would only wait too. The backlog counts
+// only if the dispatchers are out of CPU, or if a step uses all its concurrency slots and still keeps up.
 //
 // # Decisions
 //
-//   - The need is a sum, not an average, so idle new dispatchers do not lower it. A dispatcher's
-//     first minute does not count, as its own start keeps it busy. A dispatcher that does not
-//     answer counts as fully busy.
-//   - A trial with more dispatchers has helped if they deliver a quarter more events.
-//   - The simulated fleets (kafkabackend/fleetload_test.go) run this policy and the real hand-over of leaders, for 16
-//     groups that stand for all. Events, brokers, steps and the network are models.
+//   - Demand is summed rather than averaged, so idle new dispatchers do not lower it. A dispatcher's first minute is ignored,
+//     because startup keeps it busy. A dispatcher that does not respond counts as fully busy.
+//   - A trial with more dispatchers succeeds if they deliver a quarter more events.
+//   - The simulated fleets (kafkabackend/fleetload_test.go) run this policy and the real leader handover on a sample of 16
+//     groups. Events, brokers, steps and the network are modelled.
 
-// Limits are between which numbers to choose.
+// Limits bounds the number of dispatchers.
 type Limits struct {
 	Min, Max int
 }
 
 // Report is one dispatcher's work since the last Sample.
 type Report struct {
-	// Cores that it has used, on average.
+	// Cores is the average number of cores that the dispatcher used.
 	Cores float64
-	// Events that it took out of logs a second.
+	// Events is how many events per second the dispatcher consumed from logs.
 	Events float64
-	// Places is how many of the events that it may send to a step at a time are under way there: of
-	// the step with the greatest part, from 0 to 1. Steps that take longer with them do not count.
+	// Places is the fraction of concurrency slots in use at the busiest step, from 0 to 1. Steps that slow down under more
+	// concurrency are ignored.
 	Places float64
 }
 
-// Sample is how things are.
+// Sample is the state of all dispatchers at one moment.
 type Sample struct {
 	At time.Time
-	// Number of dispatchers that is asked for now.
+	// Number is the currently requested number of dispatchers.
 	Number int
-	// Reports of the dispatchers that have one: others may have just begun, or do not answer.
+	// Reports has one entry per dispatcher, except for those that have just started or do not respond.
 	Reports []Report
-	// Waiting are events that could be delivered now; negative if that is not known.
+	// Waiting counts the events that are ready for delivery. It is negative if unknown.
 	Waiting int64
 }
 
-// Reason for a number.
+// Reason explains a scaling decision.
 type Reason string
 
-// The reasons, as they stand in Kubernetes' events and in metrics.
+// The reasons, as they appear in Kubernetes events and in metrics.
 const (
-	Enough    Reason = "Enough"         // it stays as it is
-	Processor Reason = "ProcessorTime"  // for the incoming events
-	Waiting   Reason = "EventsWait"     // to work off the backlog as well
-	Places    Reason = "StepsTakeMore"  // than the dispatchers may send at a time
-	Fewer     Reason = "FewerAreEnough" // for some minutes
-	Bounds    Reason = "OutOfBounds"    // it was not between min and max
+	Enough    Reason = "Enough"         // no change is needed
+	Processor Reason = "ProcessorTime"  // the incoming events need more CPU
+	Waiting   Reason = "EventsWait"     // draining the backlog needs more CPU
+	Places    Reason = "StepsTakeMore"  // steps accept more concurrent calls than the dispatchers may make
+	Fewer     Reason = "FewerAreEnough" // fewer dispatchers would have sufficed for several minutes
+	Bounds    Reason = "OutOfBounds"    // the number was outside Limits
 )
 
-// Decision is how many there should be.
+// Decision is the desired number of dispatchers, with its reason.
 type Decision struct {
 	Number int
 	Reason Reason
-	// Text says why, for people.
+	// Text is a readable explanation.
 	Text string
-	// Needs is how many each reason alone asks for.
+	// Needs is the number of dispatchers that each reason would require on its own.
 	Needs map[Reason]float64
 }
 
 const (
-	// BusyToScale is how many cores a dispatcher is to use on average. The rest of its machine is for
-	// others, and for bursts.
+	// BusyToScale is the target average CPU use of a dispatcher, in cores. The rest is left for other workloads and for bursts.
 	BusyToScale = 0.75
-	// tolerance is how much more may be needed than is there.
+	// tolerance is the fraction by which demand may exceed capacity without a scale-up.
 	tolerance = 0.1
-	// margin is the capacity that must remain when a dispatcher leaves, as a multiple of the need.
-	// Otherwise the next ripple would bring it back.
+	// margin is the capacity that must remain after a scale-down, as a multiple of demand. It prevents flapping.
 	margin = 1.2
-	// workOff is how soon a backlog is to be delivered. A backlog of less than littleWaits of work
-	// counts as none.
-	workOff     = 2 * time.Minute
-	littleWaits = 10 * time.Second
-	// More must be needed for so long, and fewer be enough. Samples are 15 s apart.
+	// workOff is the target time for draining a backlog. A backlog that takes less than smallBacklog to drain is ignored.
+	workOff      = 2 * time.Minute
+	smallBacklog = 10 * time.Second
+	// How long demand must stay high before a scale-up, and low before a scale-down. Samples are 15 s apart.
 	upAfter   = 20 * time.Second
 	downAfter = 5 * time.Minute
-	// downEvery is the pause between two dispatchers that leave: each hands over its work.
-	downEvery = time.Minute
-	// fullPlaces is the part of the places at a step from which on more of them are worth a trial, and
-	// moreForPlaces how many times as many dispatchers give them.
-	fullPlaces    = 0.95
-	moreForPlaces = 1.5
-	// A trial shows after tryFor whether a step takes more from more dispatchers. If it does not, the
-	// next one is after notAgain.
-	tryFor   = 2 * time.Minute
-	notAgain = time.Hour
+	// downInterval is the minimum time between two scale-downs, because each departing dispatcher must hand over its work.
+	downInterval = time.Minute
+	// Once a step uses the fraction fullSlots of its slots, a trial multiplies the number of dispatchers by trialFactor.
+	fullSlots   = 0.95
+	trialFactor = 1.5
+	// A trial with more dispatchers is judged after trialDuration. If it did not help, no new trial starts for trialBackoff.
+	trialDuration = 2 * time.Minute
+	trialBackoff  = time.Hour
 )
 
 // Past is the state kept between decisions. The zero value is no history.
 type Past struct {
-	wanted []wanted // of the last minutes
-	number int      // that was asked for
+	wanted []wanted // desired numbers over the last few minutes
+	number int      // Sample.Number at the previous decision
 	left   time.Time
 	trial  trial
 }
@@ -118,12 +111,12 @@ type wanted struct {
 	number int
 }
 
-// trial is more dispatchers than processor time asks for, since steps seem to take more at a time.
+// trial is an experiment that adds dispatchers beyond CPU demand, because steps seem able to take more concurrent calls.
 type trial struct {
-	until time.Time // zero: none is under way
-	// least is how many events a second have to be delivered by then.
-	least  float64
-	failed time.Time // the last one: zero if it helped
+	until time.Time // end of the trial; zero if none is running
+	// minRate is the events per second that the dispatchers must reach for the trial to succeed.
+	minRate float64
+	failed  time.Time // when the last trial failed; zero if it succeeded
 }
 
 // Decide returns how many dispatchers there should be, and the Past for the next call.
@@ -135,7 +128,7 @@ func (l Limits) Decide(past Past, s Sample) (Decision, Past) {
 		return Decision{Number: n, Reason: Bounds, Text: fmt.Sprintf("there are to be %d to %d", l.Min, l.Max)}, Past{}
 	}
 	if len(past.wanted) == 0 {
-		past.wanted = []wanted{{s.At, s.Number}} // as if it had been right until now
+		past.wanted = []wanted{{s.At, s.Number}} // assume that the current number has been right so far
 	}
 	if s.Number < past.number {
 		past.left = s.At // the caller has taken a dispatcher away
@@ -160,9 +153,9 @@ func (l Limits) Decide(past Past, s Sample) (Decision, Past) {
 		d.Number, d.Reason, d.Text = up, reason, s.why(reason)
 		if reason == Places {
 			more := float64(up)/float64(s.Number) - 1
-			past.trial = trial{until: s.At.Add(tryFor), least: s.events() * (1 + more/2)}
+			past.trial = trial{until: s.At.Add(trialDuration), minRate: s.events() * (1 + more/2)}
 		}
-	case down < s.Number && s.At.Sub(past.left) >= downEvery:
+	case down < s.Number && s.At.Sub(past.left) >= downInterval:
 		d.Number, d.Reason, d.Text = s.Number-1, Fewer, fmt.Sprintf("%d have been enough for %.0f minutes", down, downAfter.Minutes())
 	}
 	return d, past
@@ -170,16 +163,16 @@ func (l Limits) Decide(past Past, s Sample) (Decision, Past) {
 
 func byNumber(a, b wanted) int { return a.number - b.number }
 
-// recent returns the entries that are no older than most. all is not changed.
-func recent(all []wanted, now time.Time, most time.Duration) []wanted {
-	i := slices.IndexFunc(all, func(w wanted) bool { return now.Sub(w.at) <= most })
+// recent returns the entries that are no older than maxAge. It does not modify its input.
+func recent(all []wanted, now time.Time, maxAge time.Duration) []wanted {
+	i := slices.IndexFunc(all, func(w wanted) bool { return now.Sub(w.at) <= maxAge })
 	if i < 0 {
 		return nil
 	}
 	return slices.Clip(all[i:])
 }
 
-// want returns the number for the current need, ignoring the past.
+// want returns the number of dispatchers for the current demand, ignoring earlier samples.
 func (l Limits) want(s *Sample, need float64) int {
 	// Dispatchers without a report may be as busy as the others.
 	silent := float64(max(0, s.Number-len(s.Reports)))
@@ -189,37 +182,37 @@ func (l Limits) want(s *Sample, need float64) int {
 	case s.Waiting >= 0:
 		return min(s.Number, max(int(math.Ceil(need*margin+silent)), l.Min))
 	}
-	return s.Number // also while a broker is away: there will be much to do when it is back
+	return s.Number // do not scale down while a broker is unavailable: a backlog will follow its return
 }
 
-// needs returns how many dispatchers each reason alone asks for.
+// needs returns the number of dispatchers that each reason would require on its own.
 func (s *Sample) needs(t *trial) map[Reason]float64 {
-	var cores, places float64
+	var cores, slots float64
 	for _, r := range s.Reports {
 		cores += r.Cores
-		places += r.Places
+		slots += r.Places
 	}
 	is, reported := float64(s.Number), float64(len(s.Reports))
 	needs := map[Reason]float64{Processor: cores / BusyToScale, Waiting: 0, Places: 0}
 	events := s.events()
-	much := float64(s.Waiting) > events*littleWaits.Seconds()
+	much := float64(s.Waiting) > events*smallBacklog.Seconds()
 	if much && events > 0 && needs[Processor] >= reported*(1-tolerance) {
-		// They have no time left: more dispatchers would work off the backlog besides the incoming events.
+		// The dispatchers are out of CPU, so draining the backlog takes extra dispatchers.
 		needs[Waiting] = needs[Processor] * (1 + float64(s.Waiting)/(events*workOff.Seconds()))
 	}
 	switch {
 	case reported == 0 || !t.failed.IsZero():
-	case places < fullPlaces*reported:
-		needs[Places] = min(is, places/fullPlaces) // so many keep it so
+	case slots < fullSlots*reported:
+		needs[Places] = min(is, slots/fullSlots) // enough dispatchers to keep the slots from filling up
 	case much && t.until.IsZero():
-		needs[Places] = is * moreForPlaces
+		needs[Places] = is * trialFactor
 	default:
 		needs[Places] = is
 	}
 	return needs
 }
 
-// events returns how many events all dispatchers deliver a second.
+// events returns the total throughput of all dispatchers, in events per second.
 func (s *Sample) events() (all float64) {
 	for _, r := range s.Reports {
 		all += r.Events
@@ -227,14 +220,14 @@ func (s *Sample) events() (all float64) {
 	return all
 }
 
-// judge says whether a trial is over, and how it ended.
+// judge returns the trial's state after a sample: still running, failed, or reset to zero.
 func (t trial) judge(s *Sample) trial {
 	switch {
-	case !t.failed.IsZero() && s.At.Sub(t.failed) >= notAgain:
+	case !t.failed.IsZero() && s.At.Sub(t.failed) >= trialBackoff:
 		return trial{}
 	case t.until.IsZero() || s.At.Before(t.until) || s.Waiting < 0:
 		return t
-	case s.events() >= t.least || float64(s.Waiting) <= s.events()*littleWaits.Seconds():
+	case s.events() >= t.minRate || float64(s.Waiting) <= s.events()*smallBacklog.Seconds():
 		return trial{}
 	}
 	return trial{failed: s.At}

@@ -6,23 +6,23 @@ import (
 	"time"
 )
 
-// fleet are dispatchers in simulated time, second by second, as far as the policy can see them. They
-// take what comes and what waits, as fast as processors, places at the step and the step itself allow.
+// fleet simulates dispatchers second by second, as the scaling policy sees them. They deliver new and waiting events as fast as
+// their CPUs, their concurrency slots and the step allow.
 type fleet struct {
-	comes     func(at time.Duration) float64 // events a second
-	core      float64                        // events a second that one core carries
-	cores     float64                        // that a dispatcher can get
-	step      float64                        // events a second that the step can take; 0: any number
-	latency   time.Duration                  // of the step
-	window    float64                        // events that a dispatcher may send it at a time
-	away      func(at time.Duration) bool    // the broker; may be nil
-	number    int
-	starting  []time.Duration // when those that were added are ready
-	waiting   float64
-	unsent    float64 // what senders keep while the broker is away
-	delivered float64
-	most      float64 // that ever waited
-	changes   []change
+	comes      func(at time.Duration) float64 // incoming events per second
+	core       float64                        // events per second that one core handles
+	cores      float64                        // cores available to each dispatcher
+	step       float64                        // the step's capacity in events per second; 0 is unlimited
+	latency    time.Duration                  // the step's response time
+	window     float64                        // concurrent calls that one dispatcher may make to the step
+	brokerDown func(at time.Duration) bool    // reports whether the broker is down; may be nil
+	number     int
+	starting   []time.Duration // when each new dispatcher becomes ready
+	waiting    float64
+	unsent     float64 // events that senders buffer while the broker is down
+	delivered  float64
+	maxWaiting float64 // largest backlog so far
+	changes    []change
 }
 
 type change struct {
@@ -38,7 +38,7 @@ func (f *fleet) run(l Limits, most time.Duration) {
 	begin := time.Unix(1e9, 0)
 	f.starting = nil
 	var past Past
-	var done, places float64 // since the last sample
+	var done, slots float64 // measured since the last sample
 	for at := time.Duration(0); at < most; at += time.Second {
 		ready := float64(f.number)
 		for _, from := range f.starting {
@@ -47,9 +47,9 @@ func (f *fleet) run(l Limits, most time.Duration) {
 			}
 		}
 		ready = max(ready, 0)
-		away := f.away != nil && f.away(at)
+		brokerDown := f.brokerDown != nil && f.brokerDown(at)
 		f.unsent += f.comes(at)
-		if !away {
+		if !brokerDown {
 			f.waiting += f.unsent
 			f.unsent = 0
 			can := ready * f.cores * f.core
@@ -64,24 +64,24 @@ func (f *fleet) run(l Limits, most time.Duration) {
 			f.delivered += now
 			done += now
 			if f.latency > 0 && ready > 0 {
-				// A step that has reached its limit has a queue: its places fill.
+				// A saturated step queues its calls, so all its slots fill up.
 				if f.step > 0 && now >= f.step {
-					places = 1
+					slots = 1
 				} else {
-					places = min(1, now*f.latency.Seconds()/(ready*f.window))
+					slots = min(1, now*f.latency.Seconds()/(ready*f.window))
 				}
 			}
 		}
-		f.most = max(f.most, f.waiting)
-		if at == 0 || at%every != 0 {
+		f.maxWaiting = max(f.maxWaiting, f.waiting)
+		if at == 0 || at%sampleInterval != 0 {
 			continue
 		}
 		s := Sample{At: begin.Add(at), Number: f.number, Waiting: int64(f.waiting)}
-		if away {
+		if brokerDown {
 			s.Waiting = -1
 		}
 		for range int(ready) {
-			s.Reports = append(s.Reports, Report{Cores: done / every.Seconds() / f.core / ready, Events: done / every.Seconds() / ready, Places: places})
+			s.Reports = append(s.Reports, Report{Cores: done / sampleInterval.Seconds() / f.core / ready, Events: done / sampleInterval.Seconds() / ready, Places: slots})
 		}
 		done = 0
 		var d Decision
@@ -96,7 +96,7 @@ func (f *fleet) run(l Limits, most time.Duration) {
 	}
 }
 
-// turns counts how often the number went the other way within a time.
+// turns counts how often scaling reversed direction within the given time of the previous change.
 func (f *fleet) turns(within time.Duration) (n int) {
 	for i := 1; i < len(f.changes); i++ {
 		a, b := f.changes[i-1], f.changes[i]
@@ -126,9 +126,9 @@ func TestABurstIsWorkedOffAndTheFleetShrinksAgain(t *testing.T) {
 	if f.number < 3 {
 		t.Errorf("%d dispatchers are left so soon", f.number)
 	}
-	// With two dispatchers all along there would be 3.6 million.
-	if f.most > 1_200_000 {
-		t.Errorf("%.0f events waited", f.most)
+	// With a fixed two dispatchers, the backlog would reach 3.6 million events.
+	if f.maxWaiting > 1_200_000 {
+		t.Errorf("%.0f events waited", f.maxWaiting)
 	}
 	f.comes, f.changes = steady(1000), nil
 	f.run(limits, time.Hour)
@@ -145,8 +145,8 @@ func TestADayIsFollowedWithoutFlapping(t *testing.T) {
 		return (500 + 20_000*wave) * ripple
 	}}
 	f.run(limits, 48*time.Hour)
-	if f.most > 60_000 { // three seconds of the busiest time
-		t.Errorf("%.0f events waited", f.most)
+	if f.maxWaiting > 60_000 { // three seconds of peak traffic
+		t.Errorf("%.0f events waited", f.maxWaiting)
 	}
 	if n := f.turns(10 * time.Minute); n > 0 || len(f.changes) > 60 {
 		t.Errorf("%d turns, %d changes: %+v", n, len(f.changes), f.changes)
@@ -155,20 +155,20 @@ func TestADayIsFollowedWithoutFlapping(t *testing.T) {
 
 func TestABrokerThatIsAwayChangesNothing(t *testing.T) {
 	t.Parallel()
-	away := func(at time.Duration) bool { return at > 20*time.Minute && at < 40*time.Minute }
-	f := &fleet{core: 4000, cores: 1, number: 5, comes: steady(13_000), away: away}
+	brokerDown := func(at time.Duration) bool { return at > 20*time.Minute && at < 40*time.Minute }
+	f := &fleet{core: 4000, cores: 1, number: 5, comes: steady(13_000), brokerDown: brokerDown}
 	f.run(limits, 39*time.Minute)
 	if len(f.changes) > 0 {
 		t.Errorf("%+v", f.changes)
 	}
-	f = &fleet{core: 4000, cores: 1, number: 5, comes: steady(13_000), away: away}
+	f = &fleet{core: 4000, cores: 1, number: 5, comes: steady(13_000), brokerDown: brokerDown}
 	f.run(limits, 55*time.Minute)
 	if f.waiting > 0 || f.number <= 5 {
 		t.Errorf("a quarter of an hour later %.0f events wait for %d dispatchers", f.waiting, f.number)
 	}
 }
 
-// More dispatchers do not help a slow step: they are tried once in an hour, and go again.
+// Extra dispatchers do not help a slow step. The policy tries them once an hour, and removes them again.
 func TestSlowStepsDoNotCallForMoreDispatchers(t *testing.T) {
 	t.Parallel()
 	for name, f := range map[string]*fleet{
@@ -189,7 +189,7 @@ func TestSlowStepsDoNotCallForMoreDispatchers(t *testing.T) {
 	}
 }
 
-// A step that takes long and any number at a time gets more from more dispatchers.
+// A slow step with unlimited concurrency gains throughput from more dispatchers.
 func TestAStepThatTakesMoreAtATimeGetsIt(t *testing.T) {
 	t.Parallel()
 	f := &fleet{core: 4000, cores: 1, number: 2, comes: steady(600), latency: 2 * time.Second, window: 256}

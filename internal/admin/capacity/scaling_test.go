@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// every is the time between two samples.
-const every = 15 * time.Second
+// sampleInterval is the time between two samples.
+const sampleInterval = 15 * time.Second
 
 var limits = Limits{Min: 2, Max: 10}
 
-// same are n dispatchers that have the same to say.
+// same returns n copies of a report.
 func same(n int, r Report) []Report { return slices.Repeat([]Report{r}, n) }
 
-// decide has the same be seen for some time, and returns the first decision that changes the number.
+// decide feeds the same sample to the policy repeatedly, and returns the first decision that changes the number.
 func decide(l Limits, s Sample, most time.Duration) (d Decision, after time.Duration) {
 	var past Past
 	begin := time.Unix(1e9, 0)
-	for ; after <= most; after += every {
+	for ; after <= most; after += sampleInterval {
 		s.At = begin.Add(after)
 		if d, past = l.Decide(past, s); d.Number != s.Number {
 			return d, after
@@ -66,7 +66,7 @@ func TestDispatchersFollowWhatTheyHaveToDo(t *testing.T) {
 		if d.Number != tt.want || d.Reason != tt.reason {
 			t.Errorf("%s: got %d (%s, %s), want %d (%s)", name, d.Number, d.Reason, d.Text, tt.want, tt.reason)
 		}
-		if d.Number > s.Number && d.Reason != Bounds && (after < every || after > 3*every) {
+		if d.Number > s.Number && d.Reason != Bounds && (after < sampleInterval || after > 3*sampleInterval) {
 			t.Errorf("%s: more after %v", name, after)
 		}
 		if d.Number < s.Number && d.Reason != Bounds && after < downAfter {
@@ -78,8 +78,7 @@ func TestDispatchersFollowWhatTheyHaveToDo(t *testing.T) {
 	}
 }
 
-// Whatever is seen, the number is between the bounds, one at a time leaves, and what is remembered is
-// not changed.
+// For any sample, the number stays within the limits and drops by at most one, and the Past passed in is not modified.
 func TestNoSampleMakesItLeaveTheBounds(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))

@@ -54,7 +54,7 @@ func (p *Plan) Text() string {
 	return b.String()
 }
 
-// width of the text.
+// width is the maximum line length, in columns.
 const width = 80
 
 // wrapped breaks a line between words, and indents the following lines.
@@ -106,7 +106,7 @@ func inDigits(n float64) string {
 	return text
 }
 
-// rounded formats a number with two significant digits, as the measurements are no more exact.
+// rounded formats a number with two significant digits, which is the precision of the measurements.
 func rounded(n float64) string {
 	if n < 10 {
 		return strconv.FormatFloat(n, 'g', 2, 64)

@@ -17,15 +17,15 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Capture is the document about the event.
+// Capture is the YAML document that describes a captured event.
 type Capture struct {
 	APIVersion string `yaml:"apiVersion"`
 	Kind       string `yaml:"kind"`
 	// Event is the event that entered the failed step or, if no step is known to have failed, the flow.
 	Event Event `yaml:"event"`
-	// Enters is where it does.
+	// Enters is where the event enters the flow.
 	Enters Entry `yaml:"enters"`
-	// Failure is why it was given up, nil if that is not known.
+	// Failure is why the event became a dead letter, or nil if unknown.
 	Failure *Failure `yaml:"failure,omitempty"`
 	// Attempts are the event's attempts, as far as dispatchers remember them.
 	Attempts []Attempt `yaml:"attempts,omitempty"`
@@ -35,9 +35,9 @@ type Capture struct {
 
 // Event is a CloudEvent.
 type Event struct {
-	// Attributes are all but specversion; datacontenttype is one of them.
+	// Attributes holds all attributes except specversion. It includes datacontenttype.
 	Attributes map[string]string `yaml:"attributes"`
-	// Text or Base64 is its data. Neither: it had so many Bytes, which are not known.
+	// Either Text or Base64 holds the data. If the data was not captured, both are nil and Bytes is its size.
 	Text   *text `yaml:"text,omitempty"`
 	Base64 *text `yaml:"base64,omitempty"`
 	Bytes  int64 `yaml:"bytes,omitempty"`
@@ -47,28 +47,28 @@ type Event struct {
 
 // Entry is where an event enters a flow.
 type Entry struct {
-	// Channel is "namespace/name"; so is Subscription, which gets the event, "" for all of the channel.
+	// Channel and Subscription are "namespace/name". If Subscription is empty, all the channel's subscriptions get the event.
 	Channel      string `yaml:"channel"`
 	Subscription string `yaml:"subscription,omitempty"`
-	// Answered: the step has run. The event is its answer, and goes where that does.
+	// Answered is set if the step has already run. The event is then the step's answer, and goes to its reply destination.
 	Answered bool `yaml:"answered,omitempty"`
 
 	Unknown map[string]any `yaml:",inline"`
 }
 
-// Failure is why an event was given up.
+// Failure describes why an event became a dead letter.
 type Failure struct {
 	Time time.Time `yaml:"time"`
-	// At is the address that did not take it.
+	// At is the address to which delivery failed.
 	At       string `yaml:"at"`
 	Attempts int    `yaml:"attempts"`
-	// Status of the last answer, 0 if there was none, and the Answer itself.
+	// Status and Answer are the HTTP status and body of the last response. Status is 0 if there was no response.
 	Status int    `yaml:"status,omitempty"`
 	Reason string `yaml:"reason,omitempty"`
 	Answer string `yaml:"answer,omitempty"`
 }
 
-// Attempt is one to hand the event on.
+// Attempt is one attempt to deliver the event.
 type Attempt struct {
 	Time time.Time `yaml:"time"`
 	Took string    `yaml:"took"`
@@ -86,14 +86,14 @@ type Attempt struct {
 	Answer string `yaml:"answer,omitempty"`
 }
 
-// Of makes a Capture from an event's dead letter and its way; either may be nil. Data is added by SetData.
-func Of(letter *adminapi.DeadLetter, way *adminapi.Event) *Capture {
+// Of builds a Capture from an event's dead letter and timeline; either may be nil. Use SetData to add the data.
+func Of(letter *adminapi.DeadLetter, timeline *adminapi.Event) *Capture {
 	c := &Capture{APIVersion: sequence.CaptureVersion, Kind: sequence.CaptureKind}
 	switch {
 	case letter != nil:
 		c.ofLetter(letter)
-	case way != nil && len(way.Hops) > 0:
-		first := &way.Hops[0]
+	case timeline != nil && len(timeline.Hops) > 0:
+		first := &timeline.Hops[0]
 		c.Event.Attributes = map[string]string{"id": first.ID, "source": first.Source, "type": first.Type}
 		c.Event.Bytes = first.Bytes
 		c.Enters.Channel = first.Namespace + "/" + first.Channel
@@ -103,11 +103,11 @@ func Of(letter *adminapi.DeadLetter, way *adminapi.Event) *Capture {
 		c.Missing = append(c.Missing, "attributes other than id, source and type: dispatchers do not remember them")
 	}
 	c.hideAttributes()
-	if way != nil {
-		for i := range way.Hops {
-			c.Attempts = append(c.Attempts, attemptOf(&way.Hops[i]))
+	if timeline != nil {
+		for i := range timeline.Hops {
+			c.Attempts = append(c.Attempts, attemptOf(&timeline.Hops[i]))
 		}
-		if way.Cut {
+		if timeline.Cut {
 			c.Missing = append(c.Missing, "later attempts: there are more than dispatchers tell of")
 		}
 	}
@@ -120,13 +120,13 @@ func (c *Capture) ofLetter(l *adminapi.DeadLetter) {
 		c.Event.Attributes["datacontenttype"] = l.ContentType
 	}
 	for name, value := range l.Attributes {
-		if !strings.HasPrefix(name, "knativeerror") { // of the dead letter, and not of the event
+		if !strings.HasPrefix(name, "knativeerror") { // these attributes were added when the event became a dead letter
 			c.Event.Attributes[name] = value
 		}
 	}
 	c.Event.Bytes = l.Bytes
 	c.Enters = Entry{Channel: l.Channel, Subscription: l.Subscription, Answered: l.Answered}
-	if !isFullName(l.Subscription) { // it has a UID alone
+	if !isFullName(l.Subscription) { // a removed subscription is known only by its UID
 		c.Enters.Subscription, c.Enters.Answered = "", false
 		c.Missing = append(c.Missing, "the step that failed: it was removed, and the event enters its channel")
 	}
@@ -157,7 +157,7 @@ func (c *Capture) hideAttributes() {
 	}
 }
 
-// SetData has the event carry data.
+// SetData sets the event's data, as text if it is readable and otherwise as base64.
 func (c *Capture) SetData(data []byte) {
 	c.Event.Text, c.Event.Base64, c.Event.Bytes = nil, nil, 0
 	switch {
@@ -171,7 +171,7 @@ func (c *Capture) SetData(data []byte) {
 	}
 }
 
-// ErrNoData: the file does not have it.
+// ErrNoData means that the event had data, but the file does not include it.
 var ErrNoData = errors.New("the event's data is not in the file")
 
 // Data returns the event's data, unchanged.
@@ -197,7 +197,7 @@ const byteOrderMark = "\ufeff"
 
 // Read finds the Capture among the documents of a file.
 func Read(data []byte) (*Capture, error) {
-	// Files that were joined have a byte order mark within.
+	// Concatenated files may contain a byte order mark in the middle.
 	docs := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(data, []byte("\n"+byteOrderMark), []byte("\n"))))
 	var found *Capture
 	for {

@@ -26,7 +26,7 @@ func letter() *adminapi.DeadLetter {
 	}
 }
 
-// written is a file with some data.
+// written returns a capture file whose event has the given data.
 func written(t *testing.T, data []byte) []byte {
 	t.Helper()
 	c := Of(letter(), nil)
@@ -120,7 +120,7 @@ func TestAnEventOfARemovedStepEntersItsChannel(t *testing.T) {
 	}
 }
 
-// Of an event that went well, or whose dead letter is gone, dispatchers know its way alone.
+// If an event succeeded, or its dead letter was deleted, dispatchers know only its hops.
 func TestACaptureOfAWayEntersTheFlowAndHasNoData(t *testing.T) {
 	t.Parallel()
 	way := &adminapi.Event{Hops: []adminapi.Hop{

@@ -1,13 +1,12 @@
-// Package capture is an event in a file, with its outcome and the flow that it went through: for a
-// ticket, or to run it again elsewhere.
+// Package capture writes an event to a file, with its outcome and the flow that it went through. The file can be attached to a
+// bug report or replayed elsewhere.
 //
 //	dead letter, hops --> Of -----------+--> Write --> ordinary YAML --> Read --> Capture
 //	objects of the flow --> Flow -------'              (people edit it)      '--> sequence/manifest
 //
-// The file has a document of the kind Capture, and the objects of the flow as they would be
-// applied. Possible secrets in addresses, texts and objects are left out (secrets.go); the event's
-// data is there as it is.
+// The file holds one document of kind Capture, followed by the flow's objects, ready to apply. Possible secrets in addresses,
+// texts and objects are masked (secrets.go), but the event's data is not.
 //
-// The run of a workflow becomes a case for "sidestep test" instead: testcase.go makes it of the run's history, testsecrets.go masks it,
-// and testfile.go writes it.
+// A workflow run becomes a case for "sidestep test" instead: testcase.go builds the case from the run's history, testsecrets.go
+// masks it, and testfile.go writes it.
 package capture

@@ -36,10 +36,10 @@ var resources = []Resource{
 	{servingVersion, serviceKind, "services"},
 }
 
-// Source answers with the objects of a namespace, or with the named object: nil if there is none.
+// Source returns the named object, or all objects of that kind in the namespace if name is empty. It returns nil if none exist.
 type Source func(ctx context.Context, of Resource, namespace, name string) ([]map[string]any, error)
 
-// Among returns a Source that knows all objects.
+// Among returns a Source that searches the given objects.
 func Among(objects []map[string]any) Source {
 	return func(_ context.Context, of Resource, namespace, name string) (found []map[string]any, _ error) {
 		for _, o := range objects {
@@ -52,8 +52,8 @@ func Among(objects []map[string]any) Source {
 	}
 }
 
-// mostObjects bounds a flow: each is asked for by itself.
-const mostObjects = 500
+// maxObjects limits the objects captured for a flow, because each one costs a request.
+const maxObjects = 500
 
 // Flow returns the objects that channels ("namespace/name") are part of, and the objects that these
 // refer to. Secrets and fields that only a cluster needs are left out. missing lists the objects
@@ -63,13 +63,13 @@ func Flow(ctx context.Context, from Source, channels []string) (objects []map[st
 	for _, c := range channels {
 		f.channel(ctx, c)
 	}
-	for ; len(f.wanted) > 0 && len(f.objects) < mostObjects; f.wanted = f.wanted[1:] {
+	for ; len(f.wanted) > 0 && len(f.objects) < maxObjects; f.wanted = f.wanted[1:] {
 		f.get(ctx, f.wanted[0])
 	}
 	if len(f.wanted) > 0 {
-		f.missing = append(f.missing, fmt.Sprintf("objects after the first %d", mostObjects))
+		f.missing = append(f.missing, fmt.Sprintf("objects after the first %d", maxObjects))
 	}
-	// Services last, as people edit them.
+	// Put Services last, where users can easily find and edit them.
 	slices.SortStableFunc(f.objects, func(a, b map[string]any) int {
 		return cmp.Compare(b2i(a["kind"] == serviceKind), b2i(b["kind"] == serviceKind))
 	})
@@ -83,7 +83,7 @@ func b2i(b bool) int {
 	return 0
 }
 
-// named is an object that is wanted.
+// named identifies an object to fetch.
 type named struct {
 	Resource
 	namespace, name string
@@ -99,7 +99,7 @@ type flow struct {
 	missing []string
 }
 
-// want has an object looked for, if it is of a kind that events pass through.
+// want queues an object for fetching, if it is of a kind that events pass through.
 func (f *flow) want(apiVersion, kind, namespace, name string) {
 	i := slices.IndexFunc(resources, func(r Resource) bool {
 		return r.Kind == kind && (kind != serviceKind || r.APIVersion == apiVersion)
@@ -113,14 +113,14 @@ func (f *flow) want(apiVersion, kind, namespace, name string) {
 	}
 }
 
-// channel asks for the object that has made a channel, or else the channel itself.
+// channel queues the flow that owns a channel, or the channel itself if it has no owner.
 func (f *flow) channel(ctx context.Context, full string) {
 	namespace, name, _ := strings.Cut(full, "/")
 	if flow, kind := sequence.OwnerOf(name); flow != "" {
 		f.want("", kind, namespace, flow)
 		return
 	}
-	// A Channel has a SidestepChannel of its name behind it.
+	// A Channel is backed by a SidestepChannel of the same name.
 	kind := sequence.SidestepKind
 	if found, err := f.ask(ctx, sequence.ChannelKind, namespace, name); err == nil && len(found) > 0 {
 		kind = sequence.ChannelKind
@@ -137,7 +137,7 @@ func (f *flow) get(ctx context.Context, n named) {
 	found, err := f.from(ctx, n.Resource, n.namespace, n.name)
 	switch {
 	case n.Kind == serviceKind:
-		f.objects = append(f.objects, serviceOf(n, found)) // its relevant fields are known anyway
+		f.objects = append(f.objects, serviceOf(n, found)) // works even if the lookup failed
 		return
 	case err != nil:
 		f.missing = append(f.missing, n.String()+": "+Text(err.Error()))
@@ -152,7 +152,7 @@ func (f *flow) get(ctx context.Context, n named) {
 	f.add(ctx, found[0], n.namespace)
 }
 
-// add takes an object, and asks for the objects that belong to it.
+// add records an object and collects the objects related to it.
 func (f *flow) add(ctx context.Context, o map[string]any, namespace string) {
 	f.objects = append(f.objects, Plain(o))
 	f.follow(o["spec"], namespace)
@@ -173,7 +173,7 @@ func (f *flow) add(ctx context.Context, o map[string]any, namespace string) {
 	}
 }
 
-// all adds the objects of a kind that belongs selects.
+// all adds every object of a kind for which belongs returns true.
 func (f *flow) all(ctx context.Context, kind, namespace string, belongs func(map[string]any) bool) {
 	found, err := f.ask(ctx, kind, namespace, "")
 	if err != nil {
@@ -182,14 +182,14 @@ func (f *flow) all(ctx context.Context, kind, namespace string, belongs func(map
 	}
 	for _, o := range found {
 		n := kind + " " + namespace + "/" + textAt(o, "metadata", "name")
-		if belongs(o) && !f.known[n] && len(f.objects) < mostObjects {
+		if belongs(o) && !f.known[n] && len(f.objects) < maxObjects {
 			f.known[n] = true
 			f.add(ctx, o, namespace)
 		}
 	}
 }
 
-// follow asks for the objects that a value refers to.
+// follow queues the objects that a value refers to.
 func (f *flow) follow(value any, namespace string) {
 	switch v := value.(type) {
 	case []any:
@@ -220,13 +220,13 @@ func brokerOf(trigger map[string]any, namespace string) (name, at string) {
 	return cmp.Or(textAt(trigger, "spec", "broker"), "default"), namespace
 }
 
-// isOurs reports whether Sidestep runs a flow, and not another channel or Broker.
+// isOurs reports whether a flow runs on Sidestep rather than on another channel or Broker implementation.
 func isOurs(o map[string]any) bool {
 	template, class := textAt(o, "spec", "channelTemplate", "kind"), textAt(o, "metadata", "annotations", brokerClass)
 	return (template == "" || template == sequence.SidestepKind || template == sequence.ChannelKind) && (class == "" || class == "Sidestep")
 }
 
-// isMade reports whether a controller has made an object, and would make it again.
+// isMade reports whether a Knative controller created the object, and would therefore recreate it.
 func isMade(o map[string]any) bool {
 	meta, _ := o["metadata"].(map[string]any)
 	owners, _ := meta["ownerReferences"].([]any)
@@ -248,7 +248,7 @@ func Plain(o map[string]any) map[string]any {
 		return out
 	}
 	if kind := o["kind"]; kind == sequence.ChannelKind || kind == sequence.SidestepKind {
-		for _, written := range []string{"subscribers", "broker", "trigger"} { // by controllers
+		for _, written := range []string{"subscribers", "broker", "trigger"} { // fields that controllers write
 			delete(spec, written)
 		}
 	}
@@ -269,8 +269,8 @@ func annotations(o map[string]any) map[string]any {
 	return out
 }
 
-// serviceOf returns the part of a Service that matters to its steps, with a place for its address.
-// Its shadow is left out: a replay of the capture is meant for the step alone.
+// serviceOf reduces a Service to the fields that matter to its steps, and adds an address annotation for the user to fill in. It
+// drops the shadow annotations, because a replay should call only the step.
 func serviceOf(n named, found []map[string]any) map[string]any {
 	said := make(map[string]any)
 	if len(found) > 0 {

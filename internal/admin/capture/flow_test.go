@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// cluster is what an API server has of two flows that lead to one another, and of others.
+// cluster holds the API server's objects for two connected flows, plus unrelated objects.
 const cluster = `
 - apiVersion: flows.knative.dev/v1
   kind: Sequence

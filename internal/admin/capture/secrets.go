@@ -12,12 +12,11 @@ import (
 // hidden replaces a possible secret.
 const hidden = address.Hidden
 
-// Hidden reports whether something was left out of an address.
+// Hidden reports whether part of an address has been masked.
 func Hidden(of string) bool { return strings.Contains(of, hidden) }
 
-// Address returns an address with possible secrets hidden, as address.Display does. The path of an
-// address on this machine stays: there it is no secret, and is needed. A channel's name is no
-// secret either.
+// Address masks possible secrets in an address, like address.Display. It keeps the path of a loopback URL, which is not secret
+// and is needed for a replay. It also keeps channel names.
 func Address(of string) string {
 	if !strings.Contains(of, "://") {
 		return Text(of)
@@ -53,8 +52,8 @@ const (
 // Patterns of possible secrets in a text.
 var (
 	userInfo   = regexp.MustCompile(`(://)[^/@\s"']+@`)
-	dataSource = regexp.MustCompile(`[\w.+-]+:[^\s"'@/]+(@(?:tcp|unix)\()`)     // of Go's MySQL driver
-	ourLink    = regexp.MustCompile(`(/_answer/)[\w.=-]+|(/claims/)[\w-]{22,}`) // to answer for a step, or to read a payload
+	dataSource = regexp.MustCompile(`[\w.+-]+:[^\s"'@/]+(@(?:tcp|unix)\()`)     // a DSN of Go's MySQL driver
+	ourLink    = regexp.MustCompile(`(/_answer/)[\w.=-]+|(/claims/)[\w-]{22,}`) // Sidestep's signed answer and payload URLs
 	privateKey = regexp.MustCompile(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(?s:.*?)(?:-----END [A-Z0-9 ]*-----|\z)`)
 	webToken   = regexp.MustCompile(`\beyJ[\w-]+(?:\.[\w-]*){1,4}`)
 	cloudKey   = regexp.MustCompile(`\b(?:A[KS]IA[0-9A-Z]{16}|AIza[\w-]{35}|gh[oprsu]_\w{30,}|github_pat_\w{20,}|glpat-[\w-]{20,}|` +
@@ -63,7 +62,7 @@ var (
 	login  = regexp.MustCompile(`(?i)(authorization\\*["']?\s*[=:]\s*\\*["']?)(?:[\w-]+ +)?[^\s"'&,;}\\]+`)
 	cookie = regexp.MustCompile(`(?i)(cookie\\*["']?\s*[=:]\s*\\*["']?)[^\s"';\\]+(?:; *[^\s"';\\]+)*`)
 	option = regexp.MustCompile(`(?i)(\s--?` + secretName + `\s+)[^\s"'-][^\s"']*`)
-	// Quoted values may contain blanks. In JSON within a text the quotes are escaped.
+	// Quoted values may contain spaces. The quotes are escaped where JSON is embedded in a string.
 	setting = regexp.MustCompile(`(?i)(` + secretName + `\\*["']?\s*[=:]\s*)(?:(\\+")[^"\\]+|(")(?:[^"\\]|\\.)+|(')[^']+|[^\s"'&,;}\\]+)`)
 	secret  = regexp.MustCompile(`(?i)` + secretWords)
 	word    = regexp.MustCompile(`^[a-z]+$`)
@@ -81,7 +80,7 @@ func Text(s string) string {
 		s = after.ReplaceAllString(s, "${1}"+hidden)
 	}
 	s = header.ReplaceAllStringFunc(s, func(found string) string {
-		if m := header.FindStringSubmatch(found); !word.MatchString(m[3]) { // "basic validation" is none
+		if m := header.FindStringSubmatch(found); !word.MatchString(m[3]) { // leave prose such as "basic validation" alone
 			return m[1] + m[2] + hidden
 		}
 		return found
@@ -89,7 +88,7 @@ func Text(s string) string {
 	return setting.ReplaceAllString(s, "${1}${2}${3}${4}"+hidden)
 }
 
-// isSecret reports whether a field or an attribute of that name holds a secret, and not its name.
+// isSecret reports whether a field name suggests a secret value. References such as "secretName" and "secretRef" do not count.
 func isSecret(name string) bool {
 	name = strings.ToLower(name)
 	return secret.MatchString(name) && !strings.HasSuffix(name, "name") && !strings.HasSuffix(name, "ref")
@@ -103,7 +102,7 @@ func withoutSecrets(name string, value any) any {
 		out := make(map[string]any, len(v))
 		for key, field := range v {
 			if secret.MatchString(name) && key != "name" && key != "namespace" && key != "key" {
-				continue // a reference keeps its target's name
+				continue // of a secret, keep only the fields that form a reference to it
 			}
 			out[key] = withoutSecrets(key, field)
 		}

@@ -19,29 +19,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// ErrNoHistoryData is why most runs cannot be captured.
+// ErrNoHistoryData means that history did not record the run's data. It is the most common reason why a capture fails.
 var ErrNoHistoryData = errors.New("history has no data of it: for later runs, set sidestep.dev/channel: {history: {data: true}} in document.metadata")
 
-// caseBuilder goes through the history of a workflow's run.
+// caseBuilder builds a test case from the history of a workflow run.
 type caseBuilder struct {
 	testfile.Case
 	run   *adminapi.RecordedRun
-	calls map[string][]*recordedCall // by task
+	calls map[string][]*recordedCall // keyed by task path
 	begun map[string]int             // how many calls a task had made when it last began
-	waits []string                   // the tasks at which the run stands
-	dead  time.Duration              // the time that it has been a dead letter, which a case leaves out
+	waits []string                   // the tasks at which the run is waiting
+	dead  time.Duration              // time spent as a dead letter, which the test case skips
 
 	doubts []string
 	err    error
 }
 
-// recordedCall is an attempt, and the late answer to it if one has come.
+// recordedCall is one call attempt, with its late answer if one arrived.
 type recordedCall struct {
 	*history.Step
 	late *history.Step
 }
 
-// CaseOf returns a case that gives a workflow what a run has got, and expects what that has given. doubts are the reasons why it may not pass.
+// CaseOf builds a test case that replays a run's inputs and expects its outputs. doubts lists reasons why the case may fail.
 func CaseOf(run *adminapi.RecordedRun) (_ *testfile.Case, doubts []string, _ error) {
 	switch {
 	case !run.HasData:
@@ -74,7 +74,7 @@ func (b *caseBuilder) readEntries() {
 	var died, last time.Time
 	for i := range b.run.Entries {
 		e := &b.run.Entries[i]
-		if input == nil || input.Cut { // the entry of its acceptance has only the size of data in the payload store
+		if input == nil || input.Cut { // for data in the payload store, the first entry records only the size
 			input = cmp.Or(e.Input, input)
 		}
 		b.ID, output = cmp.Or(b.ID, e.WorkflowID), cmp.Or(e.Output, output)
@@ -109,10 +109,10 @@ func (b *caseBuilder) readEntries() {
 	}
 }
 
-// forgetFailure drops the calls that a redrive makes again.
+// forgetFailure drops the calls that a redrive repeats.
 func (b *caseBuilder) forgetFailure(failed string) {
 	b.doubt("the run was redriven: the case leaves out the failure before that")
-	if calls := b.calls[failed]; b.inParallelLoop(failed) { // the other rounds keep their answers
+	if calls := b.calls[failed]; b.inParallelLoop(failed) { // the loop's other iterations keep their answers
 		b.calls[failed] = slices.DeleteFunc(calls, func(c *recordedCall) bool { return c.Error != nil || c.Abandoned })
 	} else {
 		b.calls[failed] = calls[:min(b.begun[failed], len(calls))]
@@ -124,7 +124,7 @@ func (b *caseBuilder) forgetFailure(failed string) {
 	}
 }
 
-// readStep reports whether the step is one of the run's own.
+// readStep adds a history step to the case. It returns false for kinds that the case ignores, such as a redrive.
 func (b *caseBuilder) readStep(step *history.Step) bool {
 	switch calls := b.calls[step.Task]; step.Kind {
 	case history.Wait:
@@ -163,7 +163,8 @@ func (b *caseBuilder) readStep(step *history.Step) bool {
 	return true
 }
 
-// since returns the time since the start. It rounds up, and durations of calls round down: a case never falls behind its events.
+// since returns the time since the run's start. It rounds up and call durations round down, so that no event arrives too early in
+// a test.
 func (b *caseBuilder) since(t time.Time) testfile.Duration {
 	return rounded(t.Sub(b.Start) - b.dead + time.Millisecond)
 }
@@ -202,9 +203,9 @@ func (b *caseBuilder) addAnswers(task string) {
 		}
 		answers = append(answers, a)
 	}
-	if n := len(calls); n > 0 && calls[n-1].Pause > 0 { // pauses are shorter in a test, so it may get to the next attempt
+	if n := len(calls); n > 0 && calls[n-1].Pause > 0 { // retry delays are shorter in a test, so it may reach the next attempt
 		answers = append(answers, testfile.Answer{NoAnswer: testfile.Timeout})
-	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // a race decides whether those begin
+	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // abandoned calls race, and may never start
 		b.Expect.Calls[task] = expected
 	}
 	if answers != nil {
@@ -212,7 +213,7 @@ func (b *caseBuilder) addAnswers(task string) {
 	}
 }
 
-// requestOf returns what history has of a request, as far as a test would send the same.
+// requestOf returns the parts of a recorded request that a test would reproduce exactly.
 func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	isPlain := slices.ContainsFunc(b.run.Tasks, func(t adminapi.Task) bool { return t.Path == c.Task && t.Calls == "http" })
 	if u, err := url.Parse(c.Target); err == nil && isPlain && !strings.Contains(u.Path, "***") && !Hidden(u.Path) {
@@ -226,7 +227,8 @@ func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	return r
 }
 
-// dropTimes deletes the fields that have a time within the run, as "now" gives it. It reports whether such a time is left in data.
+// dropTimes deletes the fields holding a timestamp from during the run, which probably came from "now" and would differ in a
+// test. It reports whether data still contains such a timestamp.
 func (b *caseBuilder) dropTimes(data any) (left bool) {
 	within := func(t time.Time) bool {
 		return t.After(b.Start.Add(-time.Second)) && t.Before(b.run.Updated.Add(time.Second))
@@ -248,7 +250,7 @@ func (b *caseBuilder) answerOfFlow(c *recordedCall) testfile.Answer {
 	end := cmp.Or(c.late, c.Step)
 	a := testfile.Answer{After: rounded(end.At.Add(end.Took).Sub(c.At))}
 	switch e := end.Error; {
-	case c.Abandoned, c.late == nil && c.Status == http.StatusAccepted && c.Took >= time.Second: // one that is only started takes no time
+	case c.Abandoned, c.late == nil && c.Status == http.StatusAccepted && c.Took >= time.Second: // a call that only starts a flow returns at once
 		a.After = testfile.Duration(workflow.MaxLife)
 	case e != nil:
 		a.Error = &testfile.Error{Type: e.Type, Status: e.Status, Title: e.Title, Detail: e.Detail}
@@ -274,7 +276,7 @@ func (b *caseBuilder) answerOfServer(c *recordedCall) testfile.Answer {
 			a.Status = c.Status
 		}
 		if c.Pause >= time.Second && (c.Status == http.StatusTooManyRequests || c.Status == http.StatusServiceUnavailable) {
-			a.Headers["retry-after"] = strconv.Itoa(int(c.Pause / time.Second)) // history has the pause, and not what has caused it
+			a.Headers["retry-after"] = strconv.Itoa(int(c.Pause / time.Second)) // history records the delay, but not the header that caused it
 		}
 	}
 	return a
@@ -293,7 +295,7 @@ func (b *caseBuilder) later(c *recordedCall) *testfile.Later {
 	return l
 }
 
-// addBody writes JSON as data, unless a catch or the task would see its text.
+// addBody sets the answer's body. JSON is written as structured data, unless a catch or the task could see its raw text.
 func (b *caseBuilder) addBody(a *testfile.Answer, c *recordedCall) {
 	for name, value := range attributesOf(c.Output) {
 		a.Headers["ce-"+name] = value
@@ -317,7 +319,7 @@ func (b *caseBuilder) addBody(a *testfile.Answer, c *recordedCall) {
 	}
 }
 
-// content returns data as the run has got it; nil if there is none.
+// content returns recorded data as the JSON value that the run saw, or nil if there is no data.
 func (b *caseBuilder) content(d *history.Data, what string) json.RawMessage {
 	if d != nil && d.Cut {
 		b.err = cmp.Or(b.err, fmt.Errorf("history has cut %s to %d of its %d bytes, so a case would not do what the run did", what, len(d.Body), d.Size))
@@ -332,7 +334,7 @@ func (b *caseBuilder) content(d *history.Data, what string) json.RawMessage {
 	return testfile.JSON(data)
 }
 
-// attributesOf leaves out those that a test sets by itself. d may be nil.
+// attributesOf returns the event attributes of d, except those that a test sets itself. d may be nil.
 func attributesOf(d *history.Data) map[string]string {
 	attributes := maps.Clone(cmp.Or(d, new(history.Data)).Attributes)
 	delete(attributes, "specversion")

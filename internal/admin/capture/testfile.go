@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// WriteTest returns a test file as YAML, beneath some lines of comment. What looks like a secret is hidden wherever it is, and
-// equal values stay equal: so a case still passes whose output repeats one.
+// WriteTest encodes a test file as YAML, preceded by the given comment lines. It masks everything that looks like a secret. Equal
+// secrets get equal placeholders, so a case whose output repeats a secret still passes.
 func WriteTest(f *testfile.File, comments ...string) ([]byte, error) {
 	root := treeOf(testfile.JSON(f))
 	secrets := newTestSecrets(root)
@@ -37,7 +37,7 @@ func treeOf(text []byte) *yaml.Node {
 
 func readNode(tokens *json.Decoder, depth int) *yaml.Node {
 	from := tokens.InputOffset()
-	token, _ := tokens.Token() // the text is valid
+	token, _ := tokens.Token() // the input is known to be valid JSON
 	switch token := token.(type) {
 	case string:
 		return textNode(token)
@@ -60,7 +60,7 @@ func readNode(tokens *json.Decoder, depth int) *yaml.Node {
 
 func textNode(text string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}
-	if text == "<<" || strings.ContainsAny(text, "\n\t\u0085\u2028\u2029") { // the encoder's own choice does not always keep these
+	if text == "<<" || strings.ContainsAny(text, "\n\t\u0085\u2028\u2029") { // these do not always survive the encoder's default style
 		n.Style = yaml.DoubleQuotedStyle
 	}
 	return n

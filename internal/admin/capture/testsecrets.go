@@ -18,32 +18,33 @@ import (
 )
 
 const (
-	// Shorter values are mostly words such as "ok", which a workflow decides by, and which other texts have in them.
+	// Shorter values are not masked: most are words such as "ok", which workflows branch on and which occur in other strings.
 	shortestSecret = 8
-	// A value with a digit is no such word. Shorter ones are mostly counts, as in max_tokens or expires_in.
+	// shortestCode is the minimum length of a secret that contains a digit. Shorter values are mostly counts, such as max_tokens.
 	shortestCode = 6
 )
 
 var (
 	// passwordName matches the names whose values are secret however short they are.
 	passwordName = regexp.MustCompile(`(?i)(?:passw(?:or)?d|passphrase|passcode|pwd|secret|(?:^|[-_])(?:pass|pin|otp|cvv|cvc))s?\d?$`)
-	// describingName matches the fields that say something about a secret, such as token.expires_at. Workflows compute with them.
+	// describingName matches metadata about a secret, such as token.expires_at. It is not masked, because workflows compute with it.
 	describingName = regexp.MustCompile(`(?i:(?:^|[-_])(?:type|kind|version|state|status|expires|expiry|expiration|ttl|count|lat|lon|lng)|[-_](?:at|in))$|` +
 		`[a-z](?:Type|Version|Status|Expiry|Count|At|In)$`)
-	// numberName matches the fields whose numbers equal a PIN only by chance. Under any other name such a number may be a copy.
+	// numberName matches numeric fields that would equal a PIN only by chance. In any other field, an equal number may be a copy
+	// of the PIN.
 	numberName = regexp.MustCompile(`(?i)(?:quantity|qty|count|total|amount|price|cost|cents|balance|stock|size|weight|length|width|height|` +
 		`year|page|limit|offset|index|(?:^|[-_])(?:id|age|sum|n)|(?-i:[a-z]I[dD]))$`)
 	formBody  = regexp.MustCompile(`^[\w.%-]+=[\w.%+~*-]*(?:&[\w.%-]+=[\w.%+~*-]*)*$`)
 	jsonValue = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\s*:?|-?\d[\d.eE+-]*|,`)
-	// dataFields are the fields of a test that have a run's data. Names elsewhere are those of tasks, such as getToken.
+	// dataFields are the test fields that hold run data. Only these are searched for secrets, so a task named getToken does not match.
 	dataFields = []string{"input", "output", "body", "base64", "data", "attributes", "headers", "env", "detail", "failed"}
 )
 
 // testSecrets masks the values of a test that look like secrets, and their copies under other names.
 type testSecrets struct {
-	standIns map[string]string // by the text of a string or number
-	fields   map[string]bool   // the names of the fields that are secret or beneath a secret
-	within   *strings.Replacer // for the secrets that are long enough to be recognised inside other texts
+	standIns map[string]string // placeholder for each secret string or number
+	fields   map[string]bool   // names of fields that are secret or nested in a secret
+	within   *strings.Replacer // replaces secrets that are long enough to recognise inside other strings
 }
 
 func newTestSecrets(test *yaml.Node) *testSecrets {
@@ -63,7 +64,7 @@ func newTestSecrets(test *yaml.Node) *testSecrets {
 	return s
 }
 
-// eachPart visits the dataFields beneath a field of a test, and its other single values.
+// eachPart walks a test, and calls visit for each of the dataFields and for each scalar outside them.
 func eachPart(n *yaml.Node, field string, visit func(n *yaml.Node, isData bool)) {
 	if isData := slices.Contains(dataFields, field); isData || n.Kind == yaml.ScalarNode {
 		visit(n, isData)
@@ -97,7 +98,8 @@ var plainValue = regexp.MustCompile(`^(?:[\d.:TZ +-]+|[A-Za-z][a-z]{0,15}(?:[-_ 
 
 func isDescription(n *yaml.Node) bool { return plainValue.MatchString(n.Value) }
 
-// documentInBase64 returns the JSON or form that a text encodes, or "". A raw output has that form, and so has an answer that is not UTF-8.
+// documentInBase64 decodes base64 text that holds JSON or a form, and otherwise returns "". Raw outputs and non-UTF-8 answers are
+// base64.
 func documentInBase64(text string) string {
 	if data, err := base64.StdEncoding.DecodeString(text); err == nil && (isDocument(string(data)) || formBody.Match(data)) {
 		return string(data)
@@ -105,9 +107,9 @@ func documentInBase64(text string) string {
 	return ""
 }
 
-// find collects the secrets in data. under is the name above it that says "secret" most clearly, or "".
+// find collects the secrets in n. under is the enclosing field name that most strongly suggests a secret, or empty if none does.
 func (s *testSecrets) find(n *yaml.Node, under string) {
-	label := "" // as in {name: password, value: ...}
+	label := "" // the "password" in {name: password, value: ...}
 	for i, key := range n.Content {
 		if isKey(n, i) && (strings.EqualFold(key.Value, "name") || strings.EqualFold(key.Value, "key")) {
 			label = n.Content[i+1].Value
@@ -148,7 +150,7 @@ func (s *testSecrets) find(n *yaml.Node, under string) {
 	}
 }
 
-// add makes a stand-in of the secret's type and length, which a schema may want.
+// add creates a placeholder with the secret's type and length, so that it still satisfies a schema.
 func (s *testSecrets) add(secret string) {
 	switch nth := len(s.standIns) + 1; {
 	case s.standIns[secret] != "":
@@ -159,12 +161,12 @@ func (s *testSecrets) add(secret string) {
 	}
 }
 
-// addURL reports whether a value is a URL. Its stand-in keeps the host, which the workflow has to be allowed to call.
+// addURL masks value if it is a URL, and reports whether it is. The host is kept, because the workflow must be allowed to call it.
 func (s *testSecrets) addURL(value string) bool {
 	if !strings.HasPrefix(value, "http://") && !strings.HasPrefix(value, "https://") {
 		return false
 	}
-	if shown := address.Display(value); shown != value && !strings.ContainsAny(value, "{*") { // a template or a mask has to stay
+	if shown := address.Display(value); shown != value && !strings.ContainsAny(value, "{*") { // leave templates and already masked URLs alone
 		s.standIns[value] = shown
 	}
 	return true
@@ -172,7 +174,7 @@ func (s *testSecrets) addURL(value string) bool {
 
 func (s *testSecrets) hideIn(test *yaml.Node) {
 	eachPart(test, "", func(n *yaml.Node, isData bool) {
-		if isData || isString(n) { // a status is no copy of a PIN
+		if isData || isString(n) { // skip numbers such as a status, even if they equal a PIN
 			s.hide(n)
 		}
 	})
@@ -193,12 +195,12 @@ func (s *testSecrets) hide(n *yaml.Node) {
 	}
 }
 
-// isUnrelated reports whether a field has a short number that stays even if a secret equals it.
+// isUnrelated reports whether a field holds a short number, such as a quantity, that stays unmasked even if it equals a secret.
 func (s *testSecrets) isUnrelated(name, value string) bool {
 	return !isDistinct(value) && isNumber(value) && !s.fields[name] && numberName.MatchString(name)
 }
 
-// key masks a secret that is the name of a field. Words stay: a password may be "password".
+// key masks a secret that is used as a field name. Plain words are left alone, because a password might be "password".
 func (s *testSecrets) key(name string) string {
 	if !isDistinct(name) || !strings.ContainsAny(name, "0123456789") {
 		return name
@@ -220,7 +222,7 @@ func (s *testSecrets) text(text string) string {
 		return Text(s.within.Replace(text))
 	}
 	name := ""
-	return jsonValue.ReplaceAllStringFunc(text, func(token string) string { // value by value, so that it stays JSON
+	return jsonValue.ReplaceAllStringFunc(text, func(token string) string { // mask each value separately to keep the JSON valid
 		var value string
 		switch quoted := strings.TrimRight(token, " \t\r\n:"); {
 		case token == ",", s.isUnrelated(name, strings.Trim(token, `"`)):
@@ -239,7 +241,7 @@ func (s *testSecrets) text(text string) string {
 	})
 }
 
-// form masks a form field by field, so that a secret has the same stand-in as in the data from which the form was made.
+// form masks a URL-encoded form field by field, so that each secret gets the same placeholder as elsewhere in the test.
 func (s *testSecrets) form(text string) string {
 	fields := strings.Split(s.within.Replace(text), "&")
 	standIns := slices.Collect(maps.Values(s.standIns))

@@ -20,14 +20,14 @@ func TestWriteTest_MasksSecretsOfAnyTypeAndDepth(t *testing.T) {
 		`{"password":"password"}`:                                    `{password: xxxxxxx1}`,
 		`{"secretUrl":"https://chat.example/hooks/T0AB"}`:            `https://chat.example/hooks/xxxxx`,
 		`"{\"token\": {\"value\": \"q7Zp1xWm\"}, \"pin\": 1234}"`:    `{"token": {"value": "xxxxxxx1"}, "pin": 9002}`,
-		`"eyJwaW4iOjEyMzR9"`:                                         `eyJwaW4iOjkwMDF9`, // {"pin":1234} and {"pin":9001}
+		`"eyJwaW4iOjEyMzR9"`:                                         `eyJwaW4iOjkwMDF9`, // base64 of {"pin":1234} and {"pin":9001}
 		`{"input_tokens":120000,"tokens":{"input":130000}}`:          `{input_tokens: 120000, tokens: {input: 130000}}`,
 		`{"token":{"expires_at":"2031-01-01T00:00:00Z"}}`:            `2031-01-01T00:00:00Z`,
 		`{"credentials":{"type":"service_account"}}`:                 `service_account`,
 		`{"qty":2,"secret":{"version":2,"state":"q7Zp1xWm"}}`:        `{qty: 2, secret: {version: 2, state: xxxxxxx1}}`,
 		`{"password":"a&b","form":"password=a%26b&token=c"}`:         `password=xxxxx1&token=xxxxx`,
 		`{"password":"q7Zp1xWm","form":"password=q7Zp1xWm"}`:         `password=xxxxxxx1`,
-		`{"password":"a&b","raw":"cD1hJTI2Yg=="}`:                    `cD14eHh4eDE=`, // p=a%26b and p=xxxxx1
+		`{"password":"a&b","raw":"cD1hJTI2Yg=="}`:                    `cD14eHh4eDE=`, // base64 of p=a%26b and p=xxxxx1
 		`{"pin":1234,"quantity":1234,"code":1234}`:                   `{pin: 9001, quantity: 1234, code: 9001}`,
 		`{"pin":{"id":12},"form":"unitPrice=12&p=12"}`:               `{pin: {id: 91}, form: unitPrice=12&p=91}`,
 		`"[{\"pin\":12,\"total\":12},12]"`:                           `[{"pin":91,"total":12},91]`,

@@ -10,13 +10,13 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Limits of a file. MaxBytes is the most that is read.
+// Size limits for the event's data and for the entire capture file.
 const (
 	MaxDataBytes = 8 << 20
 	MaxBytes     = 16 << 20
 )
 
-// Write makes a file of a Capture and the objects of its flow. about are lines at its beginning.
+// Write encodes a Capture and its flow's objects as YAML. The strings in about become comment lines at the top.
 func Write(c *Capture, objects []map[string]any, about ...string) ([]byte, error) {
 	var b bytes.Buffer
 	for _, line := range about {
@@ -46,7 +46,7 @@ func Write(c *Capture, objects []map[string]any, about ...string) ([]byte, error
 	return b.Bytes(), nil
 }
 
-// printable keeps a comment on its line.
+// printable replaces unprintable characters with spaces, so that a comment stays on one line.
 func printable(r rune) rune {
 	if !unicode.IsPrint(r) {
 		return ' '
@@ -64,8 +64,7 @@ func explain(n *yaml.Node) {
 	}
 }
 
-// text is written so that people can read it, and is the same once it was read, also where an
-// editor has changed the ends of lines.
+// text is a string that encodes as readable YAML and round-trips exactly, even if an editor changes the file's line endings.
 type text string
 
 // MarshalYAML implements yaml.Marshaler.
@@ -80,12 +79,12 @@ func (t text) MarshalYAML() (any, error) {
 	return n, nil
 }
 
-// isText reports whether people can read it, and YAML can hold it as it is.
+// isText reports whether data is readable text that YAML can hold unchanged.
 func isText(data []byte) bool {
 	if !utf8.Valid(data) {
 		return false
 	}
-	const joiners = "\u200c\u200d" // within words, and emoji
+	const joiners = "\u200c\u200d" // zero-width characters that occur in words and emoji
 	for _, r := range string(data) {
 		if !unicode.IsGraphic(r) && !strings.ContainsRune("\n\r\t"+joiners, r) {
 			return false
@@ -94,7 +93,7 @@ func isText(data []byte) bool {
 	return true
 }
 
-// wrapped has lines that editors can show.
+// wrapped breaks s into lines short enough for an editor.
 func wrapped(s string) string {
 	const width = 76
 	var b strings.Builder

@@ -14,21 +14,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// The least savings that are worth a change: time per event, and bytes per hour.
+// The minimum savings worth recommending: time per event, and bytes per hour.
 const (
 	worthTime  = 100 * time.Microsecond
 	worthBytes = 100 << 20
 )
 
-// advice is to run steps that follow one another in one pod, with the savings that the measurements promise.
+// advice recommends running consecutive steps in one pod, and estimates the savings.
 type advice struct {
 	Flow  string   `json:"flow"`
 	Steps []string `json:"steps"`
-	// Between is the time between an answer and the call of the next step, and Network the network's
-	// part of that: of all steps together, for half of the events.
+	// Between is the median time from one step's answer to the next step's call, and Network is the round-trip time. Both are
+	// summed over the steps.
 	Between time.Duration `json:"betweenNs"`
 	Network time.Duration `json:"networkNs"`
-	// Rate is how many events a second go this way, and BytesPerHour the traffic that would leave the network.
+	// Rate is the events per second through these steps. BytesPerHour is the network traffic that would be saved.
 	Rate         float64 `json:"rate"`
 	BytesPerHour int64   `json:"bytesPerHour"`
 	// Busy is how many events each step works on at a time, on average.
@@ -85,20 +85,20 @@ func (a *app) advise(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]a
 	return adviceOn(steps, seen.Events), nil
 }
 
-// link has the measurements between two steps that may share a pod.
+// link holds measurements of the traffic between two steps that could share a pod.
 type link struct {
 	from, to *flowStep
 	between  []time.Duration
-	bytes    int64 // of all of these events
+	bytes    int64 // total size of the measured events
 }
 
-// adviceOn finds steps in a row that could share a pod, and do not.
+// adviceOn finds consecutive steps that could share a pod but do not.
 func adviceOn(steps []flowStep, events []adminapi.Event) []advice {
 	at := make(map[string]*flowStep, len(steps))
 	for i := range steps {
 		at[steps[i].Subscription] = &steps[i]
 	}
-	links := make(map[*flowStep]*link) // by the first step
+	links := make(map[*flowStep]*link) // keyed by link.from
 	follows := make(map[*flowStep]bool)
 	for i := range steps {
 		from := &steps[i]
@@ -122,8 +122,8 @@ func adviceOn(steps []flowStep, events []adminapi.Event) []advice {
 	return all
 }
 
-// measured returns the measurements between two steps, from events sorted newest first. It is nil
-// if none went from one to the other, or the last one did so within a pod.
+// measured measures the traffic between two steps, from events sorted newest first. It returns nil if no event passed between
+// them, or if the latest event already did so within a pod.
 func measured(from, to *flowStep, events []adminapi.Event) *link {
 	l := &link{from: from, to: to}
 	for i := range events {
@@ -157,7 +157,7 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 	return l
 }
 
-// sumLinks adds up the links from a step on.
+// sumLinks adds up the chain of links that starts at first.
 func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
 	one := advice{Flow: flowName(&first.Step), Rate: first.Rate}
 	add := func(s *flowStep) {
@@ -209,7 +209,7 @@ func inWords(all []string) string {
 	return strings.Join(all, "")
 }
 
-// printPatches prints how to follow advice.
+// printPatches prints the configuration changes that carry out the advice.
 func (a *app) printPatches(ctx context.Context, f *Fleet, all []advice) error {
 	if len(all) == 0 {
 		return errors.New("there is nothing to change: other pods would gain nothing, as far as the last events tell")

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// shownBytes limits the data of an answer on a terminal, and the text of a refusal.
+// shownBytes limits how much of an answer is printed to a terminal, and how much of an error response is read.
 const shownBytes = 64 << 10
 
 // flowAnswer is the output of send with -o json.
@@ -22,7 +22,7 @@ type flowAnswer struct {
 	// ID is the id of the event that was sent.
 	ID     string `json:"id"`
 	Status int    `json:"status"`
-	// Location is where the answer will be, at the address of the flow.
+	// Location is where the answer can be fetched later, relative to the flow's address.
 	Location   string            `json:"location,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// Data is JSON, and DataBase64 any other data.
@@ -31,8 +31,8 @@ type flowAnswer struct {
 	Problem    json.RawMessage `json:"problem,omitempty"`
 }
 
-// showAnswer prints the response of a channel: the data of an answer to the standard output, and all else as a note.
-// It returns an error unless the flow has answered, or no answer was to be had.
+// showAnswer prints a channel's response: the answer's data to stdout, and everything else to stderr. It returns an error if the
+// event was refused, the flow failed, or an expected answer did not arrive in time.
 func (a *app) showAnswer(s *sending, res *http.Response, took time.Duration) error {
 	answer := flowAnswer{ID: s.id, Status: res.StatusCode, Location: res.Header.Get("Location"), Attributes: attributesOf(res.Header)}
 	if res.StatusCode == http.StatusOK {
@@ -44,7 +44,7 @@ func (a *app) showAnswer(s *sending, res *http.Response, took time.Duration) err
 	}
 	var said struct{ Detail, StepAnswer, Error string }
 	text, why := strings.TrimSpace(string(body)), a.next("why "+words(s.id))
-	_ = json.Unmarshal(body, &said) // or it is plain text
+	_ = json.Unmarshal(body, &said) // the body may be plain text instead
 	switch {
 	case res.StatusCode == http.StatusNoContent:
 		a.notes.Printf("%s is done after %s, without an answer\n", terminal.Text(s.id), terminal.Brief(took))

@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// capturing has the flags of capture.
+// capturing holds the flags of the capture command.
 type capturing struct {
 	source, step   string
 	file, data     string
@@ -46,7 +46,7 @@ func (a *app) captureCommand() *cobra.Command {
 				return usagef("say which event: %s; \"%s dead list\" has those that failed", c.UseLine(), a.name())
 			case o.noData && o.data != "":
 				return usagef("--data and --no-data do not go together")
-			case slices.Contains([]string{"json", "yaml", "text"}, o.file): // as -o means elsewhere
+			case slices.Contains([]string{"json", "yaml", "text"}, o.file): // in other commands, -o selects a format
 				return usagef("-o is the file to write here: want -o %s, or -o - for the standard output", fileName(args[0]))
 			}
 			return nil
@@ -78,26 +78,26 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 	if err != nil {
 		return err
 	}
-	var way *adminapi.Event
+	var event *adminapi.Event
 	if i := slices.IndexFunc(seen.Events, func(e adminapi.Event) bool { return !e.IsRepeat() }); i >= 0 {
-		way = &seen.Events[i]
+		event = &seen.Events[i]
 	}
-	letter, err := a.letterOf(ctx, f, choice, way, o.step)
+	letter, err := a.letterOf(ctx, f, choice, event, o.step)
 	if err != nil {
 		return err
 	}
 	waits := false
 	if letter == nil {
 		letter, err = a.waitingEvent(ctx, f, choice)
-		waits, seen.Searched = letter != nil, err == nil // after an error, unknown says that the event may wait
+		waits, seen.Searched = letter != nil, err == nil // if the search failed, a.unknown warns that the event may still be waiting
 	}
-	// The data of a stored run has the definition, with any password in it.
+	// Never capture a stored run as an event: its data includes the workflow definition, which may contain passwords.
 	onlyAsTest := o.flow+o.workflow != "" || letter != nil && letter.Type == adminapi.StoredRunType
 	if o.step+o.data != "" || o.noData {
 		if onlyAsTest {
 			return usagef("--step, --data and --no-data are not for the run of a workflow, which becomes a test with its own data")
 		}
-	} else if run, err := a.workflowRun(ctx, f, choice, o.flow); err == nil && (onlyAsTest || isOfRun(run, letter, way)) {
+	} else if run, err := a.workflowRun(ctx, f, choice, o.flow); err == nil && (onlyAsTest || isOfRun(run, letter, event)) {
 		choice.Flow = o.flow
 		if err := (&mergedFleet{a, f}).readWhole(ctx, choice, run, true); err != nil {
 			return err
@@ -106,32 +106,31 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 	} else if onlyAsTest {
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}
-	if letter == nil && way == nil {
-		seen.Reach = new(adminapi.Reach) // history may have it as a run of another kind of flow, so nothing is said of that
+	if letter == nil && event == nil {
+		seen.Reach = new(adminapi.Reach) // do not mention history, which may know the id as a run of a non-workflow flow
 		return a.unknown(ctx, f, id, &seen)
 	}
-	c := capture.Of(letter, way)
+	c := capture.Of(letter, event)
 	if waits {
 		c.Failure = nil
 	}
 	if err := a.addData(ctx, f, c, letter, o); err != nil {
 		return err
 	}
-	objects, missing := a.flowOf(ctx, f, letter, way)
+	objects, missing := a.flowOf(ctx, f, letter, event)
 	c.Missing = append(c.Missing, missing...)
 	return a.writeCapture(c, objects, id, o.file)
 }
 
-// letterOf returns the dead letter that an event has become, nil if none is kept. The event may
-// have got another name on its way.
-func (a *app) letterOf(ctx context.Context, f *Fleet, choice adminapi.Choice, way *adminapi.Event, step string) (*adminapi.DeadLetter, error) {
-	const mostNames = 20 // each is asked for by itself
+// letterOf returns the stored dead letter of an event, or nil. It also tries the other ids that steps have given the event.
+func (a *app) letterOf(ctx context.Context, f *Fleet, choice adminapi.Choice, event *adminapi.Event, step string) (*adminapi.DeadLetter, error) {
+	const maxNames = 20 // each name costs a request
 	names := []adminapi.EventName{{choice.Source, choice.ID}}
-	if way != nil {
-		names = adminapi.NamesIn([]adminapi.Event{*way})
+	if event != nil {
+		names = adminapi.NamesIn([]adminapi.Event{*event})
 	}
 	var all []adminapi.DeadLetter
-	for _, name := range names[:min(len(names), mostNames)] {
+	for _, name := range names[:min(len(names), maxNames)] {
 		choice.Source, choice.ID = name[0], name[1]
 		some, err := one(f, func(d Dispatcher) ([]adminapi.DeadLetter, error) { return d.DeadLetters(ctx, choice, false) })
 		if err != nil {
@@ -158,7 +157,7 @@ func (a *app) letterOf(ctx context.Context, f *Fleet, choice adminapi.Choice, wa
 	if places = slices.Compact(slices.Sorted(slices.Values(places))); step == "" && len(places) > 1 {
 		a.notes.Printf("It failed at %s. This is about %s; --step chooses another.\n", strings.Join(places, " and "), letterStep(&last))
 	}
-	return a.whole(ctx, f, &last, adminapi.MaxDataBytes)
+	return a.fetchLetter(ctx, f, &last, adminapi.MaxDataBytes)
 }
 
 // waitingEvent returns the stored event of an unfinished run in the form of a dead letter, with all its data; nil if there is
@@ -176,11 +175,11 @@ func (a *app) waitingEvent(ctx context.Context, f *Fleet, choice adminapi.Choice
 	return l, nil
 }
 
-// whole returns a dead letter with its attributes, and at most so many bytes of its data.
-func (a *app) whole(ctx context.Context, f *Fleet, l *adminapi.DeadLetter, most int) (*adminapi.DeadLetter, error) {
+// fetchLetter refetches a dead letter with its attributes and up to limit bytes of data.
+func (a *app) fetchLetter(ctx context.Context, f *Fleet, l *adminapi.DeadLetter, limit int) (*adminapi.DeadLetter, error) {
 	choice := adminapi.Choice{Channel: l.Channel, Subscription: l.Subscription, ID: l.ID, Source: l.Source, Limit: 1}
-	if most > adminapi.MaxDataBytes { // which older dispatchers know nothing of
-		choice.DataBytes = most
+	if limit > adminapi.MaxDataBytes { // set DataBytes only when needed: older dispatchers reject it
+		choice.DataBytes = limit
 	}
 	all, err := one(f, func(d Dispatcher) ([]adminapi.DeadLetter, error) { return d.DeadLetters(ctx, choice, true) })
 	if err == nil && len(all) == 0 {
@@ -192,7 +191,7 @@ func (a *app) whole(ctx context.Context, f *Fleet, l *adminapi.DeadLetter, most 
 	return &all[0], nil
 }
 
-// addData has the capture carry the event's data, or say why it does not.
+// addData adds the event's data to the capture, or records why the data is missing.
 func (a *app) addData(ctx context.Context, f *Fleet, c *capture.Capture, l *adminapi.DeadLetter, o *capturing) error {
 	switch {
 	case o.data != "":
@@ -219,7 +218,7 @@ func (a *app) addData(ctx context.Context, f *Fleet, c *capture.Capture, l *admi
 	}
 	if l.DataError == "" && int64(len(l.Data)) < l.Bytes {
 		var err error
-		if l, err = a.whole(ctx, f, l, int(l.Bytes)); err != nil {
+		if l, err = a.fetchLetter(ctx, f, l, int(l.Bytes)); err != nil {
 			return err
 		}
 	}
@@ -238,7 +237,7 @@ func readData(in io.Reader, path string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		defer f.Close() // it was only read
+		defer f.Close() // read-only, so the error does not matter
 		in = f
 	}
 	data, err := io.ReadAll(io.LimitReader(in, capture.MaxDataBytes+1))
@@ -260,14 +259,14 @@ func contentType(path string, data []byte) string {
 }
 
 // flowOf returns the objects of the flows that the event was in, and a list of the unavailable objects.
-func (a *app) flowOf(ctx context.Context, f *Fleet, l *adminapi.DeadLetter, way *adminapi.Event) (objects []map[string]any, missing []string) {
+func (a *app) flowOf(ctx context.Context, f *Fleet, l *adminapi.DeadLetter, event *adminapi.Event) (objects []map[string]any, missing []string) {
 	var channels []string
 	if l != nil {
 		channels = append(channels, l.Channel)
 	}
-	if way != nil {
-		for i := range way.Hops {
-			channels = append(channels, way.Hops[i].Namespace+"/"+way.Hops[i].Channel)
+	if event != nil {
+		for i := range event.Hops {
+			channels = append(channels, event.Hops[i].Namespace+"/"+event.Hops[i].Channel)
 		}
 	}
 	slices.Sort(channels)
@@ -321,7 +320,7 @@ func (a *app) writeFile(name string, replace bool, text []byte) error {
 	}
 	flags := os.O_WRONLY | os.O_CREATE | os.O_TRUNC
 	if !replace {
-		flags |= os.O_EXCL // somebody may have worked on it
+		flags |= os.O_EXCL // the user may have edited an existing file
 	}
 	to, err := os.OpenFile(name, flags, 0o600)
 	if errors.Is(err, fs.ErrExist) && !replace {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 )
 
-// readCapture is what a file holds, with the text of all of it.
+// readCapture returns the Capture in a file, and the file's full text.
 func readCapture(t *testing.T, path string) (*capture.Capture, string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -26,10 +26,10 @@ func readCapture(t *testing.T, path string) (*capture.Capture, string) {
 	return c, string(text)
 }
 
-// An event that went well is known by its hops alone: the data is the user's to give.
+// Only the hops of a successful event are known, so the user must supply its data.
 func TestTheDataOfAnEventThatIsNotKeptIsTheUsersToGive(t *testing.T) {
 	t.Parallel()
-	way := way(time.Now(), adminapi.Hop{Type: "t", Leg: adminapi.FromOutside, Channel: "greet-kn-sequence-0", Dest: "n/greet-kn-sequence-0", Bytes: 7})
+	way := eventWith(time.Now(), adminapi.Hop{Type: "t", Leg: adminapi.FromOutside, Channel: "greet-kn-sequence-0", Dest: "n/greet-kn-sequence-0", Bytes: 7})
 	f := &Fleet{Dispatchers: []Dispatcher{served(t, "", map[string][]any{
 		adminapi.EventsPath: {adminapi.Seen{Events: []adminapi.Event{*way}}}, adminapi.DeadLettersPath: nil,
 		adminapi.ObjectsPath: {map[string]any{"apiVersion": "flows.knative.dev/v1", "kind": "Sequence", "metadata": map[string]any{"name": "greet", "namespace": "n"}}},

@@ -17,7 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// workflowRun returns the latest run with an id; of workflows that have started each other, the outermost. The error says why there is none.
+// workflowRun returns the latest workflow run with the chosen id, or an error if there is none. Of nested runs it returns the
+// outermost.
 func (a *app) workflowRun(ctx context.Context, f *Fleet, choice adminapi.Choice, flow string) (*adminapi.RecordedRun, error) {
 	choice.Flow = flow
 	found, err := (&mergedFleet{a, f}).Recorded(ctx, choice, true)
@@ -38,12 +39,12 @@ func (a *app) workflowRun(ctx context.Context, f *Fleet, choice adminapi.Choice,
 	return run, nil
 }
 
-// isOfRun reports whether the user means the run, and not an event that has failed or begun in another flow. letter and way may be nil.
-func isOfRun(run *adminapi.RecordedRun, letter *adminapi.DeadLetter, way *adminapi.Event) bool {
+// isOfRun reports whether to capture the run, rather than an event that failed or began in another flow. letter and event may be nil.
+func isOfRun(run *adminapi.RecordedRun, letter *adminapi.DeadLetter, event *adminapi.Event) bool {
 	if letter != nil {
 		return run.HasData && (letter.Channel == run.Namespace+"/"+run.Flow || letter.Type == language.InputType)
 	}
-	return run.HasData || way == nil || len(way.Hops) == 0 || way.Hops[0].Channel == run.Flow
+	return run.HasData || event == nil || len(event.Hops) == 0 || event.Hops[0].Channel == run.Flow
 }
 
 // captureRun writes the run of a workflow as a test.
@@ -82,10 +83,10 @@ func (a *app) captureRun(ctx context.Context, run *adminapi.RecordedRun, o *capt
 	return nil
 }
 
-// seenFrom returns a path as it counts from the folder of a file.
+// seenFrom returns path relative to the directory of file.
 func seenFrom(file, path string) string {
 	folder, _ := filepath.Abs(filepath.Dir(file))
 	whole, _ := filepath.Abs(path)
-	relative, _ := filepath.Rel(folder, whole) // there is none to another drive
+	relative, _ := filepath.Rel(folder, whole) // fails if the path is on another drive
 	return filepath.ToSlash(cmp.Or(relative, whole))
 }

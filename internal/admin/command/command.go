@@ -22,28 +22,28 @@ import (
 // Exit statuses.
 const (
 	exitOK    = 0
-	exitError = 1 // also: the requested thing does not exist
+	exitError = 1 // includes "not found"
 	exitUsage = 2 // nothing was done
 )
 
-// DefaultAddress is where dispatcher standalone has its admin address.
+// DefaultAddress is the default admin address of a standalone dispatcher.
 const DefaultAddress = "127.0.0.1:9090"
 
-// Program is how the command was started.
+// Program describes one invocation of the command.
 type Program struct {
-	// Args without the program's name, which is Name: a kubectl plugin's begins with "kubectl-".
+	// Name is the program's name, which begins with "kubectl-" for a kubectl plugin. Args are the arguments after it.
 	Name string
 	Args []string
 	// Version is printed by --version.
 	Version        string
 	In             io.Reader
 	Stdout, Stderr io.Writer
-	// Connect reaches clusters.
+	// Connect connects to a cluster. It is nil in programs built without Kubernetes.
 	Connect Connect
 	Local   []Local
 }
 
-// Local is a command that works on files. It needs the engine, so the caller of Run brings it along.
+// Local is a subcommand that works on files. The caller of Run supplies it, because it depends on the engine.
 type Local struct {
 	Name, About string
 	// Run reads its own flags, prints its errors under the program's name, and returns the exit status.
@@ -92,8 +92,8 @@ func (a *app) fail(text string) {
 	a.notes.Printf("%s\n", fit(a.name()+": "+lines(text), a.notes.Width))
 }
 
-// fit breaks lines that are too long: after a semicolon, or else between words. An indented line is a
-// command, and stays whole to be copied.
+// fit wraps long lines, preferably after a semicolon and otherwise between words. Indented lines are commands, and are not
+// wrapped so that they can be copied.
 func fit(text string, width int) string {
 	var out []string
 	for _, line := range strings.Split(text, "\n") {
@@ -132,8 +132,8 @@ func fit(text string, width int) string {
 type app struct {
 	Program
 	plugin  bool
-	screen  *terminal.Screen // for answers
-	notes   *terminal.Screen // for progress and warnings
+	screen  *terminal.Screen // stdout, for results
+	notes   *terminal.Screen // stderr, for progress and warnings
 	cluster Cluster
 	address string
 	output  string
@@ -150,8 +150,7 @@ func (a *app) name() string {
 	return "sidestep"
 }
 
-// next returns a command to type next: with the flags that say which cluster or process is meant,
-// if there were any.
+// next formats a suggested follow-up command, repeating any flags that selected the cluster or process.
 func (a *app) next(line string) string {
 	line = a.name() + " " + line
 	c := &a.cluster
@@ -232,7 +231,7 @@ func (a *app) localCommands() (all []*cobra.Command) {
 	return all
 }
 
-// plainUse has no "[flags]" behind each command: all have some.
+// plainUse removes "[flags]" from every usage line, since all commands have flags.
 func plainUse(c *cobra.Command) {
 	c.DisableFlagsInUseLine = true
 	for _, sub := range c.Commands() {
@@ -247,13 +246,13 @@ func (a *app) check() error {
 	return nil
 }
 
-// onCluster reports whether a cluster is meant, rather than a process that listens here.
+// onCluster reports whether the command targets a cluster rather than a local process.
 func (a *app) onCluster(c *cobra.Command) bool {
 	f := c.Flags()
 	return !f.Changed("address") && (a.plugin || f.Changed("namespace") || f.Changed("all-namespaces") || f.Changed("kubeconfig") || f.Changed("context"))
 }
 
-// connect reaches the dispatchers that the flags name.
+// connect connects to the dispatchers that the flags select.
 func (a *app) connect(c *cobra.Command) (f *Fleet, err error) {
 	switch {
 	case !a.onCluster(c):
@@ -283,7 +282,7 @@ func group(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// usageTemplate is cobra's, in 80 columns.
+// usageTemplate is cobra's usage template, adapted to 80 columns.
 const usageTemplate = `Usage:
   {{if .HasAvailableSubCommands}}{{.CommandPath}} COMMAND{{else}}{{.UseLine}}{{end}}
 {{- if .HasAvailableSubCommands}}
@@ -324,7 +323,7 @@ func (a *app) explain(err error) string {
 	return reason(err)
 }
 
-// reason returns an error without the address of a dispatcher in a cluster, which nobody can use.
+// reason returns an error's text without the request URL, since a dispatcher's in-cluster address is useless to the user.
 func reason(err error) string {
 	var call *url.Error
 	if errors.As(err, &call) && !errors.Is(err, io.EOF) {
@@ -333,12 +332,12 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// skipped says that one of several dispatchers did not answer.
+// skipped warns that one of several dispatchers did not respond.
 func (a *app) skipped(d Dispatcher, err error) {
 	a.notes.Printf("%s: %s does not answer, and what it alone knows is missing: %s\n", a.name(), d.Name, terminal.Text(reason(err)))
 }
 
-// asJSON reports whether the answer is for a program.
+// asJSON reports whether the user requested JSON output.
 func (a *app) asJSON() bool { return a.output == "json" }
 
 // printJSON writes each value on a line.
@@ -353,7 +352,7 @@ func printJSON[T any](a *app, all ...T) error {
 	return nil
 }
 
-// isTerminal reports whether a person can answer a question.
+// isTerminal reports whether r is a terminal, so that the user can be prompted.
 func isTerminal(r io.Reader) bool {
 	f, ok := r.(*os.File)
 	return ok && terminal.Is(f)

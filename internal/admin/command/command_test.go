@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// run types a command whose dispatchers are those of a fleet.
+// run runs a command line against the dispatchers of f.
 func run(t *testing.T, name string, f *Fleet, args ...string) (stdout, stderr string, status int) {
 	t.Helper()
 	var out, notes bytes.Buffer
@@ -47,7 +47,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 			t.Errorf("%s --help: %d, %s", line, status, out)
 		}
 		for _, l := range strings.Split(out, "\n") {
-			if terminal.Columns(l) > 82 { // pflag counts a few columns otherwise
+			if terminal.Columns(l) > 82 { // pflag's wrapping can exceed 80 by a few columns
 				t.Errorf("%s --help has a line of %d columns: %s", line, terminal.Columns(l), l)
 			}
 		}
@@ -62,7 +62,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 	}
 }
 
-// served is a dispatcher that answers each path with some lines.
+// served returns a fake dispatcher that serves fixed JSON lines for each path.
 func served(t *testing.T, name string, answers map[string][]any) Dispatcher {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -94,7 +94,7 @@ func TestAnswersOfAllDispatchersAreJoined(t *testing.T) {
 		adminapi.FlowsPath: {step}, adminapi.ActivityPath: {busy},
 		adminapi.EventsPath: {adminapi.Seen{Since: begin, Events: []adminapi.Event{{Hops: []adminapi.Hop{hop(0, "a", "b")}}}}},
 	})
-	step.RoundTrip = time.Millisecond // which only this one knows
+	step.RoundTrip = time.Millisecond // only the second dispatcher reports a round-trip time
 	second := served(t, "two", map[string][]any{
 		adminapi.FlowsPath: {step}, adminapi.ActivityPath: {busy},
 		adminapi.EventsPath: {adminapi.Seen{Since: begin, Events: []adminapi.Event{{Hops: []adminapi.Hop{hop(2*time.Second, "b", "")}}}}},
@@ -126,11 +126,11 @@ func TestAnswersOfAllDispatchersAreJoined(t *testing.T) {
 	}
 }
 
-// On a cluster steps are paused by their channels, and it is told when all dispatchers have heard.
+// On a cluster, steps are paused through their channel objects. The command returns once all dispatchers have seen the pause.
 func TestAPauseIsTheClustersAndIsAwaited(t *testing.T) {
 	t.Parallel()
 	var paused atomic.Bool
-	var asked atomic.Int64 // of the second dispatcher since then
+	var asked atomic.Int64 // requests to the second dispatcher since the pause
 	dispatcher := func(name string, late int64) Dispatcher {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			knows := paused.Load() && (late == 0 || asked.Add(1) > late)
@@ -161,7 +161,7 @@ func TestAPauseIsTheClustersAndIsAwaited(t *testing.T) {
 	}
 }
 
-// A dispatcher that is stopped, or dies, while dead letters are sent again leaves the rest to another.
+// If a dispatcher stops or dies during a redrive, another one does the rest.
 func TestAnotherDispatcherGoesOnWithARedrive(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -235,7 +235,7 @@ func TestFlowsShowsNothingThatIsNotSo(t *testing.T) {
 	f := &Fleet{Dispatchers: []Dispatcher{served(t, "a", map[string][]any{adminapi.ActivityPath: {}, adminapi.FlowsPath: {
 		adminapi.Step{Flow: "shop/p", Kind: "Parallel", Channel: "shop/p-kn-parallel", Subscription: "shop/idle", Name: "idle"},
 		adminapi.Step{Flow: "shop/p", Kind: "Parallel", Channel: "shop/p-kn-parallel", Subscription: "shop/behind", Name: "behind", Lag: 1},
-		// Of three events in its side logs, one is at the step and one at the next.
+		// Three events are in the step's side logs. One of them is in flight here, and one at the next step.
 		adminapi.Step{Channel: "shop/c", Subscription: "shop/c", Destination: "http://price", Lag: 3, Waiting: 3, Attempts: 1, Passed: 1},
 	}})}}
 	out, errs, _ := run(t, "kubectl-sidestep", f, "flows")
@@ -339,7 +339,7 @@ func TestMoreDeadLettersAreListedThanOneAnswerHas(t *testing.T) {
 	}
 }
 
-// What users and their programs have written must not act on the terminal of who looks.
+// Text from users and their programs must not be able to control the operator's terminal.
 func TestUsersTextStaysText(t *testing.T) {
 	t.Parallel()
 	evil := "\x1b[2J\x1b]0;mine\a\r\n\u202e"
@@ -399,7 +399,7 @@ func TestALocalProcessIsAskedUnlessAClusterIsMeant(t *testing.T) {
 	}
 }
 
-// Without them the next command would be about another namespace, cluster or process.
+// Without these flags, a suggested command would target a different namespace, cluster or process.
 func TestCommandsToTypeNextHaveTheFlagsOfThisOne(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ name, line, want string }{

@@ -30,12 +30,12 @@ func (a *app) deadCommand() *cobra.Command {
 	return c
 }
 
-// letters are the flags and arguments that choose among dead letters.
+// letters holds the flags and arguments that select dead letters.
 type letters struct {
 	adminapi.Choice
 }
 
-// command adds them to a command that does something with dead letters.
+// command adds the flags and arguments that select dead letters to c, and makes c run do.
 func (l *letters) command(a *app, c *cobra.Command, do func(ctx context.Context, f *Fleet) error) *cobra.Command {
 	c.Use += " [FLOW [STEP]]"
 	c.Args = cobra.MaximumNArgs(2)
@@ -60,25 +60,25 @@ func (l *letters) command(a *app, c *cobra.Command, do func(ctx context.Context,
 	return c
 }
 
-// narrow reports whether something is chosen, rather than all.
+// narrow reports whether any filter other than the namespace is set.
 func (l *letters) narrow() bool {
 	c := l.Choice
 	c.Namespace, c.All, c.NewestDefinition, c.SkipRemoved, c.Renames, c.Limit = "", false, false, false, "", 0
 	return c != adminapi.Choice{}
 }
 
-// list asks for as many dead letters as are wanted, in parts that one answer may have.
+// list fetches dead letters page by page, up to the requested limit.
 func (l *letters) list(ctx context.Context, f *Fleet) (all []adminapi.DeadLetter, err error) {
 	c := l.Choice
 	for left := cmp.Or(l.Limit, adminapi.DefaultLimit); ; {
-		c.Limit = min(left, adminapi.MaxListed) // a dispatcher refuses less than 1
+		c.Limit = min(left, adminapi.MaxListed) // dispatchers reject a limit below 1
 		some, err := one(f, func(d Dispatcher) ([]adminapi.DeadLetter, error) { return d.DeadLetters(ctx, c, false) })
 		all = append(all, some...)
 		left -= len(some)
 		if err != nil || len(some) < c.Limit || left == 0 {
 			return all, err
 		}
-		if c.After = some[len(some)-1].Cursor; c.After == "" { // an older dispatcher has no more to tell
+		if c.After = some[len(some)-1].Cursor; c.After == "" { // older dispatchers do not support paging
 			return all, nil
 		}
 	}
@@ -125,7 +125,7 @@ func (a *app) printLetters(f *Fleet, all []adminapi.DeadLetter, limit int) {
 	s.Printf("\n%s\n", s.Dim("All of one:      "+a.next("dead show ID")+"\nSend them again: "+a.next("dead redrive FLOW")))
 }
 
-// inJoinNote is for dead letters with InJoin.
+// inJoinNote is printed for dead letters that have InJoin set.
 const inJoinNote = "The join was told of the failure.\n" +
 	"A redrive runs the branch again, but once the join has gone on, the answer is\n" +
 	"another dead letter. For a whole result, post the event to the Parallel again,\n" +
@@ -136,7 +136,7 @@ func letterStep(l *adminapi.DeadLetter) string {
 	return cmp.Or(terminal.Text(l.Step), timeline.Place(l.Destination))
 }
 
-// cause returns why a letter is dead.
+// cause returns a readable reason for a dead letter's failure.
 func cause(l *adminapi.DeadLetter) string {
 	return terminal.Text(cmp.Or(l.Why, adminapi.Why(l.Status, l.Reason, l.Answer), l.Cause))
 }
@@ -236,7 +236,7 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 	}
 }
 
-// reported reports whether an attribute is told of in other words.
+// reported reports whether printLetter already shows an attribute in a field of its own.
 func reported(name string) bool {
 	return name == "id" || name == "type" || name == "source" || strings.HasPrefix(name, "knativeerror")
 }
@@ -267,12 +267,12 @@ func (a *app) redriveCommand() *cobra.Command {
 			if !l.NewestDefinition {
 				return usagef("--task names a task of the newest definition: add --newest")
 			}
-			if err := a.tellMigrated(ctx, f); err != nil {
+			if err := a.notifyMigrated(ctx, f); err != nil {
 				return err
 			}
 		}
-		return a.work(ctx, f, l.Choice, "sent again", func(d Dispatcher, c adminapi.Choice, tell func(adminapi.Progress)) (adminapi.Progress, error) {
-			return d.Redrive(ctx, c, perSecond, tell)
+		return a.work(ctx, f, l.Choice, "sent again", func(d Dispatcher, c adminapi.Choice, report func(adminapi.Progress)) (adminapi.Progress, error) {
+			return d.Redrive(ctx, c, perSecond, report)
 		})
 	})
 	c.Flags().BoolVar(&l.All, "all", false, "all dead letters")
@@ -306,8 +306,8 @@ func (a *app) dropCommand() *cobra.Command {
 				return err
 			}
 		}
-		return a.work(ctx, f, l.Choice, "dropped", func(d Dispatcher, c adminapi.Choice, tell func(adminapi.Progress)) (adminapi.Progress, error) {
-			return d.Drop(ctx, c, tell)
+		return a.work(ctx, f, l.Choice, "dropped", func(d Dispatcher, c adminapi.Choice, report func(adminapi.Progress)) (adminapi.Progress, error) {
+			return d.Drop(ctx, c, report)
 		})
 	})
 	c.Flags().BoolVar(&l.All, "all", false, "all dead letters")
@@ -336,11 +336,11 @@ func (a *app) confirm(ctx context.Context, f *Fleet, l *letters) error {
 	return a.ask(ctx, fmt.Sprintf("Drop %s for ever?", count), errUnconfirmed)
 }
 
-// ask asks the user a question. Unless the answer is yes, the error is no.
+// ask prompts for confirmation. It returns nil if the user answers yes, and otherwise the given error.
 func (a *app) ask(ctx context.Context, question string, no error) error {
 	a.notes.Printf("%s [y/N] ", question)
 	typed := make(chan string, 1)
-	go func() { // ends with the process, if nobody answers
+	go func() { // runs until the process exits if the user never answers
 		line, _ := bufio.NewReader(a.In).ReadString('\n')
 		typed <- strings.ToLower(strings.TrimSpace(line))
 	}()
@@ -377,7 +377,7 @@ func (a *app) work(ctx context.Context, f *Fleet, c adminapi.Choice, done string
 		return err
 	}
 	least := ""
-	if ended { // it may have done more than it had reported
+	if ended { // a dispatcher that stopped midway may have done more than it reported
 		least = "at least "
 	}
 	a.screen.Printf("%s%s %s\n", least, plural(all.Done, "event", "events"), done)
@@ -390,7 +390,7 @@ func (a *app) work(ctx context.Context, f *Fleet, c adminapi.Choice, done string
 	return cmp.Or(err, notDone(all, done))
 }
 
-// notDone returns an error if an operation has failed for some of the chosen events, so that a script can tell.
+// notDone returns an error if the operation failed for any event, so that scripts see a non-zero exit status.
 func notDone(p adminapi.Progress, done string) error {
 	if p.Failed == 0 {
 		return nil
@@ -398,14 +398,14 @@ func notDone(p adminapi.Progress, done string) error {
 	return fmt.Errorf("%s could not be %s", plural(p.Failed, "event", "events"), done)
 }
 
-// runToEnd has a dispatcher do something. If that one ends meanwhile, another goes on with the
-// rest, as often as there are others: it may be the events that end them.
-func runToEnd(ctx context.Context, f *Fleet, c adminapi.Choice, do operation, tell func(adminapi.Progress)) (all adminapi.Progress, ended bool, err error) {
+// runToEnd runs an operation on one dispatcher. If the dispatcher stops midway, another one does the rest. The number of tries is
+// limited to the number of dispatchers, because the events themselves may be crashing them.
+func runToEnd(ctx context.Context, f *Fleet, c adminapi.Choice, do operation, report func(adminapi.Progress)) (all adminapi.Progress, ended bool, err error) {
 	began, limit := time.Now(), c.Limit
 	for range f.Dispatchers {
 		before := all
 		last, err := one(f, func(d Dispatcher) (adminapi.Progress, error) {
-			return do(d, c, func(p adminapi.Progress) { tell(addProgress(before, p)) })
+			return do(d, c, func(p adminapi.Progress) { report(addProgress(before, p)) })
 		})
 		all = addProgress(before, last)
 		if !errors.Is(err, adminapi.ErrBroken) {
@@ -417,7 +417,7 @@ func runToEnd(ctx context.Context, f *Fleet, c adminapi.Choice, do operation, te
 				return all, ended, nil
 			}
 		}
-		// Letters that have failed again since then were not meant.
+		// Exclude the events that have become dead letters again since the operation began.
 		c.OlderThan = max(c.OlderThan, time.Since(began))
 	}
 	return all, ended, adminapi.ErrBroken

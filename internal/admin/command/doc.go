@@ -1,12 +1,11 @@
-// Package command is the command line for seeing and running flows: the verbs of sidestep, and their output.
+// Package command implements the sidestep subcommands that inspect and operate flows.
 //
 //	arguments --> verb --> Fleet: one dispatcher, or all of a cluster --> adminapi.Client
 //	                |                                                         |
 //	                '---- text for a terminal, or JSON <--- answers, joined --'
 //
-// It does not know how a cluster is reached: the caller of Run brings that along, so that nothing
-// of Kubernetes is linked where it is not wanted.
+// The caller of Run supplies the code that connects to a cluster, so that Kubernetes is linked only into programs that need it.
 //
-// Goroutines: one for each dispatcher that is asked, awaited by each; and one to read the user's
-// answer to a question, which ends with the process.
+// Goroutines: the function each starts one per dispatcher and waits for them. A prompt starts one to read the user's answer,
+// which may live until the process exits.
 package command

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// defaultEvents is how many ways are drawn where nobody says how many.
+// defaultEvents is how many event timelines are drawn by default.
 const defaultEvents = 5
 
 func (a *app) eventsCommand() *cobra.Command {
@@ -64,14 +64,14 @@ func (a *app) eventsCommand() *cobra.Command {
 	return c
 }
 
-// seen returns the dispatchers' joint history of events. One of them knows an event by its name,
-// and the next by the name of a step's answer: so they are asked again by all names that come up.
+// seen merges the recent events of all dispatchers. A step's answer may have a new id, and another dispatcher may know the event
+// only by that id. The query is therefore repeated with all ids found so far.
 func (a *app) seen(ctx context.Context, f *Fleet, choice adminapi.Choice) (adminapi.Seen, error) {
 	all, err := a.recall(ctx, f, choice)
 	if err != nil || len(f.Dispatchers) == 1 {
 		return all, err
 	}
-	const rounds, longest = 4, 32 << 10 // of a query
+	const rounds, longest = 4, 32 << 10 // limits on repeated queries, and on the bytes of names in one query
 	for range rounds {
 		names := adminapi.NamesIn(all.Events)
 		again := adminapi.Choice{Namespace: choice.Namespace, Limit: adminapi.MaxListed}
@@ -80,7 +80,7 @@ func (a *app) seen(ctx context.Context, f *Fleet, choice adminapi.Choice) (admin
 		}
 		more, err := a.recall(ctx, f, again)
 		if err != nil {
-			break // the first answers are of use without it
+			break // the earlier results are still useful
 		}
 		all = more
 		if len(adminapi.NamesIn(all.Events)) <= len(names) {
@@ -91,7 +91,7 @@ func (a *app) seen(ctx context.Context, f *Fleet, choice adminapi.Choice) (admin
 	return all, nil
 }
 
-// recall joins the histories of all dispatchers.
+// recall queries every dispatcher for recent events and merges the results.
 func (a *app) recall(ctx context.Context, f *Fleet, choice adminapi.Choice) (all adminapi.Seen, err error) {
 	answers, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) (adminapi.Seen, error) {
 		return d.Events(ctx, choice)
@@ -102,7 +102,7 @@ func (a *app) recall(ctx context.Context, f *Fleet, choice adminapi.Choice) (all
 	var hops []adminapi.Hop
 	for _, s := range answers {
 		if s.Since.After(all.Since) {
-			all.Since = s.Since // from then on nothing is missing
+			all.Since = s.Since // the merged hops are complete only from the latest Since
 		}
 		all.Bytes, all.MaxBytes, all.Sample = all.Bytes+s.Bytes, all.MaxBytes+s.MaxBytes, max(all.Sample, s.Sample)
 		hops = append(hops, adminapi.HopsOf(s.Events)...)
@@ -142,18 +142,18 @@ func (a *app) printEvents(seen adminapi.Seen, choice *adminapi.Choice) error {
 	return nil
 }
 
-// drawer draws as wide as the screen is.
+// drawer returns a Drawer with the screen's style and width.
 func (a *app) drawer() *timeline.Drawer {
 	return &timeline.Drawer{Style: a.screen.Style, Width: a.screen.Width}
 }
 
-// draw renders the way of an event.
+// draw renders an event's timeline.
 func (a *app) draw(e *adminapi.Event) string {
 	h := &slices.Concat(e.Hops, e.UnderWay)[0]
 	s := a.screen
 	id := s.Cut(terminal.Text(e.ID()), 36)
 	came := clock(h.Start)
-	if e.Run == nil { // history keeps no size
+	if e.Run == nil { // history does not record sizes
 		came += ", " + terminal.Size(h.Bytes)
 	}
 	about := fmt.Sprintf("%s, type %s, from %s", came, terminal.Text(h.Type), terminal.Text(h.Source))
@@ -169,7 +169,7 @@ func (a *app) draw(e *adminapi.Event) string {
 // clock formats a time: with the date if it is more than 12 hours away.
 func clock(t time.Time) string { return timeline.Clock(t, time.Now()) }
 
-// follow shows hops as they come, until the user or the dispatchers end it.
+// follow prints hops live, until the user interrupts it or the dispatchers close their streams.
 func (a *app) follow(ctx context.Context, f *Fleet, choice *adminapi.Choice) error {
 	d := a.drawer()
 	if !a.asJSON() {

@@ -26,7 +26,7 @@ func (m memory) Events(c adminapi.Choice) adminapi.Seen {
 
 func (m memory) Activity(adminapi.Choice) []adminapi.Activity { return nil }
 
-// Each dispatcher ran a part of the way, and knows the event by the name that it had there.
+// Each dispatcher handled some of the hops, and knows the event only by the id that it had in those hops.
 func TestAnEventIsFollowedFromDispatcherToDispatcher(t *testing.T) {
 	t.Parallel()
 	begin := time.Now().Add(-time.Minute)

@@ -12,48 +12,47 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 )
 
-// Cluster says which cluster is meant, as kubectl's flags do.
+// Cluster selects a cluster and namespace, like kubectl's flags.
 type Cluster struct {
 	Kubeconfig, Context string
-	// Namespace is where the flows are; "": the context's namespace. All: in all.
+	// Namespace is the namespace of the flows, and defaults to that of the context. All selects all namespaces.
 	Namespace string
 	All       bool
-	// System is where the dispatchers run.
+	// System is the namespace in which the dispatchers run.
 	System string
-	// ServiceAccount in the namespace whose token is shown, where the user has none.
+	// ServiceAccount names an account in Namespace whose token is used if the user has no token.
 	ServiceAccount string
 }
 
-// Dispatcher is a process that can be asked.
+// Dispatcher is a client for one dispatcher process.
 type Dispatcher struct {
-	Name string // "" for the only one
+	Name string // empty for a single local dispatcher
 	*adminapi.Client
 }
 
 // Fleet is all dispatchers that share the work.
 type Fleet struct {
-	// Namespace that is asked about; "": all.
+	// Namespace restricts queries to one namespace. Empty means all namespaces.
 	Namespace   string
 	Dispatchers []Dispatcher
-	// Pause pauses steps, or has them go on. It returns before dispatchers have heard of it. nil: the
-	// one dispatcher is asked to do it.
+	// Pause pauses or resumes steps, and returns before the dispatchers see the change. If nil, the dispatcher's API is used.
 	Pause func(ctx context.Context, steps []adminapi.Step, paused bool) error
-	// Removed has the events of removed flows. nil: the one dispatcher is asked.
+	// Removed manages the events of removed flows. If nil, the dispatcher's API is used.
 	Removed adminapi.Holder
-	// Objects has the objects that define the flows. nil: the one dispatcher has read them from files.
+	// Objects fetches the objects that define the flows. If nil, they come from the dispatcher, which read them from files.
 	Objects capture.Source
-	// Together tells how to have the steps of some Services ("namespace/name") run in the pods of the
-	// first of them: commands with comments. nil: the steps are processes of this machine.
+	// Together returns commented commands that move the steps of the given Services ("namespace/name") into the first Service's
+	// pods. It is nil if the steps are local processes.
 	Together func(ctx context.Context, services []string) (string, error)
-	// Close ends the connections; nil: there is nothing to end.
+	// Close closes the connections. It may be nil.
 	Close func()
 }
 
-// Connect reaches the dispatchers of a cluster.
+// Connect connects to the dispatchers of a cluster.
 type Connect func(ctx context.Context, c Cluster) (*Fleet, error)
 
-// each asks all dispatchers at once. As long as one of them answers, the others' errors are told to
-// skipped alone. If none does, a dispatcher's own error is preferred to a connection error.
+// each queries all dispatchers concurrently. If at least one succeeds, the errors of the others are only passed to skipped. If
+// all fail, it returns one error, preferring an error response to a connection error.
 func each[T any](ctx context.Context, f *Fleet, skipped func(Dispatcher, error), ask func(context.Context, Dispatcher) (T, error)) ([]T, error) {
 	answers := make([]T, len(f.Dispatchers))
 	errs := make([]error, len(f.Dispatchers))
@@ -82,8 +81,7 @@ func each[T any](ctx context.Context, f *Fleet, skipped func(Dispatcher, error),
 	return good, nil
 }
 
-// one asks one dispatcher after the other until one can be reached. It is for questions that any of
-// them can answer.
+// one tries the dispatchers in turn until one is reachable. Use it for requests that any dispatcher can serve.
 func one[T any](f *Fleet, ask func(Dispatcher) (T, error)) (answer T, err error) {
 	for _, d := range f.Dispatchers {
 		if answer, err = ask(d); !unreached(err) {
@@ -109,7 +107,7 @@ func (f *Fleet) short(name string) string {
 	return name
 }
 
-// local returns the process at an admin address.
+// local returns a Fleet that consists of the single process at an admin address.
 func local(address, namespace string) (*Fleet, error) {
 	url := address
 	if !strings.Contains(url, "://") {
@@ -121,7 +119,7 @@ func local(address, namespace string) (*Fleet, error) {
 	return &Fleet{Namespace: namespace, Dispatchers: []Dispatcher{{Client: &adminapi.Client{URL: url}}}}, nil
 }
 
-// usageError is the user's to mend: nothing was done.
+// usageError is a mistake in the command line. Nothing has been changed.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }

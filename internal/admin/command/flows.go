@@ -21,11 +21,11 @@ import (
 // flowStep is a step, with its activity in the last minute.
 type flowStep struct {
 	adminapi.Step
-	Rate     float64       `json:"rate"` // calls a second
+	Rate     float64       `json:"rate"` // calls per second
 	Calls    int64         `json:"calls"`
 	Failed   int64         `json:"failed"`
 	InPod    int64         `json:"inPod"`
-	Took     time.Duration `json:"tookNs"` // of a call, on average
+	Took     time.Duration `json:"tookNs"` // average duration of a call
 	Pod      string        `json:"pod,omitempty"`
 	LastFail string        `json:"lastFailure,omitempty"`
 }
@@ -91,7 +91,7 @@ func (a *app) flowSteps(ctx context.Context, f *Fleet, choice adminapi.Choice) (
 	return all, nil
 }
 
-// add adds one dispatcher's activity; Took is the sum until all are there.
+// add adds one dispatcher's activity. Took accumulates a sum, which the caller turns into an average.
 func (s *flowStep) add(one *adminapi.Activity) {
 	s.Rate += float64(one.Calls) / one.Seconds
 	s.Calls += one.Calls
@@ -101,10 +101,10 @@ func (s *flowStep) add(one *adminapi.Activity) {
 	s.Pod, s.LastFail = cmp.Or(one.Pod, s.Pod), cmp.Or(one.Problem, s.LastFail)
 }
 
-// hangsFrom is how long a step has an event before that is worth a remark.
+// hangsFrom is how long a call must be in flight before the listing points it out.
 const hangsFrom = 5 * time.Second
 
-// numbers is how wide all columns after the name are.
+// numbers is the total width of the columns after the name.
 const numbers = 52
 
 func (a *app) printFlows(f *Fleet, all []flowStep) {
@@ -132,14 +132,14 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 		s.Printf("%s\n", strings.TrimRight(a.flowRow(step, name), " "))
 		if step.Paused {
 			resume := a.next("resume " + words(f.short(flowName(&step.Step)), stepName(&step.Step)))
-			s.Printf("    paused; to have it go on:\n    %s\n", terminal.Text(resume)) // whole, to be copied
+			s.Printf("    paused; to have it go on:\n    %s\n", terminal.Text(resume)) // not wrapped, so that it can be copied
 		}
 		if step.Shadow != "" {
 			compare := a.next("shadow " + words(f.short(flowName(&step.Step)), stepName(&step.Step)))
 			s.Printf("    %s gets the same events; to compare them:\n    %s\n", terminal.Text(timeline.Place(step.Shadow)), terminal.Text(compare))
 		}
 		if step.Problem != shared {
-			s.Printf("    %s\n", terminal.Text("problem: "+step.Problem)) // in full: it may name the remedy
+			s.Printf("    %s\n", terminal.Text("problem: "+step.Problem)) // not truncated, because it may name the remedy
 		}
 		for _, note := range remarks(step) {
 			s.Printf("    %s\n", a.uncut(terminal.Text(note), 4))
@@ -165,15 +165,14 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 	}
 }
 
-// onlyHandsOut reports whether a subscription merely hands events to the branches of a Parallel or to the Triggers of a
-// Broker, and has nothing to show. Nobody has written it as a step.
+// onlyHandsOut reports whether s is a generated subscription with nothing to show. Such a subscription only fans events out to
+// the branches of a Parallel or the Triggers of a Broker.
 func onlyHandsOut(s *adminapi.Step) bool {
 	front := (s.Kind == sequence.ParallelKind || s.Kind == sequence.BrokerKind) && sequence.IsEntrance(s.Channel)
 	return front && s.Destination == "" && !s.Paused && s.Here()+s.Later+s.DeadLetters == 0
 }
 
-// sharedProblem returns the Problem of several steps if all have the same, as when the backend does not
-// answer, and otherwise "".
+// sharedProblem returns the Problem that all steps have in common, as when the backend is down, or "" if there is none.
 func sharedProblem(all []flowStep) string {
 	if len(all) < 2 || slices.ContainsFunc(all, func(s flowStep) bool { return s.Problem != all[0].Problem }) {
 		return ""
@@ -221,7 +220,7 @@ func remarks(step *flowStep) (all []string) {
 	if l := step.Limit; l != nil {
 		all = append(all, "gets "+limits(l)+" at most")
 	}
-	if waiting := min(step.Waiting, step.Here()-step.Attempts); waiting > 0 { // without the events that a step has just now
+	if waiting := min(step.Waiting, step.Here()-step.Attempts); waiting > 0 { // excludes events in flight
 		all = append(all, plural(waiting, "event waits for its", "events wait for their")+" next attempt")
 	}
 	if step.Later > 0 {
@@ -265,8 +264,7 @@ func limits(l *adminapi.Limit) string {
 	return strings.Join(all, " and ")
 }
 
-// rateInWords formats a rate as "50 a second", or as "100 an hour" where that is the number that
-// somebody wrote.
+// rateInWords formats a rate in the first unit that gives a whole number, such as "50 a second" or "100 an hour".
 func rateInWords(rate float64) string {
 	units := []struct {
 		name    string
@@ -287,7 +285,7 @@ func inNamespace(f *Fleet) string {
 	return " in namespace " + f.Namespace
 }
 
-// rateOf writes the calls of the last minute. A few are counted, so that one call is one.
+// rateOf formats the last minute's call rate. Low rates are shown as an exact count per minute.
 func rateOf(calls int64, rate float64) string {
 	if calls < 60 {
 		return fmt.Sprintf("%d/min", calls)
@@ -324,7 +322,7 @@ func plural(n int64, one, many string) string {
 func words(all ...string) string {
 	for i, w := range all {
 		switch {
-		case terminal.Text(w) != w: // with characters that nobody can type
+		case terminal.Text(w) != w: // contains control or invisible characters
 			w = strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(w)
 			all[i] = "$'" + terminal.Text(w) + "'"
 		case w == "" || strings.ContainsFunc(w, special):
@@ -334,7 +332,7 @@ func words(all ...string) string {
 	return strings.Join(all, " ")
 }
 
-// special reports whether a shell may take a character for something else.
+// special reports whether a character may need quoting in a shell.
 func special(r rune) bool {
 	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./:,+@%=", r))
 }

@@ -55,7 +55,7 @@ func (a *app) forgetCommand() *cobra.Command {
 func (u *mergedFleet) confirmForget(ctx context.Context, c adminapi.Choice) error {
 	runs, err := u.Summaries(ctx, c, adminapi.RunFilter{})
 	if err == nil {
-		reach, _ := u.Reach(ctx, adminapi.Choice{}) // it only adds a hint
+		reach, _ := u.Reach(ctx, adminapi.Choice{}) // only needed for a hint, so ignore errors
 		err = adminapi.MayForget(c.ID, runs, reach.Damaged)
 	}
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// historyFlags are the flags with which "runs" asks history. Each is the parameter of its name.
+// historyFlags holds the flags that make "runs" query history. Each maps to the query parameter of the same name.
 type historyFlags struct {
 	given url.Values
 	count bool
@@ -44,7 +44,7 @@ func addHistoryFlags(c *cobra.Command) *historyFlags {
 
 func (h *historyFlags) any() bool { return h.count || len(h.given) > 0 }
 
-// runsInHistory is "runs" with historyFlags.
+// runsInHistory implements the "runs" command when a history flag is given.
 func (a *app) runsInHistory(ctx context.Context, f *Fleet, args []string, c adminapi.Choice, h *historyFlags) error {
 	if len(args) > 1 || c.Reason+c.Task+c.Type != "" || c.OlderThan != 0 {
 		return usagef("a step, --reason, --task, --type and --older-than choose among waiting runs; " +
@@ -56,7 +56,7 @@ func (a *app) runsInHistory(ctx context.Context, f *Fleet, args []string, c admi
 		return usagef("--%w", err)
 	}
 	all := &mergedFleet{a, f}
-	if unknown := a.chosen(ctx, f, args, &c); unknown != nil { // history outlasts its flow
+	if unknown := a.chosen(ctx, f, args, &c); unknown != nil { // a deleted flow may still have history
 		c.Flow = args[0]
 		if some, _ := all.Summaries(ctx, adminapi.Choice{Flow: c.Flow, Limit: 1}, adminapi.RunFilter{}); len(some) == 0 {
 			return unknown
@@ -70,7 +70,7 @@ func (a *app) runsInHistory(ctx context.Context, f *Fleet, args []string, c admi
 	if err != nil {
 		return err
 	}
-	reach, _ := all.Reach(ctx, adminapi.Choice{Flow: c.Flow, Channel: c.Channel}) // the runs are of use without it
+	reach, _ := all.Reach(ctx, adminapi.Choice{Flow: c.Flow, Channel: c.Channel}) // only needed for warnings, so ignore errors
 	a.warn(lacks(&reach, &filter))
 	return nil
 }
@@ -81,10 +81,10 @@ func (a *app) warn(notes []string) {
 	}
 }
 
-// mostGaps are named.
-const mostGaps = 3
+// maxGaps is how many gaps in history are listed individually.
+const maxGaps = 3
 
-// lacks says what history does not have of the time that a filter chooses.
+// lacks returns warnings about what is missing from history in the filter's time range.
 func lacks(r *adminapi.Reach, f *adminapi.RunFilter) (all []string) {
 	if r.Away != "" {
 		return []string{r.Away}
@@ -95,7 +95,7 @@ func lacks(r *adminapi.Reach, f *adminapi.RunFilter) (all []string) {
 	gaps := slices.DeleteFunc(slices.Clone(r.Gaps), func(g history.Gap) bool {
 		return g.Until.Before(f.Since) || !f.Until.IsZero() && g.From.After(f.Until)
 	})
-	for _, g := range gaps[:min(len(gaps), mostGaps)] {
+	for _, g := range gaps[:min(len(gaps), maxGaps)] {
 		from := "before"
 		if g.From.Unix() > 0 {
 			from = "from " + clock(g.From) + " to"
@@ -103,7 +103,7 @@ func lacks(r *adminapi.Reach, f *adminapi.RunFilter) (all []string) {
 		text := fmt.Sprintf("the history of %s has a gap %s %s: %s", cmp.Or(g.Flow, "all flows"), from, clock(g.Until), g.Reason)
 		all = append(all, strings.TrimSuffix(text, ": "))
 	}
-	if more := len(gaps) - mostGaps; more > 0 {
+	if more := len(gaps) - maxGaps; more > 0 {
 		all = append(all, "history has "+terminal.Count(more, "earlier gap"))
 	}
 	return all
@@ -115,7 +115,7 @@ func (u *mergedFleet) countRuns(ctx context.Context, c adminapi.Choice, f admina
 	if err != nil {
 		return err
 	}
-	var counts []history.Count // also those of 0
+	var counts []history.Count // includes statuses with no runs
 	total := history.Count{Status: "in all"}
 	for _, status := range history.Statuses() {
 		if len(f.Statuses) > 0 && !slices.Contains(f.Statuses, status) {
@@ -125,7 +125,7 @@ func (u *mergedFleet) countRuns(ctx context.Context, c adminapi.Choice, f admina
 		if at := slices.IndexFunc(found, func(n history.Count) bool { return n.Status == status }); at >= 0 {
 			n = found[at]
 		} else if status == history.Unknown && len(f.Statuses) == 0 {
-			continue // most installations never have one
+			continue // most installations never have a run with unknown status
 		}
 		counts, total.Runs = append(counts, n), total.Runs+n.Runs
 	}
@@ -143,9 +143,9 @@ func (u *mergedFleet) countRuns(ctx context.Context, c adminapi.Choice, f admina
 
 // listRuns prints each page as it comes: the limit may be millions.
 func (u *mergedFleet) listRuns(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter) error {
-	most, listed := cmp.Or(c.Limit, adminapi.DefaultLimit), 0
+	limit, listed := cmp.Or(c.Limit, adminapi.DefaultLimit), 0
 	for {
-		c.Limit = min(most-listed, adminapi.MaxListed)
+		c.Limit = min(limit-listed, adminapi.MaxListed)
 		some, err := u.Summaries(ctx, c, f)
 		if err == nil && u.asJSON() {
 			err = printJSON(u.app, some...)
@@ -155,7 +155,7 @@ func (u *mergedFleet) listRuns(ctx context.Context, c adminapi.Choice, f adminap
 		if err != nil {
 			return err
 		}
-		if listed += len(some); len(some) < c.Limit || listed == most {
+		if listed += len(some); len(some) < c.Limit || listed == limit {
 			break
 		}
 		c.After = some[len(some)-1].Cursor
@@ -164,8 +164,8 @@ func (u *mergedFleet) listRuns(ctx context.Context, c adminapi.Choice, f adminap
 	case u.asJSON():
 	case listed == 0:
 		s.Printf("History has no such run%s.\n%s\n", inNamespace(u.fleet), s.Dim(whichHaveHistory))
-	case listed == most:
-		s.Printf("... and perhaps more: --count counts them, and --limit %d shows as many\n", 10*most)
+	case listed == limit:
+		s.Printf("... and perhaps more: --count counts them, and --limit %d shows as many\n", 10*limit)
 	default:
 		s.Printf("\n%s\n", s.Dim("All of one: "+u.next("why ID")))
 	}
@@ -215,7 +215,7 @@ func labelsOf(r *history.Summary) string {
 	return strings.Join(all, " ")
 }
 
-// anyWithHistory is one, but also passes over the dispatchers of a release without history.
+// anyWithHistory tries the dispatchers in turn, skipping those that are unreachable or too old to support history.
 func anyWithHistory[T any](f *Fleet, ask func(Dispatcher) (T, error)) (answer T, err error) {
 	for _, d := range f.Dispatchers {
 		if answer, err = ask(d); !unreached(err) && !adminapi.IsMissing(err) {

@@ -19,7 +19,7 @@ import (
 // listedWaits is how many waits of each join are shown unless more are asked for.
 const listedWaits = 10
 
-// notLed says why the dispatchers that were asked do not know the waits of a join.
+// notLed explains why none of the queried dispatchers can list a join's waits.
 const notLed = "its step is paused, or another dispatcher leads it"
 
 func (a *app) joinsCommand() *cobra.Command {
@@ -75,7 +75,7 @@ func (a *app) joinsListCommand() *cobra.Command {
 func (a *app) printJoin(j *adminapi.Join) {
 	s, name, what := a.screen, j.Name, "has waits from before an edit"
 	if flow, _ := adminapi.FlowOfStep(j.Channel, ""); flow != "" && j.AnswersWithin == 0 && j.Within == 0 && !j.Workflow {
-		name = path.Base(flow) // not the step, which only has the waits of another
+		name = path.Base(flow) // name the flow, because the step has only inherited these waits
 	}
 	if j.Workflow {
 		what = "is a workflow"
@@ -137,7 +137,7 @@ func (a *app) endWaitsCommand(drop bool) *cobra.Command {
 
 // noSuchWait explains why no wait was ended.
 func (a *app) noSuchWait(ctx context.Context, f *Fleet, c adminapi.WaitChoice) error {
-	all, _ := a.joins(ctx, f, c) // an error only costs the hint
+	all, _ := a.joins(ctx, f, c) // only needed for a hint, so ignore errors
 	for i := range all {
 		if all[i].Unknown {
 			return errors.New("no such wait was found, but the waits of " + all[i].Name + " are not known here: " + notLed +
@@ -147,12 +147,12 @@ func (a *app) noSuchWait(ctx context.Context, f *Fleet, c adminapi.WaitChoice) e
 	return errors.New("no such wait was found; \"" + a.next("joins list") + "\" shows those that there are")
 }
 
-// joins asks all dispatchers, as each knows the joins that it leads.
+// joins queries all dispatchers, because only a join's leader knows its waits.
 func (a *app) joins(ctx context.Context, f *Fleet, c adminapi.WaitChoice) ([]adminapi.Join, error) {
 	answers, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Join, error) {
 		all, err := d.Joins(ctx, c)
 		if adminapi.IsMissing(err) {
-			return nil, nil // a release without joins
+			return nil, nil // the dispatcher's release predates joins
 		}
 		return all, err
 	})
@@ -167,8 +167,8 @@ func (a *app) endWaits(ctx context.Context, f *Fleet, c adminapi.WaitChoice, dro
 	return ended, err
 }
 
-// whyInJoins says where an event waits in joins, and reports whether it does. If the store was searched, id is no
-// event's, and can only be the key of a Trigger's join.
+// whyInJoins prints the joins in which an event waits, and reports whether it found any. If searched is set, the store has no
+// event with this id, so the id is tried only as the key of a Trigger's join.
 func (a *app) whyInJoins(ctx context.Context, f *Fleet, id string, searched bool) (bool, error) {
 	choice := adminapi.WaitChoice{Choice: f.choice()}
 	choice.Limit = 1

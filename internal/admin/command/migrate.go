@@ -71,21 +71,21 @@ func renamesFlag(c *cobra.Command, all *adminapi.Renames) {
 	})
 }
 
-// migrate has one dispatcher migrate runs, and tells the others.
+// migrate runs the migration on one dispatcher and notifies the others.
 func (a *app) migrate(ctx context.Context, f *Fleet, c adminapi.Choice, dryRun bool) (adminapi.Migration, error) {
-	if err := a.tellMigrated(ctx, f); err != nil {
+	if err := a.notifyMigrated(ctx, f); err != nil {
 		return adminapi.Migration{}, err
 	}
 	m, err := one(f, func(d Dispatcher) (adminapi.Migration, error) { return d.Migrate(ctx, c, dryRun) })
 	if err == nil && !dryRun && len(f.Dispatchers) > 1 {
-		err = a.tellMigrated(ctx, f)
+		err = a.notifyMigrated(ctx, f)
 	}
 	return m, err
 }
 
-// tellMigrated has all dispatchers read the migrations. It fails if one is of an older release: that would heed no migration, and
-// give the call of a renamed task another key.
-func (a *app) tellMigrated(ctx context.Context, f *Fleet) error {
+// notifyMigrated makes all dispatchers load the migrations. It fails if any dispatcher runs an older release, which would ignore
+// migrations and would use a different key for a renamed task's call.
+func (a *app) notifyMigrated(ctx context.Context, f *Fleet) error {
 	older, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) (isOlder bool, _ error) {
 		if err := d.Migrated(ctx, f.choice()); !adminapi.IsMissing(err) {
 			return false, err
@@ -132,5 +132,5 @@ func (u *mergedFleet) Migrate(ctx context.Context, c adminapi.Choice, dryRun boo
 
 // Migrated implements adminapi.Migrator.
 func (u *mergedFleet) Migrated(ctx context.Context, _ adminapi.Choice) error {
-	return u.tellMigrated(ctx, u.fleet)
+	return u.notifyMigrated(ctx, u.fleet)
 }

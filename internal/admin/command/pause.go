@@ -46,13 +46,13 @@ func (a *app) pauseCommand(pause bool) *cobra.Command {
 	}
 }
 
-// How long dispatchers may take to hear that a step is paused, and how often they are asked.
+// How long to wait for all dispatchers to see a pause or resume, and how often to poll them.
 const (
-	heardWithin = 15 * time.Second
-	heardEvery  = 200 * time.Millisecond
+	pauseTimeout      = 15 * time.Second
+	pausePollInterval = 200 * time.Millisecond
 )
 
-// setPaused pauses the chosen steps, or has them go on, and returns them as they are then.
+// setPaused pauses or resumes the chosen steps and returns their new state.
 func (a *app) setPaused(ctx context.Context, f *Fleet, choice adminapi.Choice, pause bool) ([]adminapi.Step, error) {
 	if f.Pause == nil {
 		return one(f, func(d Dispatcher) ([]adminapi.Step, error) {
@@ -73,7 +73,7 @@ func (a *app) setPaused(ctx context.Context, f *Fleet, choice adminapi.Choice, p
 	if err := f.Pause(ctx, steps, pause); err != nil {
 		return nil, err
 	}
-	limited, cancel := context.WithTimeout(ctx, heardWithin)
+	limited, cancel := context.WithTimeout(ctx, pauseTimeout)
 	defer cancel()
 	for {
 		answers, err := each(limited, f, func(Dispatcher, error) {}, func(ctx context.Context, d Dispatcher) ([]adminapi.Step, error) {
@@ -90,8 +90,8 @@ func (a *app) setPaused(ctx context.Context, f *Fleet, choice adminapi.Choice, p
 				return nil, ctx.Err()
 			}
 			return nil, fmt.Errorf("the cluster knows it, but not all dispatchers have heard of it after %v:\n\"%s\" shows when they have",
-				heardWithin, a.next("flows"))
-		case <-time.After(heardEvery):
+				pauseTimeout, a.next("flows"))
+		case <-time.After(pausePollInterval):
 		}
 	}
 }

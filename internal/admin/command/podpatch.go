@@ -28,10 +28,10 @@ func (a *app) patch(ctx context.Context, f *Fleet, one *advice) (string, error) 
 	return f.Together(ctx, services)
 }
 
-// sidecarAddress is where the sidecar of a LocalPod is suggested to listen.
+// sidecarAddress is the suggested listen address for the sidecar of a LocalPod.
 const sidecarAddress = "127.0.0.1:9300"
 
-// localPod has steps of this machine called through one sidecar.
+// localPod returns instructions and a LocalPod manifest that put local steps behind one sidecar.
 func localPod(one *advice) (string, error) {
 	namespace, name, _ := strings.Cut(one.Flow, "/")
 	var steps strings.Builder

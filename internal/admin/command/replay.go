@@ -14,10 +14,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// fewEvents are sent again without a question.
+// fewEvents is the largest number of events that are replayed without confirmation.
 const fewEvents = 10
 
-// replaying has the flags of one replay.
+// replaying holds the flags of the replay command.
 type replaying struct {
 	choice       adminapi.Choice
 	to           adminapi.Replay
@@ -173,8 +173,7 @@ func (a *app) printDelivered(f *Fleet, kept []adminapi.Delivered) {
 	}
 }
 
-// sendDelivered sends the events that were shown. If the dispatcher ends meanwhile no other one
-// goes on: it would begin anew.
+// sendDelivered replays the events. If the dispatcher stops midway, it does not try another one, which would start over.
 func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate float64, events int64) error {
 	b := a.notes.Bar()
 	last, err := one(f, func(d Dispatcher) (adminapi.Progress, error) {
@@ -215,7 +214,7 @@ func (a *app) nothingRetained(ctx context.Context, f *Fleet, flow string, r *rep
 	switch {
 	case len(steps) > 0 && steps[0].Kind == "Broker":
 		return fmt.Errorf("%s is a Broker, and what Brokers deliver is not kept", terminal.Text(flow))
-	case len(steps) > 0 && f.Close != nil: // a cluster, where a template counts for new channels alone
+	case len(steps) > 0 && f.Close != nil: // on a cluster, a template change affects only new channels
 		namespace, channel, _ := strings.Cut(steps[0].Channel, "/")
 		how = "From then on it does with\n  kubectl -n " + words(namespace) + " patch sidestepchannel " + words(channel) +
 			` --type merge -p '{"spec":{"retain":"24h"}}'` + "\nWrite retain: 24h into its channelTemplate, too"
@@ -228,11 +227,10 @@ func (a *app) nothingRetained(ctx context.Context, f *Fleet, flow string, r *rep
 	return fmt.Errorf("%s does not keep what it has delivered. %s%s", terminal.Text(flow), how, cost)
 }
 
-// recordBytes is roughly the size of a record besides its data.
+// recordBytes is the approximate size of a record, excluding its data.
 const recordBytes = 512
 
-// entering returns how many events a second enter a flow now, and about how large they are. 0: none
-// do, or that is not known.
+// entering estimates the current rate (per second) and size of the events entering a flow. The rate is 0 if idle or unknown.
 func (a *app) entering(ctx context.Context, f *Fleet, choice adminapi.Choice) (rate float64, size int64) {
 	choice = adminapi.Choice{Namespace: choice.Namespace, Flow: choice.Flow, Channel: choice.Channel}
 	steps, err := a.flowSteps(ctx, f, choice)

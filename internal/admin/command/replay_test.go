@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// The template of a flow says nothing to channels that exist on a cluster.
+// On a cluster, changing a flow's channel template does not affect existing channels.
 func TestAFlowThatKeepsNothingIsToldHowToKeep(t *testing.T) {
 	t.Parallel()
 	answers := map[string][]any{

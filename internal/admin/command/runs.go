@@ -73,13 +73,13 @@ func (a *app) runsCommand() *cobra.Command {
 	return c
 }
 
-// hasHeldRuns reports whether runs wait for a removed flow, which no list of steps has.
+// hasHeldRuns reports whether runs are waiting for a removed flow. Such a flow does not appear in the list of steps.
 func (a *app) hasHeldRuns(ctx context.Context, f *Fleet, flow string) bool {
 	held, _ := a.runs(ctx, f, adminapi.Choice{Namespace: f.Namespace, Flow: flow, Reason: adminapi.ForFlow, Limit: 1}, false)
 	return len(held) > 0
 }
 
-// runPages asks for as many runs as are wanted, in parts that one answer may have.
+// runPages fetches runs page by page, up to the requested limit.
 func (a *app) runPages(ctx context.Context, f *Fleet, c adminapi.Choice) (all []adminapi.Run, _ error) {
 	for left := cmp.Or(c.Limit, adminapi.DefaultLimit); ; {
 		c.Limit = min(left, adminapi.MaxListed)
@@ -92,10 +92,10 @@ func (a *app) runPages(ctx context.Context, f *Fleet, c adminapi.Choice) (all []
 	}
 }
 
-// runs asks one dispatcher for the stored runs, and all of them for the calls that are under way.
+// runs queries one dispatcher for the stored runs, and all dispatchers for the calls in flight.
 func (a *app) runs(ctx context.Context, f *Fleet, c adminapi.Choice, data bool) ([]adminapi.Run, error) {
 	several, ofCalls := len(f.Dispatchers) > 1, c.Reason == adminapi.ForStep
-	if several && ofCalls { // each knows its own
+	if several && ofCalls { // each dispatcher knows only its own calls
 		answers, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Run, error) { return d.Runs(ctx, c, data) })
 		all := slices.Concat(answers...)
 		return all[:min(len(all), cmp.Or(c.Limit, adminapi.DefaultLimit))], err
@@ -104,12 +104,12 @@ func (a *app) runs(ctx context.Context, f *Fleet, c adminapi.Choice, data bool) 
 	if err != nil || !several || len(all) == 0 || c.Reason == adminapi.Cancelled {
 		return all, err
 	}
-	adminapi.WithAttempts(all, callsUnderWay(ctx, f, c.Namespace)) // without them a run seems to wait for its turn
+	adminapi.WithAttempts(all, callsInFlight(ctx, f, c.Namespace)) // otherwise a run with a call in flight would look queued
 	return all, nil
 }
 
-// callsUnderWay returns those of the dispatchers that answer.
-func callsUnderWay(ctx context.Context, f *Fleet, namespace string) []adminapi.Attempt {
+// callsInFlight returns the in-flight calls of all dispatchers that respond.
+func callsInFlight(ctx context.Context, f *Fleet, namespace string) []adminapi.Attempt {
 	attempts, _ := each(ctx, f, func(Dispatcher, error) {}, func(ctx context.Context, d Dispatcher) ([]adminapi.Attempt, error) {
 		return d.Attempts(ctx, adminapi.Choice{Namespace: namespace, Limit: adminapi.MaxListed})
 	})
@@ -131,7 +131,7 @@ func (a *app) printRuns(all []adminapi.Run) {
 	}
 }
 
-// waitsFor says why a run waits. The page has the same words.
+// waitsFor describes what a run is waiting for. The web page uses the same wording.
 func waitsFor(r *adminapi.Run) string {
 	text := cmp.Or(map[string]string{
 		adminapi.ForTurn: "its turn", adminapi.ForStep: "the call to end", adminapi.ForRetry: "its next attempt", adminapi.ForDelay: "its time",
@@ -192,7 +192,7 @@ func (a *app) cancelCommand() *cobra.Command {
 	return c
 }
 
-// confirmCancel asks whether the chosen run may be cancelled, and narrows the choice to it: another one may come meanwhile.
+// confirmCancel prompts for confirmation. It pins c to the run shown, because another run with the same id may start meanwhile.
 func (a *app) confirmCancel(ctx context.Context, f *Fleet, c *adminapi.Choice) error {
 	all, err := a.runs(ctx, f, *c, false)
 	if err != nil {
@@ -205,7 +205,7 @@ func (a *app) confirmCancel(ctx context.Context, f *Fleet, c *adminapi.Choice) e
 	case len(all) == 0:
 		return fmt.Errorf("no unfinished run has the id %q%s: it is over, was never accepted, or waits in a removed flow", c.ID, inNamespace(f))
 	case len(open) == 0:
-		c.Entry = all[len(all)-1].Entry // it is cancelled already, and the command says so
+		c.Entry = all[len(all)-1].Entry // already cancelled, which the command will report
 		return nil
 	case slices.ContainsFunc(open, func(r adminapi.Run) bool { return r.Entry != open[0].Entry }):
 		return a.several(open)
@@ -216,7 +216,7 @@ func (a *app) confirmCancel(ctx context.Context, f *Fleet, c *adminapi.Choice) e
 	return a.ask(ctx, fmt.Sprintf("Cancel %s for good?", terminal.Text(c.ID)), errors.New("nothing was cancelled"))
 }
 
-// several lists the runs that have one id.
+// several returns an error that lists the runs sharing an id, so that the user can pick one.
 func (a *app) several(all []adminapi.Run) error {
 	text, listed := "several runs have this id, and none was cancelled. Say which:", make(map[string]bool)
 	for i := range all {
@@ -246,7 +246,7 @@ func (a *app) printCancelled(ctx context.Context, f *Fleet, r *adminapi.Run, err
 		return timeline.TaskNames(tasks...) + " of " + terminal.Text(step)
 	}
 	where := "it was stored for " + place(r.Step, r.Tasks...)
-	for _, call := range callsUnderWay(ctx, f, f.Namespace) {
+	for _, call := range callsInFlight(ctx, f, f.Namespace) {
 		if call.Entry == r.Entry {
 			where = "its call at " + place(call.Step, call.Task) + " is under way, and may still take effect"
 		}
@@ -255,7 +255,7 @@ func (a *app) printCancelled(ctx context.Context, f *Fleet, r *adminapi.Run, err
 	return nil
 }
 
-// cancel has one dispatcher cancel a run, and tells the others.
+// cancel cancels a run on one dispatcher and notifies the others.
 func (a *app) cancel(ctx context.Context, f *Fleet, c adminapi.Choice) (adminapi.Run, error) {
 	var by Dispatcher
 	run, err := one(f, func(d Dispatcher) (adminapi.Run, error) {

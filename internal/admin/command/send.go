@@ -30,7 +30,7 @@ const (
 	structuredType = "application/cloudevents+json"
 	// peekBytes is how much of a file is read to detect its format.
 	peekBytes = 8 << 20
-	// longestWait is ingress.MaxWait.
+	// longestWait must equal ingress.MaxWait.
 	longestWait = 5 * time.Minute
 )
 
@@ -110,11 +110,11 @@ func (a *app) send(c *cobra.Command, s *sending, args []string) error {
 	return a.showAnswer(s, res, time.Since(began))
 }
 
-// event returns the event with the data of a file. given reports whether a flag was given.
+// event builds the event to send from a file's content. given reports whether the user set a flag.
 func (s *sending) event(name string, data io.Reader, size int64, given func(flag string) bool) (adminapi.Message, error) {
 	body := bufio.NewReaderSize(data, peekBytes)
 	head, err := body.Peek(peekBytes)
-	if err != nil && err != io.EOF { // Peek returns it as it is
+	if err != nil && err != io.EOF { // Peek never wraps io.EOF
 		return adminapi.Message{}, fmt.Errorf("read the data: %w", err)
 	}
 	e := adminapi.Message{Header: http.Header{}, Body: body, Length: size}
@@ -159,7 +159,7 @@ func mediaType(name string, head []byte) string {
 	return http.DetectContentType(head)
 }
 
-// entrance returns the channel that takes the events of a flow.
+// entrance returns the channel through which events enter a flow.
 func (a *app) entrance(ctx context.Context, f *Fleet, flow string) (string, error) {
 	named := f.choice()
 	named.NamesOnly = true
@@ -179,7 +179,7 @@ func (a *app) entrance(ctx context.Context, f *Fleet, flow string) (string, erro
 	return steps[0].Channel, nil
 }
 
-// sendTo posts an event through one dispatcher. That one is chosen by a question first, as an event is sent once.
+// sendTo posts an event through one dispatcher. It first probes for a reachable dispatcher, because the event can be sent only once.
 func sendTo(ctx context.Context, f *Fleet, channel string, e adminapi.Message) (*http.Response, error) {
 	choice := f.choice()
 	choice.Channel = channel

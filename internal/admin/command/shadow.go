@@ -41,8 +41,7 @@ func (a *app) shadowCommand() *cobra.Command {
 	}
 }
 
-// shadows asks all dispatchers, and joins their reports. With data, these include differences in
-// events' data.
+// shadows merges the shadow reports of all dispatchers. If data is set, the reports include differences in event data.
 func (a *app) shadows(ctx context.Context, f *Fleet, choice adminapi.Choice, data bool) ([]adminapi.Shadow, error) {
 	answers, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Shadow, error) {
 		return d.Shadows(ctx, choice, data)
@@ -51,7 +50,7 @@ func (a *app) shadows(ctx context.Context, f *Fleet, choice adminapi.Choice, dat
 		return nil, err
 	}
 	var all []adminapi.Shadow
-	at := make(map[[2]string]int) // by step and shadow: one may just have been changed
+	at := make(map[[2]string]int) // keyed by step and shadow, because a step's shadow may just have changed
 	for _, some := range answers {
 		for i := range some {
 			name := [2]string{some[i].Subscription, some[i].Shadow}

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// Each dispatcher compares what it has sent itself.
+// Each dispatcher compares only the events that it sent itself.
 func TestWhatDispatchersTellOfAShadowIsJoined(t *testing.T) {
 	t.Parallel()
 	since := time.Now().Add(-time.Hour)
@@ -39,7 +39,7 @@ func TestWhatDispatchersTellOfAShadowIsJoined(t *testing.T) {
 		t.Errorf("joined to %+v", got)
 	}
 	out, _, _ = run(t, "kubectl-sidestep", f, "shadow")
-	out = strings.ReplaceAll(out, "->", "→") // where TERM is dumb
+	out = strings.ReplaceAll(out, "->", "→") // the arrow is ASCII if TERM=dumb
 	for _, want := range []string{
 		"photos: resize-v2 beside resize, for 10 % of the events", "200 events answered by both, 3 differently (1.5 %)", "2 got no answer from the shadow: refused",
 		"50 % faster", "photo-7: 100 → 120",

@@ -24,7 +24,7 @@ func stepName(s *adminapi.Step) string {
 	switch {
 	case s.Name != "":
 		return terminal.Text(s.Name)
-	case s.Destination != "": // of an older dispatcher
+	case s.Destination != "": // older dispatchers send no Name
 		return timeline.Place(s.Destination)
 	case s.Reply != "":
 		return "straight to " + timeline.Place(s.Reply)
@@ -50,7 +50,7 @@ func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]ad
 	for _, more := range answers[1:] {
 		for _, s := range more {
 			i, known := at[[2]string{s.Channel, s.Subscription}]
-			if !known { // a change of the flows that has not reached all of them
+			if !known { // a change to the flows has not yet reached every dispatcher
 				all = append(all, s)
 				continue
 			}
@@ -91,13 +91,13 @@ func (a *app) connectTo(c *cobra.Command, args []string) (*Fleet, adminapi.Choic
 	return f, choice, err
 }
 
-// chosen resolves the arguments [FLOW [STEP]] among all steps, into a choice that dispatchers understand.
+// chosen looks up the arguments [FLOW [STEP]] and sets the matching flow, channel and subscription in choice.
 func (a *app) chosen(ctx context.Context, f *Fleet, args []string, choice *adminapi.Choice) error {
 	if len(args) == 0 {
 		return nil
 	}
 	named := f.choice()
-	named.NamesOnly = true // the broker would be asked for each step there is
+	named.NamesOnly = true // avoids one broker query per step
 	all, err := a.steps(ctx, f, named)
 	if err != nil {
 		return err
@@ -127,7 +127,7 @@ func (a *app) chosen(ctx context.Context, f *Fleet, args []string, choice *admin
 func stepNamed(of []adminapi.Step, name string) (*adminapi.Step, error) {
 	numbered := func(is func(i int, s *adminapi.Step) bool) (numbers []string, found *adminapi.Step) {
 		for i := range of {
-			// A position that the flow has lost comes last, and may have the name of a step that has moved up.
+			// Prefer a live step to a removed one of the same name. Removed steps are listed last.
 			if is(i, &of[i]) && (found == nil || found.Removed || !of[i].Removed) {
 				numbers, found = append(numbers, strconv.Itoa(i+1)), &of[i]
 			}
@@ -165,7 +165,7 @@ func stepNamed(of []adminapi.Step, name string) (*adminapi.Step, error) {
 	return nil, fmt.Errorf("has no step %q: want %s, or its number", name, oneOf(names))
 }
 
-// flow returns the steps of the flow with a name.
+// flow returns the steps of the named flow.
 func (a *app) flow(f *Fleet, all []adminapi.Step, name string) ([]adminapi.Step, error) {
 	var found []adminapi.Step
 	var names, homes []string
@@ -194,16 +194,16 @@ func (a *app) flow(f *Fleet, all []adminapi.Step, name string) ([]adminapi.Step,
 	return nil, fmt.Errorf("there is no flow %q%s: want %s", name, where, oneOf(names))
 }
 
-// mostNames are listed in an error.
-const mostNames = 6
+// maxNames is how many names an error message lists.
+const maxNames = 6
 
-// oneOf lists the possible names.
+// oneOf formats names as "a, b or c".
 func oneOf(names []string) string {
 	slices.Sort(names)
 	names = slices.Compact(names)
 	end := ""
-	if more := len(names) - mostNames; more > 0 {
-		names, end = names[:mostNames], fmt.Sprintf(" or one of %d more", more)
+	if more := len(names) - maxNames; more > 0 {
+		names, end = names[:maxNames], fmt.Sprintf(" or one of %d more", more)
 	}
 	if n := len(names); end == "" && n > 1 {
 		return strings.Join(names[:n-1], ", ") + " or " + names[n-1]

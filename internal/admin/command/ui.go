@@ -48,7 +48,7 @@ func (a *app) uiCommand() *cobra.Command {
 	return c
 }
 
-// listenHere listens where no other machine can call.
+// listenHere listens on address, which must be a loopback address.
 func listenHere(ctx context.Context, address string) (net.Listener, error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
@@ -98,7 +98,7 @@ func (a *app) api(f *Fleet) http.Handler {
 	return mux
 }
 
-// dedupWriter writes each text one time: a page asks every few seconds.
+// dedupWriter drops consecutive identical writes. The web page polls every few seconds, and would repeat each warning.
 type dedupWriter struct {
 	mu   sync.Mutex
 	to   io.Writer
@@ -115,7 +115,7 @@ func (o *dedupWriter) Write(p []byte) (int, error) {
 	return o.to.Write(p)
 }
 
-// mergedFleet is a fleet as if it were one dispatcher.
+// mergedFleet presents a fleet as a single dispatcher.
 type mergedFleet struct {
 	*app
 	fleet *Fleet
@@ -137,14 +137,14 @@ func (u *mergedFleet) DeadLetters(ctx context.Context, c adminapi.Choice, data b
 }
 
 // Redrive implements adminapi.Operator.
-func (u *mergedFleet) Redrive(ctx context.Context, c adminapi.Choice, rate float64, tell func(adminapi.Progress)) error {
-	_, err := one(u.fleet, func(d Dispatcher) (adminapi.Progress, error) { return d.Redrive(ctx, u.in(c), rate, tell) })
+func (u *mergedFleet) Redrive(ctx context.Context, c adminapi.Choice, rate float64, report func(adminapi.Progress)) error {
+	_, err := one(u.fleet, func(d Dispatcher) (adminapi.Progress, error) { return d.Redrive(ctx, u.in(c), rate, report) })
 	return err
 }
 
 // Drop implements adminapi.Operator.
-func (u *mergedFleet) Drop(ctx context.Context, c adminapi.Choice, tell func(adminapi.Progress)) error {
-	_, err := one(u.fleet, func(d Dispatcher) (adminapi.Progress, error) { return d.Drop(ctx, u.in(c), tell) })
+func (u *mergedFleet) Drop(ctx context.Context, c adminapi.Choice, report func(adminapi.Progress)) error {
+	_, err := one(u.fleet, func(d Dispatcher) (adminapi.Progress, error) { return d.Drop(ctx, u.in(c), report) })
 	return err
 }
 
@@ -153,12 +153,12 @@ func (u *mergedFleet) Pause(ctx context.Context, c adminapi.Choice, paused bool)
 	return u.setPaused(ctx, u.fleet, u.in(c), paused)
 }
 
-// askFor bounds questions that have no context of their own.
-const askFor = 30 * time.Second
+// queryTimeout limits the queries made by methods that receive no context.
+const queryTimeout = 30 * time.Second
 
 // Events implements adminapi.Historian.
 func (u *mergedFleet) Events(c adminapi.Choice) adminapi.Seen {
-	ctx, cancel := context.WithTimeout(context.Background(), askFor)
+	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
 	defer cancel()
 	seen, err := u.located(ctx, u.fleet, u.in(c))
 	u.trouble(err)
@@ -167,7 +167,7 @@ func (u *mergedFleet) Events(c adminapi.Choice) adminapi.Seen {
 
 // Activity implements adminapi.Historian.
 func (u *mergedFleet) Activity(c adminapi.Choice) []adminapi.Activity {
-	ctx, cancel := context.WithTimeout(context.Background(), askFor)
+	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
 	defer cancel()
 	answers, err := each(ctx, u.fleet, u.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Activity, error) {
 		return d.Activity(ctx, u.in(c))
@@ -176,9 +176,9 @@ func (u *mergedFleet) Activity(c adminapi.Choice) []adminapi.Activity {
 	return sum(answers)
 }
 
-// Shadows joins how the shadows of steps do at each dispatcher.
+// Shadows merges the shadow reports of all dispatchers.
 func (u *mergedFleet) Shadows(c adminapi.Choice, data bool) []adminapi.Shadow {
-	ctx, cancel := context.WithTimeout(context.Background(), askFor)
+	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
 	defer cancel()
 	all, err := u.shadows(ctx, u.fleet, u.in(c), data)
 	u.trouble(err)
@@ -187,7 +187,7 @@ func (u *mergedFleet) Shadows(c adminapi.Choice, data bool) []adminapi.Shadow {
 
 // Attempts returns the attempts of all dispatchers.
 func (u *mergedFleet) Attempts(c adminapi.Choice) []adminapi.Attempt {
-	ctx, cancel := context.WithTimeout(context.Background(), askFor)
+	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
 	defer cancel()
 	answers, err := each(ctx, u.fleet, u.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Attempt, error) {
 		return d.Attempts(ctx, u.in(c))
@@ -196,7 +196,7 @@ func (u *mergedFleet) Attempts(c adminapi.Choice) []adminapi.Attempt {
 	return slices.Concat(answers...)
 }
 
-// TryNow tells all dispatchers: each of them may have some of the events.
+// TryNow forwards the request to all dispatchers, because each may hold some of the events.
 func (u *mergedFleet) TryNow(ctx context.Context, c adminapi.Choice) (int64, error) {
 	answers, err := each(ctx, u.fleet, u.skipped, func(ctx context.Context, d Dispatcher) (int64, error) { return d.TryNow(ctx, u.in(c)) })
 	if err != nil {
@@ -205,9 +205,9 @@ func (u *mergedFleet) TryNow(ctx context.Context, c adminapi.Choice) (int64, err
 	return slices.Max(answers), nil
 }
 
-// Hours joins the last hours that the dispatchers have seen.
+// Hours merges the last hour's statistics from all dispatchers.
 func (u *mergedFleet) Hours(c adminapi.Choice) (all []adminapi.Hour) {
-	ctx, cancel := context.WithTimeout(context.Background(), askFor)
+	ctx, cancel := context.WithTimeout(context.Background(), queryTimeout)
 	defer cancel()
 	answers, err := each(ctx, u.fleet, u.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Hour, error) {
 		return d.Hours(ctx, u.in(c))
@@ -239,7 +239,7 @@ func (u *mergedFleet) Workflows(ctx context.Context, c adminapi.Choice) ([]admin
 	c.NamesOnly = true
 	answers, _ := each(ctx, u.fleet, u.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Workflow, error) {
 		if d == by {
-			return nil, nil // so there is an answer, and no error
+			return nil, nil // already queried above; counts as a success
 		}
 		return d.Workflows(ctx, c)
 	})

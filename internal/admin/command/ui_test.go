@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// busy is a dispatcher that answers with so many calls.
+// busy returns a fake dispatcher that reports the given number of calls.
 func busy(t *testing.T, calls string) Dispatcher {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

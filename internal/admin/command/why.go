@@ -102,7 +102,7 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 	return a.unknown(ctx, f, id, &seen)
 }
 
-// printRepeats sums up the posts of an event that have begun no run. alone: nothing else is known of it.
+// printRepeats summarises the duplicate posts of an event. alone is set if nothing else is known about the event.
 func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) error {
 	if a.asJSON() {
 		for _, e := range repeats {
@@ -126,7 +126,7 @@ func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) err
 	return nil
 }
 
-// located returns the history of events, and where each is now. The store is searched for a chosen id.
+// located returns the recent events with their current positions. If choice has an ID, it also searches the store.
 func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (adminapi.Seen, error) {
 	asked := time.Now()
 	seen, err := a.locatedByHops(ctx, f, choice, asked)
@@ -135,14 +135,14 @@ func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (ad
 	}
 	if choice.ID == "" {
 		cancelled := adminapi.Choice{Namespace: choice.Namespace, Reason: adminapi.Cancelled, Limit: adminapi.MaxListed}
-		runs, _ := a.runs(ctx, f, cancelled, false) // the history is of use without them
+		runs, _ := a.runs(ctx, f, cancelled, false) // the events are useful even if this fails
 		timeline.WithCancelled(&seen, runs, asked)
 		return seen, nil
 	}
 	switch runs, err := a.runs(ctx, f, choice.OfRuns(), false); {
 	case err == nil:
 		timeline.WithStored(&seen, runs, asked)
-	case adminapi.IsMissing(err): // a release that cannot search its store
+	case adminapi.IsMissing(err): // the dispatcher's release predates searching the store
 	case len(seen.Events) == 0:
 		return seen, err
 	default:
@@ -151,8 +151,8 @@ func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (ad
 	return seen, nil
 }
 
-// locatedByHops is located without the store. A single dispatcher locates events itself; the histories of several are
-// joined first.
+// locatedByHops is like located, but does not search the store. A single dispatcher locates events itself. With several, their
+// hops are merged and the events are located here.
 func (a *app) locatedByHops(ctx context.Context, f *Fleet, choice adminapi.Choice, asked time.Time) (adminapi.Seen, error) {
 	seen, err := a.seen(ctx, f, choice)
 	if err != nil || len(seen.Events) == 0 || len(f.Dispatchers) == 1 && (seen.Searched || len(seen.Events[0].Now) > 0) {
@@ -162,7 +162,7 @@ func (a *app) locatedByHops(ctx context.Context, f *Fleet, choice adminapi.Choic
 	named.NamesOnly = true
 	steps, err := a.steps(ctx, f, named)
 	if err != nil {
-		return seen, nil // the history is of use without it
+		return seen, nil // the events are useful even without their positions
 	}
 	joins := func(c adminapi.WaitChoice) ([]adminapi.Join, error) { return a.joins(ctx, f, c) }
 	timeline.Locate(&seen, &timeline.Known{Steps: steps, Now: asked, Joins: joins}, choice, func(c adminapi.Choice) ([]adminapi.DeadLetter, error) {
@@ -171,10 +171,10 @@ func (a *app) locatedByHops(ctx context.Context, f *Fleet, choice adminapi.Choic
 	return seen, nil
 }
 
-// mostWaiting are the steps that unknown names.
-const mostWaiting = 5
+// maxWaiting is how many steps with a backlog are listed in the error for an unknown event.
+const maxWaiting = 5
 
-// unknown lists the possible fates of an event that no dispatcher remembers.
+// unknown returns an error that lists what may have happened to an event that no dispatcher remembers.
 func (a *app) unknown(ctx context.Context, f *Fleet, id string, seen *adminapi.Seen) error {
 	if seen.Searched {
 		return notFound(f, id, seen)
@@ -192,7 +192,7 @@ func (a *app) unknown(ctx context.Context, f *Fleet, id string, seen *adminapi.S
 	}
 	slices.SortStableFunc(steps, func(x, y adminapi.Step) int { return cmp.Compare(y.Lag+y.Later, x.Lag+x.Later) })
 	var waiting []string
-	for i := range steps[:min(len(steps), mostWaiting)] {
+	for i := range steps[:min(len(steps), maxWaiting)] {
 		s := &steps[i]
 		waiting = append(waiting, fmt.Sprintf("%s at %s of %s", plural(s.Lag+s.Later, "event waits", "events wait"), stepName(s), f.short(flowName(s))))
 	}
@@ -202,10 +202,10 @@ func (a *app) unknown(ctx context.Context, f *Fleet, id string, seen *adminapi.S
 	return fmt.Errorf("%s\nIt may be one of those that wait: %s", text, strings.Join(waiting, ", "))
 }
 
-// command returns the next command to type for an event, "" for nothing.
+// command returns the suggested next command for an event, or "" if there is none.
 func (a *app) command(n *adminapi.Now) string {
 	where := words(n.Flow, n.Step)
-	if n.Step == "" || n.Step == adminapi.RemovedStep { // no command takes that name
+	if n.Step == "" || n.Step == adminapi.RemovedStep { // not a name that commands accept
 		where = words(n.Flow)
 	}
 	switch {
@@ -241,7 +241,7 @@ func (a *app) now(n *adminapi.Now) string {
 func (a *app) inWords(n *adminapi.Now) (state, rest string, paint func(string) string) {
 	s := a.screen
 	state, rest = terminal.Text(n.State), ": "+terminal.Text(n.Text)
-	paint = s.Bold // a later dispatcher may know more states
+	paint = s.Bold // default for states added by newer dispatchers
 	switch n.State {
 	case adminapi.Dead:
 		if state, paint = "a dead letter", s.Red; strings.HasPrefix(n.Text, "at ") {
@@ -295,7 +295,7 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 		field("because", n.Because)
 		if n.Next != nil && n.State == adminapi.Waiting && n.Next.After(n.Since) && !strings.HasPrefix(n.Text, "due at") {
 			next := due(*n.Next, time.Now())
-			if n.Step == adminapi.RemovedStep { // which is not called again
+			if n.Step == adminapi.RemovedStep { // a removed step gets no further attempt
 				next = strings.TrimPrefix(next, "attempt ")
 			}
 			field("next", next)
@@ -315,7 +315,7 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 		field("seen by", strings.Join(n.Seen, ", "))
 		field("edit", leftOut(n.LeftOut))
 		command := func(name, line string) {
-			s.Printf("  %s  %s\n", s.Dim(fmt.Sprintf("%-7s", name)), terminal.Text(line)) // whole, to be copied
+			s.Printf("  %s  %s\n", s.Dim(fmt.Sprintf("%-7s", name)), terminal.Text(line)) // not wrapped, so that it can be copied
 		}
 		switch {
 		case n.Late:
@@ -332,7 +332,7 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 	return nil
 }
 
-// leftOut says which removed steps an event has gone on without; "" for none.
+// leftOut describes the removed steps that an event skipped. It returns "" if there are none.
 func leftOut(steps []string) string {
 	var all []string
 	for _, name := range steps {
@@ -344,7 +344,7 @@ func leftOut(steps []string) string {
 	return strings.Join(all, "; ")
 }
 
-// due says when an attempt is made.
+// due describes when the next attempt is due.
 func due(next, now time.Time) string {
 	switch wait := next.Sub(now); {
 	case wait.Abs() < time.Second:

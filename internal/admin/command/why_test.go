@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// way makes the hops of one event, a second apart, of which the last ended at now.
-func way(now time.Time, hops ...adminapi.Hop) *adminapi.Event {
+// eventWith builds an event from hops, spacing them one second apart so that the last ends at now.
+func eventWith(now time.Time, hops ...adminapi.Hop) *adminapi.Event {
 	for i := range hops {
 		h := &hops[i]
 		h.ID, h.Source, h.Namespace = "1", "/s", "n"

@@ -15,12 +15,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// Why returns what history, the store and recent calls together say of an id.
+// Why looks up an id in history, the store and recent calls, and combines the results.
 func (u *mergedFleet) Why(ctx context.Context, c adminapi.Choice, data bool) (adminapi.Seen, error) {
 	return u.whyWith(ctx, c, data, false)
 }
 
-// whyWith is Why. With all it leaves out no call of a long run.
+// whyWith implements Why. If all is set, it returns every call of a long run instead of omitting the middle.
 func (u *mergedFleet) whyWith(ctx context.Context, c adminapi.Choice, data, all bool) (adminapi.Seen, error) {
 	seen, unsearched := u.located(ctx, u.fleet, u.in(c).OfID())
 	recorded, err := u.Recorded(ctx, c, data)
@@ -39,7 +39,7 @@ func (u *mergedFleet) whyWith(ctx context.Context, c adminapi.Choice, data, all 
 	return seen, nil
 }
 
-// readWhole gives a run that was found by c all its entries, if it has only both ends.
+// readWhole fetches all entries of a run whose middle was omitted. c must be the choice that found the run.
 func (u *mergedFleet) readWhole(ctx context.Context, c adminapi.Choice, run *adminapi.RecordedRun, data bool) error {
 	if run.Whole = true; run.NextEntries != "" {
 		run.Entries, run.Omitted = nil, 0
@@ -57,25 +57,25 @@ func (u *mergedFleet) readWhole(ctx context.Context, c adminapi.Choice, run *adm
 	return nil
 }
 
-// toldNow is a line of "why -o json".
-type toldNow struct {
+// whyLine is one line of the output of "why -o json".
+type whyLine struct {
 	adminapi.Now
 	Run  *adminapi.ToldRun `json:"run,omitempty"`
 	Hops []adminapi.Hop    `json:"hops,omitempty"`
 }
 
-// withRun gives the first of the places the run in history, if e is one.
-func withRun(places []adminapi.Now, e *adminapi.Event) []toldNow {
-	all := make([]toldNow, len(places))
+// withRun converts positions to output lines. If e is a run from history, the first line also carries the run and its hops.
+func withRun(positions []adminapi.Now, e *adminapi.Event) []whyLine {
+	all := make([]whyLine, len(positions))
 	for i := range all {
-		if all[i].Now = places[i]; i == 0 && e != nil && e.Run != nil {
+		if all[i].Now = positions[i]; i == 0 && e != nil && e.Run != nil {
 			all[i].Run, all[i].Hops = e.Run, e.Hops
 		}
 	}
 	return all
 }
 
-// aboutRun returns the fields that history adds to a run's place.
+// aboutRun returns the extra label and value pairs to print for a run from history.
 func (a *app) aboutRun(r *adminapi.ToldRun) [][2]string {
 	text := strings.TrimSpace(a.flowOfRun(&r.Summary) + " " + r.Version)
 	if took, known := r.Took(); known {
@@ -90,7 +90,7 @@ func (a *app) aboutRun(r *adminapi.ToldRun) [][2]string {
 	return [][2]string{{"error", failure}, {"run of", text}, {"labels", labelsOf(&r.Summary)}}
 }
 
-// printData prints what a run and each of its calls got and gave.
+// printData prints the input and output of a run and of each of its calls.
 func (a *app) printData(e *adminapi.Event) {
 	if a.asJSON() {
 		return
@@ -120,7 +120,7 @@ func (a *app) printDatum(name string, d *history.Data) {
 	about := terminal.Size(max(d.Size, int64(len(body))))
 	if d.Cut {
 		about = "the first " + terminal.Size(int64(len(body))) + " of " + about
-		for len(d.Body)-len(body) < utf8.UTFMax-1 && !utf8.Valid(body) { // the cut may be within a letter
+		for len(d.Body)-len(body) < utf8.UTFMax-1 && !utf8.Valid(body) { // truncation may have split a UTF-8 character
 			body = body[:len(body)-1]
 		}
 	}
@@ -132,7 +132,7 @@ func (a *app) printDatum(name string, d *history.Data) {
 	}
 }
 
-// doubtsOf says what history may lack of the runs that were told.
+// doubtsOf returns warnings about what history may be missing for the runs in seen.
 func (a *app) doubtsOf(id string, seen *adminapi.Seen) []string {
 	reach := adminapi.Reach{Away: seen.Reach.Away}
 	for _, g := range seen.Reach.Gaps {
@@ -150,7 +150,7 @@ func (a *app) doubtsOf(id string, seen *adminapi.Seen) []string {
 	return all
 }
 
-// notFound says what may have become of an id that neither history nor the store has.
+// notFound returns an error that explains what may have happened to an id found in neither history nor the store.
 func notFound(f *Fleet, id string, seen *adminapi.Seen) error {
 	text := fmt.Sprintf("no run %q is unfinished%s, and none was seen since %s.\n", id, inNamespace(f), clock(seen.Since))
 	r := seen.Reach

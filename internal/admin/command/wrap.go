@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// maxWrapped bounds a file, as dispatcher standalone does.
+// maxWrapped is the maximum size of an input file. A standalone dispatcher has the same limit.
 const maxWrapped = 16 << 20
 
 func (a *app) wrapCommand() *cobra.Command {
@@ -33,7 +33,7 @@ func (a *app) wrapCommand() *cobra.Command {
 			if len(files) == 0 {
 				return usagef("name a workflow file, or - for the standard input")
 			}
-			var out bytes.Buffer // nothing is applied unless all is right
+			var out bytes.Buffer // buffered, so that kubectl gets nothing if any file is invalid
 			unused := maps.Clone(env)
 			for _, file := range files {
 				text, err := a.readWhole(file)
@@ -68,7 +68,7 @@ func (a *app) readWhole(file string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		defer f.Close() // it is only read
+		defer f.Close() // read-only, so the error does not matter
 		in = f
 	}
 	text, err := io.ReadAll(io.LimitReader(in, maxWrapped+1))
@@ -78,14 +78,15 @@ func (a *app) readWhole(file string) (string, error) {
 	return strings.ReplaceAll(strings.TrimPrefix(string(text), "\ufeff"), "\r\n", "\n"), err
 }
 
-// documentStart matches the marker between YAML documents, which no scalar can have at the beginning of a line.
+// documentStart matches the YAML document separator. A regexp is safe here, because no line of a scalar can begin with it.
 var documentStart = regexp.MustCompile(`(?m)^---([ \t]*\n|[ \t]+|\z)`)
 
-// escape matches the beginning of each escape. JSON has some that the parser of YAML refuses, and names need none.
+// escape matches JSON escapes that the YAML parser may reject. They can be replaced before parsing, because names never need them.
 var escape = regexp.MustCompile(`\\[\\/u]`)
 
-// wrap writes the documents of a file. A workflow keeps its text, so that the line numbers in its conditions fit its document.
-// It gets the values of env that it declares, whose names are deleted from unused.
+// wrap copies a file's documents to out, wrapping each workflow in a SidestepWorkflow. The workflow's text is kept verbatim, so
+// that line numbers in status conditions match the source. Each env value that a workflow declares is added to its spec and
+// deleted from unused.
 func wrap(out io.Writer, file, namespace string, env, unused map[string]string) error {
 	workflows := 0
 	for i, text := range documentStart.Split(file, -1) {
@@ -118,7 +119,7 @@ func wrap(out io.Writer, file, namespace string, env, unused map[string]string) 
 		workflows++
 		fmt.Fprintf(out, "---\napiVersion: %s\nkind: SidestepWorkflow\nmetadata:\n  name: %q\n  namespace: %q\n",
 			sequence.SidestepVersion, strings.ToLower(head.Document.Name), cmp.Or(namespace, strings.ToLower(head.Document.Namespace)))
-		// Flux would take each ${ } for a variable of its own.
+		// Without this annotation, Flux would substitute each ${ } expression as a variable.
 		fmt.Fprint(out, "  annotations: {kustomize.toolkit.fluxcd.io/substitute: disabled}\nspec:\n")
 		heading := "  env:\n"
 		for _, name := range slices.Sorted(maps.Keys(head.Document.Metadata.Env)) {

@@ -17,7 +17,7 @@ import (
 //go:embed static/*.html static/*.css static/*.js static/*.svg
 var static embed.FS
 
-// Prefix is where all of the page is but its beginning, which is at "/".
+// Prefix is the URL prefix of the page's assets. The index is served at "/".
 const Prefix = "/page/"
 
 const (
@@ -27,7 +27,7 @@ const (
 	keyParameter = "key"
 )
 
-// policy has a browser load and call nothing but this server, and show the page in no frame.
+// policy is the Content-Security-Policy. It allows requests only to this server, and forbids framing the page.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
@@ -36,13 +36,13 @@ const otherName = "call this address by its IP address, as localhost, or by the 
 
 // Page is the page of one admin server.
 type Page struct {
-	// Payloads may be seen in a browser.
+	// Payloads allows browsers to see event data.
 	Payloads bool
-	// Place names the subject of the page in a few words: a cluster, or "" for this process.
+	// Place is a short label for what the page shows, such as a cluster. It is empty for the local process.
 	Place string
-	// Name is the host name that the admin server listens at; "": it has an IP address or none.
+	// Name is the host name that the admin server listens on. It is empty if the listen address has no host name.
 	Name string
-	// Key is the secret that a browser must send, first in the Link and then in a cookie; "": none is needed.
+	// Key, if set, is a secret that browsers must send: first in the Link, and then in a cookie.
 	Key string
 
 	token string
@@ -65,9 +65,8 @@ func (p *Page) Link(admin string) string {
 	return "http://" + admin + "/"
 }
 
-// Wrap returns a handler that serves the page, and passes other requests on to next, the admin server. It
-// refuses requests with a foreign host name or without the Key, except for probes and metrics, which tell
-// nothing of events.
+// Wrap returns a handler that serves the page and passes other requests to next, the admin server. It rejects requests with a
+// foreign host name or without the Key. Probes and metrics are exempt, because they reveal nothing about events.
 func (p *Page) Wrap(next http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", own(func(w http.ResponseWriter, r *http.Request) { serveFile(w, r, "index.html") }))
@@ -77,7 +76,7 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 		switch {
 		case p.mine(r):
 			r = r.Clone(r.Context())
-			r.Header.Del("Origin") // for which the routes refuse all pages
+			r.Header.Del("Origin") // the API rejects any action that has an Origin header
 			r.Header.Set(adminapi.CommandHeader, "yes")
 		case !p.Payloads && fromBrowser(r) && hasPayloads(r.URL.Path) && r.URL.Query().Has("data"):
 			refuse(w, "browsers are not shown payloads here: start the program with --show-payloads, or use the command sidestep")
@@ -101,14 +100,14 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 	})
 }
 
-// enter reports whether a request has the cookie with the Key. If not, it answers the request: the Link gets
-// the cookie, and all others are refused.
+// enter reports whether a request carries the Key in a cookie. If not, enter writes the response: it sets the cookie if the URL
+// contains the Key, and otherwise rejects the request.
 func (p *Page) enter(w http.ResponseWriter, r *http.Request) bool {
 	_, port, _ := net.SplitHostPort(r.Host)
-	name := "sidestep-" + port // browsers send the cookies of all ports of a host
+	name := "sidestep-" + port // browsers share cookies between all ports of a host
 	if r.Method == http.MethodGet && r.URL.Path == "/" && isSame(r.URL.Query().Get(keyParameter), p.Key) {
 		http.SetCookie(w, &http.Cookie{Name: name, Value: p.Key, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode})
-		// No redirect: after a click in another page, such as a terminal in the browser, the cookie would not be sent.
+		// Use Refresh, not a redirect: if the link was clicked on another site, a redirect would not carry the SameSite cookie.
 		own(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Refresh", "0; url=/") })(w, r)
 		return false
 	}
@@ -129,7 +128,7 @@ func hasPayloads(path string) bool {
 		path == adminapi.RecordedPath || path == adminapi.WhyPath
 }
 
-// own adds the security headers of the page's own files to the answers of serve.
+// own wraps a handler for the page's own files, adding security headers.
 func own(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -150,7 +149,7 @@ func serveFile(w http.ResponseWriter, r *http.Request, name string) {
 // session gives the script its token and settings. Other pages cannot read it.
 func (p *Page) session(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(map[string]any{ // or else the browser has left
+	_ = json.NewEncoder(w).Encode(map[string]any{ // fails only if the browser has disconnected
 		"token": p.token, "payloads": p.Payloads, "place": p.Place,
 	})
 }
@@ -161,8 +160,7 @@ func (p *Page) mine(r *http.Request) bool {
 	return len(origin) == 1 && (origin[0] == "http://"+r.Host || origin[0] == "https://"+r.Host) && p.IsNamed(r.Host) && isSame(token, p.token)
 }
 
-// fromBrowser reports whether a browser has made a request: it says so itself, and no script can
-// have it say otherwise.
+// fromBrowser reports whether a request comes from a browser, judging by headers that scripts cannot suppress.
 func fromBrowser(r *http.Request) bool {
 	return r.Header.Get("Sec-Fetch-Mode") != "" || strings.HasPrefix(r.Header.Get("User-Agent"), "Mozilla/")
 }

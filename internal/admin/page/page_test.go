@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// behind tells what arrives at the admin server behind the page.
+// behind is a fake admin server that records the request that the page forwards to it.
 type behind struct{ got *http.Request }
 
 func (b *behind) ServeHTTP(_ http.ResponseWriter, r *http.Request) { b.got = r }
@@ -20,7 +20,7 @@ func (b *behind) ServeHTTP(_ http.ResponseWriter, r *http.Request) { b.got = r }
 func ask(h http.Handler, method, host, path string, headers ...string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, path, nil)
 	r.Host = host
-	r.Header.Set("Accept", "*/*") // as browsers do
+	r.Header.Set("Accept", "*/*") // browsers always send Accept
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
@@ -59,14 +59,14 @@ func TestOnlyThePageItselfMayAct(t *testing.T) {
 		{"a file", here, "null", token, false},
 	} {
 		ask(h, "POST", tt.host, adminapi.PausePath, "Origin", tt.origin, tokenHeader, tt.token)
-		// The routes behind it refuse all that has an Origin.
+		// The API rejects any action that still has an Origin header.
 		if may := b.got.Header.Get("Origin") == ""; may != tt.may {
 			t.Errorf("%s: let through %v, want %v", tt.what, may, tt.may)
 		}
 	}
 }
 
-// A page whose own name leads here may read all answers, as it is of the same origin.
+// With DNS rebinding, a foreign page has the same origin as this server, and could read every response.
 func TestOtherPagesCannotReadUnderANameOfTheirOwn(t *testing.T) {
 	b := new(behind)
 	p := New("", false)
@@ -92,7 +92,7 @@ func TestOtherPagesCannotReadUnderANameOfTheirOwn(t *testing.T) {
 			t.Errorf("%s is not served to whoever scrapes or probes a Service", path)
 		}
 	}
-	r := httptest.NewRequest("GET", adminapi.FlowsPath, nil) // the command, also a released one
+	r := httptest.NewRequest("GET", adminapi.FlowsPath, nil) // no Accept header, like every release of the sidestep command
 	r.Host, b.got = "devbox.example:9090", nil
 	if h.ServeHTTP(httptest.NewRecorder(), r); b.got == nil {
 		t.Error("the command cannot call another machine by its name")

@@ -6,20 +6,19 @@ import (
 	"time"
 )
 
-// Bar shows how far long work is, on a line that is drawn over. Elsewhere than on a terminal it
-// shows nothing.
+// Bar is a progress bar that redraws one line. It prints nothing unless the output is a terminal.
 type Bar struct {
 	s     *Screen
 	began time.Time
 	drawn bool
 }
 
-// Bar begins one; it must be ended.
+// Bar starts a progress bar. The caller must call End.
 func (s *Screen) Bar() *Bar { return &Bar{s: s, began: time.Now()} }
 
 const barCells = 20
 
-// Draw shows that done of so many things are over, with some words about them.
+// Draw redraws the bar with the number of finished items, their total, and a short description.
 func (b *Bar) Draw(done, of int64, about string) {
 	if !b.s.Live {
 		return

@@ -1,6 +1,5 @@
-// Package terminal writes for a person: in colour and with lines that move where that can be seen,
-// plainly elsewhere. Text from users and their programs is shown through Text, so that nothing in
-// it can move the cursor or pass for something else.
+// Package terminal formats output for people, with colour and animated lines on a terminal and as plain text elsewhere. Untrusted
+// text must pass through Text, so that it cannot move the cursor or spoof other output.
 //
-// Goroutines: one per Task, which draws the line of a Task on a terminal, awaited by Task.End.
+// Goroutines: on a terminal, each Task starts one to animate its line. Task.End waits for it.
 package terminal

@@ -4,5 +4,5 @@ package terminal
 
 import "os"
 
-// takesEscapes reports whether a terminal reads escape sequences: all do.
+// takesEscapes reports whether a terminal interprets escape sequences, which is always true on Unix.
 func takesEscapes(*os.File) bool { return true }

@@ -6,8 +6,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// takesEscapes has a console read escape sequences, which it prints as text unless it is told, and
-// reports whether it does.
+// takesEscapes enables escape sequences on a Windows console, and reports whether that worked. By default they are printed as text.
 func takesEscapes(f *os.File) bool {
 	console := windows.Handle(f.Fd())
 	var mode uint32

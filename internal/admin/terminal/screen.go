@@ -9,12 +9,12 @@ import (
 	"golang.org/x/term"
 )
 
-// Screen is a program's output, as colourful as it may be.
+// Screen is an output stream that uses colour where it is supported.
 type Screen struct {
 	Style
-	// Live: it is a terminal on which lines may be drawn again.
+	// Live is set if the output is a terminal whose lines can be redrawn.
 	Live bool
-	// Terminal: somebody looks at it, rather than a program.
+	// Terminal is set if the output is a terminal rather than a pipe or file.
 	Terminal bool
 	// Width is how many columns a line may have.
 	Width int
@@ -23,10 +23,10 @@ type Screen struct {
 	w  io.Writer
 }
 
-// Widths of lines where nobody says another one.
+// The default and minimum line widths, in columns.
 const (
 	defaultWidth = 80
-	leastWidth   = 60
+	minWidth     = 60
 )
 
 // New makes a Screen that suits w and the environment.
@@ -46,7 +46,7 @@ func New(w io.Writer, plain bool) *Screen {
 	}
 	if terminal {
 		if columns, _, err := term.GetSize(int(f.Fd())); err == nil && columns > 0 {
-			s.Width = max(leastWidth, columns)
+			s.Width = max(minWidth, columns)
 		}
 	}
 	return s

@@ -1,9 +1,9 @@
 package terminal
 
-// Style makes colours, or none.
+// Style colours text if Colour is set.
 type Style struct {
 	Colour bool
-	// ASCII has signs replaced by letters.
+	// ASCII replaces Unicode symbols with ASCII substitutes.
 	ASCII bool
 }
 
@@ -29,7 +29,7 @@ func (s Style) Green(t string) string { return s.paint("32", t) }
 // Yellow marks a warning.
 func (s Style) Yellow(t string) string { return s.paint("33", t) }
 
-// Blue marks the log, and work under way.
+// Blue marks log reads and writes, and work in progress.
 func (s Style) Blue(t string) string { return s.paint("36", t) }
 
 // Sign returns a character, or its ASCII substitute.

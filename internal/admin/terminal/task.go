@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Task is something that takes a while. On a terminal its line moves.
+// Task shows the progress of a slow operation. On a terminal its line is animated.
 type Task struct {
 	s     *Screen
 	what  string
@@ -17,13 +17,13 @@ type Task struct {
 	mu     sync.Mutex
 	detail string
 	notes  int
-	total  int // notes there will be, as far as that is known
+	total  int // expected number of Note calls, if known
 }
 
-// frame is how often the line is drawn.
+// frame is the interval between redraws.
 const frame = 100 * time.Millisecond
 
-// Task begins one; it must be ended.
+// Task starts showing a task. The caller must call End.
 func (s *Screen) Task(what string) *Task {
 	t := &Task{s: s, what: what, began: time.Now(), stop: make(chan struct{})}
 	if !s.Live {
@@ -51,20 +51,20 @@ func (t *Task) Note(detail string) {
 	defer t.mu.Unlock()
 	t.detail = detail
 	t.notes++
-	// Where the line does not move, each quarter has one of its own.
+	// If the line cannot be redrawn, print a new line after each quarter of the work.
 	if !t.s.Live && t.notes < t.total && t.notes*4/t.total > (t.notes-1)*4/t.total {
 		t.s.Printf("  %s: %s\n", t.what, t.left())
 	}
 }
 
-// More says how many notes are still to come.
+// More sets how many further calls to Note are expected.
 func (t *Task) More(notes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.total = t.notes + notes
 }
 
-// left says how far the task is, and how long it will take at its pace so far.
+// left formats the task's progress and estimated remaining time.
 func (t *Task) left() string {
 	rest := time.Since(t.began) * time.Duration(t.total-t.notes) / time.Duration(t.notes)
 	return fmt.Sprintf("%d of %d, %d min left", t.notes, t.total, (rest+time.Minute-1)/time.Minute)
@@ -82,9 +82,9 @@ func (t *Task) draw(i int) {
 		detail = fmt.Sprintf("%d  %s", t.notes, detail)
 	}
 	t.mu.Unlock()
-	const room = 30 // a line that wraps could not be drawn over
+	const maxDetailWidth = 30 // a wrapped line could not be redrawn
 	t.s.Printf("\r\x1b[K  %s %-32s %8s  %s",
-		t.s.Blue(string(wheel[i%len(wheel)])), t.what, Brief(time.Since(t.began)), t.s.Dim(t.s.Cut(Text(detail), room)))
+		t.s.Blue(string(wheel[i%len(wheel)])), t.what, Brief(time.Since(t.began)), t.s.Dim(t.s.Cut(Text(detail), maxDetailWidth)))
 }
 
 // End draws the line for the last time.

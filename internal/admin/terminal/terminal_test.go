@@ -76,7 +76,7 @@ func TestATaskSaysHowFarItIs(t *testing.T) {
 	if strings.Count(plain.String(), "\n") != 4 {
 		t.Errorf("printed %q", &plain)
 	}
-	if !strings.Contains(moving.String(), "2 of 8, 7 min left") { // 6 and a little
+	if !strings.Contains(moving.String(), "2 of 8, 7 min left") { // just over 6 minutes, rounded up
 		t.Errorf("drawn is %q", &moving)
 	}
 	task.End(nil)

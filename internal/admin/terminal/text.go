@@ -9,8 +9,7 @@ import (
 	"golang.org/x/text/width"
 )
 
-// Text returns s with control and invisible characters written out: "\x1b" for the beginning of an
-// escape sequence, "\u202e" for a change of direction.
+// Text escapes the control and invisible characters in s. For example, ESC becomes "\x1b" and a right-to-left override "\u202e".
 func Text(s string) string {
 	if plain(s) {
 		return s
@@ -39,7 +38,7 @@ func Text(s string) string {
 	return b.String()
 }
 
-// Lines is Text that keeps the ends of lines.
+// Lines is like Text, but keeps line breaks.
 func Lines(s string) string {
 	lines := strings.Split(s, "\n")
 	for i := range lines {
@@ -57,7 +56,7 @@ func plain(s string) bool {
 	return true
 }
 
-// Columns returns how many columns of a terminal the text takes. It must be Text, without colours.
+// Columns returns the display width of s, which must already be escaped by Text and contain no colour codes.
 func Columns(s string) (n int) {
 	if plain(s) {
 		return len(s)
@@ -70,7 +69,7 @@ func Columns(s string) (n int) {
 
 func columns(r rune) int {
 	if unicode.In(r, unicode.Mn, unicode.Me) {
-		return 0 // drawn over the letter before
+		return 0 // combining marks have no width
 	}
 	switch width.LookupRune(r).Kind() {
 	case width.EastAsianWide, width.EastAsianFullwidth:
@@ -80,8 +79,7 @@ func columns(r rune) int {
 	return 1
 }
 
-// Cut returns the beginning of a text, in at most n columns; where something is missing it ends
-// with an ellipsis.
+// Cut truncates text to at most n columns. Truncated text ends with an ellipsis.
 func (s Style) Cut(text string, n int) string {
 	if Columns(text) <= n {
 		return text
@@ -96,7 +94,7 @@ func (s Style) Cut(text string, n int) string {
 	return text
 }
 
-// Pad returns a text of exactly n columns: cut, or with spaces at its end.
+// Pad truncates or right-pads text to exactly n columns.
 func (s Style) Pad(text string, n int) string {
 	text = s.Cut(text, n)
 	return text + strings.Repeat(" ", max(0, n-Columns(text)))

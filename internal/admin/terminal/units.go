@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Brief writes a duration in at most eight letters.
+// Brief formats a duration in at most eight characters.
 func Brief(d time.Duration) string {
 	switch {
 	case d < time.Second:
@@ -20,7 +20,7 @@ func Brief(d time.Duration) string {
 	return fmt.Sprintf("%.0f d", d.Hours()/24)
 }
 
-// Age writes how long ago something was, or will be: in whole seconds at least.
+// Age formats an elapsed or remaining time, with no unit finer than whole seconds.
 func Age(d time.Duration) string {
 	if d < 100*time.Second {
 		return fmt.Sprintf("%.0f s", d.Truncate(time.Second).Seconds())
@@ -31,7 +31,7 @@ func Age(d time.Duration) string {
 	return Brief(d)
 }
 
-// Size writes a number of bytes in a few letters.
+// Size formats a byte count, such as "1.5 MiB".
 func Size(n int64) string {
 	switch {
 	case n < 1<<10:

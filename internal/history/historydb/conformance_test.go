@@ -105,7 +105,7 @@ func findsByEitherID(f fixture) {
 		e.ID = later.ID
 		f.write(e)
 		f.write(later)
-		f.must(f.db.writer.script(f.Context(), "UPDATE sidestep_schema SET last_run = last_run + 500000")) // to another block
+		f.must(f.db.writer.script(f.Context(), "UPDATE sidestep_schema SET last_run = last_run + 500000")) // jump to another block of the workflow id index
 		all = append(all, later)
 	}
 	for _, e := range all {
@@ -137,7 +137,7 @@ func takesAnyText(f fixture) {
 }
 
 func cutsLargeRuns(f fixture) {
-	f.db.stintsAtEachEnd = 20
+	f.db.activationsAtEachEnd = 20
 	all := []history.Entry{order(1)}
 	for i := range 44 {
 		all = append(all, next(all[i], ""))
@@ -159,7 +159,7 @@ func forgets(f fixture) {
 		f.Errorf("forgetting an unfinished run: %v", err)
 	}
 	f.must(f.db.Forget(f.Context(), done.Key))
-	f.write(done) // as after a crash
+	f.write(done) // written again, as after a crash
 	if err := f.db.Forget(f.Context(), done.Key); !errors.Is(err, history.ErrNotFound) {
 		f.Errorf("forgetting it again: %v", err)
 	}
@@ -290,15 +290,15 @@ func TestADroppedLetterKeepsItsLastDeathInEveryOrder(t *testing.T) {
 }
 
 func sharesGapsAndKeys(f fixture) {
-	const most = 1000
+	const limit = 1000
 	f.db.SetMaxBytes(1 << 20)
 	gaps := []history.Gap{{Namespace: "quiet", From: noon.Add(-time.Hour), Until: noon}}
-	for n := range time.Duration(most + 10) {
+	for n := range time.Duration(limit + 10) {
 		gaps = append(gaps, history.Gap{Namespace: "noisy", From: noon.Add(-n * time.Second), Until: noon})
 	}
 	f.must(f.db.Write(f.Context(), &history.Batch{Gaps: gaps}))
 	f.must(f.db.writer.script(f.Context(), "INSERT INTO sidestep_forgotten SELECT CAST(began AS TEXT), namespace, flow, 0, 2 * began FROM sidestep_gaps"))
 	f.sweepAfter(0)
-	f.wantRows(most, "gaps", "forgotten")
+	f.wantRows(limit, "gaps", "forgotten")
 	f.wantRows(1, "gaps WHERE namespace = 'quiet'", "forgotten WHERE namespace = 'quiet'", "gaps WHERE began = ended")
 }

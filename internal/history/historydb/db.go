@@ -18,14 +18,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// DefaultMaxBytes is the cap until SetMaxBytes gives another.
+// DefaultMaxBytes is the default size cap. SetMaxBytes overrides it.
 const DefaultMaxBytes = 1 << 30
 
 const (
 	// readers is how many queries run at once. Writing has a connection of its own.
 	readers = 4
-	// patience bounds a query or a transaction, with the wait for its turn.
-	patience = 30 * time.Second
+	// operationTimeout limits a query or transaction, including the wait for a connection or the write lock.
+	operationTimeout = 30 * time.Second
 )
 
 var errClosed = errors.New("it is closed")
@@ -41,20 +41,20 @@ type DB struct {
 	wal      walState
 
 	// Tests change these.
-	migrations      []string
-	now             func() time.Time
-	space           func(dir string) (used, free int64, err error)
-	stintsAtEachEnd int64
+	migrations           []string
+	now                  func() time.Time
+	space                func(dir string) (used, free int64, err error)
+	activationsAtEachEnd int64
 
-	turn   chan struct{} // its holder writes, and has the fields below
-	writer *writer
-	lost   *history.Gap // of a damaged file, until the new one has it
-	closed bool
+	writeLock chan struct{} // the write lock; guards the fields below
+	writer    *writer
+	lost      *history.Gap // gap left by a damaged file, until it is written to the new file
+	closed    bool
 }
 
 var _ history.Store = (*DB)(nil)
 
-// SQLite returns the history in a file, which only this DB may write.
+// SQLite returns a DB backed by a file. Nothing else may write to the file.
 func SQLite(open func(file string) (*sql.DB, error), file string, logger *slog.Logger) *DB {
 	return newDB(sqlite, file, logger, func() (*sql.DB, error) {
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -64,7 +64,7 @@ func SQLite(open func(file string) (*sql.DB, error), file string, logger *slog.L
 	})
 }
 
-// PostgreSQL returns the history on a server, which many may share.
+// PostgreSQL returns a DB backed by a server, which many processes may share.
 func PostgreSQL(connect func() (*sql.DB, error), logger *slog.Logger) *DB {
 	return newDB(postgres, "", logger, connect)
 }
@@ -72,7 +72,7 @@ func PostgreSQL(connect func() (*sql.DB, error), logger *slog.Logger) *DB {
 func newDB(d *dialect, file string, logger *slog.Logger, connect func() (*sql.DB, error)) *DB {
 	db := &DB{
 		dialect: d, connect: connect, file: file, logger: logger,
-		migrations: migrations, now: time.Now, space: disk.Space, stintsAtEachEnd: stintsAtEachEnd, turn: make(chan struct{}, 1),
+		migrations: migrations, now: time.Now, space: disk.Space, activationsAtEachEnd: activationsAtEachEnd, writeLock: make(chan struct{}, 1),
 	}
 	db.SetMaxBytes(DefaultMaxBytes)
 	return db
@@ -81,10 +81,10 @@ func newDB(d *dialect, file string, logger *slog.Logger, connect func() (*sql.DB
 // SetMaxBytes changes the cap, from the next Write or Sweep on.
 func (db *DB) SetMaxBytes(n int64) { db.maxBytes.Store(n) }
 
-// Close waits for a transaction that is under way.
+// Close waits for any running write transaction, then closes the database.
 func (db *DB) Close() error {
-	db.turn <- struct{}{}
-	defer func() { <-db.turn }()
+	db.writeLock <- struct{}{}
+	defer func() { <-db.writeLock }()
 	db.closed = true
 	return db.disconnect()
 }
@@ -104,7 +104,7 @@ func (db *DB) dropWriter() {
 	}
 }
 
-// Unused reports whether the history is a file that nobody has needed yet.
+// Unused reports whether the database is an SQLite file that has not been created yet.
 func (db *DB) Unused() bool {
 	if db.file == "" || db.pool.Load() != nil {
 		return false
@@ -113,13 +113,13 @@ func (db *DB) Unused() bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// withWriter gives f the connection that writes.
+// withWriter calls f with the write connection, holding the write lock.
 func (db *DB) withWriter(ctx context.Context, f func(context.Context, *writer) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 	select {
-	case db.turn <- struct{}{}:
-		defer func() { <-db.turn }()
+	case db.writeLock <- struct{}{}:
+		defer func() { <-db.writeLock }()
 	case <-ctx.Done():
 		return failure(ctx.Err())
 	}
@@ -131,7 +131,7 @@ func (db *DB) withWriter(ctx context.Context, f func(context.Context, *writer) e
 			return f(ctx, db.writer)
 		})
 		if err != nil {
-			db.dropWriter() // which also ends its transaction
+			db.dropWriter() // also rolls back any open transaction
 		}
 		return err
 	}
@@ -182,9 +182,9 @@ func (db *DB) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// view runs f on one state of the database.
+// view runs f on a read-only snapshot of the database.
 func (db *DB) view(ctx context.Context, f func(*reader) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 	pool := db.pool.Load()
 	if pool == nil {
@@ -202,7 +202,7 @@ func (db *DB) view(ctx context.Context, f func(*reader) error) error {
 	}}))
 }
 
-// failure says where an error is from.
+// failure wraps err to show that it came from the history database.
 func failure(err error) error {
 	if err == nil || errors.Is(err, history.ErrNotFound) {
 		return err
@@ -210,7 +210,7 @@ func failure(err error) error {
 	return fmt.Errorf("the database of history: %w", err)
 }
 
-// isDamage knows SQLITE_CORRUPT and SQLITE_NOTADB by their texts, which are the same with every driver.
+// isDamage recognises SQLITE_CORRUPT and SQLITE_NOTADB by their messages, which are the same in every driver.
 func isDamage(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "database disk image is malformed") || strings.Contains(err.Error(), "file is not a database"))
 }
@@ -225,12 +225,12 @@ func (db *DB) hasDamagedFile() bool {
 	return err == nil
 }
 
-// setAside makes way for a new file. The damaged one is kept, as much of it can often be recovered.
+// setAside renames a damaged file so that a new one can be created. It is not deleted, because much of it can often be recovered.
 func (db *DB) setAside(damage error) error {
-	_ = db.disconnect() // it may well fail on such a file
+	_ = db.disconnect() // closing a damaged file may well fail
 	aside := db.file + damagedSuffix
 	for _, suffix := range []string{"-shm", "-wal", ""} {
-		_ = os.Remove(aside + suffix) // of an earlier time, if there is one
+		_ = os.Remove(aside + suffix) // remove any earlier damaged file
 		if err := os.Rename(db.file+suffix, aside+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(damage, err)
 		}

@@ -6,23 +6,23 @@ import (
 	"strings"
 )
 
-// dialect is all that differs between the databases.
+// dialect holds the differences between SQLite and PostgreSQL.
 type dialect struct {
-	// types fills in the schema. Each of SQLite's indexes ends in n by itself.
+	// types expands the placeholders in the schema. SQLite needs no {, n}, because its indexes implicitly end in the rowid n.
 	types *strings.Replacer
-	// begin starts a transaction that writes, and lockSchema keeps others from migrating during it.
+	// begin starts a write transaction. lockSchema blocks other migrations until the transaction ends.
 	begin, lockSchema string
 	// forUpdate makes a query lock its rows.
 	forUpdate string
 	// snapshot lets several queries see the same state.
 	snapshot sql.IsolationLevel
-	// rows is how many rows a statement takes at most, a power of four. Many save round trips, which SQLite does not have.
+	// rows is the maximum number of rows per statement, a power of four. Batching saves round trips, which SQLite does not have.
 	rows int
-	// insert begins a plain insert. SQLite need not prepare to undo half of one, as any error ends the transaction.
+	// insert begins a plain INSERT. SQLite can skip statement rollback (OR FAIL), because any error aborts the transaction.
 	insert string
-	// numbered: parameters are $1, $2 and so on.
+	// numbered is set if parameters are written $1, $2 and so on.
 	numbered bool
-	// hints: queries name their index, as the planner has no statistics.
+	// hints is set if queries must name their index, because the planner has no statistics.
 	hints bool
 }
 
@@ -33,8 +33,8 @@ var (
 	}
 	postgres = &dialect{
 		types: strings.NewReplacer("{rowid}", "BIGINT", "{clustered}", "", "{, n}", ", n"),
-		// A process that freezes in its turn must not stop the others. And no plan is kept: one that was made for
-		// an empty table would go on reading all of it.
+		// The timeout keeps a frozen process from holding the write lock. Plans are not cached, because a plan made for an empty
+		// table would keep scanning the entire table as it grows.
 		begin: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '20s'; " +
 			"SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off",
 		lockSchema: "SELECT pg_advisory_xact_lock(hashtext('sidestep_schema'))",
@@ -42,7 +42,7 @@ var (
 	}
 )
 
-// bind rewrites the question marks of a statement.
+// bind rewrites a statement's ? placeholders into the dialect's syntax.
 func (d *dialect) bind(statement string) string {
 	if !d.numbered {
 		return statement
@@ -57,7 +57,7 @@ func (d *dialect) bind(statement string) string {
 	return b.String()
 }
 
-// runsBy returns the table of runs as r, to be read by an index.
+// runsBy returns the FROM clause for sidestep_runs with the alias r, plus an index hint if the dialect uses hints.
 func (d *dialect) runsBy(index string) string {
 	if d.hints && index != byNumber {
 		return "sidestep_runs r INDEXED BY sidestep_runs_" + index
@@ -65,9 +65,9 @@ func (d *dialect) runsBy(index string) string {
 	return "sidestep_runs r"
 }
 
-// unindexed returns a column such that no index is chosen for it. PostgreSQL takes a flow that is newer than its statistics
-// for a small one, and would read all of its runs to find one.
+// unindexed wraps a column so that the planner cannot use an index on it. PostgreSQL assumes that a flow missing from its
+// statistics is small, and would scan all the flow's runs to find one.
 func unindexed(column string) string { return "(" + column + " || '')" }
 
-// marks returns a list of n parameters in parentheses.
-func marks(n int) string { return "(?" + strings.Repeat(",?", n-1) + ")" }
+// placeholders returns a parenthesised list of n parameters, such as "(?,?,?)".
+func placeholders(n int) string { return "(?" + strings.Repeat(",?", n-1) + ")" }

@@ -6,8 +6,9 @@
 //	writer.go   transactions                         write.go    entries into rows
 //	query.go    lists and counts                     run.go      one run, and the extent
 //	plan.go     which index answers a query          sweep.go    keep, and forgetting
-//	trim.go     the cap
+//	trim.go     the size cap                         wal.go      erasing runs from SQLite's files
+//	pod*.go     the server and client through which a cluster's dispatchers share one SQLite database
 //
-// Writers take turns, also those of several processes: each transaction begins by locking the one row of sidestep_schema.
-// So a run's summary is computed in Go, by history.Summary.Add, and no two transactions can deadlock.
+// Writes are serialised, even across processes: each transaction first locks the single row of sidestep_schema. This lets Go code
+// compute a run's summary (history.Summary.Add), and rules out deadlocks.
 package historydb

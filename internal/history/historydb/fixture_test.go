@@ -18,7 +18,7 @@ var (
 	quiet = slog.New(slog.DiscardHandler)
 )
 
-// fixture is a database under test. Its clock stands at noon.
+// fixture is a database under test. Its clock is fixed at noon.
 type fixture struct {
 	testing.TB
 	db *DB
@@ -40,7 +40,7 @@ func newFixture(t testing.TB, db *DB) fixture {
 	return f
 }
 
-// another returns the same database, as another process has it.
+// another opens the same database a second time, as another process would.
 func (f fixture) another() fixture {
 	return newFixture(f.TB, newDB(f.db.dialect, f.db.file, quiet, f.db.connect))
 }
@@ -113,7 +113,7 @@ func (f fixture) wantRows(want int, tables ...string) {
 	}
 }
 
-// order returns the one stint of a completed run, which starts i seconds after noon.
+// order returns the only activation of a completed run that starts i seconds after noon.
 func order(i int) history.Entry {
 	at := noon.Add(time.Duration(i) * time.Second)
 	return history.Entry{
@@ -125,7 +125,7 @@ func order(i int) history.Entry {
 	}
 }
 
-// orders returns the runs from one number up to another, each with an input of so many bytes.
+// orders returns the runs numbered [from, to), each with an input of the given size.
 func orders(from, to, bytes int) (all []history.Entry) {
 	for i := from; i < to; i++ {
 		e := order(i)
@@ -135,7 +135,7 @@ func orders(from, to, bytes int) (all []history.Entry) {
 	return all
 }
 
-// next returns the stint after e.
+// next returns the activation that follows e.
 func next(e history.Entry, status history.Status) history.Entry {
 	e.Activation, e.Seq, e.Status, e.Error = fmt.Sprint("s", e.Seq+1), e.Seq+1, status, nil
 	e.Accepted, e.Labels, e.Input = time.Time{}, nil, nil

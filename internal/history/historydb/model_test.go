@@ -15,25 +15,25 @@ func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
 // seldom returns the zero value three times in four.
 func seldom[T any](r *rand.Rand, of ...T) (none T) { return pick(r, none, none, none, pick(r, of...)) }
 
-// agreesWithTheModel writes entries twice and in any order, and compares the answers with those of a loop over the runs.
+// agreesWithTheModel writes entries twice and in random order, then checks query results against a simple loop over the runs.
 func agreesWithTheModel(f fixture) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var entries []history.Entry
 	var runs []history.Summary
 	for i := range 100 {
-		e := order(i / 2 * 7) // two runs have each id, and start together
+		e := order(i / 2 * 7) // each pair of runs shares an id and a start time
 		e.Key = history.Key{Namespace: pick(r, "shop", "zoo", "bank"), Flow: pick(r, "order", "refund"), Run: fmt.Sprint(i)}
 		e.Status, e.Definition, e.Labels["land"] = history.Unfinished, pick(r, "d1", "d2"), pick(r, "de", "fr")
-		stints := []history.Entry{e}
+		activations := []history.Entry{e}
 		for j := range r.IntN(3) {
-			stints = append(stints, next(stints[j], history.Unfinished))
+			activations = append(activations, next(activations[j], history.Unfinished))
 		}
-		stints[len(stints)-1].Status = pick(r, history.Statuses()...)
+		activations[len(activations)-1].Status = pick(r, history.Statuses()...)
 		var s history.Summary
-		for j := range stints {
-			s.Add(&stints[j])
+		for j := range activations {
+			s.Add(&activations[j])
 		}
-		entries, runs = slices.Concat(entries, stints, stints), append(runs, s)
+		entries, runs = slices.Concat(entries, activations, activations), append(runs, s)
 	}
 	r.Shuffle(len(entries), func(i, j int) { entries[i], entries[j] = entries[j], entries[i] })
 	for batch := range slices.Chunk(entries, 87) {

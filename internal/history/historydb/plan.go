@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// maxMerged is how many flows are read one by one. More are found among all runs.
+	// maxMerged is the maximum number of flows to query separately and merge. With more flows, the flow index is not used.
 	maxMerged = 200
-	// To choose among indexes, their runs are counted up to fewRuns, and if all have more, up to manyRuns.
+	// To pick an index, count the matches in each up to fewRuns. If every index has more, count again up to manyRuns.
 	fewRuns  = 4000
 	manyRuns = 200_000
 )
@@ -26,7 +26,8 @@ type selection struct {
 	from  string
 	terms []string
 	args  []any
-	// order is the table of the index that leads. Its namespace, flow, started and n are at hand without a run's row.
+	// order is the alias of the table whose index drives the query. Use it for the columns namespace, flow, started and n, which
+	// it provides without reading the run's row.
 	order string
 }
 
@@ -37,7 +38,7 @@ func (s *selection) and(term string, args ...any) {
 // oneOf adds a term unless there are no values.
 func oneOf[T ~string](s *selection, column string, values ...T) {
 	if len(values) > 0 {
-		s.and(column + " IN " + marks(len(values)))
+		s.and(column + " IN " + placeholders(len(values)))
 		for _, v := range values {
 			s.args = append(s.args, fit(string(v)))
 		}
@@ -90,9 +91,9 @@ func (s *selection) ofGroups(q *history.Query) *selection {
 	return s.inTime(q)
 }
 
-// span is a stretch of an index that has its runs in the order of their start.
+// span is a range of an index in which runs are ordered by start time.
 type span struct {
-	// index is one of sidestep_runs, or else byLabel or byNumber.
+	// index is the name suffix of an index on sidestep_runs, or byLabel or byNumber.
 	index, term string
 	args        []any
 }
@@ -102,7 +103,7 @@ const (
 	byNumber = "number"
 )
 
-// inSpan selects a span in the time of q, from its index alone.
+// inSpan selects the part of a span that lies in q's time range, using only the span's index.
 func (d *dialect) inSpan(p span, q *history.Query) *selection {
 	s := &selection{from: d.runsBy(p.index), order: "r"}
 	if p.index == byLabel {
@@ -112,10 +113,10 @@ func (d *dialect) inSpan(p span, q *history.Query) *selection {
 	return s.inTime(q)
 }
 
-// choose selects the runs of q in a span.
+// choose selects the runs in a span that match q.
 func (d *dialect) choose(p span, q history.Query) *selection {
 	s := d.inSpan(p, &q)
-	switch p.index { // a term that the span implies could cost the query its order
+	switch p.index { // drop filters that the span implies, as they could stop the planner from using the index order
 	case "flow":
 		q.Namespaces, q.Flow = nil, ""
 	case "status":
@@ -134,7 +135,7 @@ func (d *dialect) choose(p span, q history.Query) *selection {
 	return s
 }
 
-// withLabels adds the labels of q, but for the span's own.
+// withLabels adds q's label filters, except the one that the span already covers.
 func (s *selection) withLabels(p span, q *history.Query) *selection {
 	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
 		if p.index != byLabel || p.args[0] != fit(name) {
@@ -145,8 +146,8 @@ func (s *selection) withLabels(p span, q *history.Query) *selection {
 	return s
 }
 
-// plan returns spans of one index that together have all runs of q, and as few others as can be. It counts, as SQLite has no
-// statistics, and one value of a label has three runs where another has a million.
+// plan returns spans of one index that cover all runs matching q, and as few other runs as possible. It counts rows to decide,
+// because SQLite has no statistics, and one label value may match three runs while another matches a million.
 func (r *reader) plan(q *history.Query) ([]span, error) {
 	if q.ID != "" {
 		return r.spansOfID(q.ID)
@@ -160,7 +161,7 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 		return []span{{index: "started", term: "TRUE"}}, nil
 	}
 	all := plans
-	if narrows { // only a small flow is worth it: the other indexes have the flow too
+	if narrows { // the flow index pays off only for a small flow, as the other indexes also include the flow
 		all = append(all, flows)
 	}
 	best, found, err := r.shortest(all, q, fewRuns)
@@ -170,7 +171,7 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 	return best, err
 }
 
-// plansOf returns a plan for the statuses of q, its duration, and each label, as far as these have an index.
+// plansOf returns one candidate plan for each indexed filter in q: the statuses, the duration, and each label.
 func plansOf(q *history.Query) (plans [][]span) {
 	if len(q.Statuses) > 0 && !slices.Contains(q.Statuses, history.Completed) {
 		var spans []span
@@ -181,7 +182,7 @@ func plansOf(q *history.Query) (plans [][]span) {
 	}
 	if least := paceOf(q.SlowerThan.Truncate(time.Microsecond) + 1); least > 0 {
 		var spans []span
-		for pace := len(paces); pace >= least; pace-- { // the last may have faster runs, and a full page spares most of it
+		for pace := len(paces); pace >= least; pace-- { // slowest first: the last bucket may hold non-matching runs, and a full page skips most of it
 			spans = append(spans, span{"pace", "r.pace = ?", []any{pace}})
 		}
 		plans = append(plans, spans)
@@ -192,23 +193,23 @@ func plansOf(q *history.Query) (plans [][]span) {
 	return plans
 }
 
-// shortest returns the plan with the fewest entries. If none has less than most, it returns the first.
-func (r *reader) shortest(plans [][]span, q *history.Query, most int) (best []span, found bool, _ error) {
+// shortest returns the plan with the fewest index entries. If every plan has at least limit entries, it returns the first.
+func (r *reader) shortest(plans [][]span, q *history.Query, limit int) (best []span, found bool, _ error) {
 	if best = plans[0]; len(plans) == 1 {
 		return best, true, nil
 	}
 	for _, spans := range plans {
 		sum := 0
-		for i := 0; i < len(spans) && sum < most; i++ {
+		for i := 0; i < len(spans) && sum < limit; i++ {
 			s, n := r.inSpan(spans[i], q), 0
-			query := fmt.Sprintf("SELECT count(*) FROM (SELECT 1 FROM %s ORDER BY %s.started DESC LIMIT %d) AS latest", s, s.order, most-sum)
+			query := fmt.Sprintf("SELECT count(*) FROM (SELECT 1 FROM %s ORDER BY %s.started DESC LIMIT %d) AS latest", s, s.order, limit-sum)
 			if err := r.one(query, s.args, &n); err != nil {
 				return nil, false, err
 			}
 			sum += n
 		}
-		if sum < most {
-			best, found, most = spans, true, sum
+		if sum < limit {
+			best, found, limit = spans, true, sum
 		}
 	}
 	return best, found, nil
@@ -228,8 +229,9 @@ func (r *reader) spansOfFlows(q *history.Query) (spans []span, narrows bool, _ e
 	return spans, len(spans) <= maxMerged, err
 }
 
-// spansOfID finds the runs with a sender's id, or else a $workflow.id. The latter is random, and a plain index would cost each run a
-// page to write. So runs are indexed in blocks, and this looks into each block. Now and then it skips the empty ones.
+// spansOfID finds runs by sender's id, falling back to $workflow.id. Workflow ids are random, so a plain index would cost one
+// page write per run. They are therefore indexed in blocks of consecutive runs. The query probes each block, and skips ahead over
+// empty blocks at every 64th.
 func (r *reader) spansOfID(id string) (spans []span, err error) {
 	sent := uuid.Validate(id) != nil
 	if !sent {

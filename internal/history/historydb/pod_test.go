@@ -25,7 +25,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// certificate returns a new one, with its key.
+// certificate generates a certificate and returns it together with its key.
 func certificate() []byte {
 	public, key, _ := ed25519.GenerateKey(nil)
 	c := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}

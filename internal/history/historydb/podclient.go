@@ -17,14 +17,14 @@ import (
 
 const dialTimeout = 5 * time.Second
 
-// Client has the methods of the pod's historydb.DB.
+// Client accesses the DB in the history pod over HTTPS.
 type Client struct {
 	address  string
 	http     *http.Client
 	maxBytes atomic.Int64
 }
 
-// NewClient returns a client of the pod at HOST:PORT. certificates is a folder.
+// NewClient returns a client for the pod at address (HOST:PORT). certificates is the directory with the TLS files.
 func NewClient(address, certificates string) *Client {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		config, err := readTLS(certificates)

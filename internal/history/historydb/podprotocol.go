@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxMessage is several times the largest batch, and the largest run.
+	// maxMessage limits requests and responses. It is several times the size of the largest batch or run.
 	maxMessage = 128 << 20
-	// podTimeout is more than a database takes to give up.
+	// podTimeout is longer than the database's own timeout.
 	podTimeout = 40 * time.Second
 )
 
@@ -39,7 +39,7 @@ type podResponse struct {
 // failureKinds are the errors that callers tell apart.
 var failureKinds = map[string]error{"not-found": history.ErrNotFound, "unfinished": history.ErrUnfinished, "query": history.ErrQuery}
 
-// podFailure is an error of the database.
+// podFailure is a database error in a form that can be sent to the client.
 type podFailure struct{ Text, Kind string }
 
 func failureOf(err error) *podFailure {
@@ -55,13 +55,13 @@ func failureOf(err error) *podFailure {
 func (f *podFailure) Error() string { return f.Text }
 func (f *podFailure) Unwrap() error { return failureKinds[f.Kind] }
 
-// The files in the folder of certificates: the one to show, with its key, and those to trust.
+// The files in the certificate directory: this side's certificate with its key, and the certificates to trust.
 const (
 	CertificateFile = "tls.pem"
 	TrustFile       = "ca.crt"
 )
 
-// readTLS serves both sides. It is called for each connection, as the certificates are renewed.
+// readTLS loads the TLS configuration for both client and server. It is called per connection, to pick up renewed certificates.
 func readTLS(folder string) (*tls.Config, error) {
 	own, err := os.ReadFile(filepath.Join(folder, CertificateFile))
 	if err != nil {

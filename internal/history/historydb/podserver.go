@@ -17,25 +17,25 @@ import (
 // This file lets the dispatchers of a cluster share one SQLite: Serve runs in the pod that has the volume, and Client is
 // their history.Store.
 //
-// Each method is one POST with a request and a response in gob, which skips the fields that an older release does not know.
-// Both sides show the certificate of the Secret sidestep-history. The pod has no other credentials and no settings: each
-// request names the cap. Users' rights are checked by the dispatcher that they ask.
+// Each method is one POST, encoded with gob, which skips fields that an older release does not know. Both sides present the
+// certificate from the Secret sidestep-history. The pod has no other credentials and no settings, so each request carries the
+// size cap. User permissions are checked by the dispatcher, not here.
 
 // Server offers a database to Clients.
 type Server struct {
 	DB *DB
-	// Certificates is a folder.
+	// Certificates is the directory with CertificateFile and TrustFile.
 	Certificates string
 	Logger       *slog.Logger
 }
 
-// Serve answers until ctx ends. health is for the kubelet, and says only that the process runs: of a database that
-// fails, dispatchers are to hear the reason.
+// Serve handles requests until ctx ends. The health listener tells the kubelet only that the process is running. The pod must
+// stay reachable when the database fails, so that dispatchers receive the error.
 func (s *Server) Serve(ctx context.Context, clients, health net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
 	serve := func(l net.Listener, h http.Handler) {
 		server := &http.Server{Handler: h, ReadTimeout: podTimeout, WriteTimeout: podTimeout, ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelWarn)}
-		context.AfterFunc(ctx, func() { server.Close() }) // a write that is cut off is sent again
+		context.AfterFunc(ctx, func() { server.Close() }) // clients retry an interrupted write
 		group.Go(func() error {
 			if err := server.Serve(l); ctx.Err() == nil {
 				return err
@@ -52,17 +52,17 @@ func (s *Server) Serve(ctx context.Context, clients, health net.Listener) error 
 }
 
 func (s *Server) handler() http.HandlerFunc {
-	// Batches, runs, lists and counts may be large, so few are in memory at once.
-	places := map[string]chan struct{}{
+	// Limit concurrency to bound memory, because batches, runs, lists and counts may be large.
+	slots := map[string]chan struct{}{
 		"write": make(chan struct{}, 2), "run": make(chan struct{}, 2), "list": make(chan struct{}, 4), "count": make(chan struct{}, 4),
 	}
-	places["run-page"] = places["run"]
+	slots["run-page"] = slots["run"]
 	return func(w http.ResponseWriter, r *http.Request) {
 		method := r.PathValue("method")
-		if place := places[method]; place != nil {
+		if slot := slots[method]; slot != nil {
 			select {
-			case place <- struct{}{}:
-				defer func() { <-place }()
+			case slot <- struct{}{}:
+				defer func() { <-slot }()
 			case <-r.Context().Done():
 				return
 			}
@@ -76,7 +76,7 @@ func (s *Server) handler() http.HandlerFunc {
 		if err != nil {
 			out.Failure = failureOf(err)
 		}
-		_ = gob.NewEncoder(w).Encode(&out) // the client notices
+		_ = gob.NewEncoder(w).Encode(&out) // the client detects a truncated response
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// maxGroups bounds the answer of Count.
+// maxGroups is the maximum number of groups that Count returns.
 const maxGroups = 100_000
 
 func validate(q *history.Query) error {
@@ -118,7 +118,7 @@ func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) (
 	return counts, nil
 }
 
-// wholeMinutes divides q into the part that sidestep_counts can answer, if any, and those for which runs have to be counted.
+// wholeMinutes splits q into the whole minutes that sidestep_counts can answer, if any, and the rest, which needs a count of rows.
 func wholeMinutes(q history.Query, by history.Grouping) (minutes *history.Query, rest []history.Query) {
 	inner, before, after := q, q, q
 	inner.Since, inner.Until = q.Since.Add(time.Minute-1).Truncate(time.Minute), q.Until.Truncate(time.Minute)
@@ -135,7 +135,7 @@ func wholeMinutes(q history.Query, by history.Grouping) (minutes *history.Query,
 	return &inner, rest
 }
 
-// count adds the runs of q to sums.
+// count adds the number of runs matching q to sums.
 func (r *reader) count(sums map[history.Count]int64, q history.Query, by history.Grouping) error {
 	spans, err := r.plan(&q)
 	if err != nil {
@@ -153,9 +153,10 @@ func (r *reader) count(sums map[history.Count]int64, q history.Query, by history
 	return nil
 }
 
-// countLabelled reads no rows of completed runs. It counts the labels as if all had completed, and then corrects that for the few others.
+// countLabelled counts runs by label without reading the rows of completed runs. It first counts every match as completed, and
+// then corrects for the few runs with another status.
 func (r *reader) countLabelled(sums map[history.Count]int64, label span, q history.Query, by history.Grouping) error {
-	for rest := q; len(sums) <= maxGroups; { // period by period, as GROUP BY would sort all labels
+	for rest := q; len(sums) <= maxGroups; { // one query per period, because GROUP BY would sort all label rows
 		c, period := history.Count{Status: history.Completed}, rest
 		if every := by.Every.Microseconds(); every > 0 {
 			var first sql.NullInt64

@@ -19,19 +19,19 @@ import (
 )
 
 const (
-	// defaultKeep is for a run none of whose entries says how long it is kept.
+	// defaultKeep is the retention of a run if none of its entries sets Keep.
 	defaultKeep = 7 * 24 * time.Hour
-	// longestSilence is how much longer an unfinished run is kept: its end may have fallen into a gap.
+	// longestSilence is the extra retention of an unfinished run. It must expire eventually, because its end may have been lost.
 	longestSilence = 366 * 24 * time.Hour
-	// longestText lets four texts fit into an entry of one of PostgreSQL's indexes.
+	// longestText is short enough that four text columns fit in one PostgreSQL index entry.
 	longestText = 512
 )
 
-// What a row and its indexes take beside their texts, about, in PostgreSQL.
+// Approximate bytes that a row and its indexes take in PostgreSQL, excluding text columns.
 const (
-	runOverhead   = 700
-	stintOverhead = 200
-	labelOverhead = 150
+	runOverhead        = 700
+	activationOverhead = 200
+	labelOverhead      = 150
 )
 
 const (
@@ -42,8 +42,9 @@ const (
 
 var selectRuns = "SELECT r." + strings.ReplaceAll(readColumns, ", ", ", r.") + " FROM "
 
-// paces are stored: a run's pace is how many of them it has exceeded. An index by the duration itself would cost each run a page to
-// write, and would not have the runs in the order of their start. They are the round numbers that people ask for.
+// paces are the bucket boundaries for run durations, at the round numbers that users query. A run's stored pace is the number of
+// boundaries that it exceeded, so the list must not change. An index on the raw duration would cost one page write per run, and
+// would not order runs by start time.
 var paces = []time.Duration{
 	20 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 500 * time.Millisecond,
 	time.Second, 2 * time.Second, 3 * time.Second, 5 * time.Second, 10 * time.Second, 20 * time.Second, 30 * time.Second,
@@ -55,18 +56,18 @@ func paceOf(took time.Duration) int {
 	return pace
 }
 
-// hashOf returns what the index has of a $workflow.id. SQLite stores it in three bytes.
+// hashOf returns the indexed hash of a $workflow.id. It is small enough for SQLite to store in three bytes.
 func hashOf(id string) int64 { return int64(crc32.ChecksumIEEE([]byte(id)) >> 9) }
 
 // row is a row of sidestep_runs.
 type row struct {
 	history.Summary
-	workflowID       sql.NullString
-	n, stints, bytes int64
-	keep             time.Duration
+	workflowID            sql.NullString
+	n, activations, bytes int64
+	keep                  time.Duration
 }
 
-// addTo adds the values of runColumns.
+// addTo appends the row's values to l, in the order of runColumns.
 func (r *row) addTo(l *load) {
 	var took, pace, hash, failure, labels any
 	expires := r.Updated.Add(cmp.Or(r.keep, defaultKeep))
@@ -90,10 +91,10 @@ func (r *row) addTo(l *load) {
 	}
 	l.add(r.n, r.Namespace, r.Flow, r.Run, r.ID, r.workflowID, r.Source, r.Type, r.Kind, r.Definition, r.Version,
 		string(r.Status), r.Started.UnixMicro(), took, r.Updated.UnixMicro(), int64(r.Calls), int64(r.Retries), failure, labels,
-		r.progress(), r.stints, r.bytes, r.keep.Microseconds(), expires.UnixMicro(), pace, hash)
+		r.progress(), r.activations, r.bytes, r.keep.Microseconds(), expires.UnixMicro(), pace, hash)
 }
 
-// progress returns the text of the run's Progress. For most runs that is only a Seq, as other columns have the rest.
+// progress encodes the run's Progress. For most runs only the Seq is needed, because other columns hold the rest.
 func (r *row) progress() string {
 	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && b == r.completedWith(b.Seq) {
 		return strconv.FormatInt(b.Seq, 10)
@@ -111,7 +112,7 @@ func scanRow(rows *sql.Rows) (*row, error) {
 	var took sql.NullInt64
 	var failure, labels, progress []byte
 	err := rows.Scan(&r.n, &r.Namespace, &r.Flow, &r.Run, &r.ID, &r.workflowID, &r.Source, &r.Type, &r.Kind, &r.Definition, &r.Version,
-		(*string)(&r.Status), &started, &took, &updated, &r.Calls, &r.Retries, &failure, &labels, &progress, &r.stints, &r.bytes, &keep)
+		(*string)(&r.Status), &started, &took, &updated, &r.Calls, &r.Retries, &failure, &labels, &progress, &r.activations, &r.bytes, &keep)
 	r.Started, r.Updated, r.keep = timeOf(started), timeOf(updated), time.Duration(keep)*time.Microsecond
 	if took.Valid {
 		r.Ended = timeOf(started + took.Int64)
@@ -119,7 +120,7 @@ func scanRow(rows *sql.Rows) (*row, error) {
 	if seq, err := strconv.ParseInt(string(progress), 10, 64); err == nil {
 		r.Progress.Branches, progress = map[string]history.Standing{"": r.completedWith(seq)}, nil
 	}
-	// NULL leaves a field empty. So does a damaged text, which would otherwise stop every sweep at this row.
+	// Treat damaged JSON like NULL and leave the field empty. An error here would stop every sweep at this row.
 	_ = errors.Join(fromJSON(failure, &r.Error), fromJSON(labels, &r.Labels), fromJSON(progress, &r.Progress))
 	return r, err
 }
@@ -149,7 +150,7 @@ func (r *row) cursor() string { return fmt.Sprintf("%d_%d", r.Started.UnixMicro(
 
 func timeOf(micros int64) time.Time { return time.UnixMicro(micros).UTC() }
 
-// toJSON returns "null" for what JSON cannot say, such as a time after the year 9999.
+// toJSON encodes v. It returns "null" if v cannot be encoded, as with a time after the year 9999.
 func toJSON(v any) string {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -165,8 +166,8 @@ func fromJSON(text []byte, v any) error {
 	return json.Unmarshal(text, v)
 }
 
-// fit returns a text that both databases can store and index. Different texts stay different, and as queries fit theirs
-// too, a run is found by the text that it came with.
+// fit returns a version of s that both databases can store and index. Distinct strings stay distinct. Queries also pass their
+// arguments through fit, so a run can still be found by the original string.
 func fit(s string) string {
 	if len(s) <= longestText && utf8.ValidString(s) && strings.IndexByte(s, 0) < 0 {
 		return s
@@ -183,7 +184,7 @@ func fitKey(k history.Key) history.Key {
 	return history.Key{Namespace: fit(k.Namespace), Flow: fit(k.Flow), Run: fit(k.Run)}
 }
 
-// fitEntry returns e with texts that fit wherever they go into a column.
+// fitEntry applies fit to every string of e that is stored in a column.
 func fitEntry(e history.Entry) history.Entry {
 	e.Key = fitKey(e.Key)
 	for _, s := range [...]*string{&e.Activation, &e.ID, &e.WorkflowID, &e.Source, &e.Type, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status)} {

@@ -9,23 +9,25 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Of a long run, Run returns so many stints from each end, with so many bytes.
+// Limits on the activations and bytes that Run returns from each end of a long run.
 const (
-	stintsAtEachEnd = 2500
-	bytesAtEachEnd  = 8 << 20
+	activationsAtEachEnd = 2500
+	bytesAtEachEnd       = 8 << 20
 )
 
 // Run implements history.Store.
 func (db *DB) Run(ctx context.Context, key history.Key) (*history.Run, error) {
-	return db.runWith(ctx, key, func(r *reader, run *row) ([]any, error) { return r.stintsAtBothEnds(run, db.stintsAtEachEnd) })
+	return db.runWith(ctx, key, func(r *reader, run *row) ([]any, error) { return r.activationsAtBothEnds(run, db.activationsAtEachEnd) })
 }
 
 // RunPage implements history.Store.
 func (db *DB) RunPage(ctx context.Context, key history.Key, skip int) (*history.Run, error) {
-	return db.runWith(ctx, key, func(r *reader, run *row) ([]any, error) { return r.stintsAtEnd(run, "ASC", db.stintsAtEachEnd, skip) })
+	return db.runWith(ctx, key, func(r *reader, run *row) ([]any, error) {
+		return r.activationsAtEnd(run, "ASC", db.activationsAtEachEnd, skip)
+	})
 }
 
-// runWith returns a run with the stints whose names choose returns.
+// runWith loads a run with the activations that choose selects.
 func (db *DB) runWith(ctx context.Context, key history.Key, choose func(*reader, *row) ([]any, error)) (run *history.Run, err error) {
 	if db.Unused() {
 		return nil, history.ErrNotFound
@@ -45,7 +47,7 @@ func (db *DB) runWith(ctx context.Context, key history.Key, choose func(*reader,
 			return err
 		}
 		run.NumberAttempts()
-		run.Omitted = int(found.stints) - len(run.Entries)
+		run.Omitted = int(found.activations) - len(run.Entries)
 		return r.addDefinitions(run)
 	})
 	if err != nil {
@@ -54,12 +56,12 @@ func (db *DB) runWith(ctx context.Context, key history.Key, choose func(*reader,
 	return run, nil
 }
 
-func (r *reader) stintsAtBothEnds(run *row, atEachEnd int64) ([]any, error) {
-	first, err := r.stintsAtEnd(run, "ASC", atEachEnd, 0)
+func (r *reader) activationsAtBothEnds(run *row, atEachEnd int64) ([]any, error) {
+	first, err := r.activationsAtEnd(run, "ASC", atEachEnd, 0)
 	if err != nil {
 		return nil, err
 	}
-	last, err := r.stintsAtEnd(run, "DESC", min(atEachEnd, run.stints-int64(len(first))), 0)
+	last, err := r.activationsAtEnd(run, "DESC", min(atEachEnd, run.activations-int64(len(first))), 0)
 	if err != nil {
 		return nil, err
 	}
@@ -85,11 +87,11 @@ func (r *reader) entries(run *row, names []any) ([]history.Entry, error) {
 	})
 }
 
-// stintsAtEnd returns the names of a run's first or last stints. Their texts are too large to be sorted with them.
-func (r *reader) stintsAtEnd(run *row, direction string, most int64, skip int) (names []any, err error) {
+// activationsAtEnd returns the names of a run's first or last activations. It omits their entries, which are too large to sort.
+func (r *reader) activationsAtEnd(run *row, direction string, limit int64, skip int) (names []any, err error) {
 	var sum int64
 	query := fmt.Sprintf("SELECT stint, octet_length(entry) FROM sidestep_stints WHERE n = ? ORDER BY began %[1]s, seq %[1]s, stint %[1]s LIMIT ? OFFSET ?", direction)
-	err = r.each(query, []any{run.n, most, skip}, func(rows *sql.Rows) error {
+	err = r.each(query, []any{run.n, limit, skip}, func(rows *sql.Rows) error {
 		var name string
 		var size int64
 		err := rows.Scan(&name, &size)

@@ -15,14 +15,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"
 )
 
-// Ten million runs are about a week of such blocks.
+// Runs are generated in blocks. At this rate, ten million runs span about a week.
 const (
 	blockRuns = 100_000
 	blockTime = 100 * time.Minute
 )
 
-// oneOfMany returns the i-th run. One flow has most of them, one in a hundred has failed, and a
-// few of the oldest are all that there is of their flow, status and label.
+// oneOfMany returns the i-th run. Most runs belong to one flow, and one in a hundred has failed. A few of the oldest runs have a
+// flow, status and label that no other run has.
 func oneOfMany(i int) history.Entry {
 	e := order(i)
 	e.Began = noon.Add(blockTime / blockRuns * time.Duration(i))
@@ -50,7 +50,8 @@ func (f fixture) fill(runs int, entry func(int) history.Entry) {
 	}
 }
 
-// copyFirstBlock is several times cheaper than fill. The copies have their own ids, times and customers, and empty stints.
+// copyFirstBlock copies the first block of runs, several times faster than fill. Copies get new ids, times and customers, and
+// empty entries.
 func (f fixture) copyFirstBlock(block int) {
 	r := strings.NewReplacer("{n}", strconv.Itoa(block*blockRuns), "{t}", fmt.Sprint(int64(block)*blockTime.Microseconds()),
 		"{own}", fmt.Sprintf("'copy%04d-' ||", block), "{first}", fmt.Sprint("n <= ", blockRuns),
@@ -75,7 +76,7 @@ func onBoth(b *testing.B, measure func(*testing.B, fixture)) {
 	b.Run("PostgreSQL", func(b *testing.B) { measure(b, onPostgres(b, postgrestest.New(b))) })
 }
 
-// BenchmarkWrite measures a workflow's run of five calls. Its ids are random, which costs most.
+// BenchmarkWrite measures writing a workflow run with five calls. The ids are random, which is the worst case.
 func BenchmarkWrite(b *testing.B) {
 	onBoth(b, func(b *testing.B, f fixture) {
 		b.ResetTimer()
@@ -89,7 +90,7 @@ func BenchmarkWrite(b *testing.B) {
 	})
 }
 
-// BenchmarkAmongMany is "make bench-history".
+// BenchmarkAmongMany measures queries on a large database. Run it with "make bench-history".
 func BenchmarkAmongMany(b *testing.B) {
 	runs, _ := strconv.Atoi(os.Getenv("SIDESTEP_RUNS"))
 	if runs < 2*blockRuns || runs%blockRuns != 0 {
@@ -103,7 +104,7 @@ func BenchmarkAmongMany(b *testing.B) {
 		}
 		f.fill(blockRuns, func(i int) history.Entry { return oneOfMany(runs - blockRuns + i) })
 		fmt.Println("after the last:", peakMemory(), "with", f.extent(history.Query{}).Bytes>>20, "MiB stored")
-		if f.db.dialect == postgres { // as it would have done by itself during a week
+		if f.db.dialect == postgres { // autovacuum would have done this over a real week
 			f.must(f.db.writer.script(f.Context(), "VACUUM ANALYZE"))
 		}
 		f.must(f.db.Close())
@@ -153,7 +154,7 @@ func BenchmarkAmongMany(b *testing.B) {
 	})
 }
 
-// peakMemory is "" except on Linux.
+// peakMemory returns the process's peak memory use on Linux, and "" elsewhere.
 func peakMemory() string {
 	status, _ := os.ReadFile("/proc/self/status")
 	return regexp.MustCompile("VmHWM.*").FindString(string(status))

@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// migrations lead from each version of the schema to the next. A released one is never changed. One that older releases
-// cannot work beside also raises sidestep_schema.compatible.
+// migrations upgrade the schema one version at a time. Never change a released migration. A migration that breaks older releases
+// must also raise sidestep_schema.compatible.
 var migrations = []string{`
 CREATE TABLE sidestep_runs (
 	n {rowid} PRIMARY KEY,
@@ -63,13 +63,13 @@ const versionTable = `
 CREATE TABLE IF NOT EXISTS sidestep_schema (version BIGINT PRIMARY KEY, compatible BIGINT NOT NULL, last_run BIGINT NOT NULL);
 INSERT INTO sidestep_schema SELECT 0, 1, 0 WHERE NOT EXISTS (SELECT 1 FROM sidestep_schema)`
 
-// migrate brings the schema up to date, wholly or not at all.
+// migrate brings the schema up to date in a single transaction.
 func (w *writer) migrate(ctx context.Context) error {
 	var version, compatible int
 	read := func() error {
 		return w.conn.QueryRowContext(ctx, "SELECT version, compatible FROM sidestep_schema").Scan(&version, &compatible)
 	}
-	if read() == nil && version >= len(w.migrations) { // so a full disk can still be read
+	if read() == nil && version >= len(w.migrations) { // avoid writing, so that a database on a full disk stays readable
 		return w.understands(compatible)
 	}
 	if err := w.script(ctx, w.begin, w.lockSchema, versionTable); err != nil {

@@ -10,19 +10,21 @@ import (
 )
 
 const (
-	// sweepRuns and sweepBytes bound what is deleted in one turn, so that writes get theirs in between.
+	// sweepRuns and sweepBytes limit how much one transaction deletes, so that writes can run in between.
 	sweepRuns  = 500
 	sweepBytes = 16 << 20
-	// sweepFor bounds one Sweep.
+	// sweepFor limits the duration of one Sweep.
 	sweepFor = 20 * time.Second
-	// diskReserve is left free on the disk of a file, which may also hold events. A file may always have leastFile.
+	// diskReserve is the space to leave free on SQLite's disk, which may also hold events. Low space never lowers the cap below
+	// minFile.
 	diskReserve = 512 << 20
-	leastFile   = 16 << 20
-	// rememberFor is how long gaps, and the keys of forgotten runs, are kept at least, unless they are too many.
+	minFile     = 16 << 20
+	// rememberFor is the minimum retention of gaps and of the keys of forgotten runs, unless there are too many.
 	rememberFor = 30 * 24 * time.Hour
-	// There may be one of each for every bytesPerRemembered of the cap, which takes a few percent of it, and always leastRemembered.
+	// The tables of gaps and forgotten runs may each have one row per bytesPerRemembered of the size cap, which uses a few
+	// percent of the cap. At least minRemembered rows are always allowed.
 	bytesPerRemembered = 8 << 10
-	leastRemembered    = 1000
+	minRemembered      = 1000
 )
 
 // Forget implements history.Store.
@@ -44,7 +46,7 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 			return err
 		}
 		through := int64(math.MaxInt64)
-		if r.Status == history.Dead || r.Status == history.Unknown { // it may be redriven
+		if r.Status == history.Dead || r.Status == history.Unknown { // the run may be redriven, so accept its later entries
 			through = r.Updated.UnixMicro()
 		}
 		return t.exec(`INSERT INTO sidestep_forgotten (run, namespace, flow, through, expires) VALUES (?, ?, ?, ?, ?)
@@ -71,7 +73,7 @@ func (t *tx) remove(rows []*row) error {
 	return t.send(labels, from("sidestep_stints"), from("sidestep_runs"))
 }
 
-// upTo returns the first rows that together have so many bytes, or all, and their bytes.
+// upTo returns the shortest prefix of rows whose size reaches bytes, or all rows if none does. It also returns their size.
 func upTo(rows []*row, bytes int64) (_ []*row, sum int64) {
 	for i, r := range rows {
 		if sum += r.bytes; sum >= bytes {
@@ -81,8 +83,8 @@ func upTo(rows []*row, bytes int64) (_ []*row, sum int64) {
 	return rows, sum
 }
 
-// Sweep deletes the runs that have expired or exceed the cap, and what only they have needed. If there are very many, it
-// leaves some for the next time.
+// Sweep deletes the runs that have expired or exceed the size cap, along with data that only they used. If there are very many,
+// it leaves some for the next call.
 func (db *DB) Sweep(ctx context.Context) error {
 	now := db.now()
 	for more := !db.Unused(); more && db.now().Sub(now) < sweepFor; {
@@ -97,7 +99,7 @@ func (db *DB) Sweep(ctx context.Context) error {
 			if more, err = db.trim(t, sweepBytes); more || err != nil {
 				return err
 			}
-			return t.tidy(now, max(leastRemembered, db.maxBytes.Load()/bytesPerRemembered))
+			return t.tidy(now, max(minRemembered, db.maxBytes.Load()/bytesPerRemembered))
 		})
 		if err != nil {
 			return err
@@ -106,9 +108,9 @@ func (db *DB) Sweep(ctx context.Context) error {
 	return db.finishErasing(ctx)
 }
 
-func (t *tx) tidy(now time.Time, mostRemembered int64) error {
+func (t *tx) tidy(now time.Time, maxRemembered int64) error {
 	grace := history.DefinitionGrace.Microseconds()
-	// A run that has started after a definition's grace cannot follow it: the definition would have been written again.
+	// A run that started after a definition's grace period cannot be using it, or the definition would have been rewritten.
 	err := t.exec(`DELETE FROM sidestep_definitions AS d WHERE written < ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
 		WHERE r.namespace = d.namespace AND r.flow = d.flow AND r.started < d.written + ?)`, now.UnixMicro()-grace, grace)
 	if err != nil {
@@ -124,18 +126,18 @@ func (t *tx) tidy(now time.Time, mostRemembered int64) error {
 	if err := t.exec("DELETE FROM sidestep_forgotten WHERE expires < ?", now.UnixMicro()); err != nil {
 		return err
 	}
-	if err := t.keepAtMost(mostRemembered, "sidestep_gaps", "began, namespace, flow", "began"); err != nil {
+	if err := t.keepAtMost(maxRemembered, "sidestep_gaps", "began, namespace, flow", "began"); err != nil {
 		return err
 	}
-	return t.keepAtMost(mostRemembered, "sidestep_forgotten", "run, namespace, flow", "expires")
+	return t.keepAtMost(maxRemembered, "sidestep_forgotten", "run, namespace, flow", "expires")
 }
 
-// keepAtMost deletes the oldest rows of the namespaces that have the most in a table.
-func (t *tx) keepAtMost(most int64, table, key, timeColumn string) error {
+// keepAtMost trims a table to limit rows, deleting the oldest rows of the namespaces that have the most.
+func (t *tx) keepAtMost(limit int64, table, key, timeColumn string) error {
 	var rows int64
-	if err := t.one("SELECT count(*) FROM "+table, nil, &rows); err != nil || rows <= most {
+	if err := t.one("SELECT count(*) FROM "+table, nil, &rows); err != nil || rows <= limit {
 		return err
 	}
 	return t.exec("DELETE FROM "+table+" WHERE ("+key+") IN (SELECT "+key+" FROM "+table+
-		" ORDER BY row_number() OVER (PARTITION BY namespace ORDER BY "+timeColumn+" DESC) DESC LIMIT ?)", rows-most)
+		" ORDER BY row_number() OVER (PARTITION BY namespace ORDER BY "+timeColumn+" DESC) DESC LIMIT ?)", rows-limit)
 }

@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// flowSizes has a row for the runs of each flow, and one for each definition with 200 bytes for its key. Definitions are not
-// counted in sidestep_flows, because older releases add and delete them without counting. Neither database reads a text for its length.
+// flowSizes yields one row with the size of each flow's runs, and one row per definition, allowing 200 bytes for its key.
+// sidestep_flows cannot track definitions, because older releases add and delete them without updating it. octet_length is cheap:
+// neither database reads the text.
 const flowSizes = `(SELECT namespace, flow, bytes FROM sidestep_flows
 	UNION ALL SELECT namespace, flow, octet_length(text) + 200 FROM sidestep_definitions) AS sizes`
 
-// graceAtCap takes the place of history.DefinitionGrace for a flow that is trimmed. A definition in use is written every minute.
+// graceAtCap replaces history.DefinitionGrace for a flow that is being trimmed. A definition in use is rewritten every minute.
 const graceAtCap = 10 * time.Minute
 
-// trim deletes runs and their definitions while the history exceeds its cap, but not much more than so many bytes. It takes the
-// oldest of the largest flow of the largest namespace, so that a busy flow does not push out the history of a quiet one.
+// trim deletes runs and their definitions while history exceeds its cap, up to about budget bytes. It deletes the oldest runs of
+// the largest flow in the largest namespace, so that a busy flow does not evict the history of a quiet one.
 func (db *DB) trim(t *tx, budget int64) (more bool, err error) {
 	for budget > 0 {
 		if err := t.writeTotals(); err != nil {
@@ -48,7 +49,7 @@ func (db *DB) trim(t *tx, budget int64) (more bool, err error) {
 	return true, nil
 }
 
-// trimRuns deletes about so many bytes of a flow's oldest runs.
+// trimRuns deletes a flow's oldest runs, freeing roughly the given number of bytes.
 func (t *tx) trimRuns(f flowName, bytes int64) (freed int64, _ error) {
 	oldest, err := t.runs(selectRuns+t.runsBy("flow")+" WHERE namespace = ? AND flow = ? ORDER BY started LIMIT ?", f.namespace, f.flow, sweepRuns)
 	if err != nil {
@@ -65,10 +66,10 @@ func (t *tx) trimRuns(f flowName, bytes int64) (freed int64, _ error) {
 	return freed, t.exec("UPDATE sidestep_flows SET trimmed = ? WHERE namespace = ? AND flow = ? AND coalesce(trimmed, 0) < ?", last, f.namespace, f.flow, last)
 }
 
-// size returns the bytes that are in use, and how many may be.
+// size returns the bytes in use and the effective size cap.
 func (db *DB) size(r *reader) (size, limit int64, err error) {
 	limit = db.maxBytes.Load()
-	if db.file == "" { // PostgreSQL's files do not shrink when rows are deleted, so their size cannot tell when to stop
+	if db.file == "" { // PostgreSQL's files do not shrink after deletes, so use our own accounting
 		err = r.one("SELECT CAST(coalesce(sum(bytes), 0) AS BIGINT) FROM "+flowSizes, nil, &size)
 		return size, limit, err
 	}
@@ -76,7 +77,7 @@ func (db *DB) size(r *reader) (size, limit int64, err error) {
 	err = r.one(`SELECT page_count * page_size, (page_count - freelist_count) * page_size
 		FROM pragma_page_count, pragma_freelist_count, pragma_page_size`, nil, &file, &size)
 	if _, free, err := db.space(filepath.Dir(db.file)); err == nil && free < diskReserve {
-		limit = min(limit, max(leastFile, file-file/16)) // new runs then fit into the pages of deleted ones
+		limit = min(limit, max(minFile, file-file/16)) // new runs then fit into the pages of deleted ones
 	}
 	return size, limit, err
 }

@@ -7,20 +7,21 @@ import (
 	"time"
 )
 
-// SQLite's files keep the pages of a deleted run until a checkpoint has emptied the write-ahead log. Any reader can hold that up,
-// also one in another process, so each sweep tries again.
+// SQLite's files retain a deleted run's pages until a checkpoint empties the write-ahead log. Any reader, even in another
+// process, can block the checkpoint, so each sweep retries it.
 
 // checkpointWait is how long a checkpoint waits for readers. Nothing is written meanwhile.
 const checkpointWait = 500 * time.Millisecond
 
 type walState struct {
-	// hasErased: a run was forgotten since the log was last emptied.
+	// hasErased is set if a run was forgotten since the write-ahead log was last emptied.
 	hasErased atomic.Bool
-	// wasEmptied is false at first, as the process before may have forgotten a run.
+	// wasEmptied starts as false to force one checkpoint, because the previous process may have forgotten a run.
 	wasEmptied atomic.Bool
 }
 
-// eraseFromFiles is called after a run was deleted. Of many runs in a row, only the first waits for a reader that stays.
+// eraseFromFiles checkpoints after a run is deleted. If readers already blocked the previous checkpoint, it does not wait for
+// them again.
 func (db *DB) eraseFromFiles(ctx context.Context) error {
 	return db.withWriter(ctx, func(ctx context.Context, w *writer) error {
 		if db.wal.hasErased.Swap(true) {

@@ -12,10 +12,10 @@ import (
 )
 
 var (
-	insertRuns   = insert("sidestep_runs", runColumns, "")
-	insertStints = insert("sidestep_stints", "n, stint, began, seq, entry", "")
-	insertLabels = insert("sidestep_labels", "name, value, started, n, namespace, flow", "ON CONFLICT DO NOTHING")
-	deleteLabels = bulk{"DELETE FROM sidestep_labels WHERE ", "(name = ? AND value = ? AND started = ? AND n = ? AND namespace = ? AND flow = ?)", " OR ", ""}
+	insertRuns        = insert("sidestep_runs", runColumns, "")
+	insertActivations = insert("sidestep_stints", "n, stint, began, seq, entry", "")
+	insertLabels      = insert("sidestep_labels", "name, value, started, n, namespace, flow", "ON CONFLICT DO NOTHING")
+	deleteLabels      = bulk{"DELETE FROM sidestep_labels WHERE ", "(name = ? AND value = ? AND started = ? AND n = ? AND namespace = ? AND flow = ?)", " OR ", ""}
 	// updateRuns leaves out the columns that later entries seldom change, so that SQLite leaves their indexes alone.
 	updateRuns  = replaceRuns("source, type, kind, definition, version, status, took, pace, updated, calls, retries, error, labels, progress, stints, bytes, keep, expires")
 	rewriteRuns = replaceRuns(strings.TrimPrefix(runColumns, "n, "))
@@ -51,28 +51,28 @@ func (db *DB) Write(ctx context.Context, b *history.Batch) error {
 		for i := range b.Definitions {
 			added += int64(len(b.Definitions[i].Text))
 		}
-		// Each write makes room for itself, so no rate of writes outruns the cap. Sweep does the rest when the cap is lowered.
+		// Each write frees space for itself, so writes can never outrun the cap. Sweep does the rest when the cap is lowered.
 		_, err = db.trim(t, 2*added)
 		return err
 	})
 }
 
-// stint is an entry, and its text in sidestep_stints.
-type stint struct {
+// activation is an entry together with its JSON encoding for sidestep_stints.
+type activation struct {
 	history.Entry
 	text string
 }
 
-// gather returns the entries run by run, each once. It needs no turn.
-func gather(entries []history.Entry) (runs [][]*stint) {
+// gather groups entries by run and drops duplicates. It does not need the write lock.
+func gather(entries []history.Entry) (runs [][]*activation) {
 	type identity struct {
-		run   int
-		stint string
+		run        int
+		activation string
 	}
 	places := make(map[history.Key]int, len(entries))
 	seen := make(map[identity]bool, len(entries))
 	for i := range entries {
-		s := &stint{Entry: fitEntry(entries[i])}
+		s := &activation{Entry: fitEntry(entries[i])}
 		place, known := places[s.Key]
 		if !known {
 			place, runs = len(runs), append(runs, nil)
@@ -80,7 +80,7 @@ func gather(entries []history.Entry) (runs [][]*stint) {
 		}
 		if id := (identity{place, s.Activation}); !seen[id] {
 			seen[id] = true
-			bare := s.Entry // without what the run's row has
+			bare := s.Entry // omit the fields that have their own columns
 			bare.Key, bare.Activation, bare.ID, bare.Source, bare.Type, bare.Kind = history.Key{}, "", "", "", "", ""
 			s.text = toJSON(&bare)
 			runs[place] = append(runs[place], s)
@@ -89,23 +89,23 @@ func gather(entries []history.Entry) (runs [][]*stint) {
 	return runs
 }
 
-// known is what the database has of the runs of a batch.
+// known holds what the database already stores about the runs in a batch.
 type known struct {
-	rows      map[history.Key]*row
-	forgotten map[history.Key]int64 // up to which beginning the stints are erased
-	stints    map[stintKey]bool
+	rows        map[history.Key]*row
+	forgotten   map[history.Key]int64 // activations that began up to this time (Unix µs) are erased
+	activations map[activationKey]bool
 }
 
-type stintKey struct {
-	n     int64
-	stint string
+type activationKey struct {
+	n          int64
+	activation string
 }
 
-func (t *tx) lookUp(runs [][]*stint) (*known, error) {
-	k := &known{make(map[history.Key]*row), make(map[history.Key]int64), make(map[stintKey]bool)}
+func (t *tx) lookUp(runs [][]*activation) (*known, error) {
+	k := &known{make(map[history.Key]*row), make(map[history.Key]int64), make(map[activationKey]bool)}
 	names := make([]any, len(runs))
-	for i, stints := range runs {
-		names[i] = stints[0].Run
+	for i, activations := range runs {
+		names[i] = activations[0].Run
 	}
 	err := t.eachIn(selectRuns+t.runsBy("run")+" WHERE run IN ", names, func(rows *sql.Rows) error {
 		r, err := scanRow(rows)
@@ -133,18 +133,18 @@ func (t *tx) lookUp(runs [][]*stint) (*known, error) {
 		return nil, err
 	}
 	stored := load{bulk: bulk{"SELECT n, stint FROM sidestep_stints WHERE ", "(n = ? AND stint = ?)", " OR ", ""}}
-	for _, stints := range runs {
-		if r := k.rows[stints[0].Key]; r != nil {
-			for _, s := range stints {
+	for _, activations := range runs {
+		if r := k.rows[activations[0].Key]; r != nil {
+			for _, s := range activations {
 				stored.add(r.n, s.Activation)
 			}
 		}
 	}
 	for query, args := range stored.statements(t.rows) {
 		err := t.each(query, args, func(rows *sql.Rows) error {
-			var key stintKey
-			err := rows.Scan(&key.n, &key.stint)
-			k.stints[key] = true
+			var key activationKey
+			err := rows.Scan(&key.n, &key.activation)
+			k.activations[key] = true
 			return err
 		})
 		if err != nil {
@@ -154,57 +154,57 @@ func (t *tx) lookUp(runs [][]*stint) (*known, error) {
 	return k, nil
 }
 
-// wanted returns the stints of a run that are to be stored. A forgotten run comes back only with new work, and not with the drop of
-// its dead letter. Nor does the status Unknown bring back a run that the cap has just deleted.
-func (k *known) wanted(stints []*stint) []*stint {
-	key := stints[0].Key
+// wanted returns the activations of a run that should be stored. Only new work brings back a forgotten run; dropping its dead
+// letter does not. Likewise, an Unknown status does not bring back a run that was just trimmed.
+func (k *known) wanted(activations []*activation) []*activation {
+	key := activations[0].Key
 	through, forgotten := k.forgotten[key]
-	if !forgotten && stints[0].Status != history.Unknown {
-		return stints
+	if !forgotten && activations[0].Status != history.Unknown {
+		return activations
 	}
-	stints = slices.DeleteFunc(slices.Clone(stints), func(s *stint) bool { return s.Began.UnixMicro() <= through })
-	if k.rows[key] == nil && !slices.ContainsFunc(stints, (*stint).works) {
+	activations = slices.DeleteFunc(slices.Clone(activations), func(s *activation) bool { return s.Began.UnixMicro() <= through })
+	if k.rows[key] == nil && !slices.ContainsFunc(activations, (*activation).works) {
 		return nil
 	}
-	return stints
+	return activations
 }
 
-func (s *stint) works() bool {
+func (s *activation) works() bool {
 	return slices.ContainsFunc(s.Steps, func(step history.Step) bool {
 		return step.Kind != history.Dropped && step.Kind != history.Expired && step.Kind != history.Cancel
 	})
 }
 
-// addRuns stores the stints that are new, and returns about how many bytes they take.
-func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
+// addRuns stores the new activations and returns their approximate size in bytes.
+func (t *tx) addRuns(runs [][]*activation) (added int64, err error) {
 	k, err := t.lookUp(runs)
 	if err != nil {
 		return 0, err
 	}
 	fresh, updated, rewritten := load{bulk: insertRuns}, load{bulk: updateRuns}, load{bulk: rewriteRuns}
-	texts, oldLabels, labels := load{bulk: insertStints}, load{bulk: deleteLabels}, load{bulk: insertLabels}
+	texts, oldLabels, labels := load{bulk: insertActivations}, load{bulk: deleteLabels}, load{bulk: insertLabels}
 	fresh.values = slices.Grow(fresh.values, len(runs)*strings.Count(fresh.item, "?"))
-	for _, stints := range runs {
-		if stints = k.wanted(stints); len(stints) == 0 {
+	for _, activations := range runs {
+		if activations = k.wanted(activations); len(activations) == 0 {
 			continue
 		}
-		r := k.rows[stints[0].Key]
+		r := k.rows[activations[0].Key]
 		if r == nil {
 			t.lastRun++
 			r = &row{n: t.lastRun}
 		}
 		was := *r
 		was.Labels = maps.Clone(r.Labels)
-		for _, s := range stints {
-			if !k.stints[stintKey{r.n, s.Activation}] {
+		for _, s := range activations {
+			if !k.activations[activationKey{r.n, s.Activation}] {
 				r.add(s)
 				texts.add(r.n, s.Activation, s.Began.UnixMicro(), s.Seq, s.text)
 			}
 		}
 		switch {
-		case r.stints == was.stints:
+		case r.activations == was.activations:
 			continue
-		case was.stints == 0:
+		case was.activations == 0:
 			r.addTo(&fresh)
 		case r.ID == was.ID && r.workflowID == was.workflowID && r.Started.Equal(was.Started):
 			r.addTo(&updated)
@@ -215,7 +215,7 @@ func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
 			was.addLabelsTo(&oldLabels)
 			r.addLabelsTo(&labels)
 		}
-		if was.stints > 0 {
+		if was.activations > 0 {
 			t.count(&was, -1)
 		}
 		t.count(r, +1)
@@ -227,8 +227,8 @@ func (t *tx) addRuns(runs [][]*stint) (added int64, err error) {
 	return added, t.exec("UPDATE sidestep_schema SET last_run = ?", t.lastRun)
 }
 
-func (r *row) add(s *stint) {
-	if r.stints == 0 {
+func (r *row) add(s *activation) {
+	if r.activations == 0 {
 		r.bytes = int64(runOverhead + 2*(len(s.Namespace)+len(s.Flow)+len(s.Run)+len(s.ID)) + len(s.Source) + len(s.Type) + len(s.Definition))
 	}
 	for name, value := range s.Labels {
@@ -240,8 +240,8 @@ func (r *row) add(s *stint) {
 	if s.WorkflowID != "" {
 		r.workflowID = sql.NullString{String: s.WorkflowID, Valid: true}
 	}
-	r.stints++
-	r.bytes += int64(stintOverhead + len(s.text))
+	r.activations++
+	r.bytes += int64(activationOverhead + len(s.text))
 	r.keep = max(r.keep, s.Keep)
 }
 
@@ -261,7 +261,7 @@ type group struct {
 	status              history.Status
 }
 
-// count adds a run to the totals, or with -1 takes it away.
+// count adds a run to the totals, or subtracts it if sign is -1.
 func (t *tx) count(r *row, sign int64) {
 	name := flowName{r.Namespace, r.Flow}
 	t.counts[group{name, r.Started.Truncate(time.Minute).UnixMicro(), r.Definition, r.Version, r.Status}] += sign

@@ -17,8 +17,8 @@ type writer struct {
 	prepared   map[string]*sql.Stmt
 }
 
-// writerCache holds the inner pages of SQLite's indexes, and those that one batch changes. The number is in KiB.
-// The journal of a statement with many rows stays in memory too, and would else be a temporary file.
+// writerCache sizes SQLite's cache (in KiB) to hold the inner index pages and the pages that one batch changes. It also keeps the
+// journal of a multi-row statement in memory instead of in a temporary file.
 const writerCache = "PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY"
 
 func newWriter(ctx context.Context, db *DB, pool *sql.DB) (*writer, error) {
@@ -38,10 +38,10 @@ func newWriter(ctx context.Context, db *DB, pool *sql.DB) (*writer, error) {
 }
 
 func (w *writer) close() {
-	for _, s := range w.prepared { // or SQLite would keep the connection, and its locks
+	for _, s := range w.prepared { // open statements would keep the SQLite connection and its locks alive
 		s.Close()
 	}
-	// Only this error keeps the connection, and a transaction that it may have, from returning to the pool.
+	// ErrBadConn is the only way to discard the connection. Otherwise it would return to the pool, possibly in mid-transaction.
 	_ = w.conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 
@@ -88,15 +88,15 @@ func (r *reader) each(query string, args []any, f func(*sql.Rows) error) error {
 	return rows.Err()
 }
 
-// one reads the only row of a query. If there is none, it changes nothing.
+// one scans the single row of a query. If there is no row, it leaves the destinations unchanged.
 func (r *reader) one(query string, args []any, into ...any) error {
 	return r.each(query, args, func(rows *sql.Rows) error { return rows.Scan(into...) })
 }
 
-// eachIn is each for a query that ends in "IN ", and any number of values.
+// eachIn is like each, for a query that ends in "IN ". It accepts any number of values.
 func (r *reader) eachIn(query string, values []any, f func(*sql.Rows) error) error {
-	const length = 32 // always, so that one prepared statement does
-	query += marks(length)
+	const length = 32 // fixed, so that one prepared statement is enough
+	query += placeholders(length)
 	for some := range slices.Chunk(values, length) {
 		if err := r.each(query, append(some, make([]any, length-len(some))...), f); err != nil {
 			return err
@@ -157,7 +157,7 @@ type bulk struct{ head, item, between, tail string }
 
 // insert returns the statement that adds rows to a table.
 func insert(table, columns, tail string) bulk {
-	return bulk{"INSERT INTO " + table + " (" + columns + ") VALUES ", marks(strings.Count(columns, ",") + 1), ",", " " + tail}
+	return bulk{"INSERT INTO " + table + " (" + columns + ") VALUES ", placeholders(strings.Count(columns, ",") + 1), ",", " " + tail}
 }
 
 // load is a statement with the values of all its rows, one row after the other.
@@ -168,11 +168,11 @@ type load struct {
 
 func (l *load) add(values ...any) { l.values = append(l.values, values...) }
 
-// statements yields the load in parts of at most so many rows. They have few different lengths, as each is prepared.
-func (l *load) statements(most int) iter.Seq2[string, []any] {
+// statements splits the load into statements of up to limit rows. Row counts are powers of four, to keep prepared statements few.
+func (l *load) statements(limit int) iter.Seq2[string, []any] {
 	return func(yield func(string, []any) bool) {
 		width := strings.Count(l.item, "?")
-		for rows, values := most, l.values; len(values) > 0; rows /= 4 {
+		for rows, values := limit, l.values; len(values) > 0; rows /= 4 {
 			statement := l.head + l.item + strings.Repeat(l.between+l.item, rows-1) + l.tail
 			for n := rows * width; len(values) >= n; values = values[n:] {
 				if !yield(statement, values[:n]) {
@@ -183,7 +183,7 @@ func (l *load) statements(most int) iter.Seq2[string, []any] {
 	}
 }
 
-// insertedRows is dialect.rows for a plain insert. It opens each index once for all its rows.
+// insertedRows replaces dialect.rows for plain inserts, because a multi-row insert opens each index only once.
 const insertedRows = 64
 
 // send runs the loads in their order.

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// tlsParameters are the parameters of PostgreSQL's URLs that name files, by the keys of a Secret.
+// tlsParameters maps the keys of a Secret to the PostgreSQL URL parameters that take those files.
 var tlsParameters = map[string]string{"ca.crt": "sslrootcert", "tls.crt": "sslcert", "tls.key": "sslkey"}
 
 // login returns a function that reads the present credentials.
@@ -50,10 +50,10 @@ func (k *Keeper) withSecret(ctx context.Context, p manifest.Postgres) (manifest.
 			query.Set(parameter, files[key])
 		}
 	}
-	if files["ca.crt"] != "" && !query.Has("sslmode") { // PostgreSQL's default would check nothing
+	if files["ca.crt"] != "" && !query.Has("sslmode") { // PostgreSQL's default mode would not verify the certificate
 		query.Set("sslmode", "verify-full")
 	}
-	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20") // a plus is no space to PostgreSQL
+	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20") // PostgreSQL does not decode + as a space
 	p.URL = u.String()
 	return p, nil
 }

@@ -1,4 +1,4 @@
-// Package runhistory gives a dispatcher the database of runs that its settings name, sweeps it, and reports how it is.
+// Package runhistory opens the history database that a dispatcher's settings select, sweeps it, and reports its health.
 package runhistory
 
 import (
@@ -20,8 +20,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// sweepEvery is how long an expired run may stay, and how old the metrics may be.
-const sweepEvery = 15 * time.Second
+// sweepInterval is the time between sweeps, which delete expired runs and refresh the metrics.
+const sweepInterval = 15 * time.Second
 
 // Database is a *historydb.DB, in this process or in another.
 type Database interface {
@@ -31,16 +31,16 @@ type Database interface {
 	Close() error
 }
 
-// Postgres is Open of package with/postgres.
+// Postgres is the type of the function Open in with/postgres.
 type Postgres = func(login func(context.Context) (url, password string, err error)) *sql.DB
 
-// Keeper follows the settings. Call Use before its other methods.
+// Keeper manages the history database as the settings change. Call Use before its other methods.
 type Keeper struct {
-	// Default is used unless the settings name a PostgreSQL. nil: the program has no SQLite.
+	// Default is used unless the settings select PostgreSQL. It is nil if the program was built without SQLite.
 	Default Database
-	// Postgres is nil if the program has no client of it.
+	// Postgres is nil if the program was built without a PostgreSQL driver.
 	Postgres Postgres
-	// Secrets is secrets.Mirror.Keep, on a cluster.
+	// Secrets returns the files that mirror a Kubernetes Secret. On a cluster it is secrets.Mirror.Keep.
 	Secrets func(ctx context.Context, who, secret string) (files map[string]string, err error)
 	Logger  *slog.Logger
 
@@ -49,7 +49,7 @@ type Keeper struct {
 	closing sync.WaitGroup
 }
 
-// choice is what is in effect: either db or off.
+// choice is the configuration in effect. Exactly one of db and off is set.
 type choice struct {
 	config manifest.Config
 	db     Database
@@ -62,8 +62,7 @@ type health struct {
 	err error
 }
 
-// Use applies settings, and waits for no database. If off is not "", it says why there can be no history.
-// Calls must not overlap.
+// Use applies settings without waiting for a database. A non-empty off disables history and gives the reason. Calls must not overlap.
 func (k *Keeper) Use(c *manifest.Config, off string) {
 	was, next := cmp.Or(k.choice.Load(), new(choice)), &choice{config: *c}
 	switch p := c.RunHistory.Postgres; {
@@ -95,7 +94,7 @@ func (k *Keeper) Use(c *manifest.Config, off string) {
 	}
 }
 
-// retire closes a PostgreSQL in the background: a write to a server that is away may be under way.
+// retire closes a PostgreSQL database in the background, because Close may block on a write to an unavailable server.
 func (k *Keeper) retire(db Database) {
 	if db != nil && db != k.Default {
 		k.closing.Go(func() { _ = db.Close() })
@@ -118,7 +117,7 @@ var errOwnBackend = fmt.Errorf("%w: the namespace has a backend of its own: add 
 
 // Run sweeps the database until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
-	for ok := true; ok; ok = sleep.For(ctx, sweepEvery) {
+	for ok := true; ok; ok = sleep.For(ctx, sweepInterval) {
 		k.sweep(ctx)
 	}
 }

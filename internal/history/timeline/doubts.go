@@ -10,9 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// Hops do not tell everything. An edit moves waiting events to other subscriptions without a hop; a process that
-// starts has not seen which branches an event was sent to; and the hops of a dispatcher that is gone are lost. This
-// file finds out where the hops leave the event's place open, so that it is said to be not known.
+// Hops can be incomplete: an edit moves waiting events without a hop, a restarted process has not seen earlier fan-outs, and a
+// dead dispatcher's hops are lost. This file detects such cases, so that the event's position is reported as not known.
 
 // Left counts the events that a whole flow has in the store.
 type Left struct{ Waiting, DeadLetters int64 }
@@ -32,7 +31,7 @@ func (w *whereabouts) stepIn(channel string) *adminapi.Step {
 	return &w.Steps[at]
 }
 
-// sameFlow reports whether two channels are one, or are parts of one Sequence or Parallel.
+// sameFlow reports whether two channels are identical or belong to the same flow.
 func sameFlow(a, b string) bool {
 	flow, kind := adminapi.FlowOf(a)
 	other, otherKind := adminapi.FlowOf(b)
@@ -46,7 +45,7 @@ func isSequence(channel string) bool {
 
 func channelOf(h *adminapi.Hop) string { return h.Namespace + "/" + h.Channel }
 
-// channel returns the channel in which the event stays.
+// channel returns the channel that holds the event during this stay.
 func (s *stay) channel(at string) string {
 	if channel, is := strings.CutPrefix(at, inChannel); is {
 		return channel
@@ -63,7 +62,7 @@ func (w *whereabouts) edited(channel string, since, until time.Time) bool {
 	return s != nil && s.Edited.After(since) && (until.IsZero() || !s.Edited.After(until) || s.EditedBefore.After(since))
 }
 
-// overtakes ends the stays that a hop shows to be over, although it is made for another subscription.
+// overtakes removes the event's positions at other subscriptions that hop h shows to be outdated.
 func (w *whereabouts) overtakes(h *adminapi.Hop) {
 	here := channelOf(h)
 	if s, again := w.at[subscriptionOf(h)]; again && h.Leg == adminapi.ToStep && (h.Travel == adminapi.ShortCircuited || s.letter != nil) {
@@ -82,14 +81,14 @@ func (w *whereabouts) overtakes(h *adminapi.Hop) {
 				w.doubt(here, s.since, wasEdited)
 			}
 		case at != subscriptionOf(h) && (!w.certain(s.since) || w.edited(here, s.chain, h.Start)):
-			delete(w.at, at) // in a Sequence an event is at one place
+			delete(w.at, at) // an event has only one position in a Sequence
 		case at != subscriptionOf(h) && h.Leg == adminapi.ToStep && h.Travel == adminapi.Stored && s.onlyInMemory():
-			delete(w.at, at) // its chain has begun again
+			delete(w.at, at) // the chain of calls has restarted from the log
 		}
 	}
 }
 
-// Why the hops of an event may not show all places that it is at.
+// Reasons why an event's hops may not show all its positions.
 const (
 	wasEdited = "its flow was edited while it waited"
 	cameTwice = "it was sent to a step twice under the same id"
@@ -97,7 +96,7 @@ const (
 	notSeen   = "its way to other steps is not remembered"
 )
 
-// doubt says that an event may be in the flow of a channel, at a place that its hops do not show.
+// doubt records that an event may be somewhere in a channel's flow that its hops do not show.
 type doubt struct {
 	channel string
 	since   time.Time
@@ -110,7 +109,7 @@ func (w *whereabouts) doubt(channel string, since time.Time, because string) {
 	}
 }
 
-// doubtBeginning doubts an event whose first remembered hop is in a flow that sends events to several steps at once.
+// doubtBeginning records a doubt if the event's first hops are missing and its flow fans out to several steps.
 func (w *whereabouts) doubtBeginning() {
 	first := w.first()
 	if first.Leg == adminapi.FromOutside || isSequence(channelOf(first)) {
@@ -131,8 +130,8 @@ func (w *whereabouts) first() *adminapi.Hop {
 	return &w.event.Hops[0]
 }
 
-// doubtEdits takes out the stays of events that waited while their Parallel or channel was edited. Each branch had a
-// copy of the event, and the hops do not tell which copy has moved where.
+// doubtEdits discards the positions where the event was waiting while its Parallel or channel was edited. Each branch had a copy
+// of the event, and the hops do not show where each copy moved.
 func (w *whereabouts) doubtEdits() {
 	for _, at := range slices.Sorted(maps.Keys(w.at)) {
 		s := w.at[at]
@@ -154,8 +153,8 @@ func (w *whereabouts) passesOver(filter *adminapi.Step, s *stay) bool {
 	})
 }
 
-// moved reports whether an edit of its Sequence may have given a waiting event another subscription. An event that
-// no step has had begins at the first step, whichever that is.
+// moved reports whether an edit to a Sequence may have moved a waiting event to another subscription. An event that has not yet
+// reached any step is unaffected: it starts at whichever step is now first.
 func (w *whereabouts) moved(at string, s *stay) bool {
 	channel := s.channel(at)
 	if at == inChannel+channel && (strings.HasSuffix(channel, "-0") || len(w.unreached(channel, s)) == 0) {
@@ -164,14 +163,14 @@ func (w *whereabouts) moved(at string, s *stay) bool {
 	return isSequence(channel) && (w.edited(channel, s.chain, time.Time{}) || w.isRedrivenElsewhere(at, s))
 }
 
-// isRedrivenElsewhere reports whether a dead letter was sent again at a subscription that no longer has its step.
+// isRedrivenElsewhere reports whether a dead letter was redriven to a subscription that now serves a different step.
 func (w *whereabouts) isRedrivenElsewhere(at string, s *stay) bool {
 	step := w.step(at)
 	return s.stored != nil && s.stored.Ending == adminapi.Redriven && step != nil && !step.Edited.IsZero() && step.Name != stepOf(s.stored)
 }
 
-// afterEdit is where an event is that waited while its Sequence was edited. It waits for the step that it has failed
-// at, whichever number that has now; of another event the hops do not tell which step it was stored for.
+// afterEdit locates an event that was waiting while its Sequence was edited. A failed event waits for the step where it failed,
+// wherever that step is now. For other events, the hops do not identify the step.
 func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 	flow := w.stepIn(channel)
 	for i := range w.Steps {
@@ -185,14 +184,14 @@ func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 	return adminapi.Now{State: adminapi.Waiting, Since: s.since, Flow: flow.Flow, Text: "for a step of " + Place(flow.Flow), Because: wasEdited}
 }
 
-// settling is how long the store may take to count an event, or the hops to show that it has gone on.
-const settling = 5 * time.Second
+// reportingDelay is how long the store's counts and the hops may lag behind an event's real position.
+const reportingDelay = 5 * time.Second
 
-// checked returns n, unless n says that the event waits in a flow in which the store has no event. Then a dispatcher
-// has delivered it whose hops are not at hand.
+// checked verifies position n against the store. If n is waiting but its flow has no backlog, the position becomes not known: a
+// dispatcher whose hops are unavailable must have delivered the event.
 func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	s := w.step(n.Subscription)
-	if n.State != adminapi.Waiting || s == nil || w.Backlog == nil || w.Left == nil || w.Now.Sub(n.Since) < settling || len(w.event.UnderWay) > 0 {
+	if n.State != adminapi.Waiting || s == nil || w.Backlog == nil || w.Left == nil || w.Now.Sub(n.Since) < reportingDelay || len(w.event.UnderWay) > 0 {
 		return n
 	}
 	if own := w.Backlog(s); own == nil || own.Lag+own.Later > 0 {
@@ -204,8 +203,8 @@ func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	return w.about(n.Subscription, w.lost(n.Subscription, n.Since))
 }
 
-// withDoubts adds to the places of an event that others are not known, unless the store has nothing in those flows.
-// It adds nothing where the event is known not to be done, and nothing that it waited for is in doubt.
+// withDoubts adds a "not known" position for each doubt, unless the store has no events in that flow. If the event is already
+// known to be unfinished, only doubts caused by an edit are added.
 func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 	open := slices.ContainsFunc(all, func(n adminapi.Now) bool {
 		return n.State != adminapi.Done && n.State != adminapi.Faulted && n.State != adminapi.Gone
@@ -232,7 +231,7 @@ func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 		}
 		all = append(all, n)
 	}
-	// That one of its ways has ended does not make an event done.
+	// An event is done only if all its branches are done.
 	done := func(n adminapi.Now) bool { return n.State == adminapi.Done }
 	if slices.ContainsFunc(all, func(n adminapi.Now) bool { return !done(n) }) {
 		all = slices.DeleteFunc(all, done)

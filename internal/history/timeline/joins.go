@@ -9,10 +9,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// Two kinds of hops are about a join, and have its key in For. They are told by the side log that they name.
+// A join's hops are recognised by these side log suffixes in Hop.Dest. Such hops carry the join key in Hop.For.
 const (
-	toJoin   = "/join-ordered"       // a part is handed in
-	fromJoin = "/join-parts-ordered" // the joined event is the answer to a part
+	toJoin   = "/join-ordered"       // a part enters the join
+	fromJoin = "/join-parts-ordered" // the joined event leaves, recorded as the answer to a part
 )
 
 // isJoin reports whether a destination is a side log of a join.
@@ -20,15 +20,15 @@ func isJoin(dest string) bool {
 	return !strings.Contains(dest, "://") && (strings.HasSuffix(dest, toJoin) || strings.HasSuffix(dest, fromJoin))
 }
 
-// inMemory reports whether a hop of a join has stored nothing: its part was the last one, or goes on.
+// inMemory reports whether a join hop wrote nothing to the log, because its part was the last to arrive or is leaving the join.
 func inMemory(h *adminapi.Hop) bool { return isJoin(h.Dest) && h.Status == http.StatusOK }
 
-// sameJoining reports whether two hops tell of one joined event. Each part has such a hop.
+// sameJoining reports whether two hops record the same joined event. Each part of the join has such a hop.
 func sameJoining(a, b *adminapi.Hop) bool {
 	return strings.HasSuffix(a.Dest, fromJoin) && a.Dest == b.Dest && a.For == b.For && a.Start.Equal(b.Start)
 }
 
-// followJoin is follow for the hops of a join. It reports false for all others.
+// followJoin updates the event's positions for a successful join hop. It returns false for any other hop.
 func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	if !isJoin(h.Dest) || h.Failed() {
 		return false
@@ -39,20 +39,20 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	w.last = nil
 	if strings.HasSuffix(h.Dest, fromJoin) {
 		delete(w.parts, h.For)
-		if w.isAtHost(h) { // the joined event's hops name that step, too, and hide what it still has
+		if w.isAtHost(h) { // the joined event's hops use the same subscription, and hide the copy still at that step
 			w.doubt(channelOf(h), h.Start, notJoined)
 		}
 		return true
 	}
 	w.arrived(h)
-	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil { // a branch that failed has a dead letter to make
+	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil { // a failed branch has yet to store its dead letter
 		delete(w.at, at)
 	}
 	w.parts[h.For] = h
 	return true
 }
 
-// isAtHost reports whether the step that hosts a join still has the event when the joined event goes on.
+// isAtHost reports whether the event is still at the step that hosts the join when the joined event leaves.
 func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	host := subscriptionOf(joined)
 	return w.at[host] != nil || slices.ContainsFunc(w.event.UnderWay, func(h adminapi.Hop) bool {
@@ -60,7 +60,7 @@ func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	})
 }
 
-// inJoins returns the places of the parts that no hop has taken out of their joins.
+// inJoins returns the positions of the parts that, according to the hops, are still in a join.
 func (w *whereabouts) inJoins() (all []adminapi.Now) {
 	for _, key := range slices.Sorted(maps.Keys(w.parts)) {
 		n := w.inJoin(w.parts[key])
@@ -93,7 +93,7 @@ func (w *whereabouts) inJoin(h *adminapi.Hop) adminapi.Now {
 			n.Because = "no dispatcher leads the join just now: its first step is paused, or another one takes over"
 		}
 	}
-	if known && w.Now.Sub(h.End()) >= settling {
+	if known && w.Now.Sub(h.End()) >= reportingDelay {
 		n.Text, n.Because = "since "+wait+" has ended", "it was dropped, or its further way is not remembered"
 	}
 	return w.about(subscriptionOf(h), n)
@@ -106,7 +106,7 @@ func (w *whereabouts) joins() ([]adminapi.Join, bool) {
 	return w.waits()
 }
 
-// joinsOnce returns a function that asks k.Joins for the waits of all events seen, once.
+// joinsOnce returns a function that queries k.Joins for the waits of all events in seen, and caches the result.
 func joinsOnce(k *Known, seen *adminapi.Seen, namespace string) func() ([]adminapi.Join, bool) {
 	var joins []adminapi.Join
 	asked, known := false, false
@@ -132,7 +132,7 @@ func joinsOnce(k *Known, seen *adminapi.Seen, namespace string) func() ([]admina
 
 const noAnswerYet = "nobody has posted to its link yet"
 
-// OfWait is where an event is that waits in a join.
+// OfWait returns the position of an event that is waiting in a join.
 func OfWait(j *adminapi.Join, w *adminapi.Wait) adminapi.Now {
 	come, missing := w.Names()
 	n := adminapi.Now{

@@ -8,18 +8,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// Journey is the recorded way of one event.
+// Journey is the recorded timeline of one event.
 type Journey struct {
-	// Title and About are the line above its way.
+	// Title and About form the heading above the timeline.
 	Title, About string
-	// Channel is where it was posted, at the time Posted, and Accepted is how long that took.
-	// "": nobody saw that, and its way begins with the first hop.
+	// Channel and Posted are where and when the event was posted, and Accepted is how long the post took. If Channel is empty,
+	// the post was not observed and the timeline begins with the first hop.
 	Channel  string
 	Posted   time.Time
 	Accepted time.Duration
 	// Hops in the order in which they began.
 	Hops []adminapi.Hop
-	// Recorded: they are from history, which does not know how the event has travelled.
+	// Recorded is set if the hops come from history, which does not record Hop.Travel.
 	Recorded bool
 }
 
@@ -43,17 +43,17 @@ func (j *Journey) end() time.Duration {
 // Tally sums up a journey's hops.
 type Tally struct {
 	Total  time.Duration
-	Steps  time.Duration // in which a step, or more than one, was at work
-	Pauses time.Duration // before another attempt, and nothing else going on
-	Waits  time.Duration // for a person, the other parts of a join, or a time of delivery, and nothing else going on
-	Hidden time.Duration // of the hops that are not shown
-	Rest   time.Duration // Sidestep and the network
+	Steps  time.Duration // time in which at least one step was working
+	Pauses time.Duration // time spent only waiting for a retry
+	Waits  time.Duration // time spent only waiting for a person, a join or delayed delivery
+	Hidden time.Duration // time covered by omitted hops
+	Rest   time.Duration // remaining time, spent in Sidestep and the network
 
-	Writes      int // to the log
+	Writes      int // writes to the log
 	Calls       int // attempts to hand the event to a step or a sink
-	Short       int // of them without the log
-	Failures    int // of them
-	DeadLetters int // that were taken
+	Short       int // calls that bypassed the log
+	Failures    int // calls that failed
+	DeadLetters int // dead letters that a sink accepted
 }
 
 // Tally adds up the hops.
@@ -104,10 +104,10 @@ func (j *Journey) Tally() Tally {
 	return t
 }
 
-// waits returns the times in which the event waited in a join, for a late answer, for its time, or as a dead letter.
+// waits returns the periods that the event spent in a join, awaiting a late answer or delayed delivery, or as a dead letter.
 func (j *Journey) waits() (all []span) {
 	begin, end := j.begin(), j.end()
-	began := make(map[string]time.Duration) // by the key of a join, or the subscription of a dead letter
+	began := make(map[string]time.Duration) // start of each wait, keyed by join key or a dead letter's subscription
 	for i := range j.Hops {
 		h := &j.Hops[i]
 		start, key := h.Start.Sub(begin), h.For

@@ -20,7 +20,7 @@ func (w *whereabouts) deadLetter(at string, s *stay) adminapi.Now {
 	letters, known := w.Letters()
 	names := w.event.Names()
 	channel := channelOf(s.letter)
-	edited := w.edited(channel, s.chain, time.Time{}) // then the dead letter may have moved with its step
+	edited := w.edited(channel, s.chain, time.Time{}) // an edit may have moved the dead letter with its step
 	for i := range letters {
 		l := &letters[i]
 		same := l.Subscription == at
@@ -34,10 +34,10 @@ func (w *whereabouts) deadLetter(at string, s *stay) adminapi.Now {
 		}
 	}
 	if known && (edited || !w.certain(s.since)) {
-		return w.about(at, w.lost("", s.since)) // it may have been redriven, or be where it is not looked for
+		return w.about(at, w.lost("", s.since)) // the dead letter may have been redriven or moved
 	}
 	if known {
-		// A dispatcher whose hops are not at hand may have sent it again.
+		// A dispatcher whose hops are unavailable may have redriven the dead letter.
 		n.State, n.Text = adminapi.NotKnown, "since it was a dead letter at "+step+": it was sent again, was dropped or has expired"
 	}
 	return n

@@ -6,15 +6,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// mostAsked limits how many steps and flows the store is asked about for one list of events.
-const mostAsked = 16
+// maxQueries limits the backlog queries to the store for one list of events.
+const maxQueries = 16
 
 // longestQuery is how many bytes of names fit into a request.
 const longestQuery = 32 << 10
 
-// Locate sets Event.Now of all events that were seen, chosen by c. letters and flows are asked only
-// the questions that the hops leave open: which dead letters are still in the store, and how many
-// events wait for a step.
+// Locate sets Event.Now for every event in seen, which is the result of query c. Where the hops are not enough, it calls letters
+// to find stored dead letters, and flows to get a step's backlog.
 func Locate(
 	seen *adminapi.Seen, k *Known, c adminapi.Choice,
 	letters func(adminapi.Choice) ([]adminapi.DeadLetter, error), flows func(adminapi.Choice) ([]adminapi.Step, error),
@@ -23,7 +22,7 @@ func Locate(
 	var inStore []adminapi.DeadLetter
 	asked, known := false, false
 	k.Letters = func() ([]adminapi.DeadLetter, bool) {
-		if !asked { // once for all events
+		if !asked { // one query serves all events
 			asked = true
 			var names []adminapi.EventName
 			for i := range seen.Events {
@@ -43,7 +42,7 @@ func Locate(
 	answers := make(map[[3]string][]adminapi.Step)
 	ask := func(flow, channel, subscription string) []adminapi.Step {
 		key := [3]string{flow, channel, subscription}
-		if _, asked := answers[key]; !asked && len(answers) < mostAsked {
+		if _, asked := answers[key]; !asked && len(answers) < maxQueries {
 			all, err := flows(adminapi.Choice{Namespace: c.Namespace, Flow: flow, Channel: channel, Subscription: subscription})
 			if err != nil || slices.ContainsFunc(all, func(s adminapi.Step) bool { return s.Problem != "" }) {
 				all = nil

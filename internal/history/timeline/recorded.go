@@ -15,11 +15,11 @@ import (
 // WorkflowKind is the Kind of a workflow's run in history.
 const WorkflowKind = "Workflow"
 
-// OfRecorded turns a run in history into hops, so that it is drawn as a remembered event is. Nothing is guessed: its
-// Now is the end that was recorded.
+// OfRecorded converts a run from history into hops, so that it can be drawn like a recent event. Event.Now is the recorded
+// outcome; nothing is inferred.
 func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
-	t := telling{run: &adminapi.ToldRun{Summary: r.Summary, Tasks: r.Tasks, HasData: r.HasData}}
-	t.add(t.mark(adminapi.Began, "", r.Started))
+	t := hopBuilder{run: &adminapi.ToldRun{Summary: r.Summary, Tasks: r.Tasks, HasData: r.HasData}}
+	t.add(t.marker(adminapi.Began, "", r.Started))
 	unseen := r.Calls
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -32,7 +32,7 @@ func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
 	last := &t.hops[len(t.hops)-1]
 	last.Began = append(last.Began, t.began...)
 	if r.Status == history.Completed {
-		t.hops = append(t.hops, t.mark(adminapi.Completed, "", r.Ended))
+		t.hops = append(t.hops, t.marker(adminapi.Completed, "", r.Ended))
 	}
 	slices.SortStableFunc(t.hops, func(a, b adminapi.Hop) int { return cmp.Compare(a.Start.UnixMicro(), b.Start.UnixMicro()) })
 	setRealPauses(t.hops)
@@ -52,8 +52,8 @@ func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
 	return e
 }
 
-// setRealPauses replaces a planned pause by the time until the next attempt, which a busy server or a restart may have put off.
-// Where the rounds of a parallel loop wait together, nothing says whose attempt comes next, and the plan stays.
+// setRealPauses replaces each planned retry delay with the actual one, which a busy server or a restart may have lengthened. It
+// keeps the planned delay if iterations of a parallel loop wait together, because their attempts cannot be told apart.
 func setRealPauses(hops []adminapi.Hop) {
 	type attempt struct {
 		task, dest string
@@ -75,7 +75,7 @@ func setRealPauses(hops []adminapi.Hop) {
 	}
 }
 
-// afterLongestGap returns the hop before which the stints are missing that a Store has left out.
+// afterLongestGap returns the index of the hop after the longest gap in time. Omitted activations are assumed to belong there.
 func afterLongestGap(hops []adminapi.Hop) (at int) {
 	var longest time.Duration
 	for i := 1; i < len(hops); i++ {
@@ -86,21 +86,21 @@ func afterLongestGap(hops []adminapi.Hop) (at int) {
 	return at
 }
 
-// telling collects the hops of one run.
-type telling struct {
+// hopBuilder collects the hops of one run.
+type hopBuilder struct {
 	run   *adminapi.ToldRun
 	hops  []adminapi.Hop
-	began []adminapi.Begun // since the last hop
-	// sink has its last dead letter, and deleted says in words that this is gone.
+	began []adminapi.Begun // tasks started since the last hop
+	// sink is the sink that received the run's last dead letter. deleted is the phrase to append if the dead letter was deleted.
 	sink, deleted string
 }
 
-func (t *telling) add(h adminapi.Hop) {
+func (t *hopBuilder) add(h adminapi.Hop) {
 	h.Began, t.began = t.began, nil
 	if n := len(t.hops); n > 0 && isWait(&h) && isWait(&t.hops[n-1]) && t.hops[n-1].Start.Equal(h.Start) {
 		for _, branch := range []*adminapi.Hop{&h, &t.hops[n-1]} {
 			if branch.Ending == adminapi.Sleeps {
-				branch.Due = nil // it is when the first of the branches wakes
+				branch.Due = nil // Due is the earliest wake-up of any branch, not necessarily this one
 			}
 		}
 	}
@@ -109,8 +109,8 @@ func (t *telling) add(h adminapi.Hop) {
 
 func isWait(h *adminapi.Hop) bool { return h.Ending == adminapi.Waits || h.Ending == adminapi.Sleeps }
 
-// mark returns a hop at a task or step; at "", of the whole run.
-func (t *telling) mark(ending, at string, when time.Time) adminapi.Hop {
+// marker returns a hop for the task or step named at. If at is empty, the hop applies to the entire run.
+func (t *hopBuilder) marker(ending, at string, when time.Time) adminapi.Hop {
 	r := t.run
 	return adminapi.Hop{
 		Start: when, ID: r.ID, Source: r.Source, Type: r.Type, Namespace: r.Namespace, Channel: r.Flow,
@@ -118,8 +118,8 @@ func (t *telling) mark(ending, at string, when time.Time) adminapi.Hop {
 	}
 }
 
-func (t *telling) step(s *history.Step) {
-	h := t.mark("", s.Task, s.At)
+func (t *hopBuilder) step(s *history.Step) {
+	h := t.marker("", s.Task, s.At)
 	h.Took, h.Dest, h.Input, h.Output = s.Took, s.Target, s.Input, s.Output
 	h.Pause, h.Abandoned = s.Pause, s.Abandoned
 	switch s.Kind {
@@ -127,7 +127,7 @@ func (t *telling) step(s *history.Step) {
 		t.began = append(t.began, adminapi.Begun{Task: s.Task, Times: max(s.Times, 1)})
 		return
 	case history.Cancel:
-		return // the end of the stint says it
+		return // the method end adds the hop for a cancellation
 	case history.DeadLetter:
 		t.sink = s.Target
 		return
@@ -161,7 +161,7 @@ func (t *telling) step(s *history.Step) {
 	t.add(h)
 }
 
-// statusOf gives a success without HTTP, such as an emit, the status that its sender would have got.
+// statusOf returns a step's HTTP status. A success without HTTP, such as an emit, counts as 202.
 func statusOf(s *history.Step) int {
 	if s.Error == nil && !s.Abandoned {
 		return cmp.Or(s.Status, http.StatusAccepted)
@@ -169,28 +169,28 @@ func statusOf(s *history.Step) int {
 	return s.Status
 }
 
-// end tells how a stint has ended, if that was badly. A completed branch says nothing of the run.
-func (t *telling) end(e *history.Entry) {
+// end adds a hop if the activation failed or was cancelled. It ignores a completed branch, because the run may not be complete.
+func (t *hopBuilder) end(e *history.Entry) {
 	if e.Status == "" || e.Status == history.Unfinished || e.Status == history.Unknown || e.Status == history.Completed {
 		return
 	}
-	h := t.mark(string(e.Status), "", e.Ended)
+	h := t.marker(string(e.Status), "", e.Ended)
 	if e.Error != nil {
 		h.Task, h.Answer = e.Error.Task, Failure(e.Error)
 		if own := t.run.Error; own != nil && own.Title == e.Error.Title && own.Task == e.Error.Task {
-			t.run.Error = e.Error // which has the detail
+			t.run.Error = e.Error // unlike the summary's error, this one includes Detail
 		}
 	}
 	if e.Status == history.Cancelled {
-		h.Start = t.run.Ended // each of its records says it again when it is due
+		h.Start = t.run.Ended // each of the run's records repeats the cancellation when it falls due
 	}
 	if !slices.ContainsFunc(t.hops, func(told adminapi.Hop) bool { return told.Ending == h.Ending && told.Start.Equal(h.Start) }) {
 		t.add(h)
 	}
 }
 
-// now says how the run stands by history alone.
-func (t *telling) now() adminapi.Now {
+// now returns the run's state according to history alone.
+func (t *hopBuilder) now() adminapi.Now {
 	r := t.run
 	flow := terminal.Text(r.Flow)
 	n := adminapi.Now{ID: r.ID, State: string(r.Status), Since: r.Ended, Flow: r.Namespace + "/" + r.Flow, Because: Failure(r.Error), Seen: t.seenBy()}
@@ -224,7 +224,7 @@ func (t *telling) now() adminapi.Now {
 	return n
 }
 
-func (t *telling) seenBy() (steps []string) {
+func (t *hopBuilder) seenBy() (steps []string) {
 	if t.run.Kind == WorkflowKind {
 		return []string{t.run.Flow}
 	}
@@ -236,7 +236,7 @@ func (t *telling) seenBy() (steps []string) {
 	return steps
 }
 
-// Failure says an error in words; "" for nil.
+// Failure formats an error for display. It returns "" for nil.
 func Failure(e *history.Error) string {
 	if e == nil {
 		return ""

@@ -10,11 +10,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// This file says in words why an event stays at the places that where.go has found.
+// This file builds readable descriptions of the event positions that where.go finds.
 
-// places says in words where a stay has the event, and why. In a channel that is a place for each subscription that
-// has yet to get it.
-func (w *whereabouts) places(at string, s *stay) []adminapi.Now {
+// positions describes where the event is during a stay, and why. An event stored in a channel has one position for each
+// subscription that has not yet received it.
+func (w *whereabouts) positions(at string, s *stay) []adminapi.Now {
 	channel := s.channel(at)
 	switch {
 	case s.letter == nil && s.underWay == nil && s.onward == nil && w.moved(at, s):
@@ -29,7 +29,7 @@ func (w *whereabouts) places(at string, s *stay) []adminapi.Now {
 	return []adminapi.Now{n}
 }
 
-// now says in words why an event stays at a subscription.
+// now describes the event's state at one subscription.
 func (w *whereabouts) now(at string, s *stay) adminapi.Now {
 	switch {
 	case s.underWay != nil:
@@ -82,7 +82,7 @@ func (w *whereabouts) atStep(h *adminapi.Hop) adminapi.Now {
 	return n
 }
 
-// certain reports whether nothing can have happened to the event since a time that is not remembered.
+// certain reports whether all hops since the given time are still in memory.
 func (w *whereabouts) certain(since time.Time) bool { return !since.Before(w.Since) }
 
 // lost describes an event whose later hops may be forgotten.
@@ -153,14 +153,14 @@ func (w *whereabouts) explain(n *adminapi.Now, name string, s *adminapi.Step) {
 	}
 }
 
-// inChannel describes an event that is in a channel for each of its subscriptions.
+// inChannel describes an event stored in a channel, with one position per subscription that has not yet received it.
 func (w *whereabouts) inChannel(channel string, s *stay) (all []adminapi.Now) {
 	switch at := slices.IndexFunc(w.Steps, func(step adminapi.Step) bool { return step.Channel == channel }); {
 	case at < 0:
 		lost := w.lost("", s.since)
 		lost.Because = "it was stored in " + Place(channel) + ", which is removed or in another namespace"
 		if slices.ContainsFunc(w.event.Hops, func(h adminapi.Hop) bool { return channelOf(&h) == channel && h.Start.After(s.stored.Start) }) {
-			return nil // it has gone on from there
+			return nil // the event has already left that channel
 		}
 		return []adminapi.Now{lost}
 	case w.Steps[at].Subscription == "":
@@ -172,7 +172,7 @@ func (w *whereabouts) inChannel(channel string, s *stay) (all []adminapi.Now) {
 	return all
 }
 
-// unreached returns the subscriptions of a channel that have not had the event since it was stored there.
+// unreached returns the subscriptions of a channel that have not received the event since it was stored there.
 func (w *whereabouts) unreached(channel string, s *stay) (all []string) {
 	for i := range w.Steps {
 		step := &w.Steps[i]

@@ -11,10 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The store knows where a run is after any restart or edit. The hops know more of its past, and are not a moment behind.
-// So the store's word counts where the hops leave a doubt.
+// The store knows a run's position even after a restart or edit, while hops are more detailed and more current. The store's
+// position is therefore used only where the hops are inconclusive.
 
-// OfRun describes a place at which a run is stored.
+// OfRun returns the position of a stored run.
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	step := withTasks(terminal.Text(r.Step), r.Tasks...)
 	n := adminapi.Now{
@@ -44,7 +44,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 			n.Text += ", for " + strings.Join(r.Missing, ", ")
 		}
 		if strings.HasSuffix(r.Flow, "/"+r.Join) {
-			n.Step = "" // a Parallel's join is at no step
+			n.Step = "" // a Parallel's join belongs to no step
 		}
 	case adminapi.AsDeadLetter:
 		if n.State, n.Text = adminapi.Dead, "at "+step; r.Event != nil {
@@ -54,7 +54,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
 	}
 	if broker, kind := sequence.OwnerOf(r.Channel); kind == sequence.BrokerKind && r.Reason == adminapi.ForTurn {
-		// The record stays in the Broker's log until the last Trigger is through with it, also while one waits in memory.
+		// The record stays in the Broker's log until every Trigger has finished with it, even while a Trigger waits in memory.
 		n.Text, n.Step = "for a Trigger of "+Place(broker), ""
 	}
 	if r.LeavesStepOut() {
@@ -66,15 +66,15 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	return n
 }
 
-// clocksDiffer is how much earlier than a dispatcher the broker may date one moment.
+// clocksDiffer is the tolerated clock skew between the broker and a dispatcher.
 const clocksDiffer = time.Second
 
-// WithStored corrects where the events with one id are by all runs with that id in the store. Runs that are none of
-// these events go to Seen.Stored.
+// WithStored corrects the positions of the events in seen, using the stored runs with the same id. Runs that match no event are
+// added to seen.Stored.
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	untold := make([]bool, len(seen.Events)) // no hop says that its flow was removed, that it waits for a limit or a version, or that an inner flow still has it
+	untold := make([]bool, len(seen.Events)) // set for waits that no hop shows: a removed flow, a limit, a newer version or an inner flow
 	someCancelled := false
 	for i := range runs {
 		n := OfRun(&runs[i], now)
@@ -93,7 +93,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 		withStoredTasks(e.Now, stored)
 		withStoredCauses(e.Now, stored)
 		if len(stored) == 0 && len(runs) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return !mayBeElsewhere(n) }) {
-			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere) // the store has told of all those places, with another part of its way
+			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere) // the store's positions were all assigned to other parts of this event's timeline
 		}
 		switch {
 		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
@@ -114,14 +114,14 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	}
 }
 
-// inBacklog ends a cause that only counts the waiting events.
+// inBacklog is the suffix of a reason that only gives the backlog size, as in "3 events wait there".
 const inBacklog = " there"
 
-// withStoredCauses gives the places that wait without a known cause the one that the store has.
-func withStoredCauses(places, stored []adminapi.Now) {
-	for i := range places {
+// withStoredCauses copies the store's reason to each waiting position that has no specific reason of its own.
+func withStoredCauses(positions, stored []adminapi.Now) {
+	for i := range positions {
 		for _, s := range stored {
-			if n := &places[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && n.Text == s.Text {
+			if n := &positions[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && n.Text == s.Text {
 				if n.Because == "" || s.Because != "" && strings.HasSuffix(n.Because, inBacklog) {
 					n.Because = s.Because
 				}
@@ -130,11 +130,11 @@ func withStoredCauses(places, stored []adminapi.Now) {
 	}
 }
 
-// settledWithin is how long the record of an event may outlast its last hop.
-const settledWithin = 3 * time.Second
+// ackedWithin is how long an event's record may remain in the store after its last hop.
+const ackedWithin = 3 * time.Second
 
-// seemsDone returns the index of a workflow's run that is done by its hops, and yet waits at n; or -1. No hop tells of an inner
-// flow that has not begun, or of an answer that cannot be stored for the outer one.
+// seemsDone returns the index of a workflow run that looks done from its hops but is still stored at n, or -1. This happens
+// because no hop records an inner flow that has not started, or an answer that cannot be stored for the outer flow.
 func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
 	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
 		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
@@ -145,17 +145,17 @@ func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
 		return -1
 	}
 	return slices.IndexFunc(events, func(e adminapi.Event) bool {
-		return !slices.ContainsFunc(e.Now, isUnfinished) && spans(&e, n.Since) && now.Sub(e.Last()) > settledWithin &&
+		return !slices.ContainsFunc(e.Now, isUnfinished) && spans(&e, n.Since) && now.Sub(e.Last()) > ackedWithin &&
 			slices.ContainsFunc(e.Hops, func(h adminapi.Hop) bool { return h.Task != "" })
 	})
 }
 
-// spans reports whether a time of the broker lies between the first and the last hop of e.
+// spans reports whether a broker timestamp lies between the first and last hop of e, allowing for clock skew.
 func spans(e *adminapi.Event, t time.Time) bool {
 	return began(e).Before(t.Add(clocksDiffer)) && e.Last().After(t.Add(-clocksDiffer))
 }
 
-// ownerOf returns the index of the event that a stored place belongs to, or -1. The events are the latest first.
+// ownerOf returns the index of the event that a stored position belongs to, or -1. events must be sorted latest first.
 func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 	for _, owns := range []func(adminapi.Event) bool{
 		func(e adminapi.Event) bool {
@@ -164,12 +164,12 @@ func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 			}
 			return began(&e).Before(n.Since.Add(clocksDiffer)) && slices.ContainsFunc(e.Now, isUnfinished)
 		},
-		func(e adminapi.Event) bool { // its first hops are forgotten
+		func(e adminapi.Event) bool { // the event's first hops are no longer in memory
 			return n.State != adminapi.Cancelled && slices.ContainsFunc(e.Now, func(other adminapi.Now) bool {
 				return inDoubt(other) || isUnfinished(other) && other.Subscription == n.Subscription
 			})
 		},
-		func(e adminapi.Event) bool { // it is done, and its record is about to be settled
+		func(e adminapi.Event) bool { // the event is done, and its record is about to be acked
 			return n.State != adminapi.Cancelled && spans(&e, n.Since)
 		},
 	} {
@@ -180,7 +180,7 @@ func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 	return -1
 }
 
-// WithCancelled marks the open events that have the name of a cancelled run, and began before that was cancelled.
+// WithCancelled marks an unfinished event as cancelled if a run with its id and source was cancelled after the event began.
 func WithCancelled(seen *adminapi.Seen, cancelled []adminapi.Run, now time.Time) {
 	for i := range seen.Events {
 		e := &seen.Events[i]
@@ -202,12 +202,12 @@ func isOpen(n adminapi.Now) bool {
 
 func isUnfinished(n adminapi.Now) bool { return isOpen(n) || n.Letter != "" }
 
-// mayBeElsewhere reports whether n says only that an event may be at places that its hops do not show.
+// mayBeElsewhere reports whether n is only a placeholder for positions that the event's hops do not show.
 func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown && n.Subscription == "" }
 
 func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
 
-// isOtherStep reports whether the store has the event for another step than the hops say, as after an edit.
+// isOtherStep reports whether the store and the hops disagree about the event's step, as can happen after an edit.
 func isOtherStep(n adminapi.Now, stored []adminapi.Now) bool {
 	return n.State != adminapi.AtStep && n.Wait == "" && slices.ContainsFunc(stored, func(s adminapi.Now) bool {
 		return s.Subscription == n.Subscription && s.State == n.State && s.Wait == "" && s.Step != n.Step

@@ -21,7 +21,7 @@ func TestTheStoreTellsOfWaitsThatNoHopShows(t *testing.T) {
 		"the hops know no cause":            {"outer", waiting, time.Minute, true},
 		"its record is about to be settled": {"inner", done, 0, false},
 	} {
-		e := way(time.Now(), adminapi.Hop{Leg: adminapi.ToStep, Subscription: c.hopAt, Task: "a"})
+		e := eventWith(time.Now(), adminapi.Hop{Leg: adminapi.ToStep, Subscription: c.hopAt, Task: "a"})
 		e.Now = []adminapi.Now{c.byHops}
 		seen := adminapi.Seen{Events: []adminapi.Event{*e}}
 		run := adminapi.Run{Subscription: "n/inner", Step: "inner", Reason: adminapi.ForTurn, Because: "the payload store", Since: e.Last()}
@@ -33,8 +33,8 @@ func TestTheStoreTellsOfWaitsThatNoHopShows(t *testing.T) {
 }
 
 func TestStoredCauses_ReplaceACountOfTheBacklog(t *testing.T) {
-	places := []adminapi.Now{{State: adminapi.Waiting, Because: waits(2) + inBacklog}}
-	if withStoredCauses(places, []adminapi.Now{{Because: "the quota"}}); places[0].Because != "the quota" {
-		t.Error(places[0].Because)
+	positions := []adminapi.Now{{State: adminapi.Waiting, Because: waits(2) + inBacklog}}
+	if withStoredCauses(positions, []adminapi.Now{{Because: "the quota"}}); positions[0].Because != "the quota" {
+		t.Error(positions[0].Because)
 	}
 }

@@ -14,25 +14,25 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Drawer draws ways of events.
+// Drawer renders event timelines as text.
 type Drawer struct {
 	terminal.Style
 	// Names of steps, by the scheme and host of their URLs.
 	Names map[string]string
-	// Width is how many columns a line may have, at least 80. 0: as many as it takes.
+	// Width is the maximum line width in columns, at least 80. Zero means unlimited.
 	Width int
 }
 
-// layout is how wide the parts of a line are.
+// layout holds the column widths of a line.
 type layout struct {
 	clock, to, how, bar int
-	// merged: a remark stands in the place of how the event came.
+	// merged is set in narrow layouts, where a remark replaces the text of the "how" column.
 	merged bool
 }
 
 // Widths of lines.
 const (
-	wide = 120 // in which there is room for remarks
+	wide = 120 // minimum width for a separate remarks column
 	// narrow is the width of a narrow layout's lines without the bar.
 	narrow = 69
 )
@@ -66,7 +66,7 @@ func (d *Drawer) Draw(j *Journey) string {
 		r.at = j.Hops[i].Start.Sub(begin)
 		d.row(&b, t.Total, r)
 		if h := &j.Hops[i]; j.Recorded && h.Status == 0 && h.Failed() && !h.Abandoned && (i == 0 || j.Hops[i-1].Why != h.Why) {
-			fmt.Fprintf(&b, "  %*s    %s\n", d.layout().clock, "", d.Dim(terminal.Text(h.Why))) // no status says it
+			fmt.Fprintf(&b, "  %*s    %s\n", d.layout().clock, "", d.Dim(terminal.Text(h.Why))) // there is no HTTP status, so print the reason
 		}
 	}
 	d.outcome(&b, &t, j.Recorded)
@@ -81,7 +81,7 @@ type row struct {
 	how      string
 	paint    func(string) string
 	remark   string
-	short    string // the remark for narrow lines, if it is another one
+	short    string // optional shorter remark for narrow layouts
 }
 
 // rowOf returns the line of a hop. later are the hops that follow it, as far as they are known.
@@ -122,7 +122,7 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 			r.how, r.paint = "awaits its turn", d.Yellow
 		}
 	}
-	if h.Ending != "" { // which is no hop
+	if h.Ending != "" { // an ending is not a call, so it has no status
 		r.status, r.how, r.remark = "   ", terminal.Text(h.Ending), ""
 	}
 	arrow := d.Sign("→ ", "-> ")
@@ -168,7 +168,7 @@ func (d *Drawer) row(b *strings.Builder, total time.Duration, r row) {
 	b.WriteString(strings.TrimRight(line, " ") + "\n")
 }
 
-// bar shows when within total something went on.
+// bar draws a Gantt bar that shows an interval's position within the total duration.
 func (d *Drawer) bar(at, took, total time.Duration, width int, paint func(string) string) string {
 	cell := func(d time.Duration) int {
 		return int(min(max(0, float64(d)*float64(width)/float64(max(1, total))), float64(width)))
@@ -181,7 +181,7 @@ func (d *Drawer) bar(at, took, total time.Duration, width int, paint func(string
 		d.Dim(strings.Repeat(off, width-to))
 }
 
-// target returns the display name of a hop's destination. A channel within a flow is called after its step.
+// target returns the display name of a hop's destination. A flow's inner channel is named after its step.
 func (d *Drawer) target(h *adminapi.Hop, later []adminapi.Hop) string {
 	switch {
 	case h.Task != "" && (h.Leg == adminapi.ToStep || h.Late):
@@ -200,7 +200,7 @@ func (d *Drawer) target(h *adminapi.Hop, later []adminapi.Hop) string {
 	return d.Name(h.Dest)
 }
 
-// Name returns the name that people call a destination: for a step, the name of its Service.
+// Name returns the display name of a destination. For a step, that is the name of its Service.
 func (d *Drawer) Name(dest string) string {
 	if u, err := url.Parse(dest); err == nil && u.Host != "" {
 		if name, ok := d.Names[u.Scheme+"://"+u.Host]; ok {
@@ -210,8 +210,8 @@ func (d *Drawer) Name(dest string) string {
 	return Place(dest)
 }
 
-// Place returns a destination in short: the name of a Service or of a channel, or else an address,
-// which begins with the port if it is on this machine.
+// Place returns a short form of a destination: the name of a Service or channel, or else an address. A local address is shortened
+// to begin with its port.
 func Place(dest string) string {
 	u, err := url.Parse(dest)
 	if err != nil || u.Host == "" {
@@ -229,7 +229,7 @@ func Place(dest string) string {
 	return terminal.Text(address.Short(dest))
 }
 
-// channelName returns a channel in the words of its flow's author, who has not named it.
+// channelName turns a generated channel name into one that the flow's author recognises, such as "step 2 of orders".
 func channelName(channel string) string {
 	flow, _ := sequence.OwnerOf(channel)
 	switch part := sequence.PartOf(channel, channel); {
@@ -244,7 +244,7 @@ func channelName(channel string) string {
 	}
 }
 
-// StepName returns the name of a step without the name of a flow's channel in it.
+// StepName replaces a generated channel name within a step's name with a readable one.
 func StepName(name string) string {
 	const passesOn = "straight to "
 	if channel, ok := strings.CutPrefix(name, passesOn); ok {
@@ -253,8 +253,7 @@ func StepName(name string) string {
 	return name
 }
 
-// IsKept reports whether a destination is where dead letters are kept for want of a sink: a side
-// log of their channel.
+// IsKept reports whether dest is the side log that stores dead letters for a step without a dead letter sink.
 func IsKept(dest string) bool {
 	return !strings.Contains(dest, "://") && strings.Contains(dest, "//") && !isJoin(dest)
 }

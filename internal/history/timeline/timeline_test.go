@@ -32,7 +32,7 @@ func golden(t *testing.T, name, got string) {
 
 var posted = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// seen makes a hop from its beginning and length, in microseconds.
+// seen builds a hop from its start time and duration, in microseconds.
 func seen(at, took int64, leg, travel, dest string, attempt, status int) adminapi.Hop {
 	h := adminapi.Hop{
 		Start: posted.Add(time.Duration(at) * time.Microsecond), Took: time.Duration(took) * time.Microsecond,
@@ -60,7 +60,7 @@ func stepNames() map[string]string {
 	}
 }
 
-// chained went straight through.
+// chained returns the journey of an event that passed through all steps without a failure.
 func chained() *Journey {
 	return &Journey{
 		Title: "dunes.jpg", About: "32.2 KiB, type dev.sidestep.samples.picture, id run-1",
@@ -73,7 +73,7 @@ func chained() *Journey {
 	}
 }
 
-// spilled failed in the middle of a chain, and then for good.
+// spilled returns the journey of an event that failed in the middle of a chain and became a dead letter.
 func spilled() *Journey {
 	return &Journey{
 		Title: "harbour.png", About: "900 B, type dev.sidestep.samples.picture.bad, id run-1",
@@ -128,9 +128,9 @@ func TestNoTimeIsCountedTwice(t *testing.T) {
 	got := spilled().Tally()
 	want := Tally{
 		Total: 1609_400 * time.Microsecond,
-		// Two filters at once, from 1.5 to 5.5 ms; then 1, 0.9, 1 and 0.7.
+		// Two filters run concurrently from 1.5 to 5.5 ms. The later calls take 1, 0.9, 1 and 0.7 ms.
 		Steps: 4*ms + 3600*time.Microsecond,
-		// 6.6 to 206.7 and 207.6 to 1607.6.
+		// The retry delays last from 6.6 to 206.7 ms and from 207.6 to 1607.6 ms.
 		Pauses: 200_100*time.Microsecond + 1400*ms,
 		Writes: 2, Calls: 6, Short: 1, Failures: 3, DeadLetters: 1,
 	}

@@ -12,32 +12,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// Known has the facts, besides an event's hops, that are needed to say where it is.
+// Known holds the facts, other than an event's hops, that are needed to locate the event.
 type Known struct {
-	// Steps are all steps.
+	// Steps lists the steps of all flows.
 	Steps []adminapi.Step
-	// Since then all hops are remembered: of older ones some are missing.
+	// Since is the time from which all hops are still in memory. Older hops may be missing.
 	Since time.Time
-	// Now is when the attempts under way were asked for.
+	// Now is when the in-flight attempts were queried.
 	Now time.Time
-	// Backlog returns a step with its backlog; nil: that is not asked for.
+	// Backlog returns a step with its backlog counts. The function or its result is nil if they are unavailable.
 	Backlog func(*adminapi.Step) *adminapi.Step
-	// Left returns how many events the flow of a step has in the store. nil, or false: that is not known.
+	// Left counts the stored events of a step's flow. If it is nil or returns false, the counts are unknown.
 	Left func(*adminapi.Step) (Left, bool)
-	// Letters returns the dead letters in the store that the event has become, and perhaps others. nil, or false:
-	// there may be more.
+	// Letters returns the event's stored dead letters, and perhaps others. If it is nil or returns false, the list is incomplete.
 	Letters func() ([]adminapi.DeadLetter, bool)
-	// Joins returns the joins with the chosen waits; nil: they are not asked for.
+	// Joins returns the joins with the chosen waits. It may be nil.
 	Joins func(adminapi.WaitChoice) ([]adminapi.Join, error)
 
-	waits func() ([]adminapi.Join, bool) // of all events that Locate looks for
+	waits func() ([]adminapi.Join, bool) // cached join waits for all events passed to Locate
 }
 
-// Where returns where an event is now, as far as that is known, and why: several places if it was sent to
-// several steps.
+// Where returns an event's current positions, as far as they are known. There are several if it was sent to several steps.
 //
-// Each hop moves the event from the step where it waited, or was tried, to the next place. The
-// event is at each place from which no hop has moved it on.
+// It replays the hops in order. Each hop moves the event from one position to the next, and the positions that remain are the result.
 func Where(e *adminapi.Event, k *Known) []adminapi.Now {
 	w := &whereabouts{Known: k, event: e, at: make(map[string]*stay), reached: make(map[string]time.Time)}
 	for i := range e.Hops {
@@ -54,7 +51,7 @@ func Where(e *adminapi.Event, k *Known) []adminapi.Now {
 	w.doubtEdits()
 	all := append(w.ends, w.inJoins()...)
 	for _, subscription := range slices.Sorted(maps.Keys(w.at)) {
-		for _, now := range w.places(subscription, w.at[subscription]) {
+		for _, now := range w.positions(subscription, w.at[subscription]) {
 			all = append(all, w.checked(now))
 		}
 	}
@@ -68,38 +65,37 @@ func Where(e *adminapi.Event, k *Known) []adminapi.Now {
 	return all
 }
 
-// whereabouts tracks one event's places while its hops are followed.
+// whereabouts tracks one event's positions while its hops are replayed.
 type whereabouts struct {
 	*Known
 	event *adminapi.Event
-	// at has the places where it is, by subscription; for events in a channel that nobody has read yet by
-	// "channel " and that.
+	// at holds the current positions, keyed by subscription. For an event not yet read from a channel, the key is "channel NAME".
 	at map[string]*stay
-	// reached is when each subscription had the event last.
+	// reached is when each subscription last received the event.
 	reached map[string]time.Time
-	ends    []adminapi.Now // that say more than that it is done
+	ends    []adminapi.Now // final outcomes that are more specific than "done"
 	doubts  []doubt
-	chain   time.Time                // of the stays that the hop at hand makes
-	parts   map[string]*adminapi.Hop // that it has handed to joins, by their keys
+	chain   time.Time                // stay.chain for the stays that the current hop creates
+	parts   map[string]*adminapi.Hop // hops that handed a part to a join, keyed by join key
 	seen    []string
 	leftOut []string
-	last    *adminapi.Hop // to a step that ended its way
+	last    *adminapi.Hop // the last step call whose answer was not forwarded
 }
 
-// stay is why an event stays at a place: one of its hops is set.
+// stay is an event's state at one position. The hop field that is set shows why the event is there.
 type stay struct {
 	since time.Time
-	// chain is when the chain of hops began that led here. It went by the flow as that was then.
+	// chain is when the chain of calls that led here began. The chain followed the flow's version at that time.
 	chain time.Time
 
-	stored   *adminapi.Hop // it was stored, and waits
+	stored   *adminapi.Hop // the event was stored, and is waiting
 	failed   *adminapi.Hop // an attempt has failed
-	onward   *adminapi.Hop // a step has answered, and the answer goes on
-	letter   *adminapi.Hop // it is stored as a dead letter, after the attempt in failed
-	underWay *adminapi.Hop // an attempt is under way
-	task     *adminapi.Hop // a call of a workflow has ended, and the run goes on
+	onward   *adminapi.Hop // a step has answered, and the answer is being forwarded
+	letter   *adminapi.Hop // the event is a stored dead letter; failed is its last attempt
+	underWay *adminapi.Hop // an attempt is in flight
+	task     *adminapi.Hop // a workflow's call has ended, and the run continues
 
-	spilled bool // it was stored after the attempt in failed
+	spilled bool // the event was stored after its failed attempt
 }
 
 // onlyInMemory reports whether the event has failed in the middle of a chain, and was not stored for that step.
@@ -111,7 +107,7 @@ const inChannel = "channel "
 
 func subscriptionOf(h *adminapi.Hop) string { return h.Namespace + "/" + h.Subscription }
 
-// follow moves the event as a hop did.
+// follow updates the event's positions for one hop.
 func (w *whereabouts) follow(h *adminapi.Hop) {
 	if w.followJoin(h) {
 		return
@@ -133,7 +129,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		return
 	case h.Failed():
 		if h.Leg == adminapi.ToDeadLetter && before != nil && before.failed != nil {
-			return // the failure that made it one says more
+			return // keep the original failure, which is more informative
 		}
 		w.at[at] = &stay{since: h.End(), failed: h}
 		return
@@ -150,7 +146,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	case h.Ending == adminapi.Dropped:
 		delete(w.at, at)
 		now := w.about(at, adminapi.Now{State: adminapi.Gone, Since: h.End(), Text: "it was a dead letter at " + stepOf(h), Because: w.because(before, h)})
-		now.Step = cmp.Or(StepName(h.Step), now.Step) // after an edit its subscription may have another step
+		now.Step = cmp.Or(StepName(h.Step), now.Step) // after an edit, the subscription may serve a different step
 		w.ends = append(w.ends, now)
 		return
 	}
@@ -172,7 +168,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		if before == nil || before.failed == nil {
 			w.at[at] = &stay{since: h.End(), stored: h}
 		} else {
-			before.spilled = true // it waits for its next attempt
+			before.spilled = true // the event waits for its next attempt
 		}
 		return
 	case adminapi.ToStep:
@@ -189,12 +185,12 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	w.enter(h)
 }
 
-// meetsEdit reports whether a hop is no attempt, but says what an edit has done to the event.
+// meetsEdit reports whether a hop records the effect of a flow edit on the event, rather than an attempt.
 func meetsEdit(h *adminapi.Hop) bool {
 	return h.Ending == adminapi.LeftOut || h.Ending == adminapi.WayEnded
 }
 
-// followEdit ends the event's stay where it has met an edit. A step that it leaves out has a name if it has failed there.
+// followEdit removes the positions that an edit made obsolete. A skipped step's name is known only if the event failed at that step.
 func (w *whereabouts) followEdit(h *adminapi.Hop) {
 	name := adminapi.RemovedStep
 	for at, s := range w.at {
@@ -202,7 +198,7 @@ func (w *whereabouts) followEdit(h *adminapi.Hop) {
 			continue
 		}
 		if s.stored != nil && s.stored.Leg == adminapi.ToSpill && s.stored.Start.Equal(h.Start) {
-			continue // that is where it has gone: the clock does not tell the two hops apart
+			continue // this is the event's new position; the two hops merely share a timestamp
 		}
 		if s.failed != nil && s.failed.Leg == adminapi.ToStep && !w.hasStep(channelOf(h), stepOf(s.failed)) {
 			name = stepOf(s.failed)
@@ -215,12 +211,12 @@ func (w *whereabouts) followEdit(h *adminapi.Hop) {
 	}
 }
 
-// hasStep reports whether the flow of a channel has a step with a name.
+// hasStep reports whether a channel's flow still contains the named step.
 func (w *whereabouts) hasStep(channel, name string) bool {
 	return slices.ContainsFunc(w.Steps, func(s adminapi.Step) bool { return !s.Removed && s.Name == name && sameFlow(s.Channel, channel) })
 }
 
-// enter notes for which steps an event was stored.
+// enter records the steps for which a hop stored the event.
 func (w *whereabouts) enter(h *adminapi.Hop) {
 	switch {
 	case h.For != "":
@@ -239,16 +235,16 @@ func (w *whereabouts) enter(h *adminapi.Hop) {
 	}
 }
 
-// arrived notes that a subscription has the event: the answer that came there is no longer on its way.
+// arrived records that the event reached a subscription, and removes the position that it came from.
 func (w *whereabouts) arrived(h *adminapi.Hop) {
 	w.reached[subscriptionOf(h)] = h.Start
 	if h.Travel != adminapi.Stored {
-		w.continueChain(h) // first: after an edit, overtakes would end the stay that tells when the chain began
+		w.continueChain(h) // must come first: after an edit, overtakes would delete the stay that holds the chain's start time
 	}
 	w.overtakes(h)
 }
 
-// continueChain ends the stay of the answer that a hop has taken straight to the next step.
+// continueChain removes the position at the previous step when hop h took that step's answer directly, bypassing the log.
 func (w *whereabouts) continueChain(h *adminapi.Hop) {
 	for at, s := range w.at {
 		if s.onward != nil && at != subscriptionOf(h) && !s.since.After(h.Start.Add(time.Millisecond)) && answeredWith(s.onward, h) {
@@ -259,7 +255,7 @@ func (w *whereabouts) continueChain(h *adminapi.Hop) {
 	}
 }
 
-// answeredWith reports whether a step's answer is the event of another hop.
+// answeredWith reports whether the answer in hop h is the event that hop next delivers.
 func answeredWith(h, next *adminapi.Hop) bool {
 	if h.AnswerID != "" {
 		return h.AnswerID == next.ID && h.AnswerSource == next.Source
@@ -267,7 +263,7 @@ func answeredWith(h, next *adminapi.Hop) bool {
 	return h.ID == next.ID && h.Source == next.Source
 }
 
-// begun notes an attempt that is under way, unless its hop is there by now.
+// begun records an in-flight attempt, unless its finished hop has already been seen.
 func (w *whereabouts) begun(h *adminapi.Hop) {
 	if last, ok := w.reached[subscriptionOf(h)]; ok && !last.Before(h.Start) {
 		return
@@ -281,14 +277,14 @@ func stepOf(h *adminapi.Hop) string { return cmp.Or(StepName(terminal.Text(h.Ste
 
 func (w *whereabouts) step(subscription string) *adminapi.Step {
 	for i := range w.Steps {
-		if w.Steps[i].Subscription == subscription && subscription != "" { // a channel without steps has none
+		if w.Steps[i].Subscription == subscription && subscription != "" { // the Step of a channel without subscribers has an empty Subscription
 			return &w.Steps[i]
 		}
 	}
 	return nil
 }
 
-// about adds which step n is about.
+// about fills in the subscription, step and flow of n.
 func (w *whereabouts) about(subscription string, n adminapi.Now) adminapi.Now {
 	n.Subscription = subscription
 	if s := w.step(subscription); s != nil {
@@ -328,7 +324,7 @@ func (w *whereabouts) unwanted(h *adminapi.Hop) string {
 // done describes an event that has nothing left to do.
 func (w *whereabouts) done() adminapi.Now {
 	now := adminapi.Now{State: adminapi.Done, Since: w.event.Last(), Text: "nothing is left to do"}
-	if first := w.first(); first.Leg != adminapi.FromOutside { // it may have come from a flow that still has it
+	if first := w.first(); first.Leg != adminapi.FromOutside { // the event may still be active in the flow that it came from
 		if s := w.stepIn(channelOf(first)); s != nil {
 			now.Text += " in " + Place(flowOf(s))
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// way makes the hops of one event, a second apart, of which the last ended at now.
-func way(now time.Time, hops ...adminapi.Hop) *adminapi.Event {
+// eventWith builds an event from hops, spacing them one second apart so that the last ends at now.
+func eventWith(now time.Time, hops ...adminapi.Hop) *adminapi.Event {
 	for i := range hops {
 		h := &hops[i]
 		h.ID, h.Source, h.Namespace = "1", "/s", "n"
@@ -73,34 +73,34 @@ func TestWhereAnEventIsFollowsFromItsHops(t *testing.T) {
 		event   *adminapi.Event
 		steps   []adminapi.Step
 		letters []adminapi.DeadLetter
-		want    []string // each "state: text; because"
+		want    []string // formatted as "state: text; because"
 	}{
-		{"ended by a step that others follow", way(now, in, call), idle, nil, []string{"done: price answered without an event, which ends the flow; "}},
-		{"done", way(now, in, onward, charged), idle, nil, []string{"done: nothing is left to do; "}},
-		{"between two steps", way(now, in, onward), idle, nil, []string{"under way: the answer of price goes on; "}},
-		{"in a circle", way(now, in, onward), circling, nil, []string{"under way: the answer of price goes on; Triggers answer each other in a circle: n/s, n/t"}},
-		{"not called yet", way(now, in), idle, nil, []string{"waiting: for price; 7 events wait there"}},
-		{"due later", way(now, later), idle, nil, []string{"waiting: due at " + Clock(*later.Due, now) + ", in 3 h; "}},
-		{"paused before it was called", way(now, in), paused, nil, []string{"waiting: price is paused; "}},
-		{"between two attempts", way(now, in, waits), idle, nil, []string{"waiting: for its next attempt at price; answered 503"}},
-		{"between two attempts, and stored", way(now, in, waits, spills), idle, nil, []string{"waiting: for its next attempt at price; answered 503"}},
-		{"paused between two attempts", way(now, in, waits), paused, nil, []string{"waiting: price is paused; answered 503"}},
-		{"stopped during an attempt", way(now, in, stopped), idle, nil, []string{"waiting: for its next attempt at price; dispatcher stopped"}},
-		{"no room for dead letters", way(now, in, waits), full, nil, []string{"waiting: for its next attempt at price; paused: redrive or drop dead letters"}},
-		{"stored in the middle of a chain", way(now, in, spills), idle, nil, []string{"waiting: for price; 7 events wait there"}},
-		{"failed for good just now", way(now, in, fails), idle, nil, []string{"under way: failed for good at price, and becomes a dead letter; answered 503"}},
-		{"in the store", way(now, in, fails, kept), idle, []adminapi.DeadLetter{other, letter}, []string{"dead: at price; answered 503, after 3 attempts"}},
-		{"no longer in the store", way(now, in, fails, kept), idle, []adminapi.DeadLetter{other}, []string{"not known: since it was a dead letter at price: it was sent again, was dropped or has expired; answered 503"}},
-		{"an ended circle", way(now, in, onward, circle), idle, []adminapi.DeadLetter{}, []string{"not known: since it was a dead letter at price: it was sent again, was dropped or has expired; Triggers answer each other in a circle: n/s"}},
-		{"dropped", way(now, in, fails, kept, dropped), idle, nil, []string{"dropped: it was a dead letter at price; answered 503"}},
-		{"redriven", way(now, in, fails, kept, redriven), idle, nil, []string{"waiting: for price, to which it was sent again; 7 events wait there"}},
-		{"redriven, and delivered", way(now, in, fails, kept, redriven, call), idle, nil, []string{"done: price answered without an event, which ends the flow; "}},
-		{"taken by a sink", way(now, in, fails, sunk), idle, nil, []string{"dead: its dead letter sink lost has it; answered 503"}},
-		{"in a channel without steps", way(now, in, onward, replied), idle, nil, []string{"done: it is in next, which has no step; "}},
-		{"wanted by no Trigger", way(now, unwanted), idle, nil, []string{"done: no Trigger of shop wants it; "}},
-		{"answered with what no Trigger wants", way(now, in, onward, ignored), idle, nil, []string{"done: no Trigger of shop wants what price answered; "}},
-		{"ended at one of two Triggers", way(now, routed, onward, ignored), idle, nil, []string{"waiting: for charge; 7 events wait there"}},
-		{"for two Triggers, of which one had it", way(now, routed, call), idle, nil, []string{"waiting: for charge; 7 events wait there"}},
+		{"ended by a step that others follow", eventWith(now, in, call), idle, nil, []string{"done: price answered without an event, which ends the flow; "}},
+		{"done", eventWith(now, in, onward, charged), idle, nil, []string{"done: nothing is left to do; "}},
+		{"between two steps", eventWith(now, in, onward), idle, nil, []string{"under way: the answer of price goes on; "}},
+		{"in a circle", eventWith(now, in, onward), circling, nil, []string{"under way: the answer of price goes on; Triggers answer each other in a circle: n/s, n/t"}},
+		{"not called yet", eventWith(now, in), idle, nil, []string{"waiting: for price; 7 events wait there"}},
+		{"due later", eventWith(now, later), idle, nil, []string{"waiting: due at " + Clock(*later.Due, now) + ", in 3 h; "}},
+		{"paused before it was called", eventWith(now, in), paused, nil, []string{"waiting: price is paused; "}},
+		{"between two attempts", eventWith(now, in, waits), idle, nil, []string{"waiting: for its next attempt at price; answered 503"}},
+		{"between two attempts, and stored", eventWith(now, in, waits, spills), idle, nil, []string{"waiting: for its next attempt at price; answered 503"}},
+		{"paused between two attempts", eventWith(now, in, waits), paused, nil, []string{"waiting: price is paused; answered 503"}},
+		{"stopped during an attempt", eventWith(now, in, stopped), idle, nil, []string{"waiting: for its next attempt at price; dispatcher stopped"}},
+		{"no room for dead letters", eventWith(now, in, waits), full, nil, []string{"waiting: for its next attempt at price; paused: redrive or drop dead letters"}},
+		{"stored in the middle of a chain", eventWith(now, in, spills), idle, nil, []string{"waiting: for price; 7 events wait there"}},
+		{"failed for good just now", eventWith(now, in, fails), idle, nil, []string{"under way: failed for good at price, and becomes a dead letter; answered 503"}},
+		{"in the store", eventWith(now, in, fails, kept), idle, []adminapi.DeadLetter{other, letter}, []string{"dead: at price; answered 503, after 3 attempts"}},
+		{"no longer in the store", eventWith(now, in, fails, kept), idle, []adminapi.DeadLetter{other}, []string{"not known: since it was a dead letter at price: it was sent again, was dropped or has expired; answered 503"}},
+		{"an ended circle", eventWith(now, in, onward, circle), idle, []adminapi.DeadLetter{}, []string{"not known: since it was a dead letter at price: it was sent again, was dropped or has expired; Triggers answer each other in a circle: n/s"}},
+		{"dropped", eventWith(now, in, fails, kept, dropped), idle, nil, []string{"dropped: it was a dead letter at price; answered 503"}},
+		{"redriven", eventWith(now, in, fails, kept, redriven), idle, nil, []string{"waiting: for price, to which it was sent again; 7 events wait there"}},
+		{"redriven, and delivered", eventWith(now, in, fails, kept, redriven, call), idle, nil, []string{"done: price answered without an event, which ends the flow; "}},
+		{"taken by a sink", eventWith(now, in, fails, sunk), idle, nil, []string{"dead: its dead letter sink lost has it; answered 503"}},
+		{"in a channel without steps", eventWith(now, in, onward, replied), idle, nil, []string{"done: it is in next, which has no step; "}},
+		{"wanted by no Trigger", eventWith(now, unwanted), idle, nil, []string{"done: no Trigger of shop wants it; "}},
+		{"answered with what no Trigger wants", eventWith(now, in, onward, ignored), idle, nil, []string{"done: no Trigger of shop wants what price answered; "}},
+		{"ended at one of two Triggers", eventWith(now, routed, onward, ignored), idle, nil, []string{"waiting: for charge; 7 events wait there"}},
+		{"for two Triggers, of which one had it", eventWith(now, routed, call), idle, nil, []string{"waiting: for charge; 7 events wait there"}},
 	} {
 		k := Known{Steps: tt.steps, Now: now, Since: now.Add(-time.Minute), Backlog: func(s *adminapi.Step) *adminapi.Step {
 			s.Lag = 7
@@ -125,7 +125,7 @@ func TestWhereAnEventIsFollowsFromItsHops(t *testing.T) {
 func TestAnEventIsAtTheStepThatHasIt(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	e := way(
+	e := eventWith(
 		now.Add(-12*time.Second), adminapi.Hop{Leg: adminapi.FromOutside, Channel: "c", Dest: "n/c"},
 		adminapi.Hop{Leg: adminapi.ToStep, Travel: adminapi.Stored, Channel: "c", Subscription: "s", Step: "price", Dest: "http://price", Status: 200, Answered: true, Onward: true},
 	)
@@ -150,7 +150,7 @@ func TestAnEventIsAtTheStepThatHasIt(t *testing.T) {
 	if got := where(has); !strings.HasPrefix(got, "waiting: for its turn at charge") {
 		t.Error(got)
 	}
-	over := has // it ended after the attempts were asked for
+	over := has // the attempt ended just after the in-flight attempts were queried
 	over.UnderWay, over.Took, over.Status = false, 12*time.Second, 202
 	e.Hops = append(e.Hops, over)
 	if got := where(has); got != "done: nothing is left to do" {
@@ -158,7 +158,7 @@ func TestAnEventIsAtTheStepThatHasIt(t *testing.T) {
 	}
 }
 
-// What happened after the oldest hop that is remembered for certain may be forgotten.
+// If an event's last known hop is older than Known.Since, later hops may have been evicted.
 func TestWhatIsForgottenIsNotGuessed(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -171,7 +171,7 @@ func TestWhatIsForgottenIsNotGuessed(t *testing.T) {
 		0: "since " + Clock(seen, now) + "; no event waits at charge",
 	} {
 		for _, hops := range [][]adminapi.Hop{{in}, {in, fails}} {
-			got := Where(way(seen.Add(time.Second), slices.Clone(hops)...), &Known{Steps: steps, Now: now, Since: now.Add(-time.Minute), Backlog: func(s *adminapi.Step) *adminapi.Step {
+			got := Where(eventWith(seen.Add(time.Second), slices.Clone(hops)...), &Known{Steps: steps, Now: now, Since: now.Add(-time.Minute), Backlog: func(s *adminapi.Step) *adminapi.Step {
 				s.Lag = lag
 				return s
 			}})
@@ -180,9 +180,9 @@ func TestWhatIsForgottenIsNotGuessed(t *testing.T) {
 			}
 		}
 	}
-	// The next attempt is due after that: there was none yet.
+	// The retry is due after Known.Since, so no attempt can have been missed.
 	fails.Pause = 2 * time.Hour
-	if got := Where(way(seen.Add(time.Second), in, fails), &Known{Steps: steps, Now: now, Since: now.Add(-time.Minute)}); got[0].State != adminapi.Waiting {
+	if got := Where(eventWith(seen.Add(time.Second), in, fails), &Known{Steps: steps, Now: now, Since: now.Add(-time.Minute)}); got[0].State != adminapi.Waiting {
 		t.Errorf("it is %+v", got)
 	}
 }
@@ -211,13 +211,13 @@ func TestReasonsAreWholeAndInWords(t *testing.T) {
 	}
 }
 
-// A dispatcher that is gone has delivered the event, and its hops have gone with it.
+// A dispatcher delivered the event and then exited, so its hops are lost.
 func TestAnEventDoesNotWaitInAFlowThatHasNone(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	steps := []adminapi.Step{{Channel: "n/c", Subscription: "n/s", Name: "charge"}}
 	for waiting, want := range []string{adminapi.NotKnown, adminapi.Waiting} {
-		got := Where(way(now.Add(-time.Minute), adminapi.Hop{Leg: adminapi.FromOutside, Channel: "c", Dest: "n/c"}), &Known{
+		got := Where(eventWith(now.Add(-time.Minute), adminapi.Hop{Leg: adminapi.FromOutside, Channel: "c", Dest: "n/c"}), &Known{
 			Steps: steps, Now: now, Backlog: func(s *adminapi.Step) *adminapi.Step { return s },
 			Left: func(*adminapi.Step) (Left, bool) { return Left{Waiting: int64(waiting)}, true },
 		})
@@ -227,7 +227,7 @@ func TestAnEventDoesNotWaitInAFlowThatHasNone(t *testing.T) {
 	}
 }
 
-// Each of these events is still somewhere, or nowhere, although its last hops suggest otherwise.
+// For each of these events, the last hops alone would suggest the wrong position.
 func TestAnEventWithSeveralWaysIsNotToldByTheLastOneAlone(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -265,19 +265,19 @@ func TestAnEventWithSeveralWaysIsNotToldByTheLastOneAlone(t *testing.T) {
 			[]adminapi.Hop{at(a, stored, answers), at(b, direct, fails), at(a, stored, accepts)}, Left{}, adminapi.Done,
 		},
 	} {
-		got := Where(way(now, tt.hops...), &Known{Steps: steps, Now: now, Left: func(*adminapi.Step) (Left, bool) { return tt.left, true }})
+		got := Where(eventWith(now, tt.hops...), &Known{Steps: steps, Now: now, Left: func(*adminapi.Step) (Left, bool) { return tt.left, true }})
 		if len(got) != 1 || got[0].State != tt.want {
 			t.Errorf("%s: it is %+v, want %s", name, got, tt.want)
 		}
 	}
 }
 
-// A chain goes by the flow as it was when the chain began, also at the steps that it calls after an edit.
+// A chain of calls follows the flow version that it started with, even for the steps that it calls after an edit.
 func TestAnEventWaitsForTheStepItFailedAtIfItsChainOutlastsAnEdit(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	const first, second, third = "f-kn-sequence-0", "f-kn-sequence-1", "f-kn-sequence-2"
-	e := way(now,
+	e := eventWith(now,
 		adminapi.Hop{
 			Leg: adminapi.ToStep, Travel: adminapi.Stored, Channel: first, Subscription: first, Step: "price", Dest: "http://price",
 			Status: 200, Answered: true, Onward: true,

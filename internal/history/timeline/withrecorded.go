@@ -10,11 +10,11 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// History knows a run's past and its end, but is a stint behind. The store knows where an unfinished run waits, and recent
-// calls know what it does at this moment. So each is asked for its own part.
+// This file merges three sources. History has a run's past and its end, but lags by one activation. The store shows where an
+// unfinished run waits. Recent calls show what the run is doing right now.
 
-// WithRecorded puts the runs in history in place of what was seen of them. An event that has also been in a flow without
-// history stays beside them.
+// WithRecorded replaces the events in seen with the matching runs from history. An event that also passed through a flow without
+// history is kept as well.
 func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	seen.Reach, seen.More, seen.Next = &recorded.Reach, recorded.More, recorded.Next
 	runs := make([]*joined, len(recorded.Runs))
@@ -25,7 +25,7 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	seen.Stored = slices.DeleteFunc(seen.Stored, func(n adminapi.Now) bool {
 		at := slices.IndexFunc(runs, func(r *joined) bool { return r.owns(&n) })
 		if at >= 0 {
-			runs[at].places = append(runs[at].places, n)
+			runs[at].positions = append(runs[at].positions, n)
 		}
 		return at >= 0
 	})
@@ -33,9 +33,9 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	for _, r := range runs {
 		told = append(told, r.event())
 	}
-	// The latest post comes first, and the flows that it has entered follow in their order.
+	// Sort by post, latest first. The runs of one post are sorted in the order in which they started.
 	posted := make(map[string]time.Time)
-	for _, r := range runs { // which are the latest first
+	for _, r := range runs { // runs are sorted latest first, so the earliest start wins
 		posted[r.Run.Entry()] = r.Run.Started
 	}
 	slices.SortStableFunc(told, func(a, b adminapi.Event) int {
@@ -44,15 +44,15 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	seen.Events = append(told, seen.Events...)
 }
 
-// joined is a run in history, with what else is known of it.
+// joined is a run from history, merged with data from the store and from recent calls.
 type joined struct {
 	adminapi.Event
-	calls  map[callKey]int // the index of each call's hop
-	places []adminapi.Now
-	whole  bool
+	calls     map[callKey]int // the index of each call's hop
+	positions []adminapi.Now
+	whole     bool
 }
 
-// callKey finds a call in history and among recent calls. Those of several branches may begin in one microsecond.
+// callKey matches a call in history to a recent call. It includes the status because branches may start calls in the same microsecond.
 type callKey struct {
 	start  int64
 	status int
@@ -72,12 +72,12 @@ func join(r *adminapi.RecordedRun) *joined {
 
 func (r *joined) flow() string { return r.Run.Namespace + "/" + r.Run.Flow }
 
-// isOver reports whether nothing can follow: a dead run may have been redriven.
+// isOver reports whether the run has ended for good. A dead run has not, because it may have been redriven.
 func (r *joined) isOver() bool {
 	return r.Run.Status != history.Unfinished && r.Run.Status != history.Dead && r.Run.Status != history.Unknown
 }
 
-// last returns the end of a run that is over, or the drop of its dead letter.
+// last returns when a finished run ended, or when its dead letter was dropped.
 func (r *joined) last() time.Time {
 	if r.Run.Status == history.Faulted {
 		return r.Run.Updated
@@ -85,7 +85,7 @@ func (r *joined) last() time.Time {
 	return r.Run.Ended
 }
 
-// owns reports whether a place in the store is the run's.
+// owns reports whether a stored position belongs to this run.
 func (r *joined) owns(n *adminapi.Now) bool {
 	if n.Flow != r.flow() || n.Entry != r.Run.Entry() {
 		return false
@@ -93,13 +93,13 @@ func (r *joined) owns(n *adminapi.Now) bool {
 	return !r.isOver() || r.Run.Status == history.Cancelled || !n.Since.After(r.last())
 }
 
-// hasCall reports whether history has the call of a hop.
+// hasCall reports whether the run's history includes the call that h records.
 func (r *joined) hasCall(h *adminapi.Hop) bool {
 	_, has := r.calls[keyOf(h)]
 	return has && h.Namespace == r.Run.Namespace
 }
 
-// mayHave reports whether a hop is in the run's flow and time. A Trigger's channel does not name its Broker.
+// mayHave reports whether a hop fits the run's flow and time span. A Trigger's hop fits any Broker, as its channel does not name one.
 func (r *joined) mayHave(h *adminapi.Hop) bool {
 	flow, kind := sequence.OwnerOf(channelOf(h))
 	inFlow := cmp.Or(flow, channelOf(h)) == r.flow() || kind == sequence.TriggerKind && r.Run.Kind == sequence.BrokerKind
@@ -107,7 +107,7 @@ func (r *joined) mayHave(h *adminapi.Hop) bool {
 		h.Start.After(r.Run.Started.Add(-clocksDiffer)) && (!r.isOver() || !h.Start.After(r.last()))
 }
 
-// runsOf returns the runs that hops are of: those that have one of their calls, and in other flows the nearest in time.
+// runsOf returns the runs that the hops belong to. It matches by recorded calls first, and otherwise by flow and nearest start time.
 func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
 	for _, r := range runs {
 		if slices.ContainsFunc(hops, func(h adminapi.Hop) bool { return r.hasCall(&h) }) {
@@ -123,14 +123,14 @@ func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
 		distance := func(r *joined) time.Duration { return h.Start.Sub(r.Run.Started).Abs() }
 		nearest := slices.MinFunc(possible, func(a, b *joined) int { return cmp.Compare(distance(a), distance(b)) })
 		if h.Leg == adminapi.FromOutside && h.Start.After(nearest.Run.Updated) {
-			return own // the id was posted again, and history has not heard of that yet
+			return own // the id was posted again, and history has not recorded the new run yet
 		}
 		own = append(own, nearest)
 	}
 	return own
 }
 
-// share gives the runs of a remembered event what that adds to them. It reports whether they then tell all of it.
+// share merges a recent event's hops and positions into its runs. It reports whether the runs now cover the entire event.
 func share(e *adminapi.Event, runs []*joined) (whole bool) {
 	hops := slices.Concat(e.Hops, e.UnderWay)
 	own := runsOf(hops, runs)
@@ -156,7 +156,7 @@ func share(e *adminapi.Event, runs []*joined) (whole bool) {
 			at = slices.IndexFunc(own, func(r *joined) bool { return n.Flow == r.flow() || n.Flow == "" && !r.isOver() })
 		}
 		if at >= 0 {
-			own[at].places = append(own[at].places, n)
+			own[at].positions = append(own[at].positions, n)
 		} else if n.Flow != "" && n.State != adminapi.Done {
 			whole = false
 		}
@@ -164,7 +164,7 @@ func share(e *adminapi.Event, runs []*joined) (whole bool) {
 	return whole
 }
 
-// take adds a hop of the stint that is not recorded yet, or the details that history does not keep of a call.
+// take merges a recent hop into the run. It adds details to a recorded call, or appends a hop that history has not recorded yet.
 func (r *joined) take(h *adminapi.Hop) {
 	r.Hops[0].Trace = cmp.Or(r.Hops[0].Trace, h.Trace)
 	switch {
@@ -174,7 +174,7 @@ func (r *joined) take(h *adminapi.Hop) {
 		own.Slow, own.Pod = h.Slow, h.Pod
 	case r.isOver():
 	case h.UnderWay:
-		if h.Start.After(r.Run.Updated) || r.Run.Status == history.Unfinished { // else it has ended since
+		if h.Start.After(r.Run.Updated) || r.Run.Status == history.Unfinished { // otherwise the attempt has ended in the meantime
 			r.UnderWay = append(r.UnderWay, *h)
 		}
 	case h.Leg == adminapi.ToStep && h.End().After(r.Run.Updated):
@@ -184,7 +184,7 @@ func (r *joined) take(h *adminapi.Hop) {
 
 func (r *joined) event() adminapi.Event {
 	end := r.Now[0]
-	places := slices.DeleteFunc(r.places, func(n adminapi.Now) bool {
+	positions := slices.DeleteFunc(r.positions, func(n adminapi.Now) bool {
 		switch r.Run.Status {
 		case history.Unfinished:
 			return false
@@ -197,13 +197,13 @@ func (r *joined) event() adminapi.Event {
 		}
 		return true
 	})
-	for i := range places {
-		if places[i].Seen == nil {
-			places[i].Seen = end.Seen
+	for i := range positions {
+		if positions[i].Seen == nil {
+			positions[i].Seen = end.Seen
 		}
 	}
-	if len(places) > 0 {
-		r.Now = places
+	if len(positions) > 0 {
+		r.Now = positions
 	}
 	if !r.whole {
 		r.Shorten()

@@ -26,7 +26,7 @@ func TestHistoryAndRecentCallsTellOneRun(t *testing.T) {
 	for name, c := range map[string]struct {
 		status history.Status
 		seen   adminapi.Seen
-		want   string // the state and the calls of each way
+		want   string // the state and call count of each timeline
 	}{
 		"another process has ended it":      {history.Completed, recent(adminapi.AtStep, "n/w", call("w", 1)), "done 1"},
 		"its end is not recorded yet":       {history.Unfinished, recent(adminapi.Done, "", call("w", 1), call("w", 3)), "done 2"},

@@ -8,9 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// A workflow is one step that makes many calls. Their hops do not move its run on: the hop with its Ending does.
+// A workflow is a single step that makes many calls. The run stays at that step until a hop with an Ending moves it on.
 
-// followWorkflow follows a hop within a workflow. It returns false for a hop that moves the event as a plain step's does.
+// followWorkflow updates the event's positions for a hop inside a workflow. It returns false if the hop needs ordinary handling.
 func (w *whereabouts) followWorkflow(h *adminapi.Hop) bool {
 	at := subscriptionOf(h)
 	if h.Ending == adminapi.Faulted {
@@ -28,9 +28,9 @@ func (w *whereabouts) followWorkflow(h *adminapi.Hop) bool {
 	case h.Ending == adminapi.Sleeps:
 		w.at[at] = &stay{since: h.End(), stored: h}
 	case h.Pause > 0:
-		return false // it waits for its next attempt
+		return false // the run waits for its next attempt
 	case before != nil && before.failed != nil && before.failed.Task != h.Task && before.since.Add(before.failed.Pause).After(h.Start):
-		// Another branch does.
+		// Another branch is still waiting for a retry, so keep that position.
 	default:
 		w.at[at] = &stay{since: h.End(), task: h}
 	}
@@ -45,12 +45,12 @@ func (w *whereabouts) inWorkflow(at string, s *stay) adminapi.Now {
 	return adminapi.Now{State: adminapi.AtStep, Since: s.since, Text: "at " + stepOf(s.task) + ", after a call of its task " + terminal.Text(s.task.Task)}
 }
 
-// stepAndTask is stepOf with the task of a workflow.
+// stepAndTask is like stepOf, but also names the workflow task.
 func stepAndTask(h *adminapi.Hop) string {
 	return withTasks(stepOf(h), tasksOf(h)...)
 }
 
-// withTasks returns the name of a step, behind its tasks if it has any.
+// withTasks returns a phrase such as "task a of STEP", or just the step's name if there are no tasks.
 func withTasks(step string, tasks ...string) string {
 	if len(tasks) == 0 {
 		return step
@@ -71,7 +71,7 @@ func isTaskCall(h *adminapi.Hop) bool {
 	return h.Task != "" && h.Leg == adminapi.ToStep && h.Ending == "" && !h.Final
 }
 
-// tasksOf returns the task of the first of the hops that has one. Hops may be nil, and an emitted event is at no task.
+// tasksOf returns the task of the first hop that has one. It skips nil hops and emitted events.
 func tasksOf(hops ...*adminapi.Hop) []string {
 	for _, h := range hops {
 		if h != nil && h.Task != "" && (h.Leg != adminapi.ToReply || isJoin(h.Dest)) {
@@ -81,12 +81,12 @@ func tasksOf(hops ...*adminapi.Hop) []string {
 	return nil
 }
 
-// withStoredTasks gives the places that wait all tasks at which the store has their run: a hop names only the first.
-func withStoredTasks(places, stored []adminapi.Now) {
-	for i := range places {
+// withStoredTasks copies the full task list from the store to each waiting position, because a hop names only the first task.
+func withStoredTasks(positions, stored []adminapi.Now) {
+	for i := range positions {
 		for _, s := range stored {
-			if n := &places[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && len(n.Tasks) == 1 && slices.Contains(s.Tasks, n.Tasks[0]) {
-				if n.Tasks = s.Tasks; strings.HasPrefix(n.Text, forMail) {
+			if n := &positions[i]; n.State == adminapi.Waiting && n.Subscription == s.Subscription && len(n.Tasks) == 1 && slices.Contains(s.Tasks, n.Tasks[0]) {
+				if n.Tasks = s.Tasks; strings.HasPrefix(n.Text, forSignal) {
 					*n = inMailbox(*n, n.Step)
 				}
 			}
@@ -94,17 +94,17 @@ func withStoredTasks(places, stored []adminapi.Now) {
 	}
 }
 
-// inMailbox rewords the place of a workflow's run in its join. There it may as well wait for an event as for a link, and
-// releasing it would end neither wait.
+// inMailbox rewords the position of a workflow run that waits in its mailbox, for either an event or a late answer. It clears
+// n.Wait, because "joins release" would end neither kind of wait.
 func inMailbox(n adminapi.Now, step string) adminapi.Now {
-	n.Step, n.Text = step, forMail+withTasks(step, n.Tasks...)
+	n.Step, n.Text = step, forSignal+withTasks(step, n.Tasks...)
 	n.Because, n.Wait, n.Late, n.Wakes = "", "", false, n.Until != nil
 	return n
 }
 
-const forMail = "for an answer or an event at "
+const forSignal = "for an answer or an event at "
 
-// pathEnd shortens the path of a task to the innermost names that fit into so many columns.
+// pathEnd shortens a task path to the innermost names that fit in the given number of columns.
 func (d *Drawer) pathEnd(task string, columns int) string {
 	task = terminal.Text(task)
 	for rest, more := task, true; more && terminal.Columns(task) > columns; {
@@ -115,7 +115,7 @@ func (d *Drawer) pathEnd(task string, columns int) string {
 	return task
 }
 
-// sleepsIn says why a run waits for its time; "" unless it is a workflow's, and so has tasks.
+// sleepsIn describes the tasks in which a workflow run is sleeping. It returns "" if there are no tasks.
 func sleepsIn(tasks []string) string {
 	if len(tasks) == 0 {
 		return ""

@@ -52,7 +52,7 @@ func Display(address string) string {
 	return b.String()
 }
 
-// plain reports whether there is nothing to hide. It is asked for each hop, and allocates nothing.
+// plain reports whether the address contains nothing to hide. It runs on every hop, so it does not allocate.
 func plain(address string) bool {
 	if strings.ContainsAny(address, "@?#") {
 		return false
@@ -70,15 +70,14 @@ func plain(address string) bool {
 	return true
 }
 
-// Limits on a path segment that reads like a name: letters in one word, and digits in total.
+// A path segment counts as a name only within these limits: letters per word, and digits in total.
 const (
 	longestWord = 16
-	mostDigits  = 3
+	maxDigits   = 3
 )
 
-// isName reports whether a part of a path reads like a name, and not like a token: words in small
-// letters, a number at the end of one perhaps, as in "resize", "v1" and "step-12". "" is none, and
-// needs no hiding either.
+// isName reports whether a path segment looks like a name rather than a token. A name consists of lower-case words, each of which
+// may end in a number, as in "resize", "v1" and "step-12". The empty string also passes.
 func isName(part string) bool {
 	letters, digits, ended := 0, 0, false
 	for i := range len(part) {
@@ -93,7 +92,7 @@ func isName(part string) bool {
 		default:
 			return false
 		}
-		if letters > longestWord || digits > mostDigits {
+		if letters > longestWord || digits > maxDigits {
 			return false
 		}
 	}

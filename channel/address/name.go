@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// mostCapitals limits the capital letters of a path segment that reads like a name, as in "sendOrderMail".
-const mostCapitals = 4
+// maxCapitals limits the capital letters in a path segment that counts as a name, such as "sendOrderMail".
+const maxCapitals = 4
 
-// Name returns the two names that a step can have after its address: the address in short, and its path alone. Possible
-// secrets are hidden as in Display, except that words may have capital letters. path is "" if it cannot name the step.
-// local reports whether the host is this machine, whose port says nothing to people.
+// Name derives two candidate names for a step from its address: the abbreviated address, and the path alone. Possible secrets are
+// hidden as in Display, except that words may contain capitals. path is "" if it is unsuitable as a name. local reports whether
+// the host is this machine, in which case short shows only a port instead of a host name.
 func Name(address string) (short, path string, local bool) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {
@@ -26,7 +26,7 @@ func Name(address string) (short, path string, local bool) {
 	path = strings.Join(parts, "/")
 	ip := net.ParseIP(u.Hostname())
 	short, local = Short(u.Scheme+"://"+u.Host+"/"+path), u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
-	if hidden || strings.Contains(u.Host, ".svc") { // a Service has a name of its own
+	if hidden || strings.Contains(u.Host, ".svc") { // a Kubernetes Service is identified by its own name
 		path = ""
 	}
 	return short, path, local
@@ -45,5 +45,5 @@ func isCapitalizedName(part string) bool {
 		}
 		words.WriteByte(c)
 	}
-	return capitals <= mostCapitals && isName(words.String())
+	return capitals <= maxCapitals && isName(words.String())
 }

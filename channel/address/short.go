@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Short abbreviates an address for people: the name of a cluster's Service, the port if the host is
-// this machine, or else the host; then the path. A string that is no URL is returned unchanged.
+// Short abbreviates an address for display. It keeps the path, and reduces the host to the Service name in a cluster, or to the
+// port on localhost. A string that is not a URL is returned unchanged.
 func Short(address string) string {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {

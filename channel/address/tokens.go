@@ -8,32 +8,32 @@ import (
 	"strings"
 )
 
-// apiWord matches a number that is shorter than a one-time code, a version, or words in camel case. Each capital begins a word
-// with an early vowel, which random letters seldom do.
+// apiWord matches a version, camel-case words, or a number too short to be a one-time code. Each capitalized word must have a
+// vowel near its start, which rules out most random strings.
 var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:[a-z]{2,16})?` +
 	`(?:[AEIOU][a-z]{2,14}|[A-Z][a-z]{0,2}[aeiouy][a-z]{1,12}|By|Id|To|Of)*)$`)
 
 // serialNumber matches "ORD-2026-0001" and "inv_00012345.pdf". A year or leading zeros show that the digits are not random.
 var serialNumber = regexp.MustCompile(`^(?:[A-Za-z]{1,12}[-_]){1,2}(?:20\d\d(?:\d{4})?(?:[-_]\d{1,6}){1,2}|00\d{1,8})(?:\.[a-z]{2,4})?$`)
 
-// IsAPIName reports whether a segment of a path reads like "1042", "v1beta" or "chat.postMessage". A step's URL is masked more
-// strictly, as its name tells it apart. The calls of one task differ only by such segments.
+// IsAPIName reports whether a path segment looks like "1042", "v1beta" or "chat.postMessage". It is more lenient than the masking
+// of step URLs: steps have names, but the calls of one workflow task differ only in such segments.
 func IsAPIName(segment string) bool {
-	const longest, mostDigits = 64, 6
+	const longest, maxDigits = 64, 6
 	digits := 0
 	for word := range strings.FieldsFuncSeq(segment, func(c rune) bool { return strings.ContainsRune("-_.:", c) }) {
 		digits += len(word) - len(strings.TrimRight(word, "0123456789"))
-		if len(segment) > longest || digits > mostDigits || !apiWord.MatchString(word) {
+		if len(segment) > longest || digits > maxDigits || !apiWord.MatchString(word) {
 			return serialNumber.MatchString(segment)
 		}
 	}
 	return true
 }
 
-// Tokens are the possible secrets of URLs that are long enough to be recognised where a server repeats them.
+// Tokens are the parts of a URL that may be secret and are long enough to be recognised if a server echoes them.
 type Tokens []string
 
-// TokensOf returns the tokens in the path and query of an address, as they are sent and unescaped.
+// TokensOf returns the tokens in the path and query of an address, in both escaped and unescaped form.
 func TokensOf(address string) (tokens Tokens) {
 	const shortest = 12
 	u, err := url.Parse(address)
@@ -51,7 +51,7 @@ func TokensOf(address string) (tokens Tokens) {
 	return tokens
 }
 
-// Hide returns data with its tokens overwritten, in a copy if it has any. A number becomes nines, so that JSON stays valid.
+// Hide returns data with all tokens masked, without modifying the input. Numeric tokens become nines, so that JSON stays valid.
 func (t Tokens) Hide(data []byte) []byte {
 	const shortestStart = 6
 	for _, token := range t {

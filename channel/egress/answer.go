@@ -14,37 +14,35 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// answer is a complete response, whichever client read it.
+// answer is a complete response, from either the lean client or net/http.
 type answer struct {
 	status     int
 	retryAfter string
 	header     []event.Attribute
-	body       []byte // owned by the reply event, if the body is one
-	// reply is the event, if its data is too large for memory; body is empty then.
+	body       []byte // if the body is an event, that event takes ownership of the slice
+	// reply is set instead of body if the event's data is too large for memory.
 	reply *event.Event
 	// tooBig says which limit a reply exceeds, "" if it exceeds none.
 	tooBig string
-	// unread: there is a large body, and the header shows that it is no event.
+	// unread is true if a large body was skipped because the header shows that it is not an event.
 	unread bool
 }
 
-// NotSentHeader marks a 503 with which a sidecar says that it has not passed the request on to its step.
+// NotSentHeader is set on a 503 by a sidecar that has not forwarded the request to its step.
 const NotSentHeader = "Sidestep-Not-Sent"
 
-// ErrNotSent is in Result.Err of an answer with NotSentHeader, beside ErrStatus.
+// ErrNotSent is wrapped in Result.Err, together with ErrStatus, if the response carries NotSentHeader.
 var ErrNotSent = errors.New("the step has not got the event")
 
-// mayReply reports whether an answer of a status may carry a reply event. 202 means accepted:
-// its body, if any, is no reply.
+// mayReply reports whether a response with this status may carry a reply event. The body of a 202 is never a reply.
 func mayReply(status int) bool {
 	return status >= 200 && status <= 299 && status != http.StatusAccepted && status != http.StatusNoContent
 }
 
-// maxDrain is the most that is read and thrown away of a body, so that its connection can be
-// kept.
+// maxDrain is the size of the largest body that is read and discarded so that its connection can be reused.
 const maxDrain = 64 << 10
 
-// wanted returns how many bytes to read of a body that is no reply.
+// wanted returns how many bytes to read from a response body that is not a reply event.
 func (r *Request) wanted(status int) int64 {
 	if status > 299 {
 		return int64(max(r.MaxRefusal, MaxErrorBody))
@@ -52,26 +50,25 @@ func (r *Request) wanted(status int) int64 {
 	return MaxErrorBody
 }
 
-// readStart reads the first most bytes of a body that is no reply, or enough to parse a
-// broker filter's error (see filterError). length is negative if it is not known. No more is read,
-// as the status has decided the outcome and a body without end must not hold up the attempt. end
-// reports whether r was read to its end, so that the connection can be used again.
-func readStart(r io.Reader, length, most int64, filter bool) (start []byte, end bool, err error) {
+// readStart reads up to limit bytes of a body that is not a reply, or enough to parse a broker filter's error (see filterError).
+// It stops there because the status already decides the outcome, and an endless body must not block the attempt. length is
+// negative if unknown. end reports whether r was fully read, so that the connection can be reused.
+func readStart(r io.Reader, length, limit int64, filter bool) (start []byte, end bool, err error) {
 	if filter {
-		most = maxFilterError
+		limit = maxFilterError
 		defer func() { start = shorten(start) }()
 	}
 	if length >= 0 {
-		most = min(most, length)
+		limit = min(limit, length)
 	}
-	start, err = io.ReadAll(io.LimitReader(r, most))
+	start, err = io.ReadAll(io.LimitReader(r, limit))
 	n := int64(len(start))
 	switch {
 	case err != nil:
 		return start, false, err
 	case length < 0:
-		return start, n < most, nil
-	case n < most:
+		return start, n < limit, nil
+	case n < limit:
 		return start, false, io.ErrUnexpectedEOF
 	case length > maxDrain:
 		return start, false, nil
@@ -80,22 +77,21 @@ func readStart(r io.Reader, length, most int64, filter bool) (start []byte, end 
 	return start, err == nil, nil
 }
 
-// resetAfterRefusal reports whether a body broke off because the server has refused the event without reading it to
-// its end, and has closed the connection. The status counts then, with the text that has come.
+// resetAfterRefusal reports whether the response body was cut short because the server rejected the event and closed the
+// connection without reading the whole request. The status and the partial body are still used in that case.
 func resetAfterRefusal(status int, err error) bool { return status > 299 && socket.IsReset(err) }
 
-// readable returns the beginning of a failing body as text for people. It is a copy, and
-// decompressed if the step used gzip without being asked to.
-func readable(header []event.Attribute, body []byte, most int) []byte {
+// readable returns a copy of the start of an error response's body, decompressed if the step used gzip unasked.
+func readable(header []event.Attribute, body []byte, limit int) []byte {
 	if gunzip.Is(peek(header, "Content-Encoding")) {
 		if z, err := gzip.NewReader(bytes.NewReader(body)); err == nil {
 			// The body may have been cut off, so errors are ignored.
-			if text, _ := io.ReadAll(io.LimitReader(z, int64(most))); len(text) > 0 {
+			if text, _ := io.ReadAll(io.LimitReader(z, int64(limit))); len(text) > 0 {
 				return text
 			}
 		}
 	}
-	return append([]byte(nil), body[:min(len(body), most)]...)
+	return append([]byte(nil), body[:min(len(body), limit)]...)
 }
 
 // result interprets the response to an event. The classes of status codes and the rules for a reply
@@ -136,7 +132,7 @@ func result(a answer, request *Request) Result {
 		reply.TakeContextOf(sent)
 		r.Reply = reply
 	case errors.Is(err, event.ErrNotCloudEvent):
-		// The step has succeeded and answered with something else, or nothing.
+		// The step succeeded, and its response is empty or is not an event.
 		r.Discarded = len(a.body) > 0 || a.unread
 	default:
 		// The answer claims to be an event, but is invalid. Dropping it would end the flow without a

@@ -109,7 +109,7 @@ func TestReplyIsRead(t *testing.T) {
 		if r.Err != nil || r.Reply == nil {
 			t.Fatalf("got reply %v, error %v", r.Reply, r.Err)
 		}
-		send(t, c, target) // would overwrite what the first one borrowed
+		send(t, c, target) // a second send would overwrite any buffer that the first reply still aliases
 		e := r.Reply
 		if e.ID != "reply" || e.Get("foo") != "a b" || e.DataContentType != "text/plain" || string(e.Data) != "data" {
 			t.Errorf("got %+v", e)
@@ -155,8 +155,7 @@ func TestBodyThatIsNoEventIsSuccessWithoutReply(t *testing.T) {
 	})
 }
 
-// Taking a broken reply for none would end the flow unseen. Trying again is of
-// no use: the step has run.
+// Treating an invalid reply as no reply would end the flow silently. A retry is pointless, because the step has run.
 func TestBrokenReplyIsNotDroppedNorRetried(t *testing.T) {
 	t.Parallel()
 	answers := map[string]http.HandlerFunc{
@@ -218,8 +217,7 @@ func TestReplyOverTheLimitIsAnErrorAndNotCut(t *testing.T) {
 	})
 }
 
-// shifting is a store for payloads whose threshold is another one each time that it is
-// asked for.
+// shifting is a payload store whose Threshold returns a different value on each call.
 type shifting struct{ thresholds []int }
 
 func (s *shifting) Threshold() int {

@@ -10,12 +10,11 @@ import (
 
 // Defaults and limits of a Policy's pauses.
 const (
-	// DefaultDelay is the first pause where the policy gives none.
+	// DefaultDelay is the pause before the first retry if the policy sets no Delay.
 	DefaultDelay = 200 * time.Millisecond
 	// NoDelay is the Policy.Delay that turns pauses off.
 	NoDelay time.Duration = -1
-	// MaxDefaultPause caps the pauses that grow from DefaultDelay. A delay
-	// that the user gave grows as far as the user said.
+	// MaxDefaultPause caps the pauses that grow from DefaultDelay. It does not apply to a Delay set by the user.
 	MaxDefaultPause = time.Minute
 	// maxPause keeps arithmetic from overflowing: 2^62 ns is 146 years.
 	maxPause = 1 << 62
@@ -24,10 +23,9 @@ const (
 	jitter = 0.1
 )
 
-// Pause returns the time between attempt n, the first being 1, and the next: linear delay*n,
-// exponential delay*2^(n-1), as Knative's own channels do, with up to 10% of jitter on top so that
-// events that failed together are not retried together. retryAfter is the response's Retry-After,
-// or 0. If the policy heeds it, the longer of the two counts.
+// Pause returns the delay after attempt n, counting from 1. As in Knative's own channels, it is delay*n for linear and
+// delay*2^(n-1) for exponential backoff. Up to 10% of jitter is added, so that events that failed together are not retried
+// together. retryAfter is the response's Retry-After, or 0. If the policy honors Retry-After, the longer delay wins.
 func (p *Policy) Pause(n int, retryAfter time.Duration) time.Duration {
 	delay, most := p.Delay, time.Duration(maxPause)
 	switch {
@@ -47,7 +45,7 @@ func (p *Policy) Pause(n int, retryAfter time.Duration) time.Duration {
 	return pause
 }
 
-// grow saturates at maxPause instead of overflowing.
+// grow returns the backoff after attempt n. It saturates at maxPause instead of overflowing.
 func grow(delay time.Duration, n int, b Backoff) time.Duration {
 	n = max(n, 1)
 	if b == Linear {
@@ -62,10 +60,9 @@ func grow(delay time.Duration, n int, b Backoff) time.Duration {
 	return delay << (n - 1)
 }
 
-// Retryable reports whether another attempt may turn out better: there was no response, or
-// Knative's channels retry its status (404, 408, 409, 429, and 500 and above). A 2xx with an
-// unusable body is not retried, because the step has run. Attempts are counted, and the next one is
-// made or not, in channel/internal/engine/retry.go.
+// Retryable reports whether a retry may succeed: either there was no response, or the status is one that Knative's channels retry
+// (404, 408, 409, 429, and 500 and above). A 2xx with an unusable body is not retried, because the step has run.
+// channel/internal/engine/retry.go counts the attempts and makes the final decision.
 func Retryable(r Result) bool {
 	switch s := r.Status; s {
 	case 0, http.StatusNotFound, http.StatusRequestTimeout, http.StatusConflict, http.StatusTooManyRequests:
@@ -75,8 +72,8 @@ func Retryable(r Result) bool {
 	}
 }
 
-// retryAfter reads the header of a 429 or 503: seconds or an HTTP-date
-// (RFC 9110, 10.2.3). 0 if it says nothing understandable.
+// retryAfter parses the Retry-After header of a 429 or 503, which holds seconds or an HTTP-date (RFC 9110, 10.2.3). It returns 0
+// if the value is invalid.
 func retryAfter(status int, value string, now time.Time) time.Duration {
 	if value == "" || (status != http.StatusTooManyRequests && status != http.StatusServiceUnavailable) {
 		return 0
@@ -84,7 +81,7 @@ func retryAfter(status int, value string, now time.Time) time.Duration {
 	if seconds, ok := digits(value); ok {
 		return seconds
 	}
-	if whole, fraction, is := strings.Cut(value, "."); is && strings.Trim(fraction, "0123456789") == "" { // some APIs send this
+	if whole, fraction, is := strings.Cut(value, "."); is && strings.Trim(fraction, "0123456789") == "" { // some APIs send fractions
 		if seconds, ok := digits(whole); ok {
 			rest, _ := time.ParseDuration("0." + fraction + "s")
 			return seconds + rest
@@ -96,8 +93,7 @@ func retryAfter(status int, value string, now time.Time) time.Duration {
 	return 0
 }
 
-// digits reads delay-seconds, saturating: a huge number is a long time, not an
-// unreadable header.
+// digits parses a whole number of seconds. A huge number saturates rather than counting as invalid.
 func digits(s string) (time.Duration, bool) {
 	const most = maxPause / time.Second
 	var n time.Duration

@@ -104,7 +104,7 @@ func TestDeadLetterSaysWhy(t *testing.T) {
 	}
 }
 
-// The reason of an earlier failure, which an event may carry, is not that of this one.
+// An event may carry the error attributes of an earlier failure. They must not survive into the new dead letter.
 func TestDeadLetterHasNoFormerReason(t *testing.T) {
 	t.Parallel()
 	first := DeadLetter(sample(), "http://first", Result{Status: 400, Body: []byte("first")})

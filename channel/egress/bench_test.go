@@ -12,8 +12,7 @@ import (
 const benchAnswer = "HTTP/1.1 200 OK\r\nce-specversion: 1.0\r\nce-id: reply\r\nce-source: /r\r\nce-type: r\r\n" +
 	"Content-Type: application/json\r\nContent-Length: 7\r\n\r\n{\"a\":1}"
 
-// trivial answers without looking, and allocates nothing as it does so: what
-// is measured is the client.
+// trivial is a minimal server that does not allocate, so that benchmarks measure only the client.
 func trivial(_ int, c net.Conn, r *bufio.Reader) {
 	for {
 		for blank := false; !blank; {
@@ -42,7 +41,7 @@ func BenchmarkSend(b *testing.B) {
 			req := request(target)
 			b.ReportAllocs()
 			for b.Loop() {
-				if r := c.Send(ctx, req, Binary, patience); r.Reply == nil {
+				if r := c.Send(ctx, req, Binary, testTimeout); r.Reply == nil {
 					b.Fatal(r.Err)
 				}
 			}
@@ -50,7 +49,7 @@ func BenchmarkSend(b *testing.B) {
 	}
 }
 
-// What a busy subscription does: 32 at a time to a step that answers at once.
+// Simulates a busy subscription: 32 concurrent requests to a step that answers immediately.
 func BenchmarkSendManyAtOnce(b *testing.B) {
 	const atOnce = 32
 	for _, tr := range transports {
@@ -62,7 +61,7 @@ func BenchmarkSendManyAtOnce(b *testing.B) {
 			b.SetParallelism(atOnce / runtime.GOMAXPROCS(0))
 			b.RunParallel(func(pb *testing.PB) {
 				for req := request(target); pb.Next(); {
-					if r := c.Send(ctx, req, Binary, patience); r.Reply == nil {
+					if r := c.Send(ctx, req, Binary, testTimeout); r.Reply == nil {
 						b.Error(r.Err)
 					}
 				}
@@ -71,8 +70,7 @@ func BenchmarkSendManyAtOnce(b *testing.B) {
 	}
 }
 
-// The lean client exists for this. The bound is generous: it is to catch a
-// change of kind.
+// Low allocation is the purpose of the lean client. The bound is generous, to catch only large regressions.
 func TestLeanAttemptAllocatesLittle(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector allocates")
@@ -82,7 +80,7 @@ func TestLeanAttemptAllocatesLittle(t *testing.T) {
 	defer cancel()
 	req := request(transport{}.raw(t, trivial))
 	got := testing.AllocsPerRun(200, func() {
-		if r := c.Send(ctx, req, Binary, patience); r.Reply == nil {
+		if r := c.Send(ctx, req, Binary, testTimeout); r.Reply == nil {
 			t.Error(r.Err)
 		}
 	})

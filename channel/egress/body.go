@@ -11,24 +11,22 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// ErrReplyNotStored is in the error of an attempt whose target has answered, but the payload store did not take
-// the answer.
+// ErrReplyNotStored is wrapped in an attempt's error if the target answered, but the payload store failed to store the reply.
 var ErrReplyNotStored = errors.New("its answer cannot be stored")
 
 // replyBody is the body of a response, as takeBody returns it.
 type replyBody struct {
-	// data is the body if it is all in memory. Otherwise reply is the event made of header and body,
-	// or nil if they are no event.
+	// data is the body if all of it is in memory. Otherwise reply holds the event, or is nil if the response is not an event.
 	data   []byte
 	whole  bool
 	reply  *event.Event
 	end    bool // the body was read to its end
-	unread bool // as in answer
+	unread bool // see answer.unread
 	tooBig string
 	moved  time.Duration // see Result.Moved
 }
 
-// inline returns how many bytes of a body are read into memory before its type is looked at.
+// inline returns how many bytes of a body are read into memory before its content type is checked.
 func (c *Client) inline() int {
 	if c.Payloads == nil {
 		return c.MaxReplyBytes
@@ -52,9 +50,8 @@ func readBefore(r *Request, fields []string, body io.Reader) ([]byte, error) {
 	return b, nil
 }
 
-// takeBody reads the body of a response that may be a reply. Up to the threshold it goes into
-// memory, and beyond that into Request.ReplyMemory, to the next step, or into the store for payloads, in one pass.
-// length is negative if it is not known.
+// takeBody reads, in one pass, the body of a response that may be a reply. A body up to the payload threshold is read into
+// memory. A larger one goes to Request.ReplyMemory, the next step or the payload store. length is negative if unknown.
 func (c *Client) takeBody(
 	ctx context.Context, r *Request, times clock, header []event.Attribute, body io.Reader, length int64,
 ) (replyBody, error) {
@@ -72,8 +69,8 @@ func (c *Client) takeBody(
 	}
 	reply, err := event.FromFields(header, nil)
 	if err != nil {
-		// The header shows that this is no event, or an invalid one, so the body is not needed.
-		return replyBody{data: nil, whole: true, unread: true}, nil // result decodes it again
+		// The header shows that this is not a valid event, so the body is not needed.
+		return replyBody{data: nil, whole: true, unread: true}, nil // result parses the header again and handles err
 	}
 	began := time.Now()
 	t, err := c.takeLarge(ctx, r, times, reply, event.Incoming{Head: head, Rest: body, Length: length})
@@ -81,8 +78,8 @@ func (c *Client) takeBody(
 	return t, err
 }
 
-// readHead reads the part of a body that belongs into memory, and reports whether there is
-// more. It reads nothing if the announced length is too large for memory.
+// readHead reads as much of a body as may be held in memory, and reports whether more remains. It reads nothing if the declared
+// length exceeds inline.
 func readHead(body io.Reader, length int64, inline int) (head []byte, more bool, err error) {
 	switch {
 	case length > int64(inline):
@@ -96,8 +93,7 @@ func readHead(body io.Reader, length int64, inline int) (head []byte, more bool,
 	return head, len(head) > inline, err
 }
 
-// takeStructured reads an event in structured mode, which must be in memory to be parsed. Its
-// data may be too large to stay there.
+// takeStructured reads an event in structured mode. Parsing needs the whole body in memory, so large data is stored afterwards.
 func (c *Client) takeStructured(
 	ctx context.Context, r *Request, times clock, header []event.Attribute, head []byte, body io.Reader,
 ) (replyBody, error) {
@@ -111,7 +107,7 @@ func (c *Client) takeStructured(
 	}
 	reply, err := event.FromFields(header, doc)
 	if err != nil || len(reply.Data) <= c.Payloads.Threshold() || r.ReplyMemory != nil && r.ReplyMemory.Take(int64(len(doc))) {
-		return replyBody{data: doc, whole: true, end: true}, nil // as above
+		return replyBody{data: doc, whole: true, end: true}, nil // result parses the body again and handles err
 	}
 	data := reply.Data
 	reply.Data = nil
@@ -119,7 +115,7 @@ func (c *Client) takeStructured(
 	return t, err
 }
 
-// keep puts the data of a reply into the spool, or else into the store.
+// keep writes a reply's data to the spool if possible, and otherwise to the payload store.
 func (c *Client) keep(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (event.Payload, error) {
 	if s, ok := r.ReplyMemory.(Spooler); ok && in.Length <= c.Payloads.Limit() {
 		if p, err := s.Spool(ctx, reply, in, times.worked); p != nil || err != nil {

@@ -22,13 +22,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
-// Caller makes HTTP requests that are no events. A Sender may implement it, and *Client does.
+// Caller makes arbitrary HTTP requests, as opposed to sending events. It is optional for a Sender; *Client implements it.
 type Caller interface {
 	// Call makes one attempt, as Sender.Send does. It follows no redirect. The Response is nil unless Result.Status is set.
 	Call(ctx context.Context, c *Call, timeout time.Duration) (*Response, Result)
 }
 
-// Call is any HTTP request. Its method and header must be valid, and the header must not say how the message is framed.
+// Call is an arbitrary HTTP request. Method and Header must be valid, with no framing headers such as Content-Length.
 type Call struct {
 	Method string
 	URL    *url.URL
@@ -36,44 +36,45 @@ type Call struct {
 	Body   []byte
 	// Payload, unless nil, is streamed in place of Body.
 	Payload event.Payload
-	// Lane names the calls of one origin, such as a task. However many paths they have, they get only a few shares of the places at
-	// their server: see paths.go.
+	// Lane groups the calls from one source, such as a workflow task. The group gets only a few shares of the server's slots,
+	// however many URL paths it uses. See paths.go.
 	Lane string
-	// Request has the options Once, BeforeSend, Called, Extra, IdempotencyKey, Ticket and Queue. Its other fields are not used.
+	// Request supplies the options Once, BeforeSend, Called, Extra, IdempotencyKey, Ticket and Queue. Other fields are ignored.
 	Request
-	// MaxAnswer bounds the body of the response, in bytes, also once it is inflated. Reserve, unless nil, is asked before a body of more than
-	// 64 KiB is read, with its length or else MaxAnswer. It may wait for memory, which does not count towards the timeout.
+	// MaxAnswer limits the response body, in bytes, both before and after decompression.
+	// Reserve, if set, is called before reading a body over 64 KiB, with the body's length, or MaxAnswer if that is unknown. It
+	// may block until memory is available; the wait does not count towards the timeout.
 	MaxAnswer int
 	Reserve   func(bytes int) error
-	// TakeAnswer, unless nil, may read the body of the response as it comes, whatever its size. The Response then has none. length is
-	// negative if it is not known.
+	// TakeAnswer, if set, may consume a response body of any size as a stream. If it does, Response.Body is empty. length is
+	// negative if unknown.
 	TakeAnswer func(status int, header map[string]string, body io.Reader, length int64) (taken bool, _ error)
 }
 
-// Response is the whole answer to a Call. A body in gzip is inflated, and loses the fields that describe its compressed form.
+// Response is the complete response to a Call. A gzip body is decompressed, and its encoding and length headers are removed.
 type Response struct {
-	Header map[string]string // names in lower case; a repeated field has commas between its values
+	Header map[string]string // names in lower case; values of a repeated header are joined by commas
 	Body   []byte
 }
 
-// Errors of a Call in Result.Err, beside those of Send.
+// Errors that Call can return in Result.Err, in addition to the errors of Send.
 var (
-	// ErrNoPlace: the server has had all the requests that it takes for PlaceWait. Nothing was sent.
+	// ErrNoPlace means that no slot at the server became free within PlaceWait. Nothing was sent.
 	ErrNoPlace = errors.New("the server is busy with other requests")
 	// ErrAnswerTooLarge: the body exceeds Call.MaxAnswer.
 	ErrAnswerTooLarge = errors.New("the answer is too large")
 )
 
-// PlaceWait is how long a Call without a Queue waits for a place at its server. Its caller also calls other servers, which a slow one must
-// not hold up.
+// PlaceWait is how long a Call without a Queue waits for a slot at its server. It is short so that one slow server does not delay
+// the caller's requests to other servers.
 const PlaceWait = time.Second
 
 // Call implements Caller.
 func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (response *Response, res Result) {
-	origin := url.URL{Scheme: call.URL.Scheme, Host: call.URL.Host} // it escapes the host again, so that the same one is dialled
+	origin := url.URL{Scheme: call.URL.Scheme, Host: call.URL.Host} // String escapes the host again, so parsing yields the same host
 	server := Target{URL: origin.String() + "/" + url.PathEscape(call.Lane), LimitKey: forCalls}
 	e, err := c.endpoint(&server)
-	if err == nil && !e.lean { // a proxy may dial in our place
+	if err == nil && !e.lean { // a proxy would bypass the address check in our dialer
 		if to, notAddress := netip.ParseAddrPort(e.pool.addr); notAddress == nil {
 			err = c.mayCall(to)
 		}
@@ -90,7 +91,7 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		return nil, Result{Err: err, Busy: true, Waited: waited}
 	}
 	began, o := time.Now(), unclear
-	defer func() { res.Busy, res.Waited = e.pool.limiter.release(l, began, o), waited }() // also after a panic
+	defer func() { res.Busy, res.Waited = e.pool.limiter.release(l, began, o), waited }() // runs even after a panic
 	if call.BeforeSend != nil {
 		if err := call.BeforeSend(ctx); err != nil {
 			return nil, Result{Err: err}
@@ -101,7 +102,7 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		call.Called.Store(began.UnixNano())
 	}
 	x := callExchange{Call: call, Response: Response{Header: map[string]string{}}}
-	if t := (clock{began: began, timeout: timeout}); e.lean && len(call.Body) <= mostLean && call.Payload == nil && call.TakeAnswer == nil {
+	if t := (clock{began: began, timeout: timeout}); e.lean && len(call.Body) <= maxLean && call.Payload == nil && call.TakeAnswer == nil {
 		err = c.callLean(ctx, e, &x, t)
 	} else {
 		err = x.callFull(ctx, e, t)
@@ -111,7 +112,7 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		err = x.inflate()
 	}
 	if forbidden := (forbiddenError{}); errors.As(err, &forbidden) {
-		err = forbidden // and no ErrDial, which is worth another attempt
+		err = forbidden // drop the ErrDial wrapper, which would cause a retry
 	}
 	if err == nil {
 		response, res = &x.Response, x.result()
@@ -119,13 +120,13 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		res.Err = err
 		res.Body = res.why(timeout)
 	}
-	if res.Status != 0 || ctx.Err() == nil { // else the caller has ended it
+	if res.Status != 0 || ctx.Err() == nil { // an attempt that the caller cancelled says nothing about the server's load
 		o = call.outcomeOf(&res)
 	}
 	return response, res
 }
 
-// ServerGone reports whether an attempt has found no server, or lost it before an answer began, as in a rollout.
+// ServerGone reports whether the connection failed, or closed before the response began, as happens during a rollout.
 func ServerGone(r Result) bool {
 	o := r.outcome()
 	return o == refused || o == hungUp
@@ -146,7 +147,7 @@ func (x *callExchange) result() Result {
 	return res
 }
 
-// Result returns the Result of a Call that has got r with a status.
+// Result returns the Result of a Call that received r with the given status.
 func (r *Response) Result(status int, clock func() time.Time) Result {
 	res := Result{Status: status}
 	if status >= http.StatusBadRequest {
@@ -157,7 +158,7 @@ func (r *Response) Result(status int, clock func() time.Time) Result {
 	return res
 }
 
-// fields adds the header of the request.
+// fields calls add for each request header.
 func (x *callExchange) fields(add func(name, value string)) {
 	for name, value := range x.Header {
 		add(name, value)
@@ -178,7 +179,7 @@ func (x *callExchange) fields(add func(name, value string)) {
 	}
 }
 
-// addField takes a field of the response. It copies the texts.
+// addField adds a response header. It copies name and value.
 func (r *Response) addField(name, value string) {
 	name = strings.Clone(strings.ToLower(name))
 	if before, repeated := r.Header[name]; repeated {
@@ -187,11 +188,10 @@ func (r *Response) addField(name, value string) {
 	r.Header[name] = strings.Clone(value)
 }
 
-// smallAnswer is the most that is read without Call.Reserve.
+// smallAnswer is the size of the largest body that is read without calling Call.Reserve.
 const smallAnswer = 64 << 10
 
-// readBody reads the response's body, whose length is negative if it is not known. reserve calls Reserve, and stops the clock
-// meanwhile.
+// readBody reads the response body. length is negative if unknown. reserve must call Reserve with the timeout suspended.
 func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes int) error) (err error) {
 	if length > int64(x.MaxAnswer) {
 		return ErrAnswerTooLarge
@@ -232,7 +232,8 @@ func (r *Response) Inflate(status, maxAnswer int) error {
 	return err
 }
 
-// inflate leaves a body as it is if that only claims to be gzip, as after a proxy that has inflated it, or is a range of such data.
+// inflate decompresses a gzip body. It skips partial content, and a body that is labelled gzip but is not, which happens when a
+// proxy has already decompressed it.
 func (x *callExchange) inflate() (err error) {
 	r := &x.Response
 	if !gunzip.Is(r.Header["content-encoding"]) || !bytes.HasPrefix(r.Body, []byte("\x1f\x8b")) || x.status == http.StatusPartialContent {
@@ -247,7 +248,7 @@ func (x *callExchange) inflate() (err error) {
 		return x.Reserve(bytes)
 	})
 	switch {
-	case x.status >= http.StatusBadRequest: // its status counts also without a body
+	case x.status >= http.StatusBadRequest: // report the error status even if the body is unreadable
 		return nil
 	case errors.Is(err, gunzip.ErrTooLarge):
 		return ErrAnswerTooLarge
@@ -255,7 +256,7 @@ func (x *callExchange) inflate() (err error) {
 	return err
 }
 
-// callLean uses the kept connections of lean.go, with writeCall and receiveCall in place of an event and its reply.
+// callLean makes a Call with the lean client, on a pooled connection. writeCall and receiveCall do the encoding and decoding.
 func (c *Client) callLean(ctx context.Context, e *endpoint, call *callExchange, t clock) error {
 	in := c.buffers.inbox()
 	defer c.buffers.inboxes.Put(in)
@@ -283,7 +284,7 @@ func (x *exchange) writeCall(cn *conn) error {
 	return err
 }
 
-// receiveCall reads the rest of a response whose header is read.
+// receiveCall reads the rest of a Call's response, after the header has been read.
 func (x *exchange) receiveCall(cn *conn, br *bufio.Reader) (complete bool, err error) {
 	h, call := &x.in.header, x.call
 	call.status = h.StatusCode()
@@ -301,7 +302,7 @@ func (x *exchange) receiveCall(cn *conn, br *bufio.Reader) (complete bool, err e
 		}
 		cn.deadline.Forget()
 		err := cn.SetDeadline(time.Now().Add(left))
-		return cmp.Or(context.Cause(x.ctx), err) // an abort may have come before the new deadline
+		return cmp.Or(context.Cause(x.ctx), err) // the context may have been cancelled during Reserve
 	}
 	if err := call.readBody(body(br, length), int64(length), reserve); err != nil || length != chunked {
 		return err == nil && length >= 0, err
@@ -314,7 +315,7 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	defer cancel(nil)
 	timeout := time.AfterFunc(time.Until(t.deadline()), func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
-	var sent atomic.Int64 // net/http repeats a request that has an Idempotency-Key
+	var sent atomic.Int64 // counts sends, because net/http may resend a request that has an Idempotency-Key
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Add(1) }})
 	req, err := http.NewRequestWithContext(ctx, x.Method, x.URL.String(), bytes.NewReader(x.Body))
 	if err != nil {
@@ -332,7 +333,7 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	switch op := (*net.OpError)(nil); {
 	case errors.As(err, &op) && op.Op == "dial":
 		return fmt.Errorf("%w: %w", ErrDial, err)
-	case op != nil && op.Net != "", errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed): // Net is empty if TLS has an objection
+	case op != nil && op.Net != "", errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed): // Net is empty for TLS alerts
 		return unanswered(err)
 	case err != nil:
 		return err
@@ -357,9 +358,9 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 		})
 	}
 	if x.TakeAnswer != nil && x.status >= http.StatusBadRequest && errors.Is(err, ErrAnswerTooLarge) {
-		x.Response.Body, err = nil, nil // the status says what has gone wrong
+		x.Response.Body, err = nil, nil // report the error status rather than the oversized body
 	}
-	// When we hang up, a server may still end its body properly, and that body is not whole.
+	// After a cancellation the server may still terminate the body cleanly, although it is incomplete.
 	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func (x *callExchange) attachPayload(req *http.Request) (_ *http.Request, err er
 	})), nil
 }
 
-// failure says why the payload could not be read. The server has not got it then, whatever it answers.
+// failure returns the error from reading the payload, if any. Such an error overrides the response, as the request was incomplete.
 func (p *callPayload) failure() error {
 	if p == nil {
 		return nil
@@ -40,12 +40,12 @@ func (p *callPayload) failure() error {
 	return p.broken()
 }
 
-// finish lets a server read on that has accepted the call before it had all of the body: see lingeringConn.
+// finish waits for the upload to complete if the server accepted the call before reading the whole body. See lingeringConn.
 func (p *callPayload) finish(ctx context.Context, resp *http.Response) error {
 	if p == nil || resp.StatusCode >= http.StatusMultipleChoices || resp.Close || resp.TLS != nil {
 		return nil
 	}
-	if err := p.sent.await(ctx); !errors.Is(err, context.DeadlineExceeded) { // else it has had its time, and its word counts
+	if err := p.sent.await(ctx); !errors.Is(err, context.DeadlineExceeded) { // on a timeout, trust the success status
 		return err
 	}
 	return nil

@@ -21,49 +21,43 @@ import (
 type Request struct {
 	Target *Target
 	Event  *event.Event
-	// Namespace is the Subscription's, for the Kn-Namespace header.
+	// Namespace is the Subscription's namespace, sent in the Kn-Namespace header.
 	Namespace string
-	// PreferReply sends "Prefer: reply": the target is a subscriber.
+	// PreferReply sends "Prefer: reply". It is set when the target is a subscriber.
 	PreferReply bool
-	// Called, unless nil, is set to the time at which the attempt got a place at the target, in Unix
-	// nanoseconds.
+	// Called, if non-nil, receives the time at which the attempt acquired a slot at the target, in Unix nanoseconds.
 	Called *atomic.Int64
-	// IdempotencyKey is sent as the header of that name, unless it is "".
+	// IdempotencyKey, if not empty, is sent in the Idempotency-Key header.
 	IdempotencyKey string
-	// Extra headers, names in lower case.
+	// Extra holds additional headers, with lower-case names.
 	Extra []event.Attribute
-	// Once: the target must not get the event twice within an attempt. The event goes on a connection of
-	// its own: if a kept one breaks, the server may have died of the event, or have closed the connection
-	// while it was idle.
+	// Once forbids sending the event twice within one attempt. The request then uses a new connection: when a pooled one breaks,
+	// there is no telling whether the server received the event or had already closed the idle connection.
 	Once bool
-	// BeforeSend, unless nil, is called when the request has its place at the target. After an error nothing is sent.
+	// BeforeSend, if set, is called once the request has acquired a slot at the target. If it fails, nothing is sent.
 	BeforeSend func(context.Context) error
-	// Queue cancels the wait for a place at the target, but not the attempt that follows. nil: Send's
-	// context cancels both.
+	// Queue cancels the wait for a slot at the target, but not the attempt that follows. If nil, Send's context cancels both.
 	Queue context.Context
-	// Ticket is nil unless the request has a limit by key.
+	// Ticket is the request's permit under a per-key limit, or nil if there is no such limit.
 	Ticket Ticket
-	// ReplyOwner is the channel, "namespace/name", for whose record the
-	// payload of a reply is stored if it is too large for memory.
+	// ReplyOwner is the channel ("namespace/name") that owns the stored payload if the reply is too large for memory.
 	ReplyOwner string
-	// ReplyMemory may keep such a large reply in memory instead, because it is needed at once and
-	// perhaps never again. nil: the payload is stored.
+	// ReplyMemory lets a large reply stay in memory, which pays off because it is needed immediately and perhaps never again. If
+	// nil, large replies go to the payload store.
 	ReplyMemory ReplyMemory
-	// Relay may have the next step read such a reply while it comes. It needs a ReplyMemory. nil: no step does.
+	// Relay, if set, may stream a large reply to the next step while it is still arriving. It requires ReplyMemory.
 	Relay Relay
-	// MaxRefusal, unless 0, asks for Result.Refusal with a body of up to so many bytes.
+	// MaxRefusal, if positive, enables Result.Refusal and limits its body, in bytes.
 	MaxRefusal int
 
-	// Fields are the names, in lower case, of the response headers that
-	// Result.Fields is to have.
+	// Fields lists the lower-case names of the response headers to return in Result.Fields.
 	Fields []string
-	// Before returns, given the values of Fields, how many bytes precede the event in the body of a
-	// 2xx. They become Result.Before. nil: no bytes do.
+	// Before, if set, is given the values of Fields and returns how many bytes precede the event in the body of a 2xx. Those
+	// bytes are returned in Result.Before.
 	Before func(fields []string) int
-	// Quiet ends the attempt when the server has sent nothing for so long before its answer,
-	// not even an informational response. 0: only the timeout ends it. A server that gives such
-	// signs of life also says when it is busy, so only MaxConnsPerHost limits how many attempts
-	// it gets. If a kept connection breaks, the event is not sent again: its chain may have run.
+	// Quiet, if positive, fails the attempt when the server sends nothing for this long, not even a 1xx heartbeat. A server that
+	// sends heartbeats also reports when it is busy, so only MaxConnsPerHost limits its concurrency. If a pooled connection
+	// breaks, the event is not resent, because the server may already have run its chain of steps.
 	Quiet time.Duration
 }
 
@@ -74,43 +68,40 @@ type ReplyMemory interface {
 	Take(n int64) bool
 }
 
-// Spooler is a ReplyMemory that may have a quicker place than Config.Payloads for a reply beyond memory.
+// Spooler is a ReplyMemory that may offer faster storage than Config.Payloads for replies that do not fit in memory.
 type Spooler interface {
-	// Spool is like event.PayloadStore.Store. If it returns neither a payload nor an error, it has read nothing.
-	// worked is as in Relay.
+	// Spool is like event.PayloadStore.Store, but may decline by returning nil, nil without reading. See Relay.Offer for worked.
 	Spool(ctx context.Context, reply *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error)
 }
 
 // Result is the outcome of an attempt, or of the last of several.
 type Result struct {
-	// Status is the HTTP status, 0 if no complete response came.
+	// Status is the HTTP status, or 0 if no complete response arrived.
 	Status int
 	// Reply is the event that a 2xx other than 202 carried, or nil.
 	Reply *event.Event
-	// Body is the beginning of a failing response's body, or why there was no
-	// answer of use: at most MaxErrorBody bytes.
+	// Body holds the start of an error response, or else a description of the failure. It is at most MaxErrorBody bytes.
 	Body []byte
-	// Refusal is a failing response with its header, if Request.MaxRefusal asks for it.
+	// Refusal is the error response, including its header. It is set only if Request.MaxRefusal is.
 	Refusal *Response
 	// RetryAfter is the pause that a 429 or 503 asked for, or 0.
 	RetryAfter time.Duration
 	// Attempts counts the attempts so far, including attempts by other processes.
 	Attempts int
-	// Busy: the target refused the event for lack of capacity, and takes others meanwhile. The
-	// attempt says nothing about the event, and does not count against its retries.
+	// Busy means that the target rejected the event for lack of capacity while still serving others. The event is not at fault,
+	// so the attempt does not count against its retries.
 	Busy bool
-	// Again: the attempt began with a Stream, has failed, and does not count. The step is to get the event
-	// again, once that is whole.
+	// Again means that an attempt fed by a Stream failed and does not count. The caller must resend the event once it is complete.
 	Again bool
-	// Resent: a kept connection has broken, and the request was sent again within the attempt. The target may have got both.
+	// Resent means that the request was sent again after a pooled connection broke. The target may have received it twice.
 	Resent bool
-	// Discarded: the attempt has succeeded with a status that may carry a reply, and with a body that is no event.
+	// Discarded means that a successful response could have carried a reply, but its body was not an event.
 	Discarded bool
-	// Waited is the time until there was a place at the target, before the attempt began.
+	// Waited is how long the attempt waited for a slot at the target.
 	Waited time.Duration
-	// Moved is the part of the attempt in which large data was on its way, to the target or back.
+	// Moved is the time that the attempt spent transferring large data, in either direction.
 	Moved time.Duration
-	// Err is nil exactly if Status is a 2xx and its body was understood or is no event.
+	// Err is nil if and only if Status is 2xx and the body is either a valid event or not an event at all.
 	Err error
 	// Fields and Before are the header values and leading bytes that Request.Fields and
 	// Request.Before asked for.
@@ -124,18 +115,17 @@ const MaxErrorBody = 1024
 // Tried describes the attempts to deliver an event to one target so far, including attempts made
 // before the event was stored and read again.
 type Tried struct {
-	// Attempts that count: see Result.Busy.
+	// Attempts is the number of attempts that count against the retry limit; see Result.Busy.
 	Attempts int
-	// NotBefore is when the next one may be made; zero before the first.
+	// NotBefore is the earliest time for the next attempt. It is zero before the first attempt.
 	NotBefore time.Time
 	// Last is the outcome of the last attempt that counts, without a Reply.
 	Last Result
 }
 
-// Sender makes attempts; *Client is one, and simulations have their own.
+// Sender makes delivery attempts. *Client implements it, and simulations substitute their own.
 type Sender interface {
-	// Send makes one attempt. timeout limits it, from when the target has a place
-	// for it; ctx may end it sooner.
+	// Send makes one attempt. timeout starts once the attempt has a slot at the target; ctx may cancel it sooner.
 	Send(ctx context.Context, r *Request, format Format, timeout time.Duration) Result
 }
 
@@ -143,58 +133,53 @@ type Sender interface {
 var (
 	// ErrStatus: the response was not a 2xx.
 	ErrStatus = errors.New("not a success")
-	// ErrReply: the response was a 2xx with an event in it that cannot be
-	// read, or is too large. The step has run; trying again is of no use.
+	// ErrReply: a 2xx response held an invalid or oversized event. The step has run, so a retry is pointless.
 	ErrReply = errors.New("unusable reply")
-	// ErrTarget: the URL cannot be sent to.
+	// ErrTarget: the target's URL or TLS configuration is invalid.
 	ErrTarget = errors.New("unusable target")
-	// ErrPayload: the event's data could not be read, or the reply's not be
-	// stored. It wraps one of the errors of event.Payload. The step is not to blame.
+	// ErrPayload: reading the event's data or storing the reply's data failed. It wraps one of the errors of event.Payload. The
+	// step is not at fault.
 	ErrPayload = errors.New("payload")
-	// ErrDial: there is no connection, and nothing was sent.
+	// ErrDial: connecting failed, so nothing was sent.
 	ErrDial = errors.New("cannot connect")
-	// ErrHungUp: the other side closed the connection, and had not begun to answer.
-	// It may have got the event.
+	// ErrHungUp: the server closed the connection before it began to respond. It may have received the event.
 	ErrHungUp = errors.New("connection closed before an answer")
 	// ErrClosed: the Client was closed.
 	ErrClosed = errors.New("egress client closed")
 )
 
-// Config of a Client. The zero value is a sound default.
+// Config configures a Client. The zero value is ready to use.
 type Config struct {
-	// Payloads stores replies that are too large for memory. nil: MaxReplyBytes limits replies.
+	// Payloads stores replies that are too large for memory. If nil, replies are limited to MaxReplyBytes.
 	Payloads event.PayloadStore
-	// MaxReplyBytes bounds the body of a response that has to be in memory:
-	// any if there are no Payloads, else one in structured mode. 0: 8 MiB.
+	// MaxReplyBytes limits response bodies that must be held in memory. With Payloads set, that applies only to structured mode.
+	// The default is 8 MiB.
 	MaxReplyBytes int
-	// MaxConnsPerHost bounds the attempts under way to one host and port. The limit starts lower, and
-	// rises only while the server keeps up; further attempts wait. 0: 1024.
+	// MaxConnsPerHost caps the attempts in flight to one host and port. The actual limit starts lower and rises only while the
+	// server keeps up; further attempts wait. The default is 1024.
 	MaxConnsPerHost int
-	// DialTimeout bounds the making of a connection. 0: 5 s.
+	// DialTimeout limits the time to connect. The default is 5 s.
 	DialTimeout time.Duration
-	// IdleTimeout is how long an unused connection is kept. 0: 90 s.
+	// IdleTimeout is how long an unused connection stays open. The default is 90 s.
 	IdleTimeout time.Duration
-	// Token is the bearer token for a Target that has an Audience and an
-	// Identity; it is called for each attempt. nil: there are none.
+	// Token, if set, returns the bearer token for a Target with an Audience and an Identity. It is called for each attempt.
 	Token func(ctx context.Context, identity, audience string) (string, error)
-	// TLS is the configuration for https targets with the CACerts, "" for none. nil: the system's
-	// authorities and CACerts, from TLS 1.2 on. It is called again after Forget.
+	// TLS returns the configuration for https targets with the given CACerts, which may be empty. Results are cached until
+	// Forget. By default the system roots and CACerts are trusted, and TLS 1.2 or later is required.
 	TLS func(caCerts string) (*tls.Config, error)
-	// Proxy tells which proxy serves a URL, nil for none, as in
-	// http.Transport. A nil func: http.ProxyFromEnvironment.
+	// Proxy returns the proxy for a request, as in http.Transport. The default is http.ProxyFromEnvironment.
 	Proxy func(*http.Request) (*url.URL, error)
-	// Dial makes connections, as in http.Transport. nil: the system does, within DialTimeout, and Refuse is
-	// asked.
+	// Dial opens connections, as in http.Transport. The default dialer applies DialTimeout and Refuse.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Refuse returns an error if connections to a resolved address of a target are forbidden. A nil
 	// func allows all addresses.
 	Refuse func(to netip.AddrPort) error
-	// RefuseCalls is a Refuse that only a Call asks. No Call reaches a link-local address. Behind a proxy, only
-	// addresses that a URL spells out are checked.
+	// RefuseCalls is like Refuse, but applies only to Calls. Link-local addresses are always forbidden to Calls. Behind a proxy,
+	// only literal IP addresses in URLs are checked.
 	RefuseCalls func(to netip.AddrPort) error
-	// Direct chooses the server for an event to a step, or to several steps in one pod, in place of the
-	// load balancer behind the URL. host is the URL's host. It is called only for plain http without a
-	// proxy, and must not block. If Direct is nil or returns nil, the event goes to the URL.
+	// Direct picks the server that receives an event for a step (or for several steps in one pod), bypassing the load balancer
+	// behind the URL. host is the URL's host. Direct is called only for plain http without a proxy, and must not block. If it is
+	// nil or returns nil, the event is sent to the URL.
 	Direct func(host string, e *event.Event) Server
 }
 
@@ -221,9 +206,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Client sends events over HTTP. Plain http goes through a lean client on kept connections; https,
-// proxied requests, and events whose data is not in memory, through net/http. Both interpret the
-// response with the same code. Its methods may be called from any goroutine.
+// Client sends events over HTTP. Plain http uses a lean client with its own connection pool. net/http handles https, proxies, and
+// events whose data is not in memory. Both interpret responses with the same code. A Client is safe for concurrent use.
 type Client struct {
 	Config
 	aborts  aborts
@@ -231,8 +215,8 @@ type Client struct {
 
 	mu         sync.RWMutex
 	endpoints  map[Target]*endpoint
-	pools      map[string]*pool     // by host:port
-	transports map[string]*standard // by CACerts
+	pools      map[string]*pool     // keyed by host:port
+	transports map[string]*standard // keyed by CACerts
 	closed     bool
 
 	stop    chan struct{}
@@ -244,16 +228,16 @@ type endpoint struct {
 	host, path string
 	server     string // host:port to call instead of the URL's, or ""
 	pool       *pool
-	lane       *lane     // of the pool's limiter
-	firstOfKey *lane     // for requests with a Ticket whose key has no other under way: busy keys leave places for it
-	paced      queue     // of the pool's pacer
+	lane       *lane     // this endpoint's lane in the pool's limiter
+	firstOfKey *lane     // lane for keys with no other request in flight, so that busy keys cannot starve them
+	paced      queue     // this endpoint's queue in the pool's pacer
 	lean       bool      // plain http, without a proxy
-	filter     bool      // see filterError
-	standard   *standard // everything else, and large payloads
+	filter     bool      // the target is a Knative broker filter; see filterError
+	standard   *standard // used if lean is false, and for large payloads
 	err        error     // why the URL is unusable
 }
 
-// New makes a Client. Close frees it.
+// New returns a Client. The caller must Close it.
 func New(c Config) *Client {
 	cl := &Client{
 		Config:     c.withDefaults(),
@@ -287,8 +271,8 @@ func (c *Client) Close() {
 	c.stopped.Wait()
 }
 
-// Forget has Config.TLS called again, after trusted certificates have changed. Connections with
-// TLS that are in use are closed when their attempts end.
+// Forget drops the cached results of Config.TLS. Call it when the trusted certificates change. TLS connections that are in use
+// are closed when their attempts end.
 func (c *Client) Forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -317,7 +301,7 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 	u, err := url.Parse(t.URL)
 	switch {
 	case err != nil:
-		// Without the URL, which the error has in full.
+		// Unwrap the error, because its text contains the full URL, including any secrets.
 		e.err = fmt.Errorf("%w: %w", ErrTarget, errors.Unwrap(err))
 	case u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"):
 		e.err = fmt.Errorf("%w: %q is not an absolute http or https URL", ErrTarget, t.Display())
@@ -328,7 +312,7 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 		return &endpoint{err: ErrClosed}
 	}
 	if made := c.endpoints[t]; made != nil {
-		return made // another attempt has just made it: both must share its lane
+		return made // a concurrent attempt just created the endpoint, and both must share its lane
 	}
 	if e.err == nil {
 		e.host, e.path, e.filter = cmp.Or(t.Host, u.Host), u.RequestURI(), isFilter(u)
@@ -361,7 +345,7 @@ func hostPort(u *url.URL) string {
 	return net.JoinHostPort(u.Hostname(), port)
 }
 
-// reap closes idle connections, and forgets hosts that are no longer sent to.
+// reap periodically closes idle connections and forgets unused hosts.
 func (c *Client) reap() {
 	defer c.stopped.Done()
 	tick := time.NewTicker(c.IdleTimeout / 2)
@@ -383,8 +367,7 @@ func (c *Client) reapBefore(t time.Time) {
 		if !p.reap(t) {
 			continue
 		}
-		// An attempt may just have looked up an endpoint with this pool. It goes on to use the
-		// pool, whose connections are then closed when they are given back.
+		// An attempt that has just looked up this pool can still use it. Its connection is closed when it is returned.
 		delete(c.pools, addr)
 		p.close()
 		for target, e := range c.endpoints {
@@ -393,7 +376,7 @@ func (c *Client) reapBefore(t time.Time) {
 			}
 		}
 	}
-	// Each pod with a sidecar may have a certificate of its own, and pods come and go.
+	// Drop unused transports. They would pile up, because each pod with a sidecar may have its own certificate.
 	used := make(map[*standard]bool, len(c.transports))
 	for _, e := range c.endpoints {
 		used[e.standard] = true

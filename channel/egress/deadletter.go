@@ -18,9 +18,8 @@ const (
 	maxErrorData = 1024
 )
 
-// DeadLetter returns a copy of e with the reason why it failed: the URL, the status that it
-// answered (500 where no answer came), and the beginning of the body or the error. These replace
-// the attributes of an earlier failure.
+// DeadLetter returns a copy of e with attributes that describe the failure: the URL, the response status (500 if there was no
+// response), and the start of the response body or error text. They replace the attributes of an earlier failure.
 func DeadLetter(e *event.Event, dest string, r Result) *event.Event {
 	status := r.Status
 	if status == 0 {
@@ -38,7 +37,7 @@ func DeadLetter(e *event.Event, dest string, r Result) *event.Event {
 	body = body[:min(len(body), base64.StdEncoding.DecodedLen(maxErrorData))]
 	letter := e.With(append(attrs, event.Attribute{Name: errorData, Value: base64.StdEncoding.EncodeToString(body)})...)
 	if len(body) == 0 {
-		letter.Attributes = letter.Attributes[:len(letter.Attributes)-1] // there is nothing to say
+		letter.Attributes = letter.Attributes[:len(letter.Attributes)-1] // omit the empty knativeerrordata
 	}
 	return letter
 }
@@ -48,9 +47,9 @@ func Revive(letter *event.Event) *event.Event {
 	return letter.Without(errorDest, errorCode, errorData)
 }
 
-// FailureOf returns the URL that failed and its answer, as far as the attributes of a dead letter tell.
+// FailureOf reconstructs the failed URL and its response from a dead letter's attributes.
 func FailureOf(letter *event.Event) (dest string, r Result) {
-	code, _ := strconv.Atoi(letter.Get(errorCode)) // DeadLetter has written both
+	code, _ := strconv.Atoi(letter.Get(errorCode)) // DeadLetter wrote both attributes, so they parse
 	body, _ := base64.StdEncoding.DecodeString(letter.Get(errorData))
 	return letter.Get(errorDest), Result{Status: code, Body: body, Err: ErrStatus}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Server is one of several behind a step's URL, while an attempt uses it.
+// Server is one of the servers behind a step's URL, reserved for one attempt.
 type Server interface {
-	// Address is its host and port, which take plain http.
+	// Address returns the host and port at which the server accepts plain http.
 	Address() string
 	// Headers returns extra headers for the server, with names in lower case. They replace the
 	// event's headers of the same names. The caller does not change them.
@@ -23,19 +23,19 @@ type Server interface {
 }
 
 const (
-	// mostLost is how many unreachable servers an attempt tries before it falls back to the URL.
-	mostLost = 3
+	// maxLost is how many unreachable servers an attempt tries before it falls back to the URL.
+	maxLost = 3
 	// directDial limits the time to connect to a server. It is short because the URL remains as a
 	// fallback, and a nearby server answers within a millisecond.
 	directDial = time.Second
 )
 
-// reach makes an attempt at the server that Config.Direct chooses. It makes it at the URL if there
-// is none, or none that can be connected to: then nothing was sent, and the whole timeout is left.
+// reach sends r to the server that Config.Direct picks. If no server is picked or reachable, it falls back to the URL with a
+// fresh timeout.
 func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, f Format, timeout time.Duration) (res Result) {
 	resent := false
 	defer func() { res.Resent = res.Resent || resent }()
-	for range mostLost {
+	for range maxLost {
 		s := c.Direct(e.host, r.Event)
 		if s == nil {
 			break
@@ -49,7 +49,7 @@ func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, f Format, t
 	return c.attempt(ctx, e, r, f, clock{began: time.Now(), timeout: timeout})
 }
 
-// attemptAt makes an attempt at one server. sent is false if there was no connection to it.
+// attemptAt sends r to server s. sent is false if s could not be reached.
 func (c *Client) attemptAt(
 	ctx context.Context, e *endpoint, s Server, r *Request, f Format, timeout time.Duration,
 ) (res Result, sent bool) {
@@ -61,8 +61,7 @@ func (c *Client) attemptAt(
 		return res, false
 	}
 	res = c.attempt(ctx, &at, withHeaders(r, s.Headers()), f, clock{began: time.Now(), timeout: timeout})
-	// A kept connection that turned out to be closed is replaced within an attempt: see errStale.
-	// Where that server is gone, another one takes its place.
+	// errStale here means that a pooled connection was closed and reconnecting failed. The caller then tries another server.
 	if ctx.Err() != nil {
 		return res, true
 	}
@@ -71,7 +70,7 @@ func (c *Client) attemptAt(
 	return res, !unsent
 }
 
-// poolOf returns the connections to host:port, nil if the Client was closed.
+// poolOf returns the connection pool for host:port, or nil if the Client is closed.
 func (c *Client) poolOf(addr string) *pool {
 	c.mu.RLock()
 	p, closed := c.pools[addr], c.closed

@@ -13,19 +13,19 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// behind are servers behind one host, which are chosen in turn.
-type behind struct {
+// serverGroup is a set of servers behind one host, picked round-robin.
+type serverGroup struct {
 	host    string
 	headers []event.Attribute
 
 	mu        sync.Mutex
 	addresses []string
 	asked     int
-	lost      []string // in the order in which they were
+	lost      []string // servers reported as lost, in order
 	done      int
 }
 
-func (b *behind) choose(host string, _ *event.Event) Server {
+func (b *serverGroup) choose(host string, _ *event.Event) Server {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if host != b.host || len(b.addresses) == 0 {
@@ -36,7 +36,7 @@ func (b *behind) choose(host string, _ *event.Event) Server {
 }
 
 type chosen struct {
-	*behind
+	*serverGroup
 	address string
 }
 
@@ -47,7 +47,7 @@ func (c chosen) Done(lost bool) {
 	defer c.mu.Unlock()
 	c.done++
 	if lost {
-		c.behind.lost = append(c.behind.lost, c.address)
+		c.serverGroup.lost = append(c.serverGroup.lost, c.address)
 	}
 }
 
@@ -60,7 +60,7 @@ func hostOf(t *testing.T, target *Target) string {
 	return u.Host
 }
 
-// gateway is a step's URL, and the number of events that came there.
+// gateway starts a server for a step's URL. The returned function counts the events that it received.
 func gateway(t *testing.T) (*Target, func() int) {
 	t.Helper()
 	var mu sync.Mutex
@@ -93,7 +93,7 @@ func TestAServerBehindTheURLGetsWhatTheURLWould(t *testing.T) {
 			came <- got{r.Host, r.RequestURI, r.Header, len(body)}
 			w.WriteHeader(http.StatusAccepted)
 		})
-		b := &behind{
+		b := &serverGroup{
 			host: hostOf(t, target), addresses: []string{hostOf(t, server)},
 			headers: []event.Attribute{{Name: "knative-serving-revision", Value: "b"}},
 		}
@@ -103,7 +103,7 @@ func TestAServerBehindTheURLGetsWhatTheURLWould(t *testing.T) {
 		if r.Event.Payload = payload; payload != nil {
 			r.Event.Data = nil
 		}
-		wantDelivered(t, newClient(t, Config{Direct: b.choose}).Send(t.Context(), r, Binary, patience))
+		wantDelivered(t, newClient(t, Config{Direct: b.choose}).Send(t.Context(), r, Binary, testTimeout))
 		seen := wait(t, came, "the event")
 		if seen.host != b.host || seen.uri != "/path?q=1" || int64(seen.size) != r.Event.Size() {
 			t.Errorf("%s: host %q, %q, %d bytes", name, seen.host, seen.uri, seen.size)
@@ -123,12 +123,12 @@ func TestAServerBehindTheURLGetsWhatTheURLWould(t *testing.T) {
 	}
 }
 
-// What is no step's, and what needs TLS or a proxy, goes to the URL.
+// Requests that are not for a step, or that need TLS or a proxy, are sent to the URL.
 func TestOnlyStepsAreCalledDirectly(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*Config, *Request){
 		"a dead letter":      func(_ *Config, r *Request) { r.PreferReply = false },
-		"an unknown host":    func(c *Config, _ *Request) { c.Direct = (&behind{host: "other"}).choose },
+		"an unknown host":    func(c *Config, _ *Request) { c.Direct = (&serverGroup{host: "other"}).choose },
 		"nobody to be asked": func(c *Config, _ *Request) { c.Direct = nil },
 		"a payload where a proxy serves the pods": func(c *Config, r *Request) {
 			r.Event.Data, r.Event.Payload = nil, &heldPayload{size: 10}
@@ -142,17 +142,17 @@ func TestOnlyStepsAreCalledDirectly(t *testing.T) {
 		},
 	} {
 		target, passed := gateway(t)
-		b := &behind{host: hostOf(t, target), addresses: []string{nobody(t)}}
+		b := &serverGroup{host: hostOf(t, target), addresses: []string{unusedAddress(t)}}
 		c, r := Config{Direct: b.choose}, request(target)
 		change(&c, r)
-		wantDelivered(t, newClient(t, c).Send(t.Context(), r, Binary, patience))
+		wantDelivered(t, newClient(t, c).Send(t.Context(), r, Binary, testTimeout))
 		if passed() != 1 || len(b.lost) != 0 || b.done != b.asked {
 			t.Errorf("%s: %d events by the URL, lost %v, %d uses ended of %d", name, passed(), b.lost, b.done, b.asked)
 		}
 	}
 }
 
-// Who cannot be connected to has not seen the event: the attempt goes on elsewhere.
+// An unreachable server has not seen the event, so the attempt continues at another server.
 func TestAnAttemptGoesOnWhereAServerIsGone(t *testing.T) {
 	t.Parallel()
 	target, passed := gateway(t)
@@ -161,8 +161,8 @@ func TestAnAttemptGoesOnWhereAServerIsGone(t *testing.T) {
 		came <- r.Host
 		w.WriteHeader(http.StatusAccepted)
 	})
-	gone := nobody(t)
-	b := &behind{host: hostOf(t, target), addresses: []string{gone, hostOf(t, server)}}
+	gone := unusedAddress(t)
+	b := &serverGroup{host: hostOf(t, target), addresses: []string{gone, hostOf(t, server)}}
 	cl := newClient(t, Config{Direct: b.choose})
 	wantDelivered(t, send(t, cl, target))
 	wait(t, came, "the event at the other server")
@@ -174,12 +174,12 @@ func TestAnAttemptGoesOnWhereAServerIsGone(t *testing.T) {
 	b.mu.Unlock()
 	res := send(t, cl, target)
 	wantDelivered(t, res)
-	if passed() != 1 || res.Busy || len(b.lost) != 1+mostLost {
+	if passed() != 1 || res.Busy || len(b.lost) != 1+maxLost {
 		t.Errorf("%d events by the URL, busy %v, lost %v", passed(), res.Busy, b.lost)
 	}
 }
 
-// A pod that ends closes the connections that were kept to it, and then listens no more.
+// A terminating pod closes its idle connections and stops listening.
 func TestAServerThatEndedSinceTheLastEventIsNoAttempt(t *testing.T) {
 	t.Parallel()
 	target, passed := gateway(t)
@@ -190,7 +190,7 @@ func TestAServerThatEndedSinceTheLastEventIsNoAttempt(t *testing.T) {
 	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) })}
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve(l) }()
-	b := &behind{host: hostOf(t, target), addresses: []string{l.Addr().String()}}
+	b := &serverGroup{host: hostOf(t, target), addresses: []string{l.Addr().String()}}
 	cl := newClient(t, Config{Direct: b.choose})
 	wantDelivered(t, send(t, cl, target))
 	if err := s.Close(); err != nil {
@@ -203,12 +203,12 @@ func TestAServerThatEndedSinceTheLastEventIsNoAttempt(t *testing.T) {
 	}
 }
 
-// Who hangs up may have seen the event: that is an attempt, as at the URL.
+// A server that hangs up may have seen the event, so this counts as an attempt, just as it does via the URL.
 func TestAServerThatHangsUpIsAnAttempt(t *testing.T) {
 	t.Parallel()
 	target, passed := gateway(t)
 	server := transports[0].raw(t, func(_ int, _ net.Conn, r *bufio.Reader) { readRequest(r) })
-	b := &behind{host: hostOf(t, target), addresses: []string{hostOf(t, server)}}
+	b := &serverGroup{host: hostOf(t, target), addresses: []string{hostOf(t, server)}}
 	wantNoAnswer(t, send(t, newClient(t, Config{Direct: b.choose}), target))
 	if passed() != 0 || len(b.lost) != 1 {
 		t.Errorf("%d events by the URL, lost %v", passed(), b.lost)
@@ -225,8 +225,8 @@ func TestAnAttemptThatTheCallerEndsLosesNoServer(t *testing.T) {
 		cancel()
 		<-r.Context().Done()
 	})
-	b := &behind{host: hostOf(t, target), addresses: []string{hostOf(t, server)}}
-	res := newClient(t, Config{Direct: b.choose}).Send(ctx, request(target), Binary, patience)
+	b := &serverGroup{host: hostOf(t, target), addresses: []string{hostOf(t, server)}}
+	res := newClient(t, Config{Direct: b.choose}).Send(ctx, request(target), Binary, testTimeout)
 	if res.Err == nil || passed() != 0 || len(b.lost) != 0 || b.done != 1 {
 		t.Errorf("%v, %d events by the URL, lost %v, %d uses ended", res.Err, passed(), b.lost, b.done)
 	}

@@ -1,36 +1,35 @@
-// Package egress sends events over HTTP: to steps, reply addresses and dead letter sinks. A Client
-// makes one attempt at a time. Whether there is another one is up to the engine, in package channel.
+// Package egress sends events over HTTP to steps, reply addresses and dead letter sinks. Each Send makes a single attempt.
+// Retries are up to channel/internal/engine.
 //
 //	Send(Request)    send.go
 //	   |
 //	   v
-//	limiter.go       waits for a place: so many attempts at a time as the server takes
+//	limiter.go       waits for a slot: concurrency adapts to what the server can handle
 //	   |
-//	direct.go        chooses a server behind the URL, if somebody knows one
+//	direct.go        chooses a server behind the URL, if Config.Direct knows one
 //	   |
-//	   +-- lean.go   plain http, on kept connections (pool.go)
+//	   +-- lean.go   plain http, on pooled connections (pool.go)
 //	   +-- full.go   https, proxies, and data that is not in memory, with net/http
 //	   |
 //	   v
 //	answer.go        interprets the response of either client --> Result
 //	   |
-//	stream.go        lets the next step read a large answer while it comes
+//	stream.go        lets the next step read a large answer while it is still arriving
 //
 // # Other services for the engine
 //
-//   - Caller.Call, in call.go: any other HTTP request, for workflows, with the same limiter. forbidden.go has the
-//     addresses that it may not reach
-//   - Pacer.Turn, in pacer.go: whether a step with a rate may get one more event now
-//   - Request.Ticket, in ticket.go: the turn of a request with a limit by key
-//   - Retryable and Policy.Pause, in backoff.go: whether another attempt may turn out better, and how
-//     long it has to wait
-//   - DeadLetter, in deadletter.go: the event with the reason why it failed
+//   - Caller.Call (call.go) makes arbitrary HTTP requests for workflows, through the same limiter. forbidden.go lists the
+//     addresses that such requests must not reach.
+//   - Pacer.Turn (pacer.go) waits until a rate-limited step may receive another event.
+//   - Request.Ticket (ticket.go) makes a request wait for its turn under a per-key limit.
+//   - Retryable and Policy.Pause (backoff.go) decide whether to retry, and after what delay.
+//   - DeadLetter (deadletter.go) adds the reason for a failure to an event.
 //
 // # Goroutines
 //
-// One for each Client, which closes idle connections; Close awaits it. An attempt on the lean way
-// runs in the caller's goroutine; net/http has its own. The attempt that reads a Stream has one,
-// and one for its timeout; Finish or Abort awaits the first.
+// Each Client runs one goroutine that closes idle connections; Close waits for it. The lean client runs in the caller's
+// goroutine, while net/http starts its own. An attempt that reads a Stream runs in a separate goroutine, which Finish or Abort
+// waits for, and starts a second one for its timeout.
 //
-// docs/design/payloads-and-http.md says why there are two ways, and how the limiter decides.
+// docs/design/payloads-and-http.md explains why there are two HTTP clients, and how the limiter works.
 package egress

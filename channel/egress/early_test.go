@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// answeringEarly is a step that answers the header of each request with text, and resets the connection.
+// answeringEarly starts a step that writes text as soon as it has read a request's header, and then resets the connection.
 func (tr transport) answeringEarly(t *testing.T, text string) *Target {
 	t.Helper()
 	return tr.raw(t, func(_ int, c net.Conn, r *bufio.Reader) {
@@ -41,8 +41,8 @@ func TestARefusalCountsAlthoughTheStepResetsTheConnection(t *testing.T) {
 			onBoth(t, func(t *testing.T, tr transport) {
 				c, req := newClient(t, Config{}), request(tr.answeringEarly(t, text))
 				for i := range 60 {
-					req.Event.Data, req.Once = data[:[]int{mostLean, len(data), len(data)}[i%3]], i%2 == 0
-					if r := c.Send(t.Context(), req, Binary, patience); r.Status != 413 || string(r.Body) != "too large" {
+					req.Event.Data, req.Once = data[:[]int{maxLean, len(data), len(data)}[i%3]], i%2 == 0
+					if r := c.Send(t.Context(), req, Binary, testTimeout); r.Status != 413 || string(r.Body) != "too large" {
 						t.Fatalf("call %d, of %d bytes: status %d, %q, %v", i, len(req.Event.Data), r.Status, r.Body, r.Err)
 					}
 				}
@@ -51,14 +51,14 @@ func TestARefusalCountsAlthoughTheStepResetsTheConnection(t *testing.T) {
 	}
 }
 
-// Only the orderly end of the connection ends an answer without a length.
+// A response without a length is complete only if the connection is closed cleanly.
 func TestAnEarlyReplyThatEndsInAResetIsNoAnswer(t *testing.T) {
 	t.Parallel()
 	c, req := newClient(t, Config{}), request(transport{}.answeringEarly(t, "HTTP/1.1 200 OK\r\n"+ceHead+"\r\nhalf of the da"))
 	data := make([]byte, beyondSockets)
 	for i := range 40 {
-		req.Event.Data = data[:[]int{mostLean, len(data)}[i%2]]
-		wantNoAnswer(t, c.Send(t.Context(), req, Binary, patience))
+		req.Event.Data = data[:[]int{maxLean, len(data)}[i%2]]
+		wantNoAnswer(t, c.Send(t.Context(), req, Binary, testTimeout))
 	}
 }
 
@@ -67,7 +67,7 @@ func TestAResetWithoutAnAnswerEndsALargeRequest(t *testing.T) {
 	onBoth(t, func(t *testing.T, tr transport) {
 		req := request(tr.answeringEarly(t, ""))
 		req.Event.Data = make([]byte, beyondSockets)
-		if r := newClient(t, Config{}).Send(t.Context(), req, Binary, patience); !errors.Is(r.Err, ErrHungUp) {
+		if r := newClient(t, Config{}).Send(t.Context(), req, Binary, testTimeout); !errors.Is(r.Err, ErrHungUp) {
 			t.Errorf("status %d, %v", r.Status, r.Err)
 		}
 	})

@@ -27,8 +27,7 @@ func zipped(t *testing.T, text string) []byte {
 	return b.Bytes()
 }
 
-// Whoever gets compressed data is told so, whatever format was asked for, and what a step
-// compressed stays what it is.
+// Compressed data is sent with its Content-Encoding in any configured format, and a step's compressed reply is left unchanged.
 func TestCompressedDataSaysSo(t *testing.T) {
 	t.Parallel()
 	data := zipped(t, `{"a":1}`)
@@ -56,7 +55,7 @@ func TestCompressedDataSaysSo(t *testing.T) {
 			_, _ = w.Write(data)
 		})
 		for _, f := range []Format{Binary, Structured} {
-			r := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, f, patience)
+			r := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, f, testTimeout)
 			if r.Reply == nil || r.Reply.ContentEncoding() != "gzip" || !bytes.Equal(r.Reply.Data, data) {
 				t.Errorf("reply %+v, error %v", r.Reply, r.Err)
 			}
@@ -116,7 +115,7 @@ func TestTheAnswerToACallIsBoundedAfterInflating(t *testing.T) {
 			reserved := 0
 			response, res := client.Call(t.Context(), &Call{
 				Method: http.MethodGet, URL: u, MaxAnswer: most, Reserve: func(n int) error { reserved += n; return nil },
-			}, patience)
+			}, testTimeout)
 			if !errors.Is(res.Err, c.err) || ServerGone(res) || reserved != c.reserved || response != nil && string(response.Body) != c.want {
 				t.Errorf("%s: got %.40q, %v with %d bytes reserved", u, response, res.Err, reserved)
 			}
@@ -136,7 +135,7 @@ func TestARefusalIsKeptForWhoAsks(t *testing.T) {
 				_, _ = w.Write(body)
 			})
 			e := &event.Event{ID: "1", Source: "/s", Type: "t"}
-			r := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e, MaxRefusal: 5000}, Binary, patience)
+			r := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e, MaxRefusal: 5000}, Binary, testTimeout)
 			if r.Refusal == nil || string(r.Refusal.Body) != said[:5000] || r.Refusal.Header["request-id"] != "7" || len(r.Body) != MaxErrorBody {
 				t.Errorf("%s: got %.40q, and %d bytes for others", coding, r.Refusal, len(r.Body))
 			}

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// An error page without end must neither fill the memory nor hide the status
-// until the attempt times out: a 400 is not to be tried again.
+// An endless error page must not fill memory. Nor may it run into the timeout, which would turn a 400 into a retryable failure.
 func TestResponseBodyIsBounded(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -32,7 +31,7 @@ func TestResponseBodyIsBounded(t *testing.T) {
 	})
 }
 
-// The rest of such a body never comes.
+// The server sends the start of an error body and then stalls.
 func TestStalledErrorBodyDoesNotHideTheStatus(t *testing.T) {
 	t.Parallel()
 	for _, length := range []string{"Content-Length: 1000000", "Transfer-Encoding: chunked"} {

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// One attempt at a subscriber that is busy, and what its policy says of the next.
+// This example sends an event to a busy subscriber, and asks the policy when to retry.
 func Example() {
 	subscriber := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", "2")

@@ -52,7 +52,7 @@ func TestAnswerCutShortIsNeverASuccess(t *testing.T) {
 
 func TestNobodyListening(t *testing.T) {
 	t.Parallel()
-	addr := nobody(t)
+	addr := unusedAddress(t)
 	c := newClient(t, Config{})
 	for _, scheme := range []string{"http://", "https://"} {
 		wantNoAnswer(t, send(t, c, &Target{URL: scheme + addr}))
@@ -82,7 +82,7 @@ func TestTargetThatIsNone(t *testing.T) {
 		{URL: ":"},
 		{URL: "https://127.0.0.1/", CACerts: "no PEM"},
 	} {
-		for range 2 { // the second answer is remembered
+		for range 2 { // the second error comes from the endpoint cache
 			if r := send(t, c, &target); !errors.Is(r.Err, ErrTarget) || r.Status != 0 {
 				t.Errorf("%+v: got status %d, error %v, want ErrTarget", target, r.Status, r.Err)
 			}
@@ -90,15 +90,14 @@ func TestTargetThatIsNone(t *testing.T) {
 	}
 }
 
-// silent reads requests and does not answer. gone gets a value when the client
-// hangs up.
+// silent starts a server that reads requests but never answers. gone is signalled when the client hangs up.
 func (tr transport) silent(t *testing.T) (target *Target, arrived, gone <-chan struct{}) {
 	t.Helper()
 	a, g := make(chan struct{}, 16), make(chan struct{}, 16)
 	return tr.raw(t, func(_ int, _ net.Conn, r *bufio.Reader) {
 		if readRequest(r) {
 			a <- struct{}{}
-			r.ReadByte() // it ends when the client hangs up
+			r.ReadByte() // blocks until the client hangs up
 			g <- struct{}{}
 		}
 	}), a, g
@@ -118,7 +117,7 @@ func TestTimeoutEndsTheAttemptAndTheStepsRequest(t *testing.T) {
 	})
 }
 
-// Informational responses keep a connection alive, not an attempt.
+// 1xx responses do not extend an attempt's timeout.
 func TestTimeoutIsNotPutOffByInformationalResponses(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -128,7 +127,7 @@ func TestTimeoutIsNotPutOffByInformationalResponses(t *testing.T) {
 					if _, err := io.WriteString(c, "HTTP/1.1 102 Processing\r\n\r\n"); err != nil {
 						return
 					}
-					time.Sleep(time.Millisecond) // the pace of a server, not a wait
+					time.Sleep(time.Millisecond) // simulates a slow server
 				}
 			}
 		})
@@ -159,7 +158,7 @@ func TestCancelEndsTheAttemptAndTheStepsRequest(t *testing.T) {
 	})
 }
 
-// A cancelled attempt must not hit the one that uses its connection next.
+// Cancelling an attempt must not affect the next attempt on the same connection.
 func TestCancelDoesNotTouchOtherAttempts(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -167,7 +166,7 @@ func TestCancelDoesNotTouchOtherAttempts(t *testing.T) {
 		c := newClient(t, Config{})
 		for range 50 {
 			ctx, cancel := context.WithCancel(context.Background())
-			if r := c.Send(ctx, request(target), Binary, patience); r.Err != nil {
+			if r := c.Send(ctx, request(target), Binary, testTimeout); r.Err != nil {
 				t.Fatal(r.Err)
 			}
 			var wg sync.WaitGroup
@@ -180,16 +179,15 @@ func TestCancelDoesNotTouchOtherAttempts(t *testing.T) {
 	})
 }
 
-// Whether the server closes before the second request comes or as it comes, the
-// event was not answered for a reason of its own: with no retries left it would
-// be dead-lettered.
+// The server may close a pooled connection before or while the second request arrives. Neither is the event's fault, and counting
+// it as a failure would dead-letter an event that has no retries left.
 func TestKeptConnectionClosedByTheServerIsNotAFailure(t *testing.T) {
 	t.Parallel()
 	const ok = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 	ways := map[string]func(r *bufio.Reader){
 		"idle":      func(*bufio.Reader) {},
-		"in use":    func(r *bufio.Reader) { r.ReadByte() },   // then the connection is closed
-		"after all": func(r *bufio.Reader) { readRequest(r) }, // read, never answered
+		"in use":    func(r *bufio.Reader) { r.ReadByte() },   // close after the request's first byte
+		"after all": func(r *bufio.Reader) { readRequest(r) }, // close after the whole request, without answering
 	}
 	for name, second := range ways {
 		t.Run(name, func(t *testing.T) {
@@ -223,7 +221,7 @@ func TestKeptConnectionClosedByTheServerIsNotAFailure(t *testing.T) {
 	}
 }
 
-// The event is sent once more, and not for ever.
+// The event is resent only once.
 func TestServerThatClosesEveryConnectionIsAFailure(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -244,7 +242,7 @@ func TestServerThatClosesEveryConnectionIsAFailure(t *testing.T) {
 	})
 }
 
-// 413 and 401 come before the body was read, and the connection closes.
+// A server may send 413 or 401 before it has read the body, and then close the connection.
 func TestEarlyAnswerToALargeEventCounts(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -253,22 +251,20 @@ func TestEarlyAnswerToALargeEventCounts(t *testing.T) {
 		})
 		req := request(target)
 		req.Event.Data = make([]byte, 32<<20)
-		r := newClient(t, Config{}).Send(context.Background(), req, Binary, patience)
+		r := newClient(t, Config{}).Send(context.Background(), req, Binary, testTimeout)
 		if r.Status != 413 || Retryable(r) {
 			t.Errorf("got status %d, error %v, want 413", r.Status, r.Err)
 		}
 	})
 }
 
-// What follows an answer on the wire is nobody's answer. The filling makes it
-// begin where the client's next read would.
+// Stray bytes after a response must not be taken for the next response. Padding aligns them with the client's next read.
 func TestBytesBehindAnAnswerAreNotTheNextAnswer(t *testing.T) {
 	t.Parallel()
 	const one = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 	const forged = "HTTP/1.1 500 Forged\r\nContent-Length: 0\r\n\r\n"
 	filling := strings.Repeat("x", readerSize-len(one))
-	// net/http sees such bytes on a connection that is idle, and only then: whether a
-	// request comes first is a race that it does not mind.
+	// Test only the lean client. net/http detects stray bytes only on an idle connection, which races with the next request.
 	lean := transports[0]
 	target := lean.raw(t, func(n int, c net.Conn, r *bufio.Reader) {
 		if n == 1 {

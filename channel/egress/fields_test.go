@@ -19,7 +19,7 @@ func TestFieldsOfAnAnswerAreGiven(t *testing.T) {
 			target := tr.raw(t, answers("HTTP/1.1 "+status+"\r\nX-One: 1\r\nx-two: 2 b\r\n"+ceHead+"Content-Length: 4\r\n\r\ndata"))
 			req := request(target)
 			req.Fields = []string{"x-two", "x-one", "x-none"}
-			r := newClient(t, Config{}).Send(context.Background(), req, Binary, patience)
+			r := newClient(t, Config{}).Send(context.Background(), req, Binary, testTimeout)
 			if len(r.Fields) != 3 || r.Fields[0] != "2 b" || r.Fields[1] != "1" || r.Fields[2] != "" {
 				t.Errorf("%s: fields %q, error %v", status, r.Fields, r.Err)
 			}
@@ -47,7 +47,7 @@ func TestWhatStandsBeforeAnEventIsTakenOff(t *testing.T) {
 			}
 			c := newClient(t, Config{})
 			for range 2 { // the connection can be used again
-				r := c.Send(context.Background(), req, Binary, patience)
+				r := c.Send(context.Background(), req, Binary, testTimeout)
 				if r.Err != nil || string(r.Before) != "before" || r.Reply == nil || string(r.Reply.Data) != "data" {
 					t.Errorf("%s: before %q, reply %v, error %v", name, r.Before, r.Reply, r.Err)
 				}
@@ -65,12 +65,11 @@ func TestAnAnswerCutBeforeItsEventIsNone(t *testing.T) {
 			}
 		}))
 		req.Before = func([]string) int { return 6 }
-		wantNoAnswer(t, newClient(t, Config{}).Send(context.Background(), req, Binary, patience))
+		wantNoAnswer(t, newClient(t, Config{}).Send(context.Background(), req, Binary, testTimeout))
 	})
 }
 
-// A peer that is silent for longer than Quiet is given up long before the timeout,
-// and one that gives signs of life is not.
+// An attempt fails long before its timeout if the server is silent for Quiet, but not if the server sends heartbeats.
 func TestSilenceEndsAnAttemptAndSignsOfLifeDoNot(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -86,18 +85,18 @@ func TestSilenceEndsAnAttemptAndSignsOfLifeDoNot(t *testing.T) {
 			}
 			for range 30 {
 				io.WriteString(c, "HTTP/1.1 102 Processing\r\n\r\n")
-				time.Sleep(50 * time.Millisecond) // the pace of a server, not a wait
+				time.Sleep(50 * time.Millisecond) // the server's heartbeat interval
 			}
 			io.WriteString(c, "HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n")
 		}))
 		req.Quiet = time.Second
-		wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, patience))
+		wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, testTimeout))
 	})
 }
 
 func TestARefusedConnectionIsToldFromOneThatBroke(t *testing.T) {
 	t.Parallel()
-	addr := nobody(t)
+	addr := unusedAddress(t)
 	for _, scheme := range []string{"http", "https"} {
 		r := send(t, newClient(t, Config{}), &Target{URL: scheme + "://" + addr})
 		if !errors.Is(r.Err, ErrDial) {

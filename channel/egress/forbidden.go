@@ -10,16 +10,16 @@ import (
 	"syscall"
 )
 
-// A Call chooses its method and header, and reads the whole answer, so it may reach fewer addresses than an event. They are
-// checked as each connection is made, when names are resolved. So calls use no connection that was made for events.
+// A Call can use any method and header and reads the whole response, so it is allowed fewer addresses than an event. Addresses
+// are checked at dial time, after name resolution. Calls therefore never reuse a connection that was opened for events.
 
-// ErrForbidden is in Result.Err of a Call whose address is refused. Nothing was sent, and another attempt is of no use.
+// ErrForbidden is wrapped in Result.Err if a Call's address is not allowed. Nothing was sent, and a retry is pointless.
 var ErrForbidden = errors.New("the address is forbidden")
 
-// CallHeader is a header of every Call. By it an admin server refuses the calls of other processes, too.
+// CallHeader is sent with every Call. Admin servers reject requests that carry it, which also blocks Calls from other processes.
 const CallHeader = "sidestep-call"
 
-// forCalls is the Target.LimitKey of calls, and the key of their transports. No table has such a key.
+// forCalls is the Target.LimitKey of Calls and their key in Client.transports. It cannot collide with a configured key.
 const forCalls = "\x00calls"
 
 type forbiddenError struct{ why error }
@@ -33,7 +33,7 @@ var metadataAddresses = []netip.Addr{
 	netip.MustParseAddr("100.100.100.200"),
 }
 
-// mayCall returns a forbiddenError if no Call may go to an address.
+// mayCall returns a forbiddenError if Calls must not connect to the address.
 func (c *Config) mayCall(to netip.AddrPort) error {
 	if ip := to.Addr().Unmap().WithZone(""); ip.IsLinkLocalUnicast() || slices.Contains(metadataAddresses, ip) {
 		return forbiddenError{fmt.Errorf("%s is a link-local address, or another at which clouds serve credentials", ip)}
@@ -49,7 +49,7 @@ func (c *Config) mayCall(to netip.AddrPort) error {
 	return nil
 }
 
-// dialsForCall is the key of a value in the context of such a dial.
+// dialsForCall is the context key that marks a dial as made for a Call.
 type dialsForCall struct{}
 
 func dialForCalls(dial dialFunc) dialFunc {
@@ -58,7 +58,7 @@ func dialForCalls(dial dialFunc) dialFunc {
 	}
 }
 
-// mayDial is net.Dialer.ControlContext, which is called for each address that a host name has.
+// mayDial is the net.Dialer.ControlContext hook. It checks each address that a host name resolves to.
 func (c *Config) mayDial(ctx context.Context, _, address string, _ syscall.RawConn) error {
 	refuse := c.Refuse
 	if ctx.Value(dialsForCall{}) != nil {
@@ -74,7 +74,7 @@ func (c *Config) mayDial(ctx context.Context, _, address string, _ syscall.RawCo
 	return refuse(to)
 }
 
-// callTransports is called with c.mu held.
+// callTransports returns the net/http transports for Calls. c.mu must be held.
 func (c *Client) callTransports() (*standard, error) {
 	if t := c.transports[forCalls]; t != nil {
 		return t, nil

@@ -21,11 +21,11 @@ import (
 
 // standard holds the net/http transports for one set of CACerts.
 type standard struct {
-	kept *http.Transport // on kept connections
-	once *http.Transport // each request on a connection of its own
+	kept *http.Transport // reuses connections
+	once *http.Transport // opens a new connection for each request
 }
 
-// transportsFor is called with c.mu held.
+// transportsFor returns the net/http transports that trust caCerts. c.mu must be held.
 func (c *Client) transportsFor(caCerts string) (*standard, error) {
 	if t := c.transports[caCerts]; t != nil {
 		return t, nil
@@ -64,7 +64,7 @@ func systemTLS(caCerts string) (*tls.Config, error) {
 	}
 	roots, err := x509.SystemCertPool()
 	if err != nil {
-		roots = x509.NewCertPool() // no system pool: the given ones alone
+		roots = x509.NewCertPool() // without a system pool, trust only caCerts
 	}
 	if !roots.AppendCertsFromPEM([]byte(caCerts)) {
 		return nil, errors.New("CACerts hold no PEM certificate")
@@ -79,17 +79,16 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	defer end(nil)
 	ctx, cancel := withTimeout(ctx, r.Event, t)
 	defer cancel()
-	ctx, heard := whileHeard(ctx, r.Quiet)
+	ctx, heard := withQuietTimeout(ctx, r.Quiet)
 	defer heard()
 	header := make(http.Header, 8+len(r.Event.Attributes)+len(r.Event.Transport))
-	transport, most := e.standard.kept, mostSendings
+	transport, limit := e.standard.kept, maxSends
 	switch {
 	case r.Once:
-		// net/http repeats a request that has an Idempotency-Key, but only on a kept connection.
-		transport, most = e.standard.once, 1
+		// net/http may resend a request that has an Idempotency-Key, but only if the connection was reused.
+		transport, limit = e.standard.once, 1
 	case r.Quiet <= 0:
-		// Without a value this is not sent. It allows the transport to send again when a kept connection turns out
-		// to be closed, see errStale.
+		// A header with a nil value is not sent, but lets net/http resend the request on a stale connection. See errStale.
 		header["Idempotency-Key"] = nil
 	}
 	m := newOutgoing(message(header.Add, r, f), r.Event, f)
@@ -114,22 +113,21 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	var kept atomic.Bool
 	var sendings atomic.Int64
 	sent := newUpload()
-	req = req.WithContext(whileUnanswered(ctx, &kept, &sendings, sent, most, end))
-	// RoundTrip and not Client.Do: redirects are not followed.
+	req = req.WithContext(whileUnanswered(ctx, &kept, &sendings, sent, limit, end))
+	// Use RoundTrip rather than Client.Do, so that redirects are not followed.
 	resp, err := transport.RoundTrip(req)
 	if kept.Load() && r.Quiet <= 0 && brokeOff(err) && m.broken() == nil && ctx.Err() == nil {
-		// The transport does not see that a kept connection was closed if that happens while it writes.
+		// Resend by hand: net/http does not recognize a stale connection that closes in the middle of a write.
 		if req.Body, err = m.open(ctx); err == nil {
 			resp, err = transport.RoundTrip(req)
 		}
 	}
-	heard() // the answer has begun
+	heard() // the response has begun, so stop the Quiet timer
 	t.sending = moving(sent.took(), m.length)
 	if err == nil {
 		defer resp.Body.Close()
 	}
-	// This comes before the response's status: if the event's data could not be read to its end, the
-	// receiver has not got the event.
+	// A failure to read the event's data overrides the response status, because the receiver did not get the whole event.
 	if broken := m.broken(); broken != nil {
 		return sendFailed(r.Target, broken)
 	}
@@ -139,9 +137,9 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		case errors.Is(err, ErrHungUp):
 		case errors.As(err, &op) && op.Op == "dial":
 			err = errors.Join(ErrDial, err)
-		case op != nil && op.Net != "", errors.Is(err, io.EOF): // Net is empty if TLS has an objection
+		case op != nil && op.Net != "", errors.Is(err, io.EOF): // Net is empty for TLS alerts
 			err = unanswered(err)
-		case errors.Is(err, net.ErrClosed): // by net/http after a failed read, while TLS still wrote
+		case errors.Is(err, net.ErrClosed): // net/http closed the connection after a failed read, during a TLS write
 			err = unanswered(err)
 		}
 		return sendFailed(r.Target, err)
@@ -152,7 +150,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		// The step may have accepted the event before it has read the data: see lingeringConn.
 		ended := sent.await(ctx)
 		if errors.Is(ended, context.DeadlineExceeded) {
-			ended = nil // it has had its time, and its word counts
+			ended = nil // on a timeout, trust the step's success status
 		}
 		if err := cmp.Or(ended, m.broken()); err != nil {
 			return sendFailed(r.Target, err)
@@ -161,7 +159,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	return res
 }
 
-// withTimeout returns the context of an attempt with e.
+// withTimeout applies the attempt's timeout to ctx. If e's data is a Stream, the timeout starts only at Stream.Finish.
 func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context, context.CancelFunc) {
 	if s, coming := e.Payload.(*Stream); coming {
 		return s.withTimeout(ctx, t.timeout)
@@ -169,17 +167,16 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 	return context.WithDeadline(ctx, t.deadline())
 }
 
-// mostSendings bounds how often net/http sends an event within one attempt. HTTP/2 has no other bound, if
-// the server refuses it on each new connection.
-const mostSendings = 8
+// maxSends limits how often net/http sends an event within one attempt. Without it, HTTP/2 would retry forever against a server
+// that refuses the request on every new connection.
+const maxSends = 8
 
-// whileUnanswered returns a context with which kept is true while a request is on a kept connection, and
-// nothing has come back. It calls end if the request was sent most times, and is to be sent again. body measures
-// the last time.
-func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, most int, end context.CancelCauseFunc) context.Context {
+// whileUnanswered returns a context that traces a request. kept is true while the request is on a reused connection and no
+// response byte has arrived. sent counts the sends, and end is called if they would exceed limit. body tracks the latest send.
+func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {
-			if sent.Load() >= int64(most) {
+			if sent.Load() >= int64(limit) {
 				end(ErrHungUp)
 			}
 		},
@@ -232,12 +229,12 @@ func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times 
 	return res, read
 }
 
-// errQuiet ends an attempt after Request.Quiet without a sign of life.
+// errQuiet fails an attempt whose server has been silent for Request.Quiet.
 var errQuiet = errors.New("no sign of life")
 
-// whileHeard returns a context that ends when no informational response has come for the time
-// given; 0 means never. stop ends the watch, and may be called again.
-func whileHeard(ctx context.Context, quiet time.Duration) (_ context.Context, stop func()) {
+// withQuietTimeout returns a context that is cancelled if no 1xx response arrives for the duration quiet; 0 disables the timeout.
+// stop stops the timer, and may be called more than once.
+func withQuietTimeout(ctx context.Context, quiet time.Duration) (_ context.Context, stop func()) {
 	if quiet <= 0 {
 		return ctx, func() {}
 	}
@@ -282,7 +279,7 @@ func fullHeader(h http.Header) []event.Attribute {
 	return fields
 }
 
-// cause adds the reason for which the context ended to an error, before it.
+// cause prepends the context's cancellation cause, if any, to err.
 func cause(ctx context.Context, err error) error {
 	if c := context.Cause(ctx); c != nil {
 		return errors.Join(c, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// heldPayload is in memory while it has data, and counts.
+// heldPayload is an event.Held that counts its uses. It is cached in memory if data is set.
 type heldPayload struct {
 	data             []byte
 	size             int64
@@ -33,8 +33,7 @@ func (p *heldPayload) Open(context.Context) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(bytes.Repeat([]byte("x"), int(p.size)))), nil
 }
 
-// What is in memory is sent out of it, where the lean path is taken, and released in the
-// end, whatever came of it.
+// The lean client sends a cached payload directly from memory, and releases it whatever the outcome.
 func TestPayloadsInMemoryAreSentOutOfIt(t *testing.T) {
 	t.Parallel()
 	const size = 2 << 20
@@ -57,7 +56,7 @@ func TestPayloadsInMemoryAreSentOutOfIt(t *testing.T) {
 				w.WriteHeader(http.StatusAccepted)
 			})
 			e := &event.Event{ID: "1", Source: "/s", Type: "t", Payload: &c.payload}
-			res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, c.format, patience)
+			res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, c.format, testTimeout)
 			if res.Err != nil || res.Status != http.StatusAccepted {
 				t.Errorf("%s: status %d, %v", name, res.Status, res.Err)
 			}
@@ -69,7 +68,7 @@ func TestPayloadsInMemoryAreSentOutOfIt(t *testing.T) {
 	})
 }
 
-// A receiver that answers before it has read everything, and hangs up: its answer counts.
+// If a receiver answers and hangs up before reading the whole payload, its answer is still used.
 func TestAnAnswerBeforeAllOfAPayloadCounts(t *testing.T) {
 	t.Parallel()
 	const size = 2 << 20
@@ -79,7 +78,7 @@ func TestAnAnswerBeforeAllOfAPayloadCounts(t *testing.T) {
 	for _, data := range [][]byte{make([]byte, size), nil} {
 		p := &heldPayload{data: data, size: size}
 		e := &event.Event{ID: "1", Source: "/s", Type: "t", Payload: p}
-		res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, Binary, patience)
+		res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, Binary, testTimeout)
 		if res.Status != http.StatusRequestEntityTooLarge || !errors.Is(res.Err, ErrStatus) || p.done != p.held {
 			t.Errorf("in memory %v: status %d, %v, released %d times of %d", data != nil, res.Status, res.Err, p.done, p.held)
 		}

@@ -17,16 +17,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
-// patience is for what must happen; what must not is not waited for.
-const patience = 20 * time.Second
+// testTimeout limits waits for things that must happen, so it expires only in a failing test.
+const testTimeout = 20 * time.Second
 
-// transport is one of the two ways in which Client sends.
+// transport selects the lean client or net/http.
 type transport struct {
 	name   string
 	secure bool
 }
 
-// transports: every test of what an answer means runs on both.
+// transports lists both HTTP clients. Every test of response handling runs on both.
 var transports = []transport{{"lean", false}, {"full", true}}
 
 // onBoth runs a test on both transports.
@@ -68,15 +68,14 @@ func targetOf(s *httptest.Server) *Target {
 	return target
 }
 
-// certificate is httptest's own: it is good for example.com and loopback.
+// certificate returns httptest's certificate, which is valid for example.com and loopback.
 var certificate = sync.OnceValue(func() tls.Certificate {
 	s := httptest.NewTLSServer(nil)
 	defer s.Close()
 	return s.TLS.Certificates[0]
 })
 
-// raw starts a server that sees bytes. f owns connection number n, from 1 on,
-// until it returns.
+// raw starts a server that calls f with each raw connection. n numbers the connections from 1. f owns c until it returns.
 func (tr transport) raw(t testing.TB, f func(n int, c net.Conn, r *bufio.Reader)) *Target {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -122,10 +121,10 @@ func (tr transport) raw(t testing.TB, f func(n int, c net.Conn, r *bufio.Reader)
 	return target
 }
 
-// nobody is an address of loopback at which nobody listens.
-func nobody(t *testing.T) string {
+// unusedAddress returns a loopback address on which nothing listens.
+func unusedAddress(t *testing.T) string {
 	t.Helper()
-	address, err := freeport.Address() // no parallel test gets it
+	address, err := freeport.Address() // reserved, so that no parallel test listens on it
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,10 +169,10 @@ func request(target *Target) *Request {
 
 func send(t testing.TB, c *Client, target *Target) Result {
 	t.Helper()
-	return c.Send(context.Background(), request(target), Binary, patience)
+	return c.Send(context.Background(), request(target), Binary, testTimeout)
 }
 
-// wantDelivered wants a success without a reply.
+// wantDelivered asserts that r is a success without a reply.
 func wantDelivered(t testing.TB, r Result) {
 	t.Helper()
 	if r.Err != nil || r.Status < 200 || r.Status > 299 || r.Reply != nil {
@@ -181,7 +180,7 @@ func wantDelivered(t testing.TB, r Result) {
 	}
 }
 
-// wantNoAnswer wants the error of an attempt that was not answered.
+// wantNoAnswer asserts that the attempt failed without a response.
 func wantNoAnswer(t testing.TB, r Result) {
 	t.Helper()
 	if r.Err == nil || r.Status != 0 || r.Reply != nil || !Retryable(r) {
@@ -189,20 +188,20 @@ func wantNoAnswer(t testing.TB, r Result) {
 	}
 }
 
-// wait waits for something that must come.
+// wait receives from c, and fails the test on a timeout.
 func wait[T any](t testing.TB, c <-chan T, what string) T {
 	t.Helper()
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatalf("waited in vain for %s", what)
 		panic("unreachable")
 	}
 }
 
-// keeping sends events, and counts the connections that net/http may have dropped meanwhile: it does not keep
-// a connection whose writer has not reported 50 ms after the answer, which happens on a busy machine.
+// keeping sends events, and counts the connections that net/http may have dropped. net/http does not reuse a connection if its
+// write goroutine has not finished 50 ms after the response, which happens on a busy machine.
 type keeping struct {
 	transport
 	dropped int
@@ -218,7 +217,7 @@ func (k *keeping) send(t testing.TB, c *Client, target *Target) Result {
 	return r
 }
 
-// counter counts different strings, such as remote addresses.
+// counter counts distinct strings, such as remote addresses.
 type counter struct {
 	mu  sync.Mutex
 	all map[string]struct{}

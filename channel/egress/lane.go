@@ -6,34 +6,34 @@ import (
 	"time"
 )
 
-// Shares of a host's limit: a path may have three times as many attempts under way as places are free, so
-// that busy paths get equal shares and leave a part for others, however long their attempts hang. A place
-// that becomes free goes to the waiting path with the fewest attempts under way.
+// The URL paths of a host share its concurrency limit. A path may have at most three times as many attempts in flight as there
+// are free slots. Busy paths thus get equal shares and leave some slots for others, however long their attempts hang. A freed
+// slot goes to the waiting path with the fewest attempts in flight.
 //
-// Only a path that is alone may use the whole limit.
+// A path may use the whole limit only if no other path of the host is in use.
 
-// lane has the attempts at one path of a host and port. The limiter's mutex guards it.
+// lane tracks the attempts to one URL path of a host and port. It is guarded by the limiter's mutex.
 type lane struct {
 	active  int
-	waiting list.List // of chan struct{}, closed when the attempt may begin
-	index   int       // in limiter.waiting
-	served  uint64    // limiter.turns when a waiting attempt last began, to take turns among equally busy lanes
+	waiting list.List // one chan struct{} per waiting attempt, closed when the attempt may begin
+	index   int       // index in limiter.waiting
+	served  uint64    // limiter.turns at this lane's last admission; breaks ties between equally busy lanes
 
-	beyond   bool          // the first of its attempts under way went beyond the limit
-	limit    float64       // of this lane alone, in attempts; 0: none
-	eased    time.Time     // when this lane's limit was last lowered
-	failures uint8         // since its last answer
-	heard    time.Time     // when its last answer came, or attempts began to wait
+	beyond   bool          // the lane's first attempt in flight was admitted over the host's limit
+	limit    float64       // this lane's own concurrency limit, or 0 for none
+	lowered  time.Time     // when this lane's limit was last lowered
+	failures uint8         // failures since the last answer
+	heard    time.Time     // time of the last answer, or when attempts began to wait
 	took     time.Duration // how long the last answer took
-	usual    time.Duration // how long an answer takes when the server is not crowded
+	usual    time.Duration // how long an answer takes when the server is not overloaded
 
 	stalled bool          // see stalls.go
-	silent  time.Duration // how long it was seen without an answer
-	busyAt  int           // in limiter.busy
+	silent  time.Duration // how long findStalls has seen no answer on this lane
+	busyAt  int           // index in limiter.busy
 
-	paths []*lane   // that it lends, the least recently used first: see paths.go
-	path  uint64    // the hash of the path that has borrowed it last
-	lent  time.Time // when that was
+	paths []*lane   // lanes lent to URL paths, least recently used first; see paths.go
+	path  uint64    // hash of the path that last borrowed this lane
+	lent  time.Time // when this lane was last borrowed
 }
 
 const (
@@ -44,9 +44,8 @@ const (
 	ownFailures = 3
 )
 
-// begin starts one more attempt of l if there is a place for it, and reports whether it did. When no place is
-// free, a few lanes without an attempt under way may exceed the limit: it is an estimate, and all attempts
-// under way may hang.
+// begin starts an attempt on l if a slot is available, and reports whether it did. A few lanes with nothing in flight may exceed
+// the limit, because the limit is only an estimate and all current attempts may be hanging.
 func (g *limiter) begin(l *lane) bool {
 	switch free := g.free(l); {
 	case l.full():
@@ -55,7 +54,7 @@ func (g *limiter) begin(l *lane) bool {
 		if l.active >= 3*free && !g.alone(l) {
 			return false
 		}
-	case l.active > 0 || g.active >= g.most || g.beyond >= max(1, int(g.limit)/4):
+	case l.active > 0 || g.active >= g.maxActive || g.beyond >= max(1, int(g.limit)/4):
 		return false
 	default:
 		l.beyond = true
@@ -65,14 +64,14 @@ func (g *limiter) begin(l *lane) bool {
 	return true
 }
 
-// end gives back the place of an attempt of l.
+// end releases the slot of one attempt on l.
 func (g *limiter) end(l *lane) {
 	if g.count(l, -1); l.active == 0 {
 		g.endBeyond(l)
 	}
 }
 
-// endBeyond lets another lane go beyond the limit in place of l.
+// endBeyond releases l's permission to exceed the limit, so that another lane can use it.
 func (g *limiter) endBeyond(l *lane) {
 	if l.beyond {
 		l.beyond = false
@@ -80,7 +79,7 @@ func (g *limiter) endBeyond(l *lane) {
 	}
 }
 
-// count adds n to the attempts of l under way.
+// count adds n to the number of attempts in flight on l.
 func (g *limiter) count(l *lane, n int) {
 	g.active += n
 	l.active += n
@@ -90,7 +89,7 @@ func (g *limiter) count(l *lane, n int) {
 	}
 }
 
-// admitWaiting lets in waiting attempts for as long as there are places. g.mu is held.
+// admitWaiting starts waiting attempts while slots are available. g.mu must be held.
 func (g *limiter) admitWaiting() {
 	for len(g.waiting) > 0 {
 		l := g.waiting[0]
@@ -140,8 +139,8 @@ func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	case g.alone(l):
 		g.lower(began, now)
 	case l.active > 1:
-		if !began.Before(l.eased) {
-			l.eased = now
+		if !began.Before(l.lowered) {
+			l.lowered = now
 			g.limitLane(l, max(1, afterRefusal*float64(l.active)))
 		}
 	case othersFail && (l.failures <= ownFailures || g.by == l):
@@ -149,9 +148,9 @@ func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	}
 }
 
-// limitLane sets the limit of l; 0 is none.
+// limitLane sets l's own concurrency limit; 0 removes it.
 func (g *limiter) limitLane(l *lane, limit float64) {
-	if l.limit = limit; limit >= float64(g.most) {
+	if l.limit = limit; limit >= float64(g.maxActive) {
 		l.limit = 0
 	}
 	g.count(l, 0)
@@ -163,17 +162,17 @@ func (l *lane) full() bool { return l.limit > 0 && l.active >= int(l.limit) }
 // alone reports whether all recent attempts at the host went to l's path.
 func (g *limiter) alone(l *lane) bool { return g.last == l && time.Since(g.mixed) > aloneAfter }
 
-// answered notes an answer, and reports whether it was as fast as usual.
+// answered records an answer, and reports whether it was as fast as usual.
 func (l *lane) answered(now time.Time, took time.Duration) (quick bool) {
 	quick = took < 2*l.usual || l.usual == 0
 	if took < l.usual || l.usual == 0 {
 		l.usual = took
 	} else {
-		l.usual += (took - l.usual) / 256 // a step may become slower for good
+		l.usual += (took - l.usual) / 256 // drift upwards, as a step may become permanently slower
 	}
 	l.heard, l.took, l.failures = now, took, 0
 	if l.limit > 0 && l.waiting.Len() > 0 {
-		if quick && now.Sub(l.eased) > slowGrowth {
+		if quick && now.Sub(l.lowered) > slowGrowth {
 			l.limit++
 		} else {
 			l.limit += 1 / l.limit
@@ -182,16 +181,15 @@ func (l *lane) answered(now time.Time, took time.Duration) (quick bool) {
 	return quick
 }
 
-// crowded reports whether the server has more attempts of l than it can work on: some wait for a place, or
-// the last answer took more than twice as long as usual.
+// crowded reports whether the server is saturated for l: either attempts are waiting for a slot, or the last answer took more
+// than twice as long as usual.
 func (g *limiter) crowded(l *lane) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return l.waiting.Len() > 0 || l.took > 2*l.usual
 }
 
-// lanes is a heap of the lanes with waiting attempts. The lane with the fewest attempts under way comes
-// first, lanes at their own limit come last.
+// lanes is a heap of the lanes with waiting attempts, ordered by fewest attempts in flight. Lanes at their own limit sort last.
 type lanes []*lane
 
 func (s lanes) Len() int { return len(s) }

@@ -20,13 +20,12 @@ func (m *modelled) at(each time.Duration, timeout time.Duration) *modelled {
 
 const unlimited = 1 << 20
 
-// Events of one step get through while another step on the same host hangs, from the beginning or later, and
-// whatever the server's limit is.
+// A step's events get through while another step on the same host hangs, whenever the hang starts and whatever the server's limit.
 func TestAPathThatHangsLeavesOthersTheirShare(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		limit  int
-		before bool // the other step got events before
+		before bool // the other step received events before the hang
 	}{
 		"an estimated limit":                            {1024, false},
 		"an estimated limit, and both were busy before": {1024, true},
@@ -57,8 +56,7 @@ func TestAPathThatHangsLeavesOthersTheirShare(t *testing.T) {
 	}
 }
 
-// Busy paths get equal shares, even if one path has far more waiting attempts, and none of thousands of paths
-// is left behind.
+// Busy paths get equal shares, even if one has far more waiting attempts. No path starves, even among thousands.
 func TestBusyPathsHaveEqualShares(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -171,7 +169,7 @@ func TestAPathThatIsBusyLimitsItself(t *testing.T) {
 	})
 }
 
-// A small server that refuses attempts is spared as well with many paths as with one.
+// A small server is protected from overload just as well with many paths as with one.
 func TestManyPathsSpareABusyServer(t *testing.T) {
 	t.Parallel()
 	for _, paths := range []int{1, 3, 100} {
@@ -224,7 +222,7 @@ func (p *pathOf) try() (outcome, bool) {
 	return o, p.g.release(p.lane, began, o)
 }
 
-// With a real server, and one step that hangs, there is always a place for the next event of another.
+// On a real server, a hanging step always leaves a slot for another step's next event.
 func TestAStepThatHangsDoesNotHoldUpItsNeighbour(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -248,7 +246,7 @@ func TestAStepThatHangsDoesNotHoldUpItsNeighbour(t *testing.T) {
 		}
 		held := 0
 		for range 600 {
-			r := c.Send(t.Context(), request(at("/works")), Binary, patience)
+			r := c.Send(t.Context(), request(at("/works")), Binary, testTimeout)
 			wantDelivered(t, r)
 			if r.Waited > 0 {
 				held++

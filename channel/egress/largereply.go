@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// takeLarge reads the data of a reply that is beyond the threshold.
+// takeLarge reads reply data that exceeds the payload threshold.
 func (c *Client) takeLarge(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	switch {
 	case r.ReplyMemory == nil, in.Length > c.Payloads.Limit():
@@ -26,11 +26,11 @@ func (c *Client) takeLarge(ctx context.Context, r *Request, times clock, reply *
 	return c.store(ctx, r, times, reply, in)
 }
 
-// takeWhole reads data of a known length into memory. The next step may read it meanwhile, unless it is so little that
-// one write of the lean client is quicker.
+// takeWhole reads data of a known length into memory, and offers to stream it to the next step. Data up to maxLean is not
+// offered, because a single write by the lean client is faster.
 func takeWhole(r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	var s *Stream
-	if r.Relay != nil && in.Length > mostLean {
+	if r.Relay != nil && in.Length > maxLean {
 		s = offer(r, times, reply, in.Length)
 	}
 	data := make([]byte, in.Length)
@@ -43,8 +43,8 @@ func takeWhole(r *Request, times clock, reply *event.Event, in event.Incoming) (
 	return replyBody{data: data, whole: true, end: true}, unexpected(err)
 }
 
-// passOn has the next step read data that is too large to be kept in memory. If no step does, or it does not keep up,
-// the data is spooled or stored.
+// passOn streams data that is too large for memory to the next step. If no step accepts the stream, or the step falls behind, the
+// data is spooled or stored.
 func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	window, giveBack := r.Relay.Lend(streamWindow)
 	if window == 0 {
@@ -59,7 +59,7 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 		return c.store(ctx, r, times, reply, in)
 	}
 	s.giveBack = giveBack
-	// To wait for the next step must not use up the timeout of the answering step.
+	// Waiting for the next step must not use up the timeout of the answering step.
 	filled, err := s.fill(make([]byte, window), in.Rest, times.timeout/4)
 	if err != nil {
 		return replyBody{}, err
@@ -81,7 +81,7 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 	return replyBody{reply: reply, end: true}, nil
 }
 
-// offer returns the Stream from which the next step reads a reply, or nil if no step does.
+// offer offers to stream a reply to the next step. It returns the Stream, or nil if the offer is declined.
 func offer(r *Request, times clock, reply *event.Event, size int64) *Stream {
 	s, answer := newStream(size), *reply
 	answer.Data, answer.Payload, answer.Transport = nil, s, slices.Clone(reply.Transport)
@@ -96,15 +96,15 @@ func offer(r *Request, times clock, reply *event.Event, size int64) *Stream {
 	return s
 }
 
-// readGrowing reads data of unknown length into a buffer that doubles whenever it is full. If there is no room for the
-// data, or it has more than most bytes, it returns nil, and in still yields everything.
-func readGrowing(m ReplyMemory, in *event.Incoming, most int64) ([]byte, error) {
+// readGrowing reads data of unknown length into a buffer that doubles when full. If m grants no more memory or the data exceeds
+// limit bytes, it returns nil, and all the data can still be read from in.
+func readGrowing(m ReplyMemory, in *event.Incoming, limit int64) ([]byte, error) {
 	if !m.Take(int64(cap(in.Head))) {
 		return nil, nil
 	}
 	for data := in.Head; ; {
 		if len(data) == cap(data) {
-			if int64(len(data)) > most || !m.Take(int64(len(data))) {
+			if int64(len(data)) > limit || !m.Take(int64(len(data))) {
 				in.Head = data
 				return nil, nil
 			}
@@ -113,7 +113,7 @@ func readGrowing(m ReplyMemory, in *event.Incoming, most int64) ([]byte, error) 
 		n, err := in.Rest.Read(data[len(data):cap(data)])
 		data = data[:len(data)+n]
 		switch {
-		case errors.Is(err, io.EOF) && int64(len(data)) > most:
+		case errors.Is(err, io.EOF) && int64(len(data)) > limit:
 			in.Head, in.Rest = data, bytes.NewReader(nil)
 			return nil, nil
 		case errors.Is(err, io.EOF):

@@ -15,7 +15,7 @@ import (
 // if its bytes are in memory. Writing in parts of 32 KiB is much of the cost of a large payload.
 type largeWriter struct{ *lingeringConn }
 
-// copySize is the size of the parts of a body that is not in memory.
+// copySize is the chunk size for copying a body that is not in memory.
 const copySize = 128 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copySize]byte) }}
@@ -23,7 +23,7 @@ var copyBuffers = sync.Pool{New: func() any { return new([copySize]byte) }}
 // dialFull dials for net/http.
 func (c *Client) dialFull(ctx context.Context, network, addr string) (net.Conn, error) {
 	c.mu.RLock()
-	p := c.pools[addr] // nil if that is a proxy
+	p := c.pools[addr] // nil if addr is a proxy
 	c.mu.RUnlock()
 	if p != nil {
 		defer p.limiter.dialing()()
@@ -46,7 +46,7 @@ func (c *Client) dialOnce(ctx context.Context, network, addr string) (net.Conn, 
 
 // ReadFrom implements io.ReaderFrom, which net/http uses where there is no TLS.
 func (w largeWriter) ReadFrom(r io.Reader) (n int64, err error) {
-	if l, ok := r.(*io.LimitedReader); ok { // net/http's, of the announced length
+	if l, ok := r.(*io.LimitedReader); ok { // net/http wraps the body to enforce Content-Length
 		if body, ok := l.R.(attemptBody); ok {
 			defer w.linger(body.attempt())()
 		}
@@ -62,8 +62,8 @@ func (w largeWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	return io.CopyBuffer(struct{ io.Writer }{w.lingeringConn}, struct{ io.Reader }{r}, buf[:])
 }
 
-// passComing is pass for an answer that is still coming. If it does not come whole, the connection is reset: some
-// servers take a body that merely ends too soon for a complete one.
+// passComing is like pass, for data that is still arriving from the previous step. If the data breaks off, the connection is
+// reset, because some servers mistake a truncated body for a complete one after a normal close.
 func (w largeWriter) passComing(from event.Chunked, left *int64) (int64, error) {
 	resetOnClose(w.TCPConn)
 	n, err := w.pass(from, left)

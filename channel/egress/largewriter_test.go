@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// parts is at hand part by part, and then ends in an error.
+// parts is an event.Chunked that returns its chunks one by one, and then an error.
 type parts struct {
 	io.Reader
 	all [][]byte

@@ -17,10 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// sendLean makes one attempt on a kept connection, with fasthttp's parser. The connections are
-// our own for two reasons. Attempts must end with their context. And it must be known whether
-// an idle connection had been closed or an answer is missing, because only the latter counts as
-// an attempt. held is the event's payload, if it has one.
+// sendLean makes one attempt on a pooled connection, using fasthttp's parser. We manage the connections ourselves for two
+// reasons: attempts must end when their context does, and a stale connection must be told apart from a missing response, since
+// only the latter counts as an attempt. held is the event's payload data, if any.
 func (c *Client) sendLean(ctx context.Context, e *endpoint, r *Request, f Format, held []byte, t clock) Result {
 	in := c.buffers.inbox()
 	defer c.buffers.inboxes.Put(in)
@@ -33,7 +32,7 @@ func (c *Client) sendLean(ctx context.Context, e *endpoint, r *Request, f Format
 	return res
 }
 
-// runOrRepeat runs the exchange, and once more on a new connection if a kept one was stale.
+// runOrRepeat runs the exchange, and repeats it once on a new connection if the pooled connection was stale.
 func (x *exchange) runOrRepeat() error {
 	err := x.run(x.request.Once)
 	if x.resent = errors.Is(err, errStale); x.resent {
@@ -48,30 +47,29 @@ func (x *exchange) runOrRepeat() error {
 	return err
 }
 
-// exchange is one attempt on the lean path.
+// exchange is one attempt made with the lean client.
 type exchange struct {
 	*Client
-	ctx      context.Context // of the attempt
+	ctx      context.Context // the attempt's context
 	endpoint *endpoint
 	request  *Request
-	call     *callExchange // nil for an event
+	call     *callExchange // nil when sending an event
 	format   Format
-	held     []byte // see sendLean
+	held     []byte // the event's payload data, if any
 	in       *inbox
 	clock    clock
-	body     []byte     // the answer's body; nobody else refers to it
+	body     []byte     // the response body; not shared with any buffer
 	large    *replyBody // the body, if it is too large for memory
 	fields   []string
 	before   []byte
-	moved    time.Duration // of the body
+	moved    time.Duration // time spent transferring the response body
 	resent   bool
 }
 
-// errStale means that a kept connection turned out to be closed before any byte of a response
-// came. A server may close an idle connection at any moment, also just as we write to it (RFC
-// 9112, 9.3.1). That says nothing about the event, so it is sent again on a new connection, as
-// part of the same attempt. If the server had received it, it sees it twice, which
-// at-least-once delivery allows. Where it must not, nothing is stale: see Request.Once and Quiet.
+// errStale means that a pooled connection turned out to be closed before any response byte arrived. A server may close an idle
+// connection at any moment, even as we write to it (RFC 9112, 9.3.1). The event is not at fault, so it is resent on a new
+// connection within the same attempt. The server may then see it twice, which at-least-once delivery allows. Requests with Once
+// or Quiet must not be resent, and never get this error.
 var errStale = errors.New("kept connection was closed")
 
 func (x *exchange) run(fresh bool) (err error) {
@@ -85,7 +83,7 @@ func (x *exchange) run(fresh bool) (err error) {
 		return context.Cause(x.ctx)
 	}
 	reusable := false
-	defer func() { x.giveBack(cn, reusable) }() // also after a panic
+	defer func() { x.giveBack(cn, reusable) }() // runs even after a panic
 	reusable, err = x.roundTrip(cn)
 	return err
 }
@@ -117,7 +115,7 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	}
 	br := x.in.reader
 	if socket.IsReset(unsent) {
-		// The system reports a reset only once: without this, half of an answer without a length would pass for whole.
+		// The OS reports a reset only once. Repeat it to the reader, or a truncated response without a length would look complete.
 		br.Reset(io.MultiReader(cn, failing{unsent}))
 	} else {
 		br.Reset(cn)
@@ -129,8 +127,8 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	if _, err := br.Peek(1); err != nil {
 		return false, x.stale(cn, unanswered(errors.Join(unsent, err)))
 	}
-	// A server may answer and close before it has read everything, as with 413 or 401. Then the
-	// answer counts, and not the broken connection.
+	// A server may respond and close before reading the whole request, as with 413 or 401. The response then takes precedence
+	// over the write error.
 	complete, err := x.receive(cn, br)
 	if err != nil {
 		return false, errors.Join(unsent, err)
@@ -138,17 +136,16 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	return unsent == nil && complete && br.Buffered() == 0 && !x.in.header.ConnectionClose(), nil
 }
 
-// failing is a reader that has only an error.
+// failing is a reader that always returns err.
 type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// maxInformational bounds the 1xx responses before an answer. A step that is
-// kept alive by them sends one every few seconds.
+// maxInformational limits the 1xx responses before the final one. Used as heartbeats, they arrive every few seconds.
 const maxInformational = 1024
 
-// receive reads a response: completely if its body may be a reply, and else the beginning of
-// the body. complete reports whether it was read to its end.
+// receive reads a response. It reads the whole body if that may be a reply event, and otherwise only its start. complete reports
+// whether the response was read to the end.
 func (x *exchange) receive(cn *conn, br *bufio.Reader) (complete bool, err error) {
 	h := &x.in.header
 	if err := x.receiveHeader(cn, br); err != nil {
@@ -160,7 +157,7 @@ func (x *exchange) receive(cn *conn, br *bufio.Reader) (complete bool, err error
 	length := h.ContentLength()
 	switch s := h.StatusCode(); {
 	case s < 200 || s == http.StatusNoContent || s == http.StatusNotModified:
-		return s >= 200, nil // never has a body
+		return s >= 200, nil // these statuses never have a body
 	case mayReply(s) && x.request.Before != nil && x.request.Before(x.fields) > 0:
 		complete, err = x.takeBefore(body(br, length), int64(length))
 	case mayReply(s) && length >= 0 && length <= x.inline():
@@ -212,7 +209,7 @@ func (x *exchange) receiveHeader(cn *conn, br *bufio.Reader) error {
 	return nil
 }
 
-// listen sets the deadline for the server's next sign of life, if Request.Quiet asks for one.
+// listen sets the read deadline for the server's next heartbeat, if Request.Quiet is set.
 func (x *exchange) listen(cn *conn) error {
 	if x.request.Quiet <= 0 {
 		return nil
@@ -224,7 +221,7 @@ func (x *exchange) listen(cn *conn) error {
 	return cn.SetReadDeadline(x.clock.deadline())
 }
 
-// takeBefore reads a body in which something precedes the event.
+// takeBefore reads a body that has extra bytes before the event; see Request.Before.
 func (x *exchange) takeBefore(body io.Reader, length int64) (complete bool, err error) {
 	if x.before, err = readBefore(x.request, x.fields, body); err != nil {
 		return false, err
@@ -235,7 +232,7 @@ func (x *exchange) takeBefore(body io.Reader, length int64) (complete bool, err 
 	return x.takeLarge(body, length)
 }
 
-// body returns a reader of the response's body, whose length is as fasthttp gives it.
+// body returns a reader for the response body. length is fasthttp's ContentLength.
 func body(br *bufio.Reader, length int) io.Reader {
 	switch {
 	case length == chunked:
@@ -243,10 +240,10 @@ func body(br *bufio.Reader, length int) io.Reader {
 	case length >= 0:
 		return &fixedLength{br, int64(length)}
 	}
-	return br // until the connection's end
+	return br // the body ends when the connection closes
 }
 
-// fixedLength is a body of known length. To end sooner is an error.
+// fixedLength reads a body of known length, and fails if the body ends early.
 type fixedLength struct {
 	src  io.Reader
 	left int64
@@ -292,8 +289,8 @@ func unexpected(err error) error {
 	return err
 }
 
-// stale marks errors of a kept connection that the server may have closed while it was idle. A
-// timeout is not one of them, as the server has had the event.
+// stale wraps err in errStale if the server may have closed the pooled connection while it was idle. Timeouts are not wrapped,
+// because the server has received the event.
 func (x *exchange) stale(cn *conn, err error) error {
 	if !cn.used || x.request.Quiet > 0 || isTimeout(err) {
 		return err
@@ -301,7 +298,7 @@ func (x *exchange) stale(cn *conn, err error) error {
 	return fmt.Errorf("%w: %w", errStale, err)
 }
 
-// unanswered marks the errors of a connection that was closed before an answer.
+// unanswered wraps err in ErrHungUp, unless it is a timeout.
 func unanswered(err error) error {
 	if isTimeout(err) {
 		return err
@@ -357,7 +354,7 @@ func (x *exchange) result() Result {
 	return r
 }
 
-// peek finds a header, whatever the case of its name.
+// peek returns the value of a header, matching the name case-insensitively.
 func peek(fields []event.Attribute, name string) string {
 	for i := range fields {
 		if strings.EqualFold(fields[i].Name, name) {

@@ -9,89 +9,86 @@ import (
 	"time"
 )
 
-// limiter limits how many attempts are under way to one host and port. It learns how many that
-// server takes: it begins with a few, allows more while answers come, and fewer when the server
-// refuses. lane.go divides these places among the paths there. docs/design/payloads-and-http.md gives the
-// reasons.
+// limiter is an adaptive limit on the attempts in flight to one host and port. It starts with a few slots, adds more while the
+// server answers, and removes some when the server refuses. lane.go divides the slots among the host's URL paths. See
+// docs/design/payloads-and-http.md for the rationale.
 type limiter struct {
-	asked atomic.Int64 // the last value of most, readable without the lock
-	most  int          // upper bound on attempts under way
+	asked     atomic.Int64 // copy of maxActive, readable without the lock
+	maxActive int          // upper bound on attempts in flight
 
 	mu      sync.Mutex
-	limit   float64   // from 1 to most; a fraction is a place that is being earned
-	active  int       // attempts under way
-	beyond  int       // lanes that went beyond the limit
-	waiting lanes     // lanes with attempts that wait
-	turns   uint64    // attempts that had to wait, and began
-	watched bool      // watch will be called
-	last    *lane     // lane of the attempt that came last
-	mixed   time.Time // when last changed
+	limit   float64   // current number of slots, from 1 to maxActive; grows in fractions
+	active  int       // attempts in flight
+	beyond  int       // number of lanes admitted over the limit
+	waiting lanes     // lanes with waiting attempts
+	turns   uint64    // number of attempts admitted after waiting
+	watched bool      // a call to watch is scheduled
+	last    *lane     // lane of the most recent attempt
+	mixed   time.Time // when two consecutive attempts last used different lanes
 
-	answered time.Time     // when an answer came last
-	by       *lane         // lane of that answer
-	failed   *lane         // lane of the last failure that may have been the path's
+	answered time.Time     // time of the last answer
+	by       *lane         // lane of the last answer
+	failed   *lane         // lane of the last failure that may be specific to one path
 	waitedAt time.Time     // when attempts began to wait
 	took     time.Duration // how long the last answer took
-	eased    time.Time     // when the limit went down last
-	used     time.Time     // when an attempt ended last
+	lowered  time.Time     // when the limit was last lowered
+	used     time.Time     // when the last attempt ended
 
-	// These are for stalls.go.
-	busy    []*lane   // lanes with attempts under way
-	stalled int       // attempts of stalled lanes
-	ticking bool      // findStalls will be called
+	// State for stall detection; see stalls.go.
+	busy    []*lane   // lanes with attempts in flight
+	stalled int       // attempts in flight on stalled lanes
+	ticking bool      // a call to findStalls is scheduled
 	overrun time.Time // when a connection was last refused or slow
 }
 
-// How the limit moves.
+// Parameters for adjusting the limit.
 const (
-	// firstLimit is the initial limit: one less than Python's http.server takes at a time. That
-	// server serves one connection and queues six.
+	// firstLimit is the initial limit. It is just below the capacity of Python's http.server, which serves one connection and
+	// queues six.
 	firstLimit = 6
 	// afterRefusal is the factor by which a refusal lowers the limit.
 	afterRefusal = 0.7
-	// slowGrowth is how long the limit goes up gently after a refusal.
+	// slowGrowth is the period after a refusal during which the limit grows only slowly.
 	slowGrowth = 10 * time.Second
-	// slowDial is how long a connection may take before the server counts as crowded: it had no
-	// room for the first packet, which is sent again after a second.
+	// slowDial is the connect time above which the server counts as overloaded. A slow connect suggests that the server dropped
+	// the SYN, which is retransmitted after a second.
 	slowDial = 500 * time.Millisecond
-	// noAnswer is how long the limiter waits without any answer before it allows more attempts: the
-	// steps may be slow, and take many at once.
+	// noAnswer is how long the limiter waits without any answer before it raises the limit. The step may just be slow, yet able
+	// to handle many requests at once.
 	noAnswer = 2 * time.Second
-	// watchEvery is how often noAnswer is checked while attempts wait.
-	watchEvery = time.Second
-	// busyNotGone is how long after its last answer a server that refuses counts as busy, and not as
-	// gone.
+	// watchInterval is how often noAnswer is checked while attempts wait.
+	watchInterval = time.Second
+	// busyNotGone is the period after its last answer during which a refusing server counts as busy rather than down.
 	busyNotGone = 5 * time.Second
 )
 
-func newLimiter(most int) *limiter {
-	g := &limiter{most: most, limit: min(firstLimit, float64(most)), used: time.Now()}
-	g.asked.Store(int64(most))
+func newLimiter(maxActive int) *limiter {
+	g := &limiter{maxActive: maxActive, limit: min(firstLimit, float64(maxActive)), used: time.Now()}
+	g.asked.Store(int64(maxActive))
 	return g
 }
 
-// limitTo changes how many attempts may be under way at most. It is called for each attempt, and
-// nearly always changes nothing.
-func (g *limiter) limitTo(most int) {
-	if g.asked.Load() == int64(most) {
+// limitTo sets the upper bound on attempts in flight. It is called for each attempt, and rarely changes anything.
+func (g *limiter) limitTo(maxActive int) {
+	if g.asked.Load() == int64(maxActive) {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.asked.Store(int64(most))
-	g.most = most
+	g.asked.Store(int64(maxActive))
+	g.maxActive = maxActive
 	g.raise(g.limit)
 	g.admitWaiting()
 }
 
-// acquire waits for a place for an attempt of l, for as long as ctx allows; release gives it back. With
-// free set, only most limits this attempt.
+// acquire waits until a slot is available for l or ctx ends; release returns the slot. If free is set, the attempt bypasses the
+// adaptive limit and is bound only by maxActive.
 func (g *limiter) acquire(ctx context.Context, l *lane, free bool) (waited time.Duration, err error) {
 	g.mu.Lock()
 	return g.enter(ctx, l, free)
 }
 
-// enter is acquire with g.mu held, and unlocks it.
+// enter implements acquire. It is called with g.mu held, and unlocks it.
 func (g *limiter) enter(ctx context.Context, l *lane, free bool) (waited time.Duration, err error) {
 	if g.last != l {
 		if g.last != nil {
@@ -100,7 +97,7 @@ func (g *limiter) enter(ctx context.Context, l *lane, free bool) (waited time.Du
 		g.last = l
 	}
 	switch {
-	case free && g.active < g.most:
+	case free && g.active < g.maxActive:
 		g.count(l, 1)
 	case l.waiting.Len() > 0 || !g.begin(l):
 		return g.queue(ctx, l)
@@ -109,14 +106,14 @@ func (g *limiter) enter(ctx context.Context, l *lane, free bool) (waited time.Du
 	return 0, nil
 }
 
-// queue has an attempt of l wait for its place. It is called with g.mu held, and unlocks it.
+// queue blocks an attempt on l until it gets a slot. It is called with g.mu held, and unlocks it.
 func (g *limiter) queue(ctx context.Context, l *lane) (waited time.Duration, err error) {
 	since := time.Now()
 	at := g.wait(l, since)
 	let, _ := at.Value.(chan struct{})
 	if !g.watched {
 		g.watched, g.waitedAt = true, since
-		time.AfterFunc(watchEvery, g.watch)
+		time.AfterFunc(watchInterval, g.watch)
 	}
 	if !g.ticking && !g.mixed.IsZero() {
 		g.ticking = true
@@ -135,7 +132,7 @@ func (g *limiter) queue(ctx context.Context, l *lane) (waited time.Duration, err
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	select {
-	case <-let: // let in just now: the place goes to the next one
+	case <-let: // admitted just as ctx ended: pass the slot to the next waiter
 		g.end(l)
 		g.admitWaiting()
 	default:
@@ -144,8 +141,8 @@ func (g *limiter) queue(ctx context.Context, l *lane) (waited time.Duration, err
 	return time.Since(since), context.Cause(ctx)
 }
 
-// release ends an attempt of l that began at the given time, and adjusts the limit to its outcome.
-// busy reports whether the server refused it because it has no room.
+// release ends an attempt on l that began at the given time, and adjusts the limit according to its outcome. busy reports whether
+// the server refused the attempt for lack of capacity.
 func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 	now := time.Now()
 	took := now.Sub(began)
@@ -162,11 +159,10 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 		busy = g.answersOthers(now)
 	case hungUp, crowded:
 		g.lowerFor(l, began, now)
-		// The event itself may be the reason why there was no answer, unless others were under
-		// way at the same time.
+		// A hang-up with no other attempt in flight may have been caused by the event itself, so it does not count as busy.
 		busy = g.answersOthers(now) && (o != hungUp || g.active > 1)
 	case late:
-		// Where others are answered much sooner, it is this event that takes long.
+		// If other events are answered much faster, the timeout is due to this event rather than to load.
 		if took < 4*g.took {
 			g.lowerFor(l, began, now)
 		}
@@ -179,7 +175,7 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 	return busy
 }
 
-// answersOthers reports whether the server is busy, and not gone.
+// answersOthers reports whether the server has answered recently, which shows that it is busy rather than down.
 func (g *limiter) answersOthers(now time.Time) bool {
 	return now.Sub(g.answered) < max(busyNotGone, 2*g.took)
 }
@@ -190,28 +186,28 @@ func (g *limiter) raiseAfter(l *lane, now time.Time, took time.Duration) {
 	quick := l.answered(now, took)
 	g.answered, g.took, g.by = now, took, l
 	if len(g.waiting) == 0 {
-		return // there are places enough
+		return // nothing is waiting, so the limit is high enough
 	}
-	if quick && now.Sub(g.eased) > slowGrowth {
+	if quick && now.Sub(g.lowered) > slowGrowth {
 		g.raise(g.limit + 1)
 	} else {
 		g.raise(g.limit + 1/g.limit)
 	}
 }
 
-func (g *limiter) raise(limit float64) { g.limit = min(limit, float64(g.most)) }
+func (g *limiter) raise(limit float64) { g.limit = min(limit, float64(g.maxActive)) }
 
-// lower lowers the limit, once for all attempts that began before it was last lowered.
+// lower reduces the limit. It ignores attempts that began before the last reduction, so a burst of failures counts once.
 func (g *limiter) lower(began, now time.Time) {
-	if began.Before(g.eased) {
+	if began.Before(g.lowered) {
 		return
 	}
-	g.eased = now
+	g.lowered = now
 	g.limit = max(1, afterRefusal*min(g.limit, float64(g.active)))
 }
 
-// watch raises the limit while no answers come: some steps take long, and the events of steps
-// that never answer must get on to their dead letter sink.
+// watch raises the limit while no answers arrive. Some steps are simply slow, and if a step never answers, its events must still
+// get their attempts so that they reach the dead letter sink.
 func (g *limiter) watch() {
 	now := time.Now()
 	g.mu.Lock()
@@ -229,15 +225,15 @@ func (g *limiter) watch() {
 	case now.Sub(last) >= max(noAnswer, 2*g.took):
 		g.raise(2 * g.limit)
 		g.limitLane(next, 2*next.limit)
-	case now.Sub(next.heard) >= max(noAnswer, 2*next.took) && now.Sub(g.eased) > slowGrowth:
-		g.raise(1.25 * g.limit) // others are answered: the server may be small, and busy with them
+	case now.Sub(next.heard) >= max(noAnswer, 2*next.took) && now.Sub(g.lowered) > slowGrowth:
+		g.raise(1.25 * g.limit) // grow slowly: the server may be small and busy answering other lanes
 		g.limitLane(next, 2*next.limit)
 	}
 	g.admitWaiting()
-	time.AfterFunc(watchEvery, g.watch)
+	time.AfterFunc(watchInterval, g.watch)
 }
 
-// dialing lowers the limit if a connection takes longer than slowDial. stop ends the watch.
+// dialing starts a timer that lowers the limit if connecting takes longer than slowDial. stop cancels the timer.
 func (g *limiter) dialing() (stop func() bool) {
 	began := time.Now()
 	return time.AfterFunc(slowDial, func() {
@@ -248,7 +244,7 @@ func (g *limiter) dialing() (stop func() bool) {
 	}).Stop
 }
 
-// unusedSince reports whether no attempt was under way since t.
+// unusedSince reports whether no attempt has been in flight since t.
 func (g *limiter) unusedSince(t time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -259,13 +255,13 @@ func (g *limiter) unusedSince(t time.Time) bool {
 type outcome uint8
 
 const (
-	unclear   outcome = iota // nothing: the fault is ours, or has nothing to do with load
+	unclear   outcome = iota // the failure is our own, or unrelated to load
 	answered                 // the server has answered in time
 	crowded                  // the server says that it is overloaded: 429 or 503
-	refused                  // there was no connection
+	refused                  // connecting failed
 	hungUp                   // the connection was closed before an answer; the event may have arrived
 	late                     // no answer in time
-	keyPaused                // the server asks for a pause of one key: see Ticket
+	keyPaused                // the server rate-limits a single key; see Ticket
 )
 
 func (r *Result) outcome() outcome {

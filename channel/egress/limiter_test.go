@@ -11,16 +11,15 @@ import (
 	"time"
 )
 
-// model is a server in simulated time: so many workers, so much room before them, and
-// what it does when that is full.
+// model describes a simulated server: its workers, its queue length, and its behavior when the queue is full.
 type model struct {
 	workers, queue int
 	each           func(*rand.Rand) time.Duration
-	full           outcome       // refused, crowded, or late for a first packet that is dropped
-	timeout        time.Duration // of an attempt; 0: an hour
+	full           outcome       // outcome when the queue is full: refused, crowded, or late for a dropped SYN
+	timeout        time.Duration // per attempt; 0 means an hour
 }
 
-// modelled is a model that runs, behind its limiter.
+// modelled is a running simulated server with a limiter in front of it.
 type modelled struct {
 	model
 	g       *limiter
@@ -49,8 +48,8 @@ func (m model) start(seed uint64) *modelled {
 	}
 }
 
-// room takes a place at the server, if there is one.
-func (m *modelled) room() (took time.Duration, ok bool) {
+// takeSlot occupies a slot at the server, if one is free.
+func (m *modelled) takeSlot() (took time.Duration, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.inside == m.workers+m.queue {
@@ -61,16 +60,15 @@ func (m *modelled) room() (took time.Duration, ok bool) {
 	return m.each(m.rng), true
 }
 
-// connect is room as Linux has it where first packets are dropped: they are sent again
-// after 1 s and 3 s, until a dialer gives up after 5.
+// connect is like takeSlot, but simulates dropped SYNs as on Linux: they are resent after 1 s and 3 s, and the dial fails after 5 s.
 func (m *modelled) connect() (took time.Duration, ok bool) {
-	if took, ok = m.room(); ok || m.full != late {
+	if took, ok = m.takeSlot(); ok || m.full != late {
 		return took, ok
 	}
 	defer m.g.dialing()()
 	for _, pause := range []time.Duration{time.Second, 2 * time.Second} {
 		time.Sleep(pause)
-		if took, ok = m.room(); ok {
+		if took, ok = m.takeSlot(); ok {
 			return took, true
 		}
 	}
@@ -115,14 +113,13 @@ func (m *modelled) serve(deadline time.Time) outcome {
 	return answered
 }
 
-// tally is what became of a burst.
+// tally summarizes the results of a burst.
 type tally struct {
 	took          time.Duration
-	busy, counted int64 // attempts that failed, and those of them that use up a policy
+	busy, counted int64 // failed attempts, and those among them that count against the retry limit
 }
 
-// burst has as many events as a subscription may have under way, all at once, until
-// the step has done them all.
+// burst sends events at a subscription's maximum concurrency until the step has processed them all.
 func (m *modelled) burst(events int) tally {
 	var busy, counted atomic.Int64
 	start, window := time.Now(), make(chan struct{}, 256)
@@ -156,8 +153,8 @@ func TestABurstIsServedAsFastAsTheServerCan(t *testing.T) {
 		name          string
 		server        model
 		events        int
-		within        time.Duration // where the server alone needs 9, 5, 150, 10, 10, 256, 4, 41 and 10 s
-		busy, counted int64         // at most; goroutines that wake at one instant run in any order, whatever the seed
+		within        time.Duration // time limit; the server's own work takes 9, 5, 150, 10, 10, 256, 4, 41 and 10 s in these cases
+		busy, counted int64         // upper bounds, since goroutines that wake together run in random order
 	}{
 		{"one at a time, room for six", model{workers: 1, queue: 6, each: steady(30 * time.Millisecond), full: late}, 300, 12 * time.Second, 10, 0},
 		{"one at a time, quick", model{workers: 1, queue: 6, each: steady(time.Millisecond), full: late}, 5000, 13 * time.Second, 150, 0},
@@ -186,8 +183,8 @@ func TestABurstIsServedAsFastAsTheServerCan(t *testing.T) {
 	}
 }
 
-// A step that is away must use up its attempts: what it refuses counts soon after its last
-// answer, and those who wait get their turn.
+// Events for a step that is down must use up their retries. Refusals start to count soon after the step's last answer, and
+// waiting attempts get their turn.
 func TestAServerThatIsGoneIsNotBusy(t *testing.T) {
 	t.Parallel()
 	for _, full := range []outcome{refused, crowded} {
@@ -218,8 +215,7 @@ func TestAServerThatIsGoneIsNotBusy(t *testing.T) {
 	}
 }
 
-// Events for a step that takes all and answers none come to their end nearly as soon as if
-// nothing held them back.
+// If a step accepts connections but never answers, its events time out nearly as soon as they would without a limiter.
 func TestAServerThatNeverAnswersHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -241,7 +237,7 @@ func TestAServerThatNeverAnswersHoldsUpNobody(t *testing.T) {
 	})
 }
 
-// What an event did that was sent is not told from want of room, unless others were there.
+// A hang-up may have been caused by the event, so it counts as overload only if other attempts were in flight.
 func TestOnlyACrowdExcusesAConnectionThatWasClosed(t *testing.T) {
 	t.Parallel()
 	g, l := newLimiter(8), new(lane)
@@ -265,7 +261,7 @@ func TestOnlyACrowdExcusesAConnectionThatWasClosed(t *testing.T) {
 	}
 }
 
-// What a step allows can be changed while attempts are under way and others wait.
+// A step's concurrency limit can be changed while attempts are in flight and others wait.
 func TestALimitThatIsSetIsNeverExceeded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -289,7 +285,7 @@ func TestALimitThatIsSetIsNeverExceeded(t *testing.T) {
 		}
 		for _, limit := range []int{2, 5, 1} {
 			g.limitTo(limit)
-			time.Sleep(1500 * time.Millisecond) // those that were there before have gone
+			time.Sleep(1500 * time.Millisecond) // let the attempts admitted under the old limit finish
 			most.Store(0)
 			time.Sleep(10 * time.Second)
 			if n := int(most.Load()); n > limit || n == 0 {
@@ -301,7 +297,7 @@ func TestALimitThatIsSetIsNeverExceeded(t *testing.T) {
 	})
 }
 
-// The limit has a floor and a ceiling, and those who stop waiting leave no place taken.
+// The limit stays within its bounds, and cancelled waiters leak no slots.
 func TestPlacesAreGivenBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

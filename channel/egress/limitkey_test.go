@@ -27,9 +27,9 @@ func TestStepsOfOneServerHaveTheirOwnLimits(t *testing.T) {
 		done := make(chan Result)
 		go func() { done <- send(t, c, &slow) }()
 		<-entered
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
-		beside := c.Send(ctx, request(&quick), Binary, patience)
+		beside := c.Send(ctx, request(&quick), Binary, testTimeout)
 		close(leave)
 		wantDelivered(t, <-done)
 		wantDelivered(t, beside)

@@ -11,18 +11,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// lingerStall is how long a step that has answered may read nothing before the rest of its request is given up.
+// lingerStall is how long an upload may stall after the step has answered, before the upload is abandoned.
 const lingerStall = 3 * time.Second
 
 // lingeringConn is a connection that stays open until the body of a request is written. net/http closes it soon after
 // the answer, but a step may accept an event first and read its data afterwards.
 type lingeringConn struct {
 	*net.TCPConn
-	early *socket.EarlyAnswerConn // the same connection, until net/http has closed it
+	early *socket.EarlyAnswerConn // wraps TCPConn; used for writes until net/http calls Close
 
 	mu      sync.Mutex
-	writing bool // a body
-	closed  bool // by net/http, meanwhile
+	writing bool // a request body is being written
+	closed  bool // net/http called Close during the write
 }
 
 // linger keeps the connection open until end is called, or the attempt's context ends.
@@ -36,7 +36,7 @@ func (c *lingeringConn) linger(attempt context.Context) (end func()) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.writing = false; c.closed {
-			_ = c.TCPConn.Close() // nobody is left to hear of an error
+			_ = c.TCPConn.Close() // there is no caller to report an error to
 		}
 	}
 }
@@ -49,13 +49,13 @@ func (c *lingeringConn) Close() error {
 		return c.TCPConn.Close()
 	}
 	c.closed = true
-	return c.SetWriteDeadline(time.Now()) // a Write that is under way begins again, with lingerStall
+	return c.SetWriteDeadline(time.Now()) // interrupt the current Write, which resumes with a lingerStall deadline
 }
 
 // Read implements net.Conn.
 func (c *lingeringConn) Read(p []byte) (int, error) { return c.early.Read(p) }
 
-// Write implements net.Conn. After Close it goes on for as long as the step keeps reading.
+// Write implements net.Conn. After Close it keeps writing for as long as the step keeps reading.
 func (c *lingeringConn) Write(p []byte) (n int, err error) {
 	for {
 		limited := c.limitStall()
@@ -71,7 +71,7 @@ func (c *lingeringConn) Write(p []byte) (n int, err error) {
 	}
 }
 
-// limitStall sets the deadline of the next write if the connection lingers, and reports whether it does.
+// limitStall sets a deadline for the next write if Close has been deferred, and reports whether it did.
 func (c *lingeringConn) limitStall() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,10 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// beyondSockets is more than the buffers of two sockets take.
+// beyondSockets is a size that exceeds the socket buffers of both ends.
 const beyondSockets = 32 << 20
 
-// acceptingFirst is a step that answers 202 to the header of one request, and then calls then with its body.
+// acceptingFirst starts a step that answers 202 right after the request header, and afterwards passes the body to the callback.
 func acceptingFirst(t *testing.T, then func(body io.Reader)) *Target {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -59,7 +59,7 @@ func TestAStepThatAcceptsFirstAndReadsLaterGetsAllTheData(t *testing.T) {
 			n, _ := io.Copy(io.Discard, body)
 			read <- n
 		})
-		res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, Binary, patience)
+		res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, Binary, testTimeout)
 		if n := <-read; res.Err != nil || n != beyondSockets {
 			t.Errorf("%s: the step read %d of %d bytes: %v", name, n, beyondSockets, res.Err)
 		}
@@ -101,7 +101,7 @@ func TestAStepThatAcceptsFirstHasNotGotDataThatCannotBeRead(t *testing.T) {
 		_, _ = io.Copy(io.Discard, body)
 	})
 	e := &event.Event{ID: "1", Source: "/s", Type: "t", Payload: corruptAtEnd(beyondSockets)}
-	if res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, Binary, patience); !errors.Is(res.Err, ErrPayload) {
+	if res := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, Binary, testTimeout); !errors.Is(res.Err, ErrPayload) {
 		t.Errorf("status %d, %v", res.Status, res.Err)
 	}
 }
@@ -115,12 +115,12 @@ func TestAStepThatStillReadsWhenItsAttemptIsEndedHasNotGotTheEvent(t *testing.T)
 		<-t.Context().Done()
 	})
 	e := &event.Event{ID: "1", Source: "/s", Type: "t", Data: make([]byte, beyondSockets)}
-	if res := newClient(t, Config{}).Send(ctx, &Request{Target: target, Event: e}, Binary, patience); !errors.Is(res.Err, context.Canceled) {
+	if res := newClient(t, Config{}).Send(ctx, &Request{Target: target, Event: e}, Binary, testTimeout); !errors.Is(res.Err, context.Canceled) {
 		t.Errorf("status %d, %v", res.Status, res.Err)
 	}
 }
 
-// Nobody reads the rest of such an answer, so the step stops reading.
+// The client does not read the rest of a response that is not an event, so the echoing step blocks and stops reading.
 func TestAStepThatEchoesDataAsNoEventDoesNotUseUpItsTimeout(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -129,7 +129,7 @@ func TestAStepThatEchoesDataAsNoEventDoesNotUseUpItsTimeout(t *testing.T) {
 			w.WriteHeader(http.StatusAccepted)
 			_, _ = io.Copy(struct{ io.Writer }{w}, r.Body)
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		e := &event.Event{ID: "1", Source: "/s", Type: "t", Data: make([]byte, beyondSockets)}
 		if res := newClient(t, Config{}).Send(ctx, &Request{Target: target, Event: e}, Binary, time.Hour); res.Err != nil || ctx.Err() != nil {

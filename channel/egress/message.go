@@ -15,7 +15,7 @@ import (
 
 // outgoing is the body of a request.
 type outgoing struct {
-	data       []byte // all of it, unless stream is set
+	data       []byte // the whole body, unless stream is set
 	stream     *event.Event
 	structured bool
 	length     int64
@@ -53,7 +53,7 @@ func structured(e *event.Event, f Format) bool {
 	return f == Structured && e.ContentEncoding() == "" || event.StructuredOnly(e)
 }
 
-// newOutgoing returns the body of a request with e. data is the result of message.
+// newOutgoing returns the request body for e. data is the value returned by the function message.
 func newOutgoing(data []byte, e *event.Event, f Format) *outgoing {
 	o := &outgoing{data: data, length: int64(len(data)), structured: structured(e, f)}
 	if e.Payload == nil {
@@ -136,7 +136,7 @@ func (o *outgoing) broken() error {
 type sending struct {
 	ofAttempt
 	of      *outgoing
-	reading context.Context // of the payload; Close ends it
+	reading context.Context // context for reading the payload; cancelled by Close
 	cancel  context.CancelFunc
 
 	// mu guards the payload, as net/http may close a body while it is being read.
@@ -152,7 +152,7 @@ func (s *sending) Read(p []byte) (n int, err error) {
 		return 0, err
 	}
 	defer func() { err = s.note(err) }()
-	defer panics.AsError(&err) // this is a goroutine of net/http
+	defer panics.AsError(&err) // Read runs on a net/http goroutine, where a panic would crash the process
 	return s.from.Read(p)
 }
 
@@ -173,13 +173,13 @@ func (s *sending) Close() (err error) {
 	return s.payload.Close()
 }
 
-// sendingChunks is a sending whose bytes can be written without a copy.
+// sendingChunks is a request body in transit whose bytes can be written without a copy.
 type sendingChunks struct {
 	*sending
 	chunks event.Chunked
 }
 
-// coming reports whether the step before is still writing the data.
+// coming reports whether the previous step is still writing the data.
 func (s *sendingChunks) coming() bool {
 	_, is := s.chunks.(*bufferReader)
 	return is

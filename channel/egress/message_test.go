@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// stalledPayload is a payload, and its reader, whose store sends nothing.
+// stalledPayload is a payload whose reads block, as with an unresponsive store. It is its own reader.
 type stalledPayload struct {
 	ctx                  context.Context
 	reading              atomic.Bool

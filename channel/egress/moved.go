@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// perByte is the most time that data takes to move, for each byte: 16 MB/s. Where it takes longer, the step
-// works on the data as it comes or goes.
+// perByte is the slowest assumed transfer speed, about 16 MB/s. Any time beyond it is attributed to the step processing the data
+// as it streams.
 const perByte = 60 * time.Nanosecond
 
-// moving returns the part of a time that went into moving n bytes.
+// moving estimates how much of the duration took was spent transferring n bytes.
 func moving(took time.Duration, n int64) time.Duration {
 	return max(0, min(took, time.Duration(n)*perByte))
 }
 
-// upload follows the writing of a request.
+// upload tracks the progress of writing a request.
 type upload struct {
 	began, ended atomic.Int64  // Unix ns
-	whole        atomic.Bool   // it has ended without an error
-	wake         chan struct{} // after ended was set; it has room for one
+	whole        atomic.Bool   // the upload ended without an error
+	wake         chan struct{} // signalled after ended is set; capacity 1
 }
 
 func newUpload() *upload { return &upload{wake: make(chan struct{}, 1)} }
@@ -38,7 +38,7 @@ func (u *upload) end(err error) {
 	}
 }
 
-// await returns when the request has been written or has broken off. It returns an error if ctx has ended it.
+// await blocks until the upload completes or fails. It returns an error only if ctx ended before the upload completed.
 func (u *upload) await(ctx context.Context) error {
 	for u.ended.Load() == 0 && ctx.Err() == nil {
 		select {
@@ -52,7 +52,7 @@ func (u *upload) await(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// took returns the time until the request was written, or until now if it still is.
+// took returns the duration of the upload, or the time elapsed so far if it is still running.
 func (u *upload) took() time.Duration {
 	began, ended := u.began.Load(), u.ended.Load()
 	switch {
@@ -64,7 +64,7 @@ func (u *upload) took() time.Duration {
 	return time.Duration(ended - began)
 }
 
-// size returns the bytes of data that a response had; 0 if it was no event.
+// size returns the size of the response's data in bytes, or 0 if the body was skipped.
 func (t *replyBody) size() int64 {
 	if t.reply != nil {
 		return t.reply.Size()

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// Only the time of the data counts, and not that of a step's work.
+// Result.Moved counts only transfer time, not the step's processing time.
 func TestTheTimeInWhichLargeDataMovesIsTold(t *testing.T) {
 	t.Parallel()
 	const pause = 50 * time.Millisecond
-	const small, large = 10, 64 << 20 // more than the system's buffers take
+	const small, large = 10, 64 << 20 // large exceeds the socket buffers
 	for _, tt := range []struct {
 		name            string
 		up, down        int
@@ -34,7 +34,7 @@ func TestTheTimeInWhichLargeDataMovesIsTold(t *testing.T) {
 				})
 				r := request(target)
 				r.Event.Data = make([]byte, tt.up)
-				res := newClient(t, Config{Payloads: &shifting{[]int{small}}}).Send(t.Context(), r, Binary, patience)
+				res := newClient(t, Config{Payloads: &shifting{[]int{small}}}).Send(t.Context(), r, Binary, testTimeout)
 				if res.Err != nil || res.Reply == nil || res.Reply.Size() != int64(tt.down) {
 					t.Fatalf("got %+v", res)
 				}

@@ -19,8 +19,8 @@ import (
 
 const okAnswer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 
-// breaks starts a server that answers its first event, keeps the connection, and breaks it off at a given
-// moment of each later event. came counts the connections on which later events arrived, at least in part.
+// breaks starts a server that answers the first event and keeps the connection open. For each later event it calls at and then
+// drops the connection. came counts the connections on which at least part of a later event arrived.
 func (tr transport) breaks(t *testing.T, at func(c net.Conn, r *bufio.Reader)) (target *Target, came *atomic.Int64) {
 	t.Helper()
 	came = new(atomic.Int64)
@@ -40,7 +40,7 @@ func (tr transport) breaks(t *testing.T, at func(c net.Conn, r *bufio.Reader)) (
 	}), came
 }
 
-// moments are the points in its work on an event at which a server may die.
+// moments are the points at which a server may crash while handling an event.
 var moments = map[string]func(c net.Conn, r *bufio.Reader){
 	"as it comes":       func(net.Conn, *bufio.Reader) {},
 	"within its header": func(_ net.Conn, r *bufio.Reader) { r.ReadString('\n') },
@@ -54,18 +54,18 @@ var moments = map[string]func(c net.Conn, r *bufio.Reader){
 	},
 }
 
-// A connection may break because its event crashes the server. Then the server must not get the event again
-// within the same attempt, be it a step that must not run twice or a sidecar with a chain.
+// A connection may break because its event crashed the server. The event must then not be resent within the same attempt if the
+// server is a step that must not run twice, or a sidecar that runs a chain.
 func TestAnEventIsNotSentAgainWhereThatIsNotAllowed(t *testing.T) {
 	t.Parallel()
 	kinds := map[string]func(*Request){
 		"a step":                func(r *Request) { r.Once = true },
 		"a step, no data":       func(r *Request) { r.Once, r.Event.Data = true, nil },
 		"a step with a payload": func(r *Request) { r.Once, r.Event.Data, r.Event.Payload = true, nil, &heldPayload{size: 10} },
-		"a sidecar":             func(r *Request) { r.Quiet = patience },
-		"a sidecar, no data":    func(r *Request) { r.Quiet, r.Event.Data = patience, nil },
+		"a sidecar":             func(r *Request) { r.Quiet = testTimeout },
+		"a sidecar, no data":    func(r *Request) { r.Quiet, r.Event.Data = testTimeout, nil },
 		"a sidecar with a payload": func(r *Request) {
-			r.Quiet, r.Event.Data, r.Event.Payload = patience, nil, &heldPayload{size: 10}
+			r.Quiet, r.Event.Data, r.Event.Payload = testTimeout, nil, &heldPayload{size: 10}
 		},
 	}
 	for moment, at := range moments {
@@ -78,8 +78,8 @@ func TestAnEventIsNotSentAgainWhereThatIsNotAllowed(t *testing.T) {
 					set(r)
 					before := request(target)
 					before.Event.Payload, before.Event.Data = r.Event.Payload, r.Event.Data
-					wantDelivered(t, c.Send(t.Context(), before, Binary, patience))
-					res := c.Send(t.Context(), r, Binary, patience)
+					wantDelivered(t, c.Send(t.Context(), before, Binary, testTimeout))
+					res := c.Send(t.Context(), r, Binary, testTimeout)
 					wantNoAnswer(t, res)
 					if errors.Is(res.Err, ErrDial) {
 						t.Errorf("%v: that says that nothing was sent", res.Err)
@@ -98,7 +98,7 @@ func TestAnIdleConnectionThatWasClosedCostsNoEvent(t *testing.T) {
 	t.Parallel()
 	for name, set := range map[string]func(*Request){
 		"a step":    func(r *Request) { r.Once = true },
-		"a sidecar": func(r *Request) { r.Quiet = patience },
+		"a sidecar": func(r *Request) { r.Quiet = testTimeout },
 	} {
 		t.Run(name, func(t *testing.T) {
 			onBoth(t, func(t *testing.T, tr transport) {
@@ -116,7 +116,7 @@ func TestAnIdleConnectionThatWasClosedCostsNoEvent(t *testing.T) {
 				for range 5 {
 					r := request(target)
 					set(r)
-					wantDelivered(t, c.Send(t.Context(), r, Binary, patience))
+					wantDelivered(t, c.Send(t.Context(), r, Binary, testTimeout))
 					tr.awaitHangUp(t, wait(t, dialed, "a new connection"))
 					for _, p := range c.pools {
 						for _, idle := range p.idle {
@@ -129,18 +129,18 @@ func TestAnIdleConnectionThatWasClosedCostsNoEvent(t *testing.T) {
 	}
 }
 
-// awaitHangUp waits until the client can know that the server has closed a connection. An event that is sent
-// sooner crosses the hang-up, and looks like an event that crashed the server.
+// awaitHangUp waits until the client can see that the server has closed a connection. An event sent earlier would race with the
+// close, and appear to have crashed the server.
 func (tr transport) awaitHangUp(t *testing.T, c net.Conn) {
 	t.Helper()
-	open := func() bool { return known(c).open } // the lean path asks the system
+	open := func() bool { return known(c).open } // the lean client checks with the OS
 	if tr.secure {
 		open = func() bool { return c.SetWriteDeadline(time.Time{}) == nil } // net/http closes its end
 	}
 	await.For(t, "the client to notice that the server has closed the connection", func() bool { return !open() })
 }
 
-// The connection that a Once request opens for itself must not stay open, nor replace a kept connection.
+// The dedicated connection of a Once request must be closed afterwards, and must not replace a pooled connection.
 func TestAConnectionOfItsOwnIsClosedAfterwards(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -150,7 +150,7 @@ func TestAConnectionOfItsOwnIsClosedAfterwards(t *testing.T) {
 		for range 3 {
 			r := request(target)
 			r.Once = true
-			wantDelivered(t, c.Send(t.Context(), r, Binary, patience))
+			wantDelivered(t, c.Send(t.Context(), r, Binary, testTimeout))
 			wantDelivered(t, k.send(t, c, target))
 		}
 		if n := conns.count(); n < 4 || n > 4+k.dropped {
@@ -224,7 +224,7 @@ func TestHTTP2DoesNotRepeatWhatMustNotComeTwice(t *testing.T) {
 				came.Store(0)
 				r := request(target)
 				r.Once, r.Event.Data = true, data
-				res := newClient(t, Config{}).Send(context.Background(), r, Binary, patience)
+				res := newClient(t, Config{}).Send(context.Background(), r, Binary, testTimeout)
 				wantNoAnswer(t, res)
 				if n := came.Load(); n != 1 || errors.Is(res.Err, ErrDial) {
 					t.Errorf("%d bytes: the event came %d times, want once; %v", len(data), n, res.Err)

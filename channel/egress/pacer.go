@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pacer is a Sender that keeps to Target.Rate.
+// Pacer is a Sender that can enforce Target.Rate.
 type Pacer interface {
 	Sender
 	// Turn waits until one more event may be sent to t, and reports whether its turn has come. It
@@ -23,14 +23,14 @@ const (
 
 // pacer spreads events to one host and port evenly over time.
 type pacer struct {
-	first queue // for the next turn; each path has one event there
+	first queue // events waiting for the next turn, at most one per path
 
 	mu   sync.Mutex
-	last time.Time // when a turn was given last, or should have been
-	next time.Time // when the next one is due, at the rate of that time
+	last time.Time // scheduled time of the last turn
+	next time.Time // when the next turn is due, at the last turn's rate
 }
 
-// queue is a lock that waiting events get in the order in which they came.
+// queue is a lock that waiters acquire in FIFO order.
 type queue chan struct{}
 
 func newQueue() queue { return make(queue, 1) }
@@ -41,13 +41,13 @@ func newPacer() *pacer { return &pacer{first: newQueue()} }
 func (c *Client) Turn(ctx context.Context, t *Target) bool {
 	e, err := c.endpoint(t)
 	if err != nil {
-		return true // Send will say so
+		return true // Send will report the error
 	}
 	return e.pool.pacer.turn(ctx, e.paced, t.Rate)
 }
 
-// turn waits for an event's turn, at rate events a second, and reports whether it came within turnWait. path
-// is the queue of the event's path: paths get turns alternately, however many events each has.
+// turn waits for an event's turn at the given rate per second, and reports whether it came within turnWait. path is the queue for
+// the event's URL path. Paths are served round-robin, however many events each has waiting.
 func (p *pacer) turn(ctx context.Context, path queue, rate float64) bool {
 	over := time.NewTimer(turnWait)
 	defer over.Stop()
@@ -89,13 +89,13 @@ func (p *pacer) take(pause time.Duration) time.Duration {
 		return wait
 	}
 	if now.Sub(at) > lateTurn {
-		at = now // nobody came for a while: that is not made up for
+		at = now // turns missed while idle are not made up with a burst
 	}
 	p.last, p.next = at, at.Add(pause)
 	return 0
 }
 
-// idle reports whether nothing would be lost if the pacer were forgotten.
+// idle reports whether the next turn is already due, so that the pacer can safely be discarded.
 func (p *pacer) idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

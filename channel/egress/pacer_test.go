@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// paced has many ask for turns for a while, each with the rate of the moment, and returns how many
-// they got.
+// paced lets many goroutines request turns for the duration span, at the current rate(), and returns how many were granted.
 func paced(t *testing.T, p *pacer, rate func() float64, span time.Duration) int64 {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), span)
@@ -46,7 +45,7 @@ func TestARateIsKeptByAllTogether(t *testing.T) {
 	}
 }
 
-// A limit of one an hour that was a mistake must not be waited out.
+// After a mistaken rate of one per hour is corrected, waiting events must not sit out the hour.
 func TestAnotherRateIsHeardByThoseWhoWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -82,7 +81,7 @@ func TestTurnsThatNobodyTookAreNotMadeUpFor(t *testing.T) {
 	})
 }
 
-// Thousands of events that wait at one path must not keep the next event of another from its turn.
+// Thousands of events waiting on one path must not starve another path.
 func TestPathsGetTurnsAlternately(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

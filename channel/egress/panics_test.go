@@ -24,17 +24,17 @@ func TestAnAttemptThatPanicsGivesBackItsPlaceAndItsConnection(t *testing.T) {
 	})
 	c, buggy := newClient(t, Config{MaxConnsPerHost: 1}), request(target)
 	buggy.Before = func([]string) int { panic(panics.Injected{}) }
-	err := panics.Contain(slog.New(slog.DiscardHandler), func() error { return c.Send(t.Context(), buggy, Binary, patience).Err })
+	err := panics.Contain(slog.New(slog.DiscardHandler), func() error { return c.Send(t.Context(), buggy, Binary, testTimeout).Err })
 	if !errors.Is(err, panics.ErrInternal) {
 		t.Fatalf("got %v, want the panic", err)
 	}
 	wait(t, closed, "the connection's end")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	wantDelivered(t, c.Send(ctx, request(target), Binary, patience))
+	wantDelivered(t, c.Send(ctx, request(target), Binary, testTimeout))
 }
 
-// buggyPayload panics when it is read, which a goroutine of net/http does.
+// buggyPayload panics when read. The read happens on a net/http goroutine.
 type buggyPayload struct{}
 
 func (buggyPayload) Size() int64                                   { return 100 }
@@ -46,7 +46,7 @@ func TestAPanicInAPayloadFailsOnlyItsAttempt(t *testing.T) {
 	onBoth(t, func(t *testing.T, tr transport) {
 		req := request(tr.serve(t, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) }))
 		req.Event = &event.Event{ID: "1", Source: "/s", Type: "t", Payload: buggyPayload{}}
-		if r := newClient(t, Config{}).Send(t.Context(), req, Binary, patience); !errors.Is(r.Err, panics.ErrInternal) || !errors.Is(r.Err, ErrPayload) {
+		if r := newClient(t, Config{}).Send(t.Context(), req, Binary, testTimeout); !errors.Is(r.Err, panics.ErrInternal) || !errors.Is(r.Err, ErrPayload) {
 			t.Errorf("status %d, %v", r.Status, r.Err)
 		}
 	})
@@ -61,7 +61,7 @@ func (buggySender) Send(context.Context, *Request, Format, time.Duration) Result
 func TestAnEarlyAttemptThatPanicsIsMadeAgain(t *testing.T) {
 	t.Parallel()
 	s := newStream(100)
-	s.Forward(t.Context(), buggySender{}, &Request{}, patience)
+	s.Forward(t.Context(), buggySender{}, &Request{}, testTimeout)
 	if r := s.Finish(nil); !r.Again || !errors.Is(r.Err, panics.ErrInternal) {
 		t.Errorf("got %+v", r)
 	}

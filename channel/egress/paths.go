@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// The Calls of one Lane may have any number of paths. Each path borrows a lane for as long as it has attempts, so that it holds up no
-// other path. There are only a few such lanes, and further paths share one: else a task with an id in its URL would get a share of the
-// server for each call.
+// Calls with the same Call.Lane may use any number of URL paths. Each path borrows its own lane while it has attempts, so that it
+// cannot block other paths. Only a few lanes are lent, and further paths share one. Otherwise a task with an ID in its URL would
+// get a separate share of the server for each call.
 const (
-	// movingPaths is how many paths may borrow a lane at a time. Stalled paths only count for mostPaths.
+	// movingPaths is how many paths may borrow a lane at a time. Stalled paths count only towards maxPaths.
 	movingPaths = 8
-	mostPaths   = 64
+	maxPaths    = 64
 )
 
 var pathSeed = maphash.MakeSeed()
 
-// acquireAt is acquire for an attempt at one of the paths of shared, and returns the lane that it has got. An event has no path.
+// acquireAt is like acquire, but first borrows a lane for path from shared, and returns that lane. path is "" for events.
 func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free bool) (l *lane, waited time.Duration, err error) {
 	if path == "" {
 		waited, err = g.acquire(ctx, shared, free)
@@ -39,28 +39,28 @@ func (l *lane) lend(path uint64) *lane {
 		case p.path == path:
 			return l.useLent(i)
 		case p.stalled:
-		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth: // else each new path would try a full server again
+		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth: // keep the lowered limit, or each new path would overload the server again
 			moving++
 		case idle < 0:
 			idle = i
 		}
 	}
 	switch {
-	case l.isBusy() && !l.stalled: // there are many paths, and one lane learns best how many of them the server takes
+	case l.isBusy() && !l.stalled: // with many paths, a single shared lane learns the server's capacity best
 		return l
-	case moving >= movingPaths, idle < 0 && len(l.paths) == mostPaths:
+	case moving >= movingPaths, idle < 0 && len(l.paths) == maxPaths:
 		return l
 	case idle < 0, len(l.paths) < movingPaths:
 		idle, l.paths = len(l.paths), append(l.paths, new(lane))
 	}
 	p := l.useLent(idle)
-	p.path, p.limit, p.failures = path, 0, 0 // the times of the former path stay, as the best guess
+	p.path, p.limit, p.failures = path, 0, 0 // keep the previous path's latencies as the best estimate
 	return p
 }
 
 func (l *lane) isBusy() bool { return l.active > 0 || l.waiting.Len() > 0 }
 
-// useLent makes a lane the last of paths, and returns it.
+// useLent marks l.paths[i] as most recently used, and returns it.
 func (l *lane) useLent(i int) *lane {
 	p := l.paths[i]
 	p.lent = time.Now()

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// pathCaller returns a function that repeats a Call until it finds a place, and returns its status. The server is in memory.
+// pathCaller starts an in-memory server. The returned function repeats a Call until it gets a slot, and returns the status.
 func pathCaller(t *testing.T, serve func(path string) (status int)) func(lane, path string) int {
 	client := newClient(t, Config{
 		Proxy: func(*http.Request) (*url.URL, error) { return nil, nil },
@@ -66,7 +66,7 @@ func TestComputedPathsOfOneLaneHoldUpNoHealthyOne(t *testing.T) {
 				time.Sleep(137 * time.Microsecond)
 				wg.Go(func() { call("task", fmt.Sprint("/slow/", i%tt.paths)) })
 			}
-			time.Sleep(time.Duration(tt.paths-1) * 150 * time.Millisecond) // nothing tells a hanging path from others until it was tried
+			time.Sleep(time.Duration(tt.paths-1) * 150 * time.Millisecond) // each hanging path is detected only after it has been tried
 			for i := range 20 {
 				time.Sleep(1100 * time.Millisecond)
 				began := time.Now()
@@ -78,7 +78,7 @@ func TestComputedPathsOfOneLaneHoldUpNoHealthyOne(t *testing.T) {
 	}
 }
 
-// The slow server refuses about 60 calls of a single path, too.
+// For comparison, the slow server refuses about 60 calls even when all use a single path.
 func TestAPathForEachCallSparesASmallServerAndOtherLanes(t *testing.T) {
 	t.Parallel()
 	for _, takes := range []time.Duration{50 * time.Millisecond, 3 * time.Second} {

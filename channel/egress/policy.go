@@ -20,19 +20,19 @@ const (
 	Structured               // application/cloudevents+json
 )
 
-// Early says where a step may read a large answer while the step before still writes it. Such a request can break off,
-// and a proxy turns the reset that says so into an ordinary close, which some servers take for the end of the body.
+// Early controls when a large answer may be streamed to a step while the previous step is still writing it. If such a request is
+// aborted, the connection is reset. A proxy turns the reset into a normal close, which some servers mistake for the end of the
+// body.
 type Early uint8
 
 // The values of Early.
 const (
 	EarlyAlways Early = iota // the default
-	EarlyInPod               // only from the sidecar of its own pod: a proxy is in front of the step
+	EarlyInPod               // stream only from the sidecar in the step's own pod, because other traffic passes a proxy
 	EarlyNever
 )
 
-// Policy is the delivery spec of a subscription, decoded. The zero value is
-// one attempt.
+// Policy is a subscription's decoded delivery spec. The zero value means a single attempt.
 type Policy struct {
 	// Retry is how many attempts may follow the first. A step without a delivery spec gets the
 	// setting dispatch.retry: see sequence/manifest/config.go.
@@ -40,13 +40,11 @@ type Policy struct {
 	// Timeout limits one attempt; 0 means channel.Config.AttemptTimeout.
 	Timeout time.Duration
 	Backoff Backoff
-	// Delay is the first pause; 0 means DefaultDelay, and NoDelay that there are no
-	// pauses.
+	// Delay is the pause before the first retry. 0 means DefaultDelay, and NoDelay disables pauses.
 	Delay time.Duration
-	// MaxDelay is the longest pause, apart from jitter and Retry-After. 0: MaxDefaultPause without a Delay, else any.
+	// MaxDelay caps a pause, not counting jitter and Retry-After. 0 means no cap, or MaxDefaultPause if Delay is also 0.
 	MaxDelay time.Duration `json:",omitempty"`
-	// RetryAfterMax caps a Retry-After that a 429 or 503 carries; nil
-	// means that Retry-After is not looked at, as does a pointer to 0.
+	// RetryAfterMax caps the Retry-After of a 429 or 503. If it is nil or points to 0, Retry-After is ignored.
 	RetryAfterMax *time.Duration
 	Format        Format
 	// NoJitter makes pauses the same each time, for simulated runs.
@@ -59,33 +57,32 @@ type Target struct {
 	URL string
 	// Host is sent as the Host header; "" means the URL's host.
 	Host string
-	// CACerts are PEM certificates trusted beside the system's; "" for none.
+	// CACerts holds optional PEM certificates to trust in addition to the system roots.
 	CACerts string
 	// Audience and Identity are passed to Config.Token: the token's audience, and the identity that
 	// it proves. "" for a request without a token.
 	Audience, Identity string
-	// Reference: a payload that is not in the log is handed over as a URL to
-	// fetch it from, and not by value.
+	// Reference makes the target receive a download URL instead of the data, for payloads stored outside the log.
 	Reference bool
-	// Early says where the target, as a step, may get the beginning of an event that is not complete yet.
+	// Early controls when an event that is not yet complete may be streamed to this step.
 	Early Early `json:",omitempty"`
-	// MaxInFlight is the most events that the target is to be sent at a time, as a step. 0: as many
-	// as it takes. All senders that use the same Client share the limit.
+	// MaxInFlight limits the events in flight to this step, across all users of the same Client. 0 means as many as the step can
+	// handle.
 	MaxInFlight int `json:",omitempty"`
-	// Rate is the most events a second, in the same way. 0: as many as it takes.
+	// Rate limits the events per second, across all users of the same Client. 0 means no limit.
 	Rate float64 `json:",omitempty"`
-	// LimitKey sets steps of one server apart: only targets with the same host, port and key share the two limits.
+	// LimitKey separates steps on one server: targets share MaxInFlight and Rate only if host, port and key are equal.
 	LimitKey string `json:",omitempty"`
-	// PerKey has limits that hold for each value of an attribute. The Client's caller counts them: see Ticket.
+	// PerKey sets limits for each value of an event attribute. The Client's caller enforces them; see Ticket.
 	PerKey KeyLimit `json:",omitzero"`
-	// IDPerLink: the target acts once for each source and id, as a JobSink does. An event's id therefore gets a
-	// suffix from its link for a late answer, which a redrive after a failed wait changes and a retry does not.
+	// IDPerLink is for targets that deduplicate by source and id, such as a JobSink. The event's id gets a suffix derived from
+	// its late-answer link. A retry keeps the suffix, while a redrive after a failed wait changes it.
 	IDPerLink bool `json:",omitempty"`
-	// NoKey: the target gets no Idempotency-Key.
+	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`
 }
 
-// KeyLimit has Target's MaxInFlight and Rate for each value of the attribute By. Without By there is none.
+// KeyLimit applies MaxInFlight and Rate separately to each value of the event attribute By. An empty By disables it.
 type KeyLimit struct {
 	By          string
 	MaxInFlight int     `json:",omitempty"`

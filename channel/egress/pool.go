@@ -19,8 +19,8 @@ import (
 // one attempt.
 type conn struct {
 	net.Conn
-	used     bool      // it has carried an exchange, so the server may have closed it while it was idle
-	since    time.Time // idle since
+	used     bool      // the connection was pooled, so the server may have closed it while it was idle
+	since    time.Time // when the connection became idle
 	deadline socket.Deadline
 
 	// Links to the other connections used for the same context, see aborts.
@@ -28,8 +28,8 @@ type conn struct {
 	prev, next *conn
 }
 
-// pool keeps the idle connections to one host:port, across all its URLs and changes of the
-// table. net/http has its own connections; the limiter counts both.
+// pool holds the lean client's idle connections to one host:port. It is shared by all URLs there and survives routing table
+// changes. net/http has its own connections, but the limiter counts the attempts of both clients.
 type pool struct {
 	addr    string
 	dial    dialFunc
@@ -41,17 +41,17 @@ type pool struct {
 	closed bool
 }
 
-// dialFunc is Config.Dial.
+// dialFunc is the type of Config.Dial.
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 func newPool(addr string, dial dialFunc, limit int) *pool {
 	return &pool{addr: addr, dial: dial, limiter: newLimiter(limit), pacer: newPacer()}
 }
 
-// pool is called with c.mu held.
+// pool returns the pool for targets at addr without a LimitKey. c.mu must be held.
 func (c *Client) pool(addr string) *pool { return c.poolFor(addr, "") }
 
-// poolFor returns the pool of the targets at addr that have a LimitKey. It is called with c.mu held.
+// poolFor returns the pool for targets at addr with the given LimitKey. c.mu must be held.
 func (c *Client) poolFor(addr, limitKey string) *pool {
 	key := addr
 	if limitKey != "" {
@@ -60,7 +60,7 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 	p := c.pools[key]
 	if p == nil {
 		p = newPool(addr, c.Dial, c.MaxConnsPerHost)
-		if limitKey == forCalls { // the server's places are the same for calls and events
+		if limitKey == forCalls { // calls and events share the server's slots
 			p.dial, p.limiter = dialForCalls(c.Dial), c.pool(addr).limiter
 		}
 		c.pools[key] = p
@@ -68,8 +68,8 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 	return p
 }
 
-// take returns an idle connection, or a new one if there is none or fresh is asked
-// for. open leaves out connections that the server has closed, as far as the system knows.
+// take returns an idle connection. It dials a new one if there is none or if fresh is set. If open is set, it skips connections
+// that the OS knows to be closed.
 func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (*conn, error) {
 	for !fresh {
 		c := p.pop()
@@ -94,7 +94,7 @@ func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (
 	return &conn{Conn: nc}, nil
 }
 
-// trusted is how long an idle connection is taken to be open without asking the system.
+// trusted is how long an idle connection is assumed to be open without checking with the OS.
 const trusted = time.Second
 
 func (p *pool) pop() *conn {
@@ -110,15 +110,15 @@ func (p *pool) pop() *conn {
 	return c
 }
 
-// resetOnClose has the end of a connection free its port at once, and not after the minute of TIME_WAIT:
-// there are 28,000 ports, too few for 500 connections a second to one server.
+// resetOnClose makes Close free the local port immediately, skipping the minute of TIME_WAIT. Otherwise the 28,000 ephemeral
+// ports would run out at 500 connections per second to one server.
 func resetOnClose(c net.Conn) {
 	if tcp, ok := c.(interface{ SetLinger(sec int) error }); ok {
 		_ = tcp.SetLinger(0) // the connection is closed in any case
 	}
 }
 
-// put gives back a connection that is ready for the next exchange.
+// put returns a reusable connection to the pool.
 func (p *pool) put(c *conn) {
 	c.used, c.since = true, time.Now()
 	p.mu.Lock()
@@ -167,7 +167,7 @@ func (p *pool) close() {
 // instead of a context.AfterFunc of its own.
 type aborts struct {
 	mu     sync.RWMutex
-	groups map[<-chan struct{}]*abortGroup // by Context.Done
+	groups map[<-chan struct{}]*abortGroup // keyed by the context's Done channel
 }
 
 type abortGroup struct {
@@ -203,7 +203,7 @@ func (a *aborts) group(ctx context.Context) *abortGroup {
 	return g
 }
 
-// register has c closed when ctx ends. It returns false if ctx has ended.
+// register arranges for c to be closed when ctx ends. It returns false if ctx has already ended.
 func (a *aborts) register(ctx context.Context, c *conn) bool {
 	if ctx.Done() == nil {
 		return true
@@ -253,17 +253,17 @@ func (g *abortGroup) end() {
 	}
 }
 
-// Inboxes and outboxes are kept apart from connections: an idle connection costs no buffers, and a
-// connection that waits for an answer holds no outbox. A response's header must fit into the reader.
+// Read buffers (inboxes) and write buffers (outboxes) are pooled separately from connections. An idle connection thus holds no
+// buffers, and one that awaits a response holds no outbox. A response header must fit in readerSize.
 const (
 	readerSize = event.HeaderRoom + 8<<10 // the header that ingress accepts, plus a server's own fields
 	outboxSize = 4 << 10
-	keepOutbox = 32 << 10 // larger ones are not kept
+	keepOutbox = 32 << 10 // larger outboxes are not pooled
 )
 
 type buffers struct{ inboxes, outboxes sync.Pool }
 
-// inbox has the buffers with which a response is read.
+// inbox holds the buffers for reading a response.
 type inbox struct {
 	reader *bufio.Reader
 	header fasthttp.ResponseHeader
@@ -321,7 +321,7 @@ func (o *outbox) field(name, value string) {
 	head := append(append(append(o.head, name...), ": "...), value...)
 	line := head[len(o.head):]
 	for i, c := range line {
-		if c <= '\r' && (c == '\r' || c == '\n') { // one comparison for nearly all
+		if c <= '\r' && (c == '\r' || c == '\n') { // the first comparison rules out nearly all bytes
 			line[i] = ' '
 		}
 	}

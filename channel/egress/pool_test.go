@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// Connections belong to hosts: a new table with new paths, or a pause of a
-// channel, must not cost them.
+// Connections are pooled per host, so they must survive a routing table with new paths, or a paused channel.
 func TestConnectionsSurviveNewTargets(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -45,7 +44,7 @@ func TestMaxConnsPerHostBoundsAttemptsUnderWay(t *testing.T) {
 		var wg sync.WaitGroup
 		for range attempts {
 			wg.Go(func() {
-				if r := c.Send(context.Background(), request(target), Binary, patience); r.Err != nil {
+				if r := c.Send(context.Background(), request(target), Binary, testTimeout); r.Err != nil {
 					t.Errorf("attempt: %v", r.Err)
 				}
 			})
@@ -61,8 +60,7 @@ func TestMaxConnsPerHostBoundsAttemptsUnderWay(t *testing.T) {
 	})
 }
 
-// Waiting for a place is no part of the attempt: its timeout begins afterwards, and only
-// the end of its context ends it.
+// An attempt's timeout starts only once it has a slot. Only the context can end the wait for the slot.
 func TestWaitForAPlaceIsNotPartOfTheAttempt(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -74,12 +72,12 @@ func TestWaitForAPlaceIsNotPartOfTheAttempt(t *testing.T) {
 		c := newClient(t, Config{MaxConnsPerHost: 1})
 		var wg sync.WaitGroup
 		defer wg.Wait()
-		wg.Go(func() { wantDelivered(t, c.Send(context.Background(), request(target), Binary, patience)) })
+		wg.Go(func() { wantDelivered(t, c.Send(context.Background(), request(target), Binary, testTimeout)) })
 		wait(t, arrived, "the first request")
 
 		short, end := context.WithTimeout(context.Background(), 10*time.Millisecond)
 		defer end()
-		r := c.Send(short, request(target), Binary, patience)
+		r := c.Send(short, request(target), Binary, testTimeout)
 		wantNoAnswer(t, r)
 		if !errors.Is(r.Err, context.DeadlineExceeded) || r.Busy {
 			t.Errorf("error %v, busy %t", r.Err, r.Busy)
@@ -93,8 +91,8 @@ func TestWaitForAPlaceIsNotPartOfTheAttempt(t *testing.T) {
 				t.Errorf("waited %v, want more than the timeout", r.Waited)
 			}
 		})
-		for end := time.Now().Add(patience); !c.Crowded(target) && time.Now().Before(end); {
-			time.Sleep(time.Millisecond) // until the attempt waits
+		for end := time.Now().Add(testTimeout); !c.Crowded(target) && time.Now().Before(end); {
+			time.Sleep(time.Millisecond) // poll until the attempt is queued
 		}
 		time.Sleep(timeout + 200*time.Millisecond)
 		close(release)
@@ -113,7 +111,7 @@ func TestIdleConnectionsAreReaped(t *testing.T) {
 	if len(c.pools) != 1 || len(c.endpoints) != 1 {
 		t.Fatalf("%d pools and %d endpoints after an early look, want 1 and 1", len(c.pools), len(c.endpoints))
 	}
-	for range 2 { // the first closes connections, the second forgets the host
+	for range 2 { // the first pass closes connections, the second forgets the host
 		c.reapBefore(time.Now().Add(time.Hour))
 	}
 	if len(c.pools) != 0 || len(c.endpoints) != 0 || len(c.transports) != 0 {
@@ -142,10 +140,10 @@ func TestCloseWhileSending(t *testing.T) {
 		})
 		c := New(Config{})
 		results := make(chan Result, 1)
-		go func() { results <- c.Send(context.Background(), request(target), Binary, patience) }()
+		go func() { results <- c.Send(context.Background(), request(target), Binary, testTimeout) }()
 		wait(t, arrived, "the request")
 		c.Close()
-		c.Close() // twice is once
+		c.Close() // Close is idempotent
 		if r := send(t, c, target); !errors.Is(r.Err, ErrClosed) {
 			t.Errorf("an attempt after Close: %v, want ErrClosed", r.Err)
 		}
@@ -159,8 +157,7 @@ func TestCloseWhileSending(t *testing.T) {
 	})
 }
 
-// An attempt that had passed the door as the client closed must leave nothing
-// behind that nobody will reap.
+// An attempt that races with Close must not create a pool, since nothing would clean it up.
 func TestNoPoolIsMadeAfterClose(t *testing.T) {
 	t.Parallel()
 	c := New(Config{})
@@ -192,7 +189,7 @@ func TestConcurrentUse(t *testing.T) {
 				for range 100 {
 					req := request(target)
 					req.Event.ID = id
-					r := c.Send(ctx, req, Binary, patience)
+					r := c.Send(ctx, req, Binary, testTimeout)
 					if id == "fail" {
 						if r.Status != 500 || string(r.Body) != "failed\n" {
 							t.Errorf("got status %d, body %q, error %v", r.Status, r.Body, r.Err)

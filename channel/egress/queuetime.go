@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// FoundNoPlace reports whether a request was not made, as it has waited in vain for a place at its server.
+// FoundNoPlace reports whether a request was not sent because it gave up waiting for a slot at its server.
 func FoundNoPlace(r *Result) bool { return r.Waited > 0 && errors.Is(r.Err, ErrNoPlace) }
 
-// QueueTime measures how long requests wait for places, one at a time. Unlike Result.Waited it can be read meanwhile, by any goroutine.
+// QueueTime measures how long sequential requests wait for slots. Unlike Result.Waited, any goroutine can read it during a wait.
 type QueueTime struct {
 	mu     sync.Mutex
 	waited time.Duration
-	since  time.Time // zero unless a request waits
+	since  time.Time // start of the current wait, or zero
 }
 
 type queueTimeKey struct{}
 
-// In returns a context whose requests q measures.
+// In returns a context that makes requests record their waiting time in q.
 func (q *QueueTime) In(ctx context.Context) context.Context {
 	return context.WithValue(ctx, queueTimeKey{}, q)
 }

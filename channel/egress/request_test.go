@@ -36,7 +36,7 @@ func (s seen) want(t *testing.T, header map[string][]string) {
 	if s.length != int64(len(s.body)) {
 		t.Errorf("content length %d, body has %d bytes", s.length, len(s.body))
 	}
-	// Some firewalls answer 403 to a request without one.
+	// Some firewalls answer 403 to a request without a User-Agent.
 	if got := s.header["User-Agent"]; !slices.Equal(got, []string{"Sidestep"}) {
 		t.Errorf("User-Agent %q", got)
 	}
@@ -81,7 +81,7 @@ func TestRequestInStructuredMode(t *testing.T) {
 	}
 	onBoth(t, func(t *testing.T, tr transport) {
 		target, requests := tr.recorder(t)
-		r := newClient(t, Config{}).Send(context.Background(), request(target), Structured, patience)
+		r := newClient(t, Config{}).Send(context.Background(), request(target), Structured, testTimeout)
 		wantDelivered(t, r)
 		got := <-requests
 		got.want(t, header)
@@ -91,14 +91,14 @@ func TestRequestInStructuredMode(t *testing.T) {
 	})
 }
 
-// In binary mode the receiver would take the inner event for the whole.
+// In binary mode the receiver would mistake the inner event for the message.
 func TestEventWithinAnEventIsSentInStructuredMode(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
 		target, requests := tr.recorder(t)
 		req := request(target)
 		req.Event.DataContentType = event.StructuredContentType
-		wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, patience))
+		wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, testTimeout))
 		got := <-requests
 		if want := string(event.AppendStructured(nil, req.Event)); got.body != want {
 			t.Errorf("body %s, want %s", got.body, want)
@@ -112,7 +112,7 @@ func TestReplyAndDeadLetterRequestsDoNotAskForAReply(t *testing.T) {
 		target, requests := tr.recorder(t)
 		req := request(target)
 		req.PreferReply, req.Event.Data, req.Event.DataContentType = false, nil, ""
-		wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, patience))
+		wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, testTimeout))
 		got := <-requests
 		got.want(t, map[string][]string{
 			"Kn-Namespace": {"ns"}, "Ce-Specversion": {"1.0"}, "Ce-Id": {"1"}, "Ce-Source": {"/s"}, "Ce-Type": {"t"},
@@ -157,14 +157,14 @@ func TestTheHostThatATargetNamesIsSent(t *testing.T) {
 	})
 }
 
-// What a header's value has of line ends must not begin another header.
+// Line breaks in a header value must not inject another header.
 func TestLineEndsInAHeaderAreSpaces(t *testing.T) {
 	t.Parallel()
 	target, requests := transport{}.recorder(t)
 	req := request(target)
 	req.PreferReply, req.Namespace = false, "ns\r\nx-other: 1"
 	req.Extra = []event.Attribute{{Name: "authorization", Value: "Bearer a\nx-more: 2\r"}}
-	wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, patience))
+	wantDelivered(t, newClient(t, Config{}).Send(context.Background(), req, Binary, testTimeout))
 	got := <-requests
 	got.want(t, map[string][]string{
 		"Kn-Namespace": {"ns  x-other: 1"}, "Authorization": {"Bearer a x-more: 2"}, "Content-Type": {"application/json"},
@@ -173,7 +173,7 @@ func TestLineEndsInAHeaderAreSpaces(t *testing.T) {
 	})
 }
 
-// A body that does not fit beside its header is whole all the same.
+// A body too large for the write buffer is still sent completely.
 func TestLargeBodyIsSent(t *testing.T) {
 	t.Parallel()
 	target, requests := transport{}.recorder(t)
@@ -181,7 +181,7 @@ func TestLargeBodyIsSent(t *testing.T) {
 	for _, size := range []int{0, 3 << 10, 4 << 10, 1 << 20} {
 		req := request(target)
 		req.Event.Data = []byte(strings.Repeat("x", size))
-		wantDelivered(t, client.Send(context.Background(), req, Binary, patience))
+		wantDelivered(t, client.Send(context.Background(), req, Binary, testTimeout))
 		if got := <-requests; got.body != string(req.Event.Data) {
 			t.Errorf("%d bytes came of %d", len(got.body), size)
 		}

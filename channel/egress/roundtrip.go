@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// RoundTrip returns how long the network takes to a target and back at least, as the system knows it
-// of a connection that is idle just now. 0: there is none, or the system does not tell.
+// RoundTrip returns the minimum network round-trip time to a target, as measured by the OS on a currently idle connection. It
+// returns 0 if no connection is idle or the OS does not report the time.
 func (c *Client) RoundTrip(t *Target) time.Duration {
 	c.mu.RLock()
 	e := c.endpoints[*t]
@@ -26,8 +26,8 @@ func (c *Client) RoundTrip(t *Target) time.Duration {
 
 // knowledge is the operating system's information about a connection.
 type knowledge struct {
-	// roundTrip is the shortest round trip of the last minutes, 0 if unknown. Longer round trips may include
-	// the step's work, as its system acknowledges a request together with the answer.
+	// roundTrip is the shortest round-trip time of the last few minutes, or 0 if unknown. Longer samples may include the step's
+	// processing time, because its OS sends the TCP ACK together with the response.
 	roundTrip time.Duration
 	// open is false once the connection is closed by either side. It is true if that is unknown.
 	open bool
@@ -43,7 +43,7 @@ func known(c net.Conn) (k knowledge) {
 		return knowledge{}
 	}
 	if raw.Control(func(fd uintptr) { k = ask(int(fd)) }) != nil {
-		return knowledge{} // we have closed it
+		return knowledge{} // the connection was closed locally
 	}
 	return k
 }

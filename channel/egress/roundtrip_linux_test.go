@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// What a step takes is no part of the way there.
+// The network round-trip time must not include the step's processing time.
 func TestTheWayThereIsKnownOfIdleConnections(t *testing.T) {
 	t.Parallel()
 	const work = 30 * time.Millisecond

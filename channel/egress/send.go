@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Send makes one attempt, once the target has a place for it. It returns when the
-// response has been read completely, when timeout has passed since, or when ctx ends.
+// Send waits for a slot at the target and makes one attempt. It returns when the response has been read, the timeout expires, or
+// ctx ends. The timeout starts once the slot is acquired.
 func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Duration) (res Result) {
 	e, err := c.endpoint(r.Target)
 	if err != nil {
@@ -33,7 +33,7 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 		return res
 	}
 	began, o := time.Now(), unclear
-	defer func() { res.Busy, res.Waited = g.release(l, began, o), waited }() // also after a panic
+	defer func() { res.Busy, res.Waited = g.release(l, began, o), waited }() // runs even after a panic
 	if r.BeforeSend != nil {
 		if err := r.BeforeSend(ctx); err != nil {
 			return Result{Err: err}
@@ -43,17 +43,17 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if r.Called != nil {
 		r.Called.Store(began.UnixNano())
 	}
-	if c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once { // pods end more often than a gateway
+	if c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once { // Once uses the gateway, which outlives pods
 		res = c.reach(ctx, e, r, f, timeout)
 	} else {
 		res = c.attempt(ctx, e, r, f, clock{began: began, timeout: timeout})
 	}
-	if res.Status != 0 || ctx.Err() == nil { // else the caller has ended it
+	if res.Status != 0 || ctx.Err() == nil { // an attempt that the caller cancelled says nothing about the server's load
 		o = r.outcomeOf(&res)
 	}
 	if len(res.Body) == 0 {
 		res.Body = res.why(timeout)
-	} else if !e.filter { // Error pages tend to repeat the path. A filter's path has no secret, and its answer is parsed.
+	} else if !e.filter { // Error pages often echo secrets in the path. A broker filter's path has none, and its body must stay parsable.
 		tokens := address.TokensOf(r.Target.URL)
 		if res.Body = tokens.Hide(res.Body); res.Refusal != nil {
 			res.Refusal.Body = tokens.Hide(res.Refusal.Body)
@@ -62,28 +62,27 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	return res
 }
 
-// Crowded reports whether a target takes no more events at a time than it gets, as far as that is
-// known.
+// Crowded reports whether a target appears saturated, so that more concurrency would not help.
 func (c *Client) Crowded(t *Target) bool {
 	e, err := c.endpoint(t)
 	return err == nil && e.pool.limiter.crowded(e.lane)
 }
 
-// mostLean is the most data that the lean path sends. It reads no answer before all is written: a
-// receiver that answers sooner, and reads no more, would hold it up.
-const mostLean = 2 << 20
+// maxLean is the largest body that the lean client sends. That client writes the whole request before reading, so a receiver that
+// responds early and stops reading would block a larger write.
+const maxLean = 2 << 20
 
-// clock has the times of an attempt.
+// clock holds the timings of an attempt.
 type clock struct {
 	began   time.Time
 	timeout time.Duration
-	sending time.Duration // in which the request's data moved
-	worked  time.Duration // until the header of a large answer came, without sending
+	sending time.Duration // time spent transferring the request's data
+	worked  time.Duration // time until the header of a large answer arrived, excluding the upload
 }
 
 func (c clock) deadline() time.Time { return c.began.Add(c.timeout) }
 
-// attempt sends r in the way that suits it.
+// attempt sends r with the lean client if possible, and otherwise with net/http.
 func (c *Client) attempt(ctx context.Context, e *endpoint, r *Request, f Format, t clock) Result {
 	if c.Token != nil && r.Target.Audience != "" && r.Target.Identity != "" {
 		with, err := c.identified(ctx, r)
@@ -92,12 +91,11 @@ func (c *Client) attempt(ctx context.Context, e *endpoint, r *Request, f Format,
 		}
 		r = with
 	}
-	if e.lean && len(r.Event.Data) <= mostLean {
+	if e.lean && len(r.Event.Data) <= maxLean {
 		if r.Event.Payload == nil {
 			return c.sendLean(ctx, e, r, f, nil, t)
 		}
-		// A payload that is in memory as well is sent from there, in one write and without a
-		// copy.
+		// If the payload is also cached in memory, send it from there, in one write and without a copy.
 		if held, ok := r.Event.Payload.(event.Held); ok && !structured(r.Event, f) {
 			if data, release := held.Hold(); data != nil {
 				defer release()
@@ -108,8 +106,7 @@ func (c *Client) attempt(ctx context.Context, e *endpoint, r *Request, f Format,
 	return c.sendFull(ctx, e, r, f, t)
 }
 
-// identified returns r with the token that its target wants. An error is worth another attempt:
-// there may be a token later.
+// identified returns a copy of r with the bearer token for its target. Errors are retryable, as a token may be available later.
 func (c *Client) identified(ctx context.Context, r *Request) (*Request, error) {
 	token, err := c.Token(ctx, r.Target.Identity, r.Target.Audience)
 	if err != nil {

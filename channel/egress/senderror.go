@@ -11,7 +11,7 @@ import (
 
 // sendError is the error of an attempt that had no usable answer.
 type sendError struct {
-	to  string // Target.Display
+	to  string // the target's URL with secrets hidden
 	err error
 }
 
@@ -21,8 +21,8 @@ func (e *sendError) Unwrap() error { return e.err }
 // sendFailed returns the Result of an attempt without an answer.
 func sendFailed(t *Target, err error) Result { return Result{Err: &sendError{t.Display(), err}} }
 
-// why returns the failure text for the dead letter of an attempt without a body, or nil if the
-// status says enough. It leaves out the URL, which the dead letter has in an attribute.
+// why describes a failed attempt that has no response body, for use in a dead letter. It returns nil if the status is explanation
+// enough. The text omits the URL, which the dead letter carries in a separate attribute.
 func (r *Result) why(timeout time.Duration) []byte {
 	if r.Err == nil || r.Status > 299 {
 		return nil
@@ -37,7 +37,7 @@ func (r *Result) why(timeout time.Duration) []byte {
 	if s := (*sendError)(nil); errors.As(err, &s) {
 		err = s.err
 	}
-	text := strings.ReplaceAll(err.Error(), "\n", "; ") // errors.Join's
+	text := strings.ReplaceAll(err.Error(), "\n", "; ") // errors.Join separates errors with newlines
 	return []byte(text[:min(len(text), MaxErrorBody)])
 }
 
@@ -48,17 +48,16 @@ type filterError struct {
 	Body        []byte `json:"errresponsebody"`
 }
 
-// maxFilterError bounds such a body, in bytes: it contains the subscriber's whole answer.
+// maxFilterError limits a filterError body, in bytes. It is large because the body contains the subscriber's whole response.
 const maxFilterError = 256 << 10
 
-// isFilter reports whether a URL leads to that filter, whatever its namespace and the
-// cluster's domain.
+// isFilter reports whether u points to Knative's broker-filter Service, in any namespace and cluster domain.
 func isFilter(u *url.URL) bool {
 	labels := strings.SplitN(u.Hostname(), ".", 4)
 	return len(labels) > 2 && labels[0] == "broker-filter" && labels[2] == "svc"
 }
 
-// shorten cuts the body of a filter's answer to MaxErrorBody, so that it can still be parsed.
+// shorten truncates a filterError body to MaxErrorBody while keeping it valid JSON.
 func shorten(body []byte) []byte {
 	var e filterError
 	if len(body) <= MaxErrorBody || json.Unmarshal(body, &e) != nil {

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// reason is what somebody reads who decodes knativeerrordata.
+// reason returns the decoded knativeerrordata of the dead letter for r.
 func reason(t *testing.T, dest string, r Result) string {
 	t.Helper()
 	text, err := base64.StdEncoding.DecodeString(DeadLetter(sample(), dest, r).Get(errorData))
@@ -27,7 +27,7 @@ func reason(t *testing.T, dest string, r Result) string {
 func TestDeadLettersSayWhyThereWasNoAnswer(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
-		// A timeout during the dial has another text.
+		// Dial without the attempt's deadline, because a dial timeout has a different error text.
 		c := newClient(t, Config{Dial: func(_ context.Context, network, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(t.Context(), network, address)
 		}})
@@ -42,16 +42,16 @@ func TestDeadLettersSayWhyThereWasNoAnswer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		gone.URL = u.Scheme + "://" + nobody(t) + "/?token=secret"
+		gone.URL = u.Scheme + "://" + unusedAddress(t) + "/?token=secret"
 		for _, tt := range []struct {
 			target  *Target
 			timeout time.Duration
 			want    string
 		}{
 			{silent, 50 * time.Millisecond, "no answer within 50ms"},
-			{closing, patience, "connection closed before an answer"},
-			{broken, patience, "unusable reply: "},
-			{gone, patience, "connection refused"},
+			{closing, testTimeout, "connection closed before an answer"},
+			{broken, testTimeout, "unusable reply: "},
+			{gone, testTimeout, "connection refused"},
 		} {
 			r := c.Send(t.Context(), request(tt.target), Binary, tt.timeout)
 			got := reason(t, tt.target.URL, r)
@@ -62,8 +62,8 @@ func TestDeadLettersSayWhyThereWasNoAnswer(t *testing.T) {
 	})
 }
 
-// The filter of Knative's broker stands between a channel and a Trigger's subscriber: the reason
-// is the subscriber's, however much it said.
+// Knative's broker filter sits between a channel and a Trigger's subscriber. The dead letter must report the subscriber's error,
+// however long its response was.
 func TestDeadLettersBeneathABrokerNameTheSubscriber(t *testing.T) {
 	t.Parallel()
 	const dest = "http://broker-filter.knative-eventing.svc.cluster.local/triggers/ns/t/uid"
@@ -82,7 +82,7 @@ func TestDeadLettersBeneathABrokerNameTheSubscriber(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			e.filter = true // its name does not lead to this server
+			e.filter = true // set by hand, since the test server does not have the filter's host name
 			r := send(t, c, target)
 			letter := DeadLetter(sample(), dest, r)
 			if got := letter.Get(errorDest) + " " + letter.Get(errorCode); got != "http://caption.ns.svc.cluster.local 418" {

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// small is a server that takes one connection at a time, with room for few that wait, and
-// closes each after its answer: what Python's http.server does.
+// small starts a server like Python's http.server: it serves one connection at a time, has a short listen backlog, and closes
+// each connection after the response.
 func small(t *testing.T, each time.Duration) (target *Target, done *atomic.Int64) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -51,8 +51,8 @@ func small(t *testing.T, each time.Duration) (target *Target, done *atomic.Int64
 	return &Target{URL: "http://" + l.Addr().String()}, done
 }
 
-// As many events at once as a subscription has under way, each with one attempt: none may
-// fail for want of room, and the server must not idle.
+// Events are sent at a subscription's maximum concurrency, without retries. None may fail from overload, and the server must not
+// sit idle.
 func TestABurstToASmallServer(t *testing.T) {
 	t.Parallel()
 	const events, each = 256, 10 * time.Millisecond
@@ -64,7 +64,7 @@ func TestABurstToASmallServer(t *testing.T) {
 	for range events {
 		wg.Go(func() {
 			for {
-				r := c.Send(context.Background(), request(target), Binary, patience)
+				r := c.Send(context.Background(), request(target), Binary, testTimeout)
 				if !r.Busy {
 					wantDelivered(t, r)
 					return

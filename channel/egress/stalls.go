@@ -5,28 +5,28 @@ import (
 	"time"
 )
 
-// A lane has stalled if it gets no answer for much longer than a waiting lane needs for one. Its attempts give no places back, so
-// the other lanes share the limit as if they were not there. For the stalled lane all attempts still count.
+// A lane is stalled if it has had no answer for much longer than a waiting lane's response time. Its attempts are not releasing
+// their slots, so the other lanes stop counting them against the limit. The stalled lane itself still counts all attempts.
 //
-// A small server that is merely full looks the same, until it refuses a connection or is slow to take one. Then no lane is taken for
-// stalled for a while.
+// A small, overloaded server looks the same, until it refuses a connection or is slow to accept one. When that happens, stall
+// detection is suspended for a while.
 const (
 	stallTick = 100 * time.Millisecond
-	// leastStall is the least patience of a lane, and firstStall the most before its first attempt.
-	leastStall = 200 * time.Millisecond
+	// minStall is the minimum stall timeout. firstStall is the maximum for a lane that has not completed an attempt yet.
+	minStall   = 200 * time.Millisecond
 	firstStall = time.Second
 )
 
-// free returns how many places are free in the eyes of l.
+// free returns the number of free slots available to l.
 func (g *limiter) free(l *lane) int {
 	if l.stalled {
 		return int(g.limit) - g.active
 	}
-	return min(int(g.limit)+g.stalled, g.most) - g.active
+	return min(int(g.limit)+g.stalled, g.maxActive) - g.active
 }
 
-// patience returns how long l waits for the answers of other lanes.
-func (g *limiter) patience(l *lane) time.Duration {
+// stallTimeout returns how long other lanes may go without an answer before l treats them as stalled.
+func (g *limiter) stallTimeout(l *lane) time.Duration {
 	switch {
 	case l.took > 0:
 		return 4 * l.took
@@ -36,7 +36,8 @@ func (g *limiter) patience(l *lane) time.Duration {
 	return min(4*g.took, firstStall)
 }
 
-// findStalls runs while attempts wait at a host with several paths. It counts ticks, which spares each attempt a look at the clock.
+// findStalls marks silent lanes as stalled. It runs periodically while attempts wait at a host with several paths, and counts
+// ticks so that attempts need not read the clock.
 func (g *limiter) findStalls() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -47,14 +48,14 @@ func (g *limiter) findStalls() {
 	if time.Since(g.overrun) < slowGrowth {
 		return
 	}
-	patience := time.Duration(math.MaxInt64)
+	stallTimeout := time.Duration(math.MaxInt64)
 	for _, l := range g.waiting {
 		if !l.stalled {
-			patience = min(patience, max(leastStall, g.patience(l)))
+			stallTimeout = min(stallTimeout, max(minStall, g.stallTimeout(l)))
 		}
 	}
 	for _, l := range g.busy {
-		if !l.stalled && l.silent >= patience {
+		if !l.stalled && l.silent >= stallTimeout {
 			l.stalled = true
 			g.stalled += l.active
 			g.endBeyond(l)
@@ -64,7 +65,7 @@ func (g *limiter) findStalls() {
 	g.admitWaiting()
 }
 
-// moves notes that l has got an answer, or waits for none.
+// moves clears l's stall state. It is called when l gets an answer or has nothing left in flight.
 func (g *limiter) moves(l *lane) {
 	if l.stalled {
 		g.stalled -= l.active
@@ -72,7 +73,7 @@ func (g *limiter) moves(l *lane) {
 	l.stalled, l.silent = false, 0
 }
 
-// track keeps busy and stalled up to date, after n was added to l.active.
+// track updates g.busy and g.stalled after n was added to l.active.
 func (g *limiter) track(l *lane, n int) {
 	if l.stalled {
 		g.stalled += n

@@ -56,7 +56,7 @@ func TestStalledPathsCountForALimitThatIsSet(t *testing.T) {
 
 // Before its first answer, a slow server looks as if all its paths hang.
 //
-// The scheduler orders the attempts of one instant, and one history may have twice the refusals of the next. So the mean is judged.
+// Goroutine scheduling can double the number of refusals from one run to the next, so the test checks the mean.
 func TestManyPathsSpareASmallSlowServer(t *testing.T) {
 	t.Parallel()
 	const histories = 50

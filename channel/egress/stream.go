@@ -10,46 +10,45 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// The next step may read a large answer while the step before still writes it:
+// A large answer can be streamed to the next step while the previous step is still writing it:
 //
 //	step 1 --> Send --> Stream's buffer --> Stream.Forward --> step 2
 //	             |                               '-- the last byte waits for Finish
 //	             '-- returns when step 1 has answered completely, as ever
 //
-// So step 2 never has a whole event before the caller of Send has decided that it is to get one. Until then the
-// caller may Abort, and step 2 sees a request that breaks off.
+// Step 2 therefore never receives a complete event until the caller of Send decides that it should. Until then the caller may
+// Abort, and step 2 sees a truncated request.
 //
-// An answer that fits into Request.ReplyMemory stays there whole. A larger one passes through a window, and is not
-// kept: Passed reports true for its event. If step 2 does not keep up, the answer goes to the spool or the payload
-// store, whole or from where step 2 is, and step 2 reads on from there.
+// An answer that fits in Request.ReplyMemory is buffered completely. A larger one passes through a sliding window and is not
+// retained; Passed reports true for its event. If step 2 falls behind, the answer (or its unread remainder) is written to the
+// spool or the payload store, and step 2 continues reading from there.
 
-// Relay decides whether the next step reads an answer while it comes.
+// Relay decides whether to stream an answer to the next step while it is still arriving.
 type Relay interface {
-	// Offer is called, by the goroutine of Send, when the header of a large answer in binary mode has come. The
-	// answer's Payload is s. To accept, Offer calls s.Forward. worked is how long the step has taken, without
-	// the time in which the request's data moved.
+	// Offer is called on Send's goroutine when the header of a large binary-mode answer arrives. answer.Payload is s. To accept,
+	// Offer calls s.Forward. worked is the step's processing time so far, excluding the upload of the request.
 	Offer(answer *event.Event, s *Stream, worked time.Duration)
-	// Lend takes memory for a window of up to n bytes. size is 0 if there is no room; otherwise any goroutine may
-	// call giveBack, once.
+	// Lend reserves up to n bytes for a stream window. size is 0 if no memory is available. Otherwise giveBack releases the
+	// memory, and may be called once, from any goroutine.
 	Lend(n int64) (size int64, giveBack func())
 }
 
-// slowAnswer is for how long the next step has to bear a request whose data is still coming. If it gives up later,
-// the step before may be to blame.
+// slowAnswer is how long the next step is expected to tolerate a request whose data is still arriving. If it fails after that,
+// the slow previous step may be at fault.
 const slowAnswer = time.Second
 
-// Stream is an answer that is still coming, with the attempt that forwards it to the next step. The caller of
-// Forward calls Finish or Abort, once, after the Send that has offered the Stream has returned.
+// Stream is an answer that is still arriving, together with the attempt that forwards it to the next step. Whoever calls Forward
+// must call Finish or Abort exactly once, after the Send that offered the Stream has returned.
 type Stream struct {
 	buffer
 
-	giveBack func() // the memory of the window; nil: the answer is kept whole
+	giveBack func() // releases the window's memory; nil if the whole answer is buffered
 
-	cancel context.CancelCauseFunc // of the attempt; nil: there is none
+	cancel context.CancelCauseFunc // cancels the forwarding attempt; nil until Forward
 	done   chan struct{}           // closed when result is set
 	result Result
 
-	finished chan struct{} // closed by Finish, after it has set called
+	finished chan struct{} // closed by Finish, after it sets s.called
 	called   *atomic.Int64
 }
 
@@ -75,13 +74,12 @@ func (s *Stream) Forward(ctx context.Context, sender Sender, r *Request, timeout
 		released := s.readerEnded(failed)
 		s.result.Again = failed && !released && time.Since(began) > slowAnswer
 		if errors.Is(s.result.Err, panics.ErrInternal) {
-			s.result.Again = true // if the next attempt panics too, its caller knows what to do with the event
+			s.result.Again = true // retry without streaming, where the caller handles a second panic
 		}
 	}()
 }
 
-// Finish sends the last byte, and returns the outcome of the attempt. Its times count from now. called is as in
-// Request.
+// Finish sends the last byte and returns the attempt's result, with durations measured from this call. See Request.Called for called.
 func (s *Stream) Finish(called *atomic.Int64) Result {
 	began := time.Now()
 	s.called = called
@@ -94,11 +92,11 @@ func (s *Stream) Finish(called *atomic.Int64) Result {
 	return res
 }
 
-// errAborted ends an attempt whose event is not to become complete.
+// errAborted is the cause with which Abort cancels the forwarding attempt.
 var errAborted = errors.New("given up before the event was complete")
 
-// Abort ends the attempt without the last byte. The outcome is void, and only returned for the payload and the
-// memory of a step that has answered early.
+// Abort cancels the attempt without sending the last byte. The Result is returned only so that the caller can release the payload
+// and memory of a reply that the step sent early.
 func (s *Stream) Abort() Result {
 	s.cancel(errAborted)
 	res := s.await()
@@ -117,8 +115,8 @@ func (s *Stream) await() Result {
 	return s.result
 }
 
-// Rest returns the stored end of an answer whose beginning was not kept, or nil. The caller deletes it after Finish
-// or Abort.
+// Rest returns the stored remainder of an answer whose beginning was discarded, or nil. The caller must delete it after Finish or
+// Abort.
 func (s *Stream) Rest() event.Payload {
 	if !s.isPassed() {
 		return nil
@@ -126,8 +124,8 @@ func (s *Stream) Rest() event.Payload {
 	return s.stored
 }
 
-// withTimeout returns the context of an attempt that has just got its place at the step. The timeout does not count
-// the time in which the step before still writes.
+// withTimeout returns the context for a forwarding attempt that has just acquired its slot. The timeout starts at Finish, so it
+// excludes the time that the previous step spends writing.
 func (s *Stream) withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {

@@ -12,35 +12,34 @@ import (
 )
 
 const (
-	// streamWindow is the buffer for an answer that is not kept. It is larger than the buffers of two sockets: a step
-	// that has taken so much has begun to read.
+	// streamWindow is the buffer size for an answer that is too large for memory. It exceeds the socket buffers of both ends, so
+	// once this much is sent, the step must have begun to read.
 	streamWindow = 8 << 20
-	// streamPart is the most that is read or written at once, so that both sides take turns with little waiting.
+	// streamPart limits a single read or write, so that reader and writer wait little for each other.
 	streamPart = 512 << 10
-	// streamPatience is how long a full window waits for the next step. Each byte that the step takes gives back perByte
-	// of that time, so a slow step uses it up like a stalled step.
-	streamPatience = 250 * time.Millisecond
+	// streamTimeout is the budget for waiting on the next step while the window is full. Each byte that the step reads refunds
+	// perByte, so a slow step exhausts the budget just as a stalled one does.
+	streamTimeout = 250 * time.Millisecond
 )
 
-// buffer has the data of a Stream between its one writer and its one reader. Byte i is in data[i%len(data)].
-// The writer overwrites nothing until the reader has taken a whole window: until then the answer can still be
-// stored whole.
+// buffer is a Stream's ring buffer, with one writer and one reader. Byte i is at data[i%len(data)]. The writer overwrites nothing
+// until the reader has consumed a full window, so up to that point the complete answer can still be stored.
 type buffer struct {
 	size int64
 	data []byte
 
 	mu       sync.Mutex
 	changed  sync.Cond
-	written  int64 // bytes that have come
+	written  int64 // bytes received so far
 	taken    int64 // bytes that the reader is done with
-	passed   bool  // the beginning is no longer kept
-	released bool  // the reader may have the last byte
-	// stored has the data from byte storedFrom on, if the reader did not keep up.
+	passed   bool  // the beginning of the data has been discarded
+	released bool  // the reader may read the last byte
+	// stored holds the data from offset storedFrom on. It is set only if the reader fell behind.
 	stored     event.Payload
 	storedFrom int64
-	reader     *bufferReader // the current reader: a request is sent anew if a kept connection was closed
-	ended      bool          // the attempt is over: nobody reads any more
-	failed     bool          // and it has failed
+	reader     *bufferReader // the current reader; replaced when the request is resent after a stale connection
+	ended      bool          // the forwarding attempt is over, so there is no reader
+	failed     bool          // the forwarding attempt failed
 }
 
 // update changes the state, and wakes the other side.
@@ -55,7 +54,7 @@ func (b *buffer) wake() { b.update(func() {}) }
 
 func (b *buffer) release() { b.update(func() { b.released = true }) }
 
-// readerEnded tells the writer that nobody reads any more. It reports whether the last byte was released before.
+// readerEnded notifies the writer that the reader is gone. It reports whether the last byte had already been released.
 func (b *buffer) readerEnded(failed bool) (released bool) {
 	b.update(func() { b.ended, b.failed, released = true, failed, b.released })
 	return released
@@ -67,15 +66,15 @@ func (b *buffer) isPassed() bool {
 	return b.passed
 }
 
-// fill reads the answer through data, and waits for the reader for most in all. It returns false if the reader does
-// not keep up: the caller then stores unread.
-func (b *buffer) fill(data []byte, from io.Reader, most time.Duration) (filled bool, err error) {
+// fill reads the answer, using data as the ring buffer. It waits for the reader no longer than limit in total. If the reader
+// falls behind, fill returns false, and the caller must store the result of b.unread.
+func (b *buffer) fill(data []byte, from io.Reader, limit time.Duration) (filled bool, err error) {
 	b.update(func() { b.data = data })
-	patience := streamPatience
-	for b.written < b.size { // only this goroutine changes written
-		to, waited := b.room(min(patience, most))
+	timeout := streamTimeout
+	for b.written < b.size { // no lock needed: only this goroutine changes b.written
+		to, waited := b.awaitSpace(min(timeout, limit))
 		if to == nil && b.unwanted() {
-			_, err := io.CopyN(io.Discard, from, b.size-b.written) // only to see that the answer is complete
+			_, err := io.CopyN(io.Discard, from, b.size-b.written) // drain the answer to check that it is complete
 			return true, unexpected(err)
 		}
 		if to == nil {
@@ -86,21 +85,21 @@ func (b *buffer) fill(data []byte, from io.Reader, most time.Duration) (filled b
 		if err != nil && b.written < b.size {
 			return false, unexpected(err)
 		}
-		patience = min(streamPatience, patience-waited+time.Duration(n)*perByte)
-		most -= waited
+		timeout = min(streamTimeout, timeout-waited+time.Duration(n)*perByte)
+		limit -= waited
 	}
 	return true, nil
 }
 
-// room returns where the next bytes go, or nil if there is no room within patience.
-func (b *buffer) room(patience time.Duration) (to []byte, waited time.Duration) {
+// awaitSpace returns the part of the buffer to write to next, or nil if no space becomes free within timeout.
+func (b *buffer) awaitSpace(timeout time.Duration) (to []byte, waited time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.free() == 0 {
 		began := time.Now()
-		defer time.AfterFunc(patience, b.wake).Stop()
+		defer time.AfterFunc(timeout, b.wake).Stop()
 		for ; b.free() == 0; waited = time.Since(began) {
-			if b.ended || waited >= patience {
+			if b.ended || waited >= timeout {
 				return nil, waited
 			}
 			b.changed.Wait()
@@ -124,8 +123,8 @@ func (b *buffer) free() int64 {
 	return window - (b.written - b.taken)
 }
 
-// unwanted reports whether the rest of the answer is of no use, and gives up its beginning if so. That is when the
-// attempt is over, unless it has failed and the next attempt can still have the whole answer.
+// unwanted reports whether the rest of the answer can be discarded, and if so marks the buffer as passed. This is the case once
+// the attempt is over, unless it failed and the complete answer can still be saved for a retry.
 func (b *buffer) unwanted() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -135,7 +134,7 @@ func (b *buffer) unwanted() bool {
 	return b.ended && b.passed
 }
 
-// unread returns the data that the reader may still need: the whole answer, if its beginning is kept.
+// unread returns the data that the reader may still need. That is the whole answer if its beginning is still buffered.
 func (b *buffer) unread(rest io.Reader) event.Incoming {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -149,16 +148,16 @@ func (b *buffer) unread(rest io.Reader) event.Incoming {
 	return event.Incoming{Head: head, Rest: io.MultiReader(bytes.NewReader(wrapped), rest), Length: b.size - b.storedFrom}
 }
 
-// continueIn has the reader go on in p, the stored result of unread.
+// continueIn makes the reader continue from p, the stored copy of what b.unread returned.
 func (b *buffer) continueIn(p event.Payload) { b.update(func() { b.stored = p }) }
 
-// errPassed is the error of reading data that went to a step and was not kept.
+// errPassed is returned on an attempt to read data that was streamed to a step and then discarded.
 var errPassed = fmt.Errorf("%w: it went to the step while it came, and was not kept", event.ErrPayloadGone)
 
 // Size implements event.Payload.
 func (b *buffer) Size() int64 { return b.size }
 
-// Open implements event.Payload. The previous reader ends.
+// Open implements event.Payload. It invalidates the previous reader.
 func (b *buffer) Open(ctx context.Context) (io.ReadCloser, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -177,8 +176,8 @@ type bufferReader struct {
 	stop func() bool
 	at   int64 // bytes handed out
 
-	rest io.ReadCloser // of buffer.stored, once the buffer has no more
-	part []byte        // for reading rest
+	rest io.ReadCloser // reads buffer.stored once the ring buffer is exhausted
+	part []byte        // scratch buffer for readStored
 }
 
 func (r *bufferReader) Read(p []byte) (int, error) {
@@ -187,8 +186,8 @@ func (r *bufferReader) Read(p []byte) (int, error) {
 }
 
 // Next implements event.Chunked.
-func (r *bufferReader) Next(most int) ([]byte, error) {
-	part, stored, err := r.await(int64(most))
+func (r *bufferReader) Next(limit int) ([]byte, error) {
+	part, stored, err := r.await(int64(limit))
 	if stored > 0 {
 		part, err = r.readStored(stored)
 	}
@@ -197,7 +196,7 @@ func (r *bufferReader) Next(most int) ([]byte, error) {
 }
 
 // await returns the next bytes in the buffer, or how many are to be read from the store.
-func (r *bufferReader) await(most int64) (part []byte, stored int64, err error) {
+func (r *bufferReader) await(limit int64) (part []byte, stored int64, err error) {
 	b := r.of
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -210,7 +209,7 @@ func (r *bufferReader) await(most int64) (part []byte, stored int64, err error) 
 		if !b.released {
 			end--
 		}
-		n := min(most, end-r.at, streamPart)
+		n := min(limit, end-r.at, streamPart)
 		switch {
 		case r.at == b.size:
 			return nil, 0, io.EOF
@@ -259,15 +258,15 @@ func (r *bufferReader) Close() error {
 	return r.rest.Close()
 }
 
-// passed is the Payload of an answer that was not kept.
+// passed is the Payload of an answer that was streamed and discarded. Only its size remains.
 type passed int64
 
 func (p passed) Size() int64 { return int64(p) }
 
 func (passed) Open(context.Context) (io.ReadCloser, error) { return nil, errPassed }
 
-// Passed reports whether the data of e went to the next step while it came, and was not kept. To get the data
-// again, the caller runs the answering step again, without a Relay. e may be nil.
+// Passed reports whether e's data was streamed to the next step and discarded. To get the data again, the caller must rerun the
+// step that produced it, without a Relay. e may be nil.
 func Passed(e *event.Event) bool {
 	if e == nil {
 		return false

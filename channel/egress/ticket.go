@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// Ticket is the right to make one request under a limit by key. The caller counts the requests; the Client only keeps to their times.
+// Ticket is a permit for one request under a per-key limit. The caller does the counting; the Client only waits for the turn.
 type Ticket interface {
-	// Await waits for the request's turn and then calls place, which waits for a place at the server. alone: no other request of the key
-	// is under way. ErrNoPlace says that the turn will not come soon.
-	Await(ctx context.Context, place func(alone bool) error) error
+	// Await waits for the request's turn and then calls acquire, which waits for a slot at the server. alone is true if no other
+	// request with this key is in flight. Await returns ErrNoPlace if the turn will not come soon.
+	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
-// acquire waits until r may be sent, and returns the lane in which it has its place. path is a Call's, and rate a Target's.
+// acquire waits until r may be sent, and returns the lane that holds its slot. Calls pass their URL path, and events Target.Rate.
 func (e *endpoint) acquire(ctx context.Context, r *Request, path string, rate float64) (*lane, time.Duration, error) {
 	if r.Ticket != nil {
 		return e.acquireWith(ctx, r.Ticket, path, rate)
@@ -27,10 +27,10 @@ func (e *endpoint) acquireWith(ctx context.Context, t Ticket, path string, rate 
 	if q, measured := ctx.Value(queueTimeKey{}).(*QueueTime); measured {
 		q.start(since)
 		defer q.stop()
-		ctx = context.WithValue(ctx, queueTimeKey{}, nil) // the limiter must not measure its part again
+		ctx = context.WithValue(ctx, queueTimeKey{}, nil) // keep the limiter from counting its wait a second time
 	}
 	err := t.Await(ctx, func(alone bool) (err error) {
-		for rate > 0 && !e.pool.pacer.turn(ctx, e.paced, rate) { // a workflow shares this rate with steps, which have no tickets
+		for rate > 0 && !e.pool.pacer.turn(ctx, e.paced, rate) { // workflows share this rate limit with plain steps, which use no Ticket
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -41,10 +41,10 @@ func (e *endpoint) acquireWith(ctx context.Context, t Ticket, path string, rate 
 		l, _, err = e.pool.limiter.acquireAt(ctx, l, path, false)
 		return err
 	})
-	return l, cmp.Or(time.Since(since), 1), err // FoundNoPlace goes by the wait
+	return l, cmp.Or(time.Since(since), 1), err // FoundNoPlace requires a nonzero wait
 }
 
-// outcomeOf is Result.outcome, but a 429 that pauses one key takes no places from the others.
+// outcomeOf is like Result.outcome, except that a 429 that pauses one key does not lower the limit for other keys.
 func (r *Request) outcomeOf(res *Result) outcome {
 	if r.Ticket != nil && res.Status == http.StatusTooManyRequests && res.RetryAfter > 0 {
 		return keyPaused

@@ -14,21 +14,19 @@ const (
 	structuredPrefix      = "application/cloudevents"
 )
 
-// MaxAttributes bounds the optional and extension attributes of one event that
-// comes in over HTTP, and its transport headers as well.
+// MaxAttributes limits the number of optional and extension attributes of an event received over HTTP. The same limit applies to
+// its transport headers.
 const MaxAttributes = 128
 
-// maxRecordAttributes leaves room for carried attributes and for a dead letter's attributes: an
-// accepted event must be readable from the log.
+// maxRecordAttributes allows for attributes added after ingress (carried and dead letter attributes), so that an accepted event
+// can always be read back from the log.
 const maxRecordAttributes = MaxAttributes + 32
 
-// MaxHeader bounds the attributes and transport headers of an event that comes in over HTTP, in
-// bytes as they are in binary mode, whatever mode it came in. An event that is accepted must
-// also fit into the requests that pass it on.
+// MaxHeader limits the total size of the attributes and transport headers of an event received over HTTP. The size is always
+// measured in bytes as in binary mode, because an accepted event must fit in the requests that forward it.
 const MaxHeader = 24 << 10
 
-// HeaderRoom is how many bytes a reader must allow for the header of a message with an event. Such
-// a header holds more than the event's attributes.
+// HeaderRoom is how many bytes a reader must allow for the HTTP header of an event: MaxHeader plus a margin for other fields.
 const HeaderRoom = 32 << 10
 
 const (
@@ -37,8 +35,7 @@ const (
 	prefix          = "ce-"
 )
 
-// header returns the name of an attribute's header in binary mode, for the usual ones without
-// an allocation.
+// header returns the binary-mode header name for an attribute. It does not allocate for common attributes.
 func header(attribute string) string {
 	switch attribute {
 	case "subject":
@@ -69,9 +66,8 @@ func header(attribute string) string {
 	return prefix + attribute
 }
 
-// transport reports whether a header travels on beside the event, as Knative's own channels pass on
-// tracing headers and headers that begin with "knative-". name is in lower case. A header that HTTP
-// could not carry is dropped.
+// transport reports whether a header is forwarded along with the event. Like Knative's own channels, we forward tracing headers
+// and those that begin with "knative-". name is in lower case. Headers that are not valid in HTTP are dropped.
 func transport(name, value string) bool {
 	switch name {
 	case "traceparent", "tracestate", "baggage", "x-request-id":
@@ -83,12 +79,11 @@ func transport(name, value string) bool {
 	return fieldValue(value)
 }
 
-// encode records a Content-Encoding. If there are several, they were applied one after the
-// other.
+// encode records a Content-Encoding. Multiple encodings are listed in the order in which they were applied.
 func (e *Event) encode(value string) error {
 	switch {
 	case value == "" || strings.EqualFold(value, "identity"):
-		return nil // it is not encoded
+		return nil
 	case !mediaType(value):
 		return invalid("Content-Encoding %.64q: want printable ASCII", value)
 	case e.ContentEncoding() != "":
@@ -98,9 +93,8 @@ func (e *Event) encode(value string) error {
 	return nil
 }
 
-// set adds an attribute, whose name is in lower case and whose value is decoded. most limits the
-// number of attributes.
-func (e *Event) set(name, value string, most int) error {
+// set adds an attribute. name must be in lower case and value already decoded. limit is the maximum number of attributes.
+func (e *Event) set(name, value string, limit int) error {
 	if !utf8.ValidString(value) {
 		return invalid("attribute %.32q is not in UTF-8", name)
 	}
@@ -115,8 +109,8 @@ func (e *Event) set(name, value string, most int) error {
 			return invalid("attribute %s is given twice", name)
 		}
 	}
-	if len(e.Attributes) >= most {
-		return invalid("more than %d attributes", most)
+	if len(e.Attributes) >= limit {
+		return invalid("more than %d attributes", limit)
 	}
 	if e.Attributes == nil {
 		e.Attributes = make([]Attribute, 0, 4)
@@ -130,7 +124,7 @@ func setRequired(field *string, name, value string) error {
 	case *field != "":
 		return invalid("attribute %s is given twice", name)
 	case value == "" && name == "datacontenttype":
-		return nil // the same as absent
+		return nil // an empty content type counts as absent
 	case value == "":
 		return invalid("attribute %s is missing or empty", name)
 	}
@@ -154,8 +148,7 @@ func (e *Event) required(name string) *string {
 	return nil
 }
 
-// required returns name as a constant, which costs no allocation, if it is a required
-// attribute, and else "".
+// required returns name as a string constant, avoiding an allocation, if it is a required attribute. Otherwise it returns "".
 func required(name string) string {
 	switch name {
 	case "specversion":
@@ -170,8 +163,8 @@ func required(name string) string {
 	return ""
 }
 
-// ValidName applies CloudEvents 1.0.2, "Attribute naming convention". Longer
-// names than the 20 characters it recommends are let through, up to a bound.
+// ValidName checks an attribute name against CloudEvents 1.0.2, "Attribute naming convention". It allows up to 128 characters,
+// rather than the recommended 20.
 func ValidName(name string) error {
 	const longest = 128
 	if name == "" || len(name) > longest {
@@ -254,11 +247,11 @@ func (e *Event) checkHeader() error {
 		}
 	}
 	if grown*n < MaxHeader/2 {
-		return nil // also with the separators around each header
+		return nil // small enough even when the separators around each header are added
 	}
 	n = 0
 	AppendHTTPHeader(func(name, value string) {
-		if !strings.HasPrefix(name, "ce-knativeerror") || len(value) > mostErrorValue {
+		if !strings.HasPrefix(name, "ce-knativeerror") || len(value) > maxErrorValue {
 			n += len(name) + len(value) + len(": \r\n")
 		}
 	}, e)
@@ -268,11 +261,11 @@ func (e *Event) checkHeader() error {
 	return nil
 }
 
-// mostErrorValue is roughly the longest value of a dead letter's knativeerror extensions.
-const mostErrorValue = 2 << 10
+// maxErrorValue is roughly the longest value of a dead letter's knativeerror extensions.
+const maxErrorValue = 2 << 10
 
-// mediaType reports whether a content type can be the value of a header, as a JSON body may
-// contain anything. It does not check whether the type exists.
+// mediaType reports whether a content type is valid as a header value. One taken from a JSON body could contain anything. It does
+// not check that the type exists.
 func mediaType(s string) bool {
 	for i := range len(s) {
 		if s[i] >= 0x7f {

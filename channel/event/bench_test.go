@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// typical is what a producer in Go sends: nine headers and 1 KiB of JSON.
+// typical returns a message like a Go producer's: nine headers and 1 KiB of JSON.
 func typical(tb testing.TB) (*Event, []string, []byte) {
 	tb.Helper()
 	body := make([]byte, 1024)
@@ -23,8 +23,7 @@ func typical(tb testing.TB) (*Event, []string, []byte) {
 	return mustDecode(tb, pairs(kv...), string(body)), kv, body
 }
 
-// The bounds are generous: they are to catch a change of kind, as one
-// allocation for each header, and not to be tuned.
+// The bounds are generous on purpose. They should catch large regressions, such as one allocation per header.
 func TestAllocationsAreBounded(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector allocates")

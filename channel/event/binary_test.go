@@ -115,7 +115,7 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 	tests := []struct {
 		name   string
 		header []string
-		bare   bool // header is all there is
+		bare   bool // do not add the required attributes to header
 		body   string
 		want   error
 		text   string

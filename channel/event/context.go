@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// Context returns the value that WithContext has attached to the event, or nil. It is no part of the
-// CloudEvent: steps do not see it.
+// Context returns the value attached with WithContext, or nil. The value is not part of the CloudEvent, so steps do not see it.
 func (e *Event) Context() any {
 	if e.rare == nil {
 		return nil
@@ -14,25 +13,25 @@ func (e *Event) Context() any {
 	return e.rare.context
 }
 
-// WithContext returns a copy of e that has the value attached. Copies of that copy have it, too.
+// WithContext returns a copy of e with the value attached. Further copies inherit the value.
 func (e *Event) WithContext(context any) *Event {
 	c := e.withOwnRare()
 	c.rare.context = context
 	return c
 }
 
-// SetContext is WithContext for an event that is still being decoded.
+// SetContext is like WithContext, but modifies e. Use it only while the event is being decoded.
 func (e *Event) SetContext(context any) { e.uncommon().context = context }
 
-// TakeContextOf gives e, an answer that is not shared yet, the value of another event where that is free. WithContextOf
-// then needs no copy.
+// TakeContextOf gives e the Context of other if that needs no allocation, so that a later WithContextOf need not copy e. e must
+// not be shared yet.
 func (e *Event) TakeContextOf(other *Event) {
 	if e.rare == nil && other.ContentEncoding() == "" && other.literals() == "" {
 		e.rare = other.rare
 	}
 }
 
-// WithContextOf returns e with the value that is attached to another event; e itself if it has that value already.
+// WithContextOf returns a copy of e with the Context of other, or e itself if the two already share it.
 func (e *Event) WithContextOf(other *Event) *Event {
 	switch {
 	case e.rare == other.rare:
@@ -45,8 +44,8 @@ func (e *Event) WithContextOf(other *Event) *Event {
 	return &c
 }
 
-// Inherit returns e with each of the named attributes that e lacks and from has. The names have commas between
-// them. It returns e itself if there is none to add.
+// Inherit returns a copy of e in which missing attributes are filled in from another event. names is a comma-separated list of
+// the attributes to consider. If there is nothing to add, it returns e itself.
 func (e *Event) Inherit(from *Event, names string) *Event {
 	var missing []Attribute
 	var literals []string

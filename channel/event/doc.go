@@ -1,5 +1,5 @@
-// Package event is a CloudEvent in memory and its codecs: HTTP in binary and
-// structured mode (CloudEvents v1.0.2 and v0.3), and the record of a backend.
+// Package event defines the in-memory form of a CloudEvent, and converts it to and from backend records and HTTP messages in
+// binary or structured mode (CloudEvents v1.0.2 and v0.3).
 //
 //	HTTP request  --FromHTTP-->  Event  --ToRecord-->   backend.Record
 //	HTTP response                  |    <--FromRecord--       (log)
@@ -7,8 +7,6 @@
 //	                               +--AppendHTTPHeader, Data--> binary mode
 //	                               +--AppendStructured--------> structured mode
 //
-// Attributes and data are kept as they came: an event leaves as it entered,
-// byte for byte in its data and value for value in its attributes. (White space
-// around JSON data has no place in structured mode.) The package has no
-// goroutines and no state.
+// An event leaves as it entered: data is preserved byte for byte, and attributes keep their values. The exception is white space
+// around JSON data, which structured mode cannot represent. The package has no goroutines and no state.
 package event

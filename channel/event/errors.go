@@ -5,19 +5,19 @@ import (
 	"fmt"
 )
 
-// The errors of decoding. Their texts name the fault and the remedy, and may be shown to the sender.
+// Decoding errors. Their messages explain the problem and the remedy, and are safe to show to the sender.
 var (
 	// ErrNotCloudEvent: the message is in none of the CloudEvents modes.
 	ErrNotCloudEvent = errors.New("not a CloudEvent: neither a ce-specversion header " +
 		"(binary mode) nor Content-Type: " + StructuredContentType + " (structured mode)")
-	// ErrBatch: batched mode is not for channels.
+	// ErrBatch: the message uses batched mode, which channels do not support.
 	ErrBatch = errors.New("batched CloudEvents are not supported: send one event per request")
 	// ErrEncoding: a message in structured mode is compressed.
 	ErrEncoding = errors.New("a compressed event in structured mode cannot be read: " +
 		"send it uncompressed, or in binary mode, where data may have any Content-Encoding")
 	// ErrAttributes: the attributes exceed MaxHeader.
 	ErrAttributes = errors.New("the attributes of the event are too large")
-	// ErrInvalid: the message says that it is a CloudEvent and breaks its rules.
+	// ErrInvalid: the message claims to be a CloudEvent but violates the specification.
 	ErrInvalid = errors.New("invalid CloudEvent")
 )
 

@@ -39,8 +39,7 @@ func escape(s string) string {
 	return string(b)
 }
 
-// unescape undoes double quotes with backslashes, which older senders use, and
-// then one round of percent-encoding.
+// unescape decodes a header value. It first removes the quoting that older senders use, and then percent-decodes once.
 func unescape(s string) string {
 	return percent.Decode(unquote(s))
 }
@@ -56,7 +55,7 @@ func unquote(s string) string {
 	b := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' {
-			i++ // there is a next one: s was quoted
+			i++ // quoted guarantees that a byte follows the backslash
 		}
 		b = append(b, s[i])
 	}

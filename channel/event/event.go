@@ -2,26 +2,23 @@ package event
 
 import "slices"
 
-// Event is a CloudEvent in memory: its attributes in CloudEvents binary mode
-// and its data, as opaque bytes. An Event is not changed once it was handed
-// on: the engine, the retries of a delivery and a dead letter share it.
+// Event is a CloudEvent in memory, with attributes as in binary mode and data as opaque bytes. It must not be modified once it
+// has been passed on, because the engine, delivery retries and dead letters share it.
 type Event struct {
 	// The required attributes; never empty in an Event that was decoded.
 	// SpecVersion is "1.0" or "0.3".
 	SpecVersion, ID, Source, Type string
 	// DataContentType is the datacontenttype attribute, "" when absent.
 	DataContentType string
-	// Attributes are all others, optional and extension attributes alike,
-	// each name once, lower case, in the order in which they came; values in
-	// the canonical string form of the CloudEvents type system, unescaped.
+	// Attributes holds the remaining optional and extension attributes, in the order received. Names are unique and in lower
+	// case. Values are unescaped, in the canonical string form of the CloudEvents type system.
 	Attributes []Attribute
-	// Transport are the HTTP headers that travel beside an event:
-	// traceparent, tracestate, baggage, x-request-id, knative-*, x-b3-*.
-	// Names are lower case.
+	// Transport holds the HTTP headers that are forwarded along with the event, with lower-case names: traceparent, tracestate,
+	// baggage, x-request-id, knative-* and x-b3-*.
 	Transport []Attribute
 	// Data is the payload, nil when there is none, or when it is not in memory.
 	Data []byte
-	// Payload is where the data is if it is not in memory, or nil.
+	// Payload gives access to the data if it is not in memory. Otherwise it is nil.
 	Payload Payload
 	// rare holds the fields that most events do not need, or is nil. It does not change once the
 	// event is decoded, as copies share it.
@@ -30,15 +27,14 @@ type Event struct {
 
 type rare struct {
 	encoding string
-	// literals are the names, separated by commas, of Attributes that came as numbers or
-	// booleans in JSON, and are written as such again.
+	// literals is a comma-separated list of the attributes that arrived as JSON numbers or booleans, so that they can be written
+	// without quotes again.
 	literals string
 	context  any // see Context
 }
 
-// ContentEncoding returns how the data is compressed, or encoded otherwise, as the HTTP header
-// of that name does; "" if it is not. Such an event must be sent in binary mode, as the JSON
-// format cannot say how data is encoded.
+// ContentEncoding returns the HTTP Content-Encoding of the data, or "" if there is none. An event with encoded data must be sent
+// in binary mode, because the JSON format cannot express the encoding.
 func (e *Event) ContentEncoding() string {
 	if e.rare == nil {
 		return ""
@@ -53,7 +49,7 @@ func (e *Event) literals() string {
 	return e.rare.literals
 }
 
-// uncommon returns e.rare for writing, which is allowed while e is decoded.
+// uncommon returns e.rare for writing, allocating it if needed. Use it only while e is being decoded.
 func (e *Event) uncommon() *rare {
 	if e.rare == nil {
 		e.rare = new(rare)
@@ -100,7 +96,7 @@ next:
 	return &c
 }
 
-// Drop returns e without an extension attribute: e itself if it has none of that name, else a copy.
+// Drop returns a copy of e without the named extension attribute, or e itself if the attribute is absent.
 func (e *Event) Drop(name string) *Event {
 	if e.Get(name) == "" {
 		return e
@@ -108,7 +104,7 @@ func (e *Event) Drop(name string) *Event {
 	return e.Without(name)
 }
 
-// Without returns a copy that lacks the extension attributes named. All else is shared with e.
+// Without returns a shallow copy of e without the named extension attributes.
 func (e *Event) Without(names ...string) *Event {
 	c := *e
 	c.Attributes = make([]Attribute, 0, len(e.Attributes))

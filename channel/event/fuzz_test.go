@@ -12,9 +12,8 @@ import (
 	"testing"
 )
 
-// FuzzBinary decodes a message in binary mode and asks the CloudEvents SDK what
-// it sees. What both accept is the same event, and survives every way in which
-// events are stored and sent on.
+// FuzzBinary decodes a binary-mode message with both this package and the CloudEvents SDK. If both accept it, they must agree.
+// The event must also survive a round trip through every encoding.
 func FuzzBinary(f *testing.F) {
 	f.Add("1.0", "1", "/s", "t", "application/json", "foo", "bar", []byte(`{"a":1}`))
 	f.Add("0.3", "1", "/s", "t", "text/plain", "schemaurl", "/x", []byte("x"))
@@ -45,7 +44,7 @@ func FuzzBinary(f *testing.F) {
 		header := make(http.Header)
 		for i := 0; i < len(kv); i += 2 {
 			if !token(strings.ToLower(kv[i])) || !fieldValue(kv[i+1]) {
-				return // HTTP does not carry it
+				return // not a valid HTTP header
 			}
 			header.Add(kv[i], kv[i+1])
 		}
@@ -55,8 +54,7 @@ func FuzzBinary(f *testing.F) {
 	})
 }
 
-// binaryDeviation: the SDK is known to read the message differently, and is
-// wrong or has a choice there:
+// binaryDeviation reports whether the SDK is known to decode the message differently, in one of these ways:
 //
 //   - HTTP binding 3.1.3.2: "any HTTP header value MUST first be unescaped with
 //     respect to double-quoted strings [...] A single round of percent-decoding
@@ -73,7 +71,7 @@ func binaryDeviation(kv []string) bool {
 	return false
 }
 
-// FuzzStructured does the same for the JSON format.
+// FuzzStructured is like FuzzBinary, for the JSON format.
 func FuzzStructured(f *testing.F) {
 	for _, s := range []string{
 		`{"specversion":"1.0","id":"1","source":"/s","type":"t"}`,
@@ -107,22 +105,18 @@ func FuzzStructured(f *testing.F) {
 	})
 }
 
-// odd are numbers that are no Integer of the CloudEvents type system, and halves
-// of surrogate pairs, which are no characters.
+// odd matches numbers that are not valid CloudEvents Integers, and escaped UTF-16 surrogates.
 var odd = regexp.MustCompile(`(?i)\\ud[89a-f]|[0-9]\.[0-9]|[0-9]e[-+]?[0-9]|-0|[0-9]{10}`)
 
-// structuredDeviation: as binaryDeviation, for the JSON format.
+// structuredDeviation reports whether the SDK is known to decode the JSON differently, in one of these ways:
 //
-//   - Type system, Integer: "A whole number in the range -2,147,483,648 to
-//     +2,147,483,647". We keep the text of other numbers, the SDK converts it.
-//   - JSON format 3.1: without datacontenttype "a JSON-format event [...] MUST
-//     be handled as if it were application/json". We say so to the receiver,
-//     the SDK keeps silent.
-//   - JSON format 3.1.1: data for a type that is not JSON may be any JSON
-//     value. We take a string's text and any other value's JSON, the SDK
-//     differs by type and version.
-//   - CloudEvents 0.3: datacontentencoding has done its work once data is
-//     bytes; the SDK keeps the attribute.
+//   - Type system, Integer: "A whole number in the range -2,147,483,648 to +2,147,483,647". We keep the text of other numbers,
+//     while the SDK converts it.
+//   - JSON format 3.1: without datacontenttype "a JSON-format event [...] MUST be handled as if it were application/json". We set
+//     that content type explicitly, and the SDK does not.
+//   - JSON format 3.1.1: data for a type that is not JSON may be any JSON value. We use the text of a string and the JSON of any
+//     other value. The SDK's behavior depends on type and version.
+//   - CloudEvents 0.3: we drop datacontentencoding after decoding the data, while the SDK keeps it.
 func structuredDeviation(body []byte, ours *Event) bool {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(body, &members) != nil {
@@ -146,7 +140,7 @@ func checkError(t *testing.T, err error) {
 	t.Fatalf("error %v is none of those promised", err)
 }
 
-// wantSurvives sends e through the log and through both modes.
+// wantSurvives asserts that e survives a round trip through a log record and through both HTTP modes.
 func wantSurvives(t *testing.T, e *Event) {
 	t.Helper()
 	r := ToRecord(e)
@@ -167,7 +161,7 @@ func wantSurvives(t *testing.T, e *Event) {
 		wantEqual(t, resend(t, e), e)
 	}
 	if e.SpecVersion == "0.3" && e.Get("datacontentencoding") != "" {
-		return // decoded on the way, see structuredDeviation
+		return // the round trip would decode the data; see structuredDeviation
 	}
 	body := AppendStructured(nil, e)
 	if !json.Valid(body) {

@@ -6,7 +6,7 @@ import (
 	"unsafe"
 )
 
-// pairs yields names and values given in turn.
+// pairs iterates over a list of alternating names and values.
 func pairs(kv ...string) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for i := 0; i+1 < len(kv); i += 2 {
@@ -24,7 +24,7 @@ func fields(kv ...string) (f []Attribute) {
 	return f
 }
 
-// binary is a message with the required attributes, and kv.
+// binary returns a binary-mode header with the required attributes plus kv.
 func binary(kv ...string) iter.Seq2[string, string] {
 	return pairs(append([]string{
 		"ce-specversion", "1.0", "ce-id", "1", "ce-source", "/s", "ce-type", "t",
@@ -53,7 +53,7 @@ func resend(t testing.TB, e *Event) *Event {
 	return mustDecode(t, pairs(kv...), string(e.Data))
 }
 
-// wantEqual compares events, attributes in any order.
+// wantEqual compares two events, ignoring the order of attributes.
 func wantEqual(t testing.TB, got, want *Event) {
 	t.Helper()
 	type core struct{ version, id, source, typ, contentType, data string }

@@ -6,20 +6,19 @@ import (
 	"unsafe"
 )
 
-// FromHTTP decodes one message in binary or structured mode; header names in
-// any case. The Event owns body from then on: in binary mode it is its Data.
-// The header's strings are copied. Errors: ErrNotCloudEvent, ErrBatch,
-// ErrInvalid, ErrAttributes, ErrEncoding.
+// FromHTTP decodes a message in binary or structured mode. Header names are case-insensitive. The Event copies the header
+// strings, but takes ownership of body, which becomes its Data in binary mode. Possible errors are ErrNotCloudEvent, ErrBatch,
+// ErrInvalid, ErrAttributes and ErrEncoding.
 func FromHTTP(header iter.Seq2[string, string], body []byte) (*Event, error) {
 	d := newDecoder()
-	// A range loop that is left early would have its state on the heap.
+	// Call the iterator directly: a range loop with an early exit would allocate its state on the heap.
 	if header(d.push); d.err != nil {
 		return nil, d.err
 	}
 	return d.event(body)
 }
 
-// FromFields is FromHTTP for a header in a slice, which saves the cost of an iterator.
+// FromFields is like FromHTTP but takes the header as a slice, which avoids the cost of an iterator.
 func FromFields(header []Attribute, body []byte) (*Event, error) {
 	d := newDecoder()
 	for i := range header {
@@ -30,24 +29,23 @@ func FromFields(header []Attribute, body []byte) (*Event, error) {
 	return d.event(body)
 }
 
-// decoder is an Event that is being read, with the memory for its strings: a single allocation
-// unless they are long.
+// decoder holds an Event being decoded and a buffer for its strings, so that a typical event needs a single allocation.
 type decoder struct {
-	e    Event
-	buf  []byte
-	room [247]byte // buf's first backing array
-	long bool      // room was too small
-	low  [48]byte  // scratch: a header's name in lower case
-	err  error
+	e      Event
+	buf    []byte
+	inline [247]byte // buf's first backing array
+	long   bool      // the strings did not fit in the inline array
+	low    [48]byte  // scratch: a header's name in lower case
+	err    error
 }
 
 func newDecoder() *decoder {
 	d := new(decoder)
-	d.buf = d.room[:0]
+	d.buf = d.inline[:0]
 	return d
 }
 
-// event returns the event once the whole header was taken.
+// event finishes decoding, after all headers have been passed to take.
 func (d *decoder) event(body []byte) (*Event, error) {
 	e := &d.e
 	if len(e.Transport) > 0 {
@@ -93,8 +91,8 @@ func IsStructured(header iter.Seq2[string, string]) bool {
 	return false
 }
 
-// named reports whether any attribute came. If so, the message is meant to be an event, and the
-// error should name the missing attribute.
+// named reports whether any attribute is set. If so, the message is meant to be an event, and the error should name the missing
+// attribute.
 func (e *Event) named() bool {
 	return e.ID != "" || e.Source != "" || e.Type != "" || len(e.Attributes) > 0
 }
@@ -104,8 +102,7 @@ func (d *decoder) push(name, value string) bool {
 	return d.err == nil
 }
 
-// begins has the first letters of the headers that may belong to an event, so that most others
-// are skipped at once.
+// begins is the set of first letters of event headers. It lets the decoder skip most other headers quickly.
 var begins = [256]bool{'c': true, 't': true, 'b': true, 'x': true, 'k': true}
 
 // take processes one header.
@@ -124,7 +121,7 @@ func (d *decoder) take(name, value string) error {
 	case strings.HasPrefix(key, prefix):
 		attribute := key[len(prefix):]
 		if attribute == "datacontenttype" {
-			return nil // Content-Type says it in binary mode
+			return nil // in binary mode, this attribute comes from Content-Type
 		}
 		if attribute = required(attribute); attribute == "" {
 			attribute = d.add(key[len(prefix):])
@@ -139,9 +136,8 @@ func (d *decoder) take(name, value string) error {
 	return nil
 }
 
-// StructuredOnly reports whether e cannot be sent in binary mode because its data is itself in
-// a CloudEvents format. A receiver, which tells the modes apart by the Content-Type, would take
-// the inner event for the whole.
+// StructuredOnly reports whether e cannot be sent in binary mode because its data is itself a CloudEvent. Receivers detect the
+// mode from Content-Type, and would mistake the inner event for the message.
 func StructuredOnly(e *Event) bool { return hasMediaType(e.DataContentType, structuredPrefix) }
 
 // AppendHTTPHeader adds e's headers in binary mode: attributes, Content-Type,
@@ -172,14 +168,13 @@ func (e *Event) addEncoding(add func(name, value string)) {
 	}
 }
 
-// add copies s. When the buffer is full a new one is begun: strings made
-// before keep the old one alive.
+// add copies s into the buffer. If the buffer is full it allocates a new one; earlier strings keep the old one alive.
 func (d *decoder) add(s string) string {
 	if len(s) == 0 {
 		return ""
 	}
 	if cap(d.buf)-len(d.buf) < len(s) {
-		d.buf = make([]byte, 0, max(len(d.room), len(s)))
+		d.buf = make([]byte, 0, max(len(d.inline), len(s)))
 		d.long = true
 	}
 	i := len(d.buf)
@@ -198,8 +193,7 @@ func lower(dst []byte, s string) []byte {
 	return dst
 }
 
-// hasMediaType reports whether a Content-Type begins with the given type, up to
-// its suffix or parameters.
+// hasMediaType reports whether a Content-Type value begins with mediaType, ignoring case.
 func hasMediaType(value, mediaType string) bool {
 	return len(value) >= len(mediaType) && strings.EqualFold(value[:len(mediaType)], mediaType)
 }

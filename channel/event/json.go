@@ -6,9 +6,8 @@ import (
 	"strings"
 )
 
-// members calls f for each member of the JSON object in body, in order. Values
-// alias body. encoding/json judges the syntax; its maps would lose the order and
-// hide members that come twice, and its Decoder costs ten allocations a member.
+// members calls f for each member of the JSON object in body, in order. Values alias body. encoding/json only validates the
+// syntax: decoding into a map would lose the order and hide duplicates, and json.Decoder costs ten allocations per member.
 func members(body []byte, f func(name string, value json.RawMessage) error) error {
 	if !json.Valid(body) {
 		var v json.RawMessage
@@ -26,7 +25,7 @@ func members(body []byte, f func(name string, value json.RawMessage) error) erro
 		}
 		name := text(s.value())
 		s.next()
-		s.at++ // the colon
+		s.at++ // skip the colon
 		s.next()
 		if err := f(name, s.value()); err != nil {
 			return err
@@ -41,7 +40,7 @@ type scanner struct {
 	at   int
 }
 
-// next skips white space and returns the byte behind it.
+// next skips white space and returns the following byte.
 func (s *scanner) next() byte {
 	for {
 		switch c := s.body[s.at]; c {
@@ -53,7 +52,7 @@ func (s *scanner) next() byte {
 	}
 }
 
-// value returns the value at the scanner, and moves behind it.
+// value returns the JSON value at the current position, and advances past it.
 func (s *scanner) value() json.RawMessage {
 	start, depth := s.at, 0
 	for {
@@ -101,7 +100,7 @@ func text(raw json.RawMessage) string {
 		return string(raw[1 : len(raw)-1])
 	}
 	var s string
-	_ = json.Unmarshal(raw, &s) // it is valid
+	_ = json.Unmarshal(raw, &s) // raw has already been validated
 	return s
 }
 
@@ -109,7 +108,7 @@ func text(raw json.RawMessage) string {
 func appendString(dst []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c >= 0x7f || strings.IndexByte(`"\<>&`, c) >= 0 {
-			quoted, _ := json.Marshal(s) // a string cannot fail
+			quoted, _ := json.Marshal(s) // marshaling a string cannot fail
 			return append(dst, quoted...)
 		}
 	}

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Knative's own channels read and write events with the CloudEvents SDK. What comes in by
-// one of them and leaves in the JSON format says the same as what comes in by Sidestep.
+// Knative's own channels use the CloudEvents SDK. For the same input, our JSON output must be equivalent to the SDK's.
 func TestJSONFormatSaysWhatTheSDKSays(t *testing.T) {
 	t.Parallel()
 	const head = `{"specversion":"1.0","id":"1","source":"/s","type":"t"`
@@ -42,7 +41,7 @@ func TestJSONFormatSaysWhatTheSDKSays(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// By way of the log, as events go.
+			// Round-trip through a log record, as real events do.
 			r := ToRecord(mustDecode(t, pairs(kv...), m.body))
 			ours, err := FromRecord(&r)
 			if err != nil {
@@ -78,13 +77,13 @@ func TestAttributeThatReplacesANumberIsAString(t *testing.T) {
 func TestEveryTimestampOfRFC3339IsTaken(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{
-		// Its own examples, section 5.8.
+		// The examples from RFC 3339, section 5.8.
 		"1985-04-12T23:20:50.52Z":      "",
 		"1996-12-19T16:39:57-08:00":    "",
 		"1990-12-31T23:59:60Z":         "",
 		"1990-12-31T15:59:60-08:00":    "",
 		"1937-01-01T12:00:27.87+00:20": "",
-		// Small letters are allowed, and not read by all.
+		// Lower-case t and z are valid, but some parsers reject them.
 		"1985-04-12t23:20:50.52z": "1985-04-12T23:20:50.52Z",
 		"1990-12-31t23:59:60.5z":  "1990-12-31T23:59:60.5Z",
 	} {
@@ -102,7 +101,7 @@ func TestEveryTimestampOfRFC3339IsTaken(t *testing.T) {
 	}
 }
 
-// Compressed data stays as it is, and whoever gets it is told.
+// Compressed data is passed on unchanged, together with its Content-Encoding.
 func TestContentEncodingTravels(t *testing.T) {
 	t.Parallel()
 	e := mustDecode(t, binary("Content-Type", "application/json", "Content-Encoding", "gzip"), "\x1f\x8b")
@@ -132,7 +131,7 @@ func TestTraceStateGoesWithItsTraceParent(t *testing.T) {
 	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	for _, tt := range []struct {
 		header []string
-		want   int // transport headers
+		want   int // number of transport headers
 	}{
 		{[]string{"traceparent", parent, "tracestate", "a=1", "tracestate", "b=2"}, 3},
 		{[]string{"tracestate", "a=1", "traceparent", parent}, 2},
@@ -151,7 +150,7 @@ func TestTraceStateGoesWithItsTraceParent(t *testing.T) {
 	}
 }
 
-// What is added to an event on its way does not keep the next channel from taking it.
+// The attributes added to a dead letter must not make it too large for the next channel.
 func TestDeadLetterOfTheLargestEventIsTaken(t *testing.T) {
 	t.Parallel()
 	n := MaxHeader

@@ -10,7 +10,7 @@ import (
 
 // The extension attributes with which a sender delays the delivery of an event:
 //
-//	deliverafter: PT10M                 from when the event came; it becomes a deliverat
+//	deliverafter: PT10M                 relative to the event's arrival; converted to deliverat
 //	deliverat: 2026-01-02T03:04:05Z
 const (
 	deliverAfter = "deliverafter"
@@ -20,12 +20,10 @@ const (
 // MaxDelay is the longest time for which a delivery can be put off.
 const MaxDelay = 366 * 24 * time.Hour
 
-// clocksDiffer is the tolerated clock skew: a time that is due on another dispatcher may seem this
-// far ahead here.
-const clocksDiffer = time.Minute
+// maxClockSkew is the tolerated difference between the clocks of two dispatchers.
+const maxClockSkew = time.Minute
 
-// DeliverAt returns when the event is to be delivered, or the zero time if it says nothing about
-// that.
+// DeliverAt returns the event's requested delivery time, or the zero time if it has none.
 func (e *Event) DeliverAt() time.Time {
 	for i := range e.Attributes {
 		if e.Attributes[i].Name == deliverAt {
@@ -36,9 +34,9 @@ func (e *Event) DeliverAt() time.Time {
 	return time.Time{}
 }
 
-// schedule validates the delivery time, and turns a delay into a time, because the event's arrival
-// time is not known later. A delay replaces a time that is already due: a step that copies a
-// delayed event and asks for a new delay copies the old time as well.
+// schedule validates the delivery time and converts deliverafter to deliverat, since the arrival time is not known later.
+// deliverafter overrides a deliverat that is already due. That case arises when a step copies a delayed event, including its old
+// deliverat, and requests a new delay.
 func (e *Event) schedule() error {
 	at, after := e.index(deliverAt), e.index(deliverAfter)
 	if at < 0 && after < 0 {
@@ -54,7 +52,7 @@ func (e *Event) schedule() error {
 			return invalid("attribute %s %.64q: want a timestamp as in RFC 3339, such as 2026-01-02T03:04:05Z", deliverAt, a.Value)
 		case due.After(latest):
 			return invalid("attribute %s: want a time within %d days", deliverAt, int(MaxDelay.Hours()/24))
-		case after >= 0 && e.Attributes[after].Value != "" && time.Until(due) > clocksDiffer:
+		case after >= 0 && e.Attributes[after].Value != "" && time.Until(due) > maxClockSkew:
 			return invalid("both %s and %s are given: want one of them", deliverAfter, deliverAt)
 		}
 	}

@@ -71,7 +71,7 @@ func TestWhenToDeliverIsRefused(t *testing.T) {
 	}
 }
 
-// Earlier versions stored whatever the attributes said.
+// Earlier versions stored deliverat and deliverafter without validating them.
 func TestRecordsAreReadWhateverTheySayOfDelivery(t *testing.T) {
 	t.Parallel()
 	e := mustDecode(t, binary(), "x").With(Attribute{deliverAt, "whenever"}, Attribute{deliverAfter, "soon"})

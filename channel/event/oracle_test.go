@@ -16,7 +16,7 @@ import (
 	"github.com/cloudevents/sdk-go/v2/types"
 )
 
-// sdkDecode is the CloudEvents SDK's opinion of a message; nil: it refuses.
+// sdkDecode decodes a message with the CloudEvents SDK. It returns nil if the SDK rejects it.
 func sdkDecode(header http.Header, body []byte) *sdk.Event {
 	m := sdkhttp.NewMessage(header, io.NopCloser(bytes.NewReader(body)))
 	e, err := binding.ToEvent(context.Background(), m)
@@ -26,8 +26,7 @@ func sdkDecode(header http.Header, body []byte) *sdk.Event {
 	return e
 }
 
-// sdkAttributes are all attributes of an SDK event in canonical string form,
-// those absent left out.
+// sdkAttributes returns the attributes that are set on an SDK event, in canonical string form.
 func sdkAttributes(t testing.TB, e *sdk.Event) map[string]string {
 	t.Helper()
 	m := map[string]string{"specversion": e.SpecVersion(), "id": e.ID(), "source": e.Source(), "type": e.Type()}
@@ -58,13 +57,10 @@ func sdkAttributes(t testing.TB, e *sdk.Event) map[string]string {
 	return m
 }
 
-// ourAttributes are those of e, with values as the SDK would show them. That
-// list is all in which it may differ from us on attributes:
+// ourAttributes returns e's attributes, normalized as the SDK would. The SDK may differ from us only in these ways:
 //
-//   - It trims id, source, type and others. (Type system: a String is any
-//     sequence of allowable Unicode characters; nothing says trim.)
-//   - It parses URIs and times and prints them anew; we keep what was sent.
-//     (HTTP binding 3.1.3: values are those of the attributes.)
+//   - It trims id, source, type and others. (Type system: a String is any sequence of allowable Unicode characters.)
+//   - It parses and reformats URIs and times, while we keep what was sent (HTTP binding 3.1.3).
 //   - It drops attributes with empty values.
 func ourAttributes(e *Event) map[string]string {
 	m := map[string]string{"specversion": e.SpecVersion, "id": e.ID, "source": e.Source, "type": e.Type}
@@ -79,7 +75,7 @@ func ourAttributes(e *Event) map[string]string {
 	return m
 }
 
-// asSDK is a value of ours as the SDK prints it.
+// asSDK formats an attribute value as the SDK would.
 func asSDK(name, value string) string {
 	value = strings.TrimSpace(value)
 	switch name {
@@ -97,7 +93,7 @@ func asSDK(name, value string) string {
 	return value
 }
 
-// wantSame compares what both accepted.
+// wantSame asserts that our event equals the SDK's.
 func wantSame(t *testing.T, ours *Event, theirs *sdk.Event) {
 	t.Helper()
 	want, got := sdkAttributes(t, theirs), ourAttributes(ours)
@@ -121,7 +117,7 @@ func wantSame(t *testing.T, ours *Event, theirs *sdk.Event) {
 	}
 }
 
-// The oracle is of use only where both accept: these they do.
+// Comparing with the SDK works only for messages that both decoders accept, such as these.
 func TestSDKAgrees(t *testing.T) {
 	t.Parallel()
 	const head = `{"specversion":"1.0","id":"1","source":"http://h/s","type":"t","datacontenttype":`
@@ -159,7 +155,7 @@ func TestSDKAgrees(t *testing.T) {
 	}
 }
 
-// What the SDK sends, binary and structured, is the event that it meant.
+// Events sent by the SDK, in binary or structured mode, are decoded unchanged.
 func TestWhatTheSDKSendsIsRead(t *testing.T) {
 	t.Parallel()
 	theirs := sdk.New()

@@ -16,7 +16,7 @@ type Payload interface {
 	Open(ctx context.Context) (io.ReadCloser, error)
 }
 
-// Held is a Payload that may be in memory as well.
+// Held is implemented by a Payload that may also be cached in memory.
 type Held interface {
 	// Hold returns all data, or nil if it is not in memory. The data must not be changed, nor
 	// used after release was called.
@@ -26,51 +26,48 @@ type Held interface {
 // Chunked may be implemented by the reader that Payload.Open returns. Its bytes are in memory, and
 // can be written without a copy.
 type Chunked interface {
-	// Next returns the next 1 to most bytes. They are valid until the next call of any method. It
-	// returns the same errors as Read, and no bytes with an error.
-	Next(most int) ([]byte, error)
+	// Next returns between 1 and limit bytes, which are valid until the next call of any method. It returns the same errors as
+	// Read, but never both bytes and an error.
+	Next(limit int) ([]byte, error)
 }
 
-// Incoming is data on its way in.
+// Incoming describes event data that is being received and is to be stored.
 type Incoming struct {
-	// Owner is the channel, "namespace/name", whose record is to carry it.
+	// Owner is the channel ("namespace/name") whose record will refer to the payload.
 	Owner string
-	// ContentType as its sender gave it.
+	// ContentType is the content type declared by the sender.
 	ContentType string
 	// Head is the data read so far, and Rest yields the remainder. Length is the announced length, or
 	// negative. The caller may reuse Head once Store has returned.
 	Head   []byte
 	Rest   io.Reader
 	Length int64
-	// Same is a payload that the data may equal, such as the payload that a step was sent; or nil.
+	// Same, if set, is an existing payload that may have identical content, such as the input of the step that is replying.
 	Same Payload
 }
 
-// PayloadStore takes in data that is too large for memory.
+// PayloadStore stores event data that is too large for memory.
 type PayloadStore interface {
-	// Threshold is the most bytes of data that stay in memory, and in the log.
+	// Threshold returns the maximum size in bytes of data that is kept inline, in memory and in the log.
 	Threshold() int
-	// Limit is the most bytes of data that are taken in.
+	// Limit returns the maximum size in bytes of data that the store accepts.
 	Limit() int64
-	// Store keeps the data of an event. When it fails nothing is kept. It returns errors of in.Rest
-	// unchanged, or ErrPayloadTooLarge, ErrPayloadLength, ErrPayloadSlow, ErrPayloadFull,
-	// ErrPayloadUnavailable.
+	// Store saves an event's data, and leaves nothing behind on failure. It returns read errors from in.Rest unchanged. Its own
+	// errors are ErrPayloadTooLarge, ErrPayloadLength, ErrPayloadSlow, ErrPayloadFull and ErrPayloadUnavailable.
 	Store(ctx context.Context, in Incoming) (Payload, error)
 }
 
 // Buffering is a PayloadStore that reports how much memory it needs.
 type Buffering interface {
-	// Memory returns the most bytes of memory that Store needs for data of a length, which is
-	// negative if it is not known.
+	// Memory returns the peak memory in bytes that Store needs for data of the given length, which is negative if unknown.
 	Memory(length int64) int64
 }
 
-// The errors of payloads that a program may act on. They are wrapped.
+// Payload errors that callers can act on. They are returned wrapped, so use errors.Is.
 var (
 	// ErrPayloadUnavailable: the store cannot be reached. Try again later.
 	ErrPayloadUnavailable = errors.New("payload store unavailable")
-	// ErrPayloadFull: the store has no room just now. It wraps
-	// ErrPayloadUnavailable.
+	// ErrPayloadFull: the store is currently out of space. It wraps ErrPayloadUnavailable.
 	ErrPayloadFull error = payloadFull{}
 	// ErrPayloadGone: the payload was deleted, or differs from the stored data.
 	ErrPayloadGone = errors.New("payload lost")
@@ -78,7 +75,7 @@ var (
 	ErrPayloadTooLarge = errors.New("payload too large")
 	// ErrPayloadLength: the data is longer or shorter than announced.
 	ErrPayloadLength = errors.New("payload has not the length that was announced")
-	// ErrPayloadSlow: the data took longer to arrive than payloads are kept, roughly.
+	// ErrPayloadSlow: the upload took about as long as the retention time of payloads, or longer.
 	ErrPayloadSlow = errors.New("payload took too long to come")
 )
 

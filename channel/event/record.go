@@ -7,15 +7,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// internalPrefix begins the names of headers on the log that are Sidestep's own.
+// internalPrefix is the name prefix of Sidestep's own record headers.
 const internalPrefix = "sidestep-"
 
 // literalsHeader names the attributes that are numbers or booleans in JSON.
 const literalsHeader = internalPrefix + "literals"
 
-// ToRecord returns e as a backend stores it: binary mode, as in the CloudEvents NATS protocol
-// binding, with the transport headers and the extra ones given. Data is shared with e. The key is
-// the partitionkey extension.
+// ToRecord encodes e for a backend, in the binary mode of the CloudEvents NATS binding. The record includes the transport headers
+// and extra, and shares its Data with e. Its key is the partitionkey extension.
 func ToRecord(e *Event, extra ...backend.Header) backend.Record {
 	h := make([]backend.Header, 0, 5+len(e.Attributes)+len(e.Transport)+len(extra))
 	AppendHTTPHeader(func(name, value string) {
@@ -37,11 +36,9 @@ func RecordSize(e *Event) int {
 	return n
 }
 
-// FromRecord decodes a stored record. Other programs may write to the log as well. So names may be
-// in any case, datacontenttype may be an attribute (as the CloudEvents SDK writes it on NATS), and
-// the whole event may be in the data (structured mode), with its content type or, as in the NATS
-// binding before 1.0.3, without any header. The Event shares r's strings and data. It returns the
-// same errors as FromHTTP.
+// FromRecord decodes a stored record. It is lenient, because other programs may also write to the log. Header names may be in any
+// case, and datacontenttype may be an attribute, as the CloudEvents SDK writes it on NATS. Structured mode is accepted, even
+// without any header (the NATS binding before 1.0.3). The Event shares r's strings and data. The errors are those of FromHTTP.
 func FromRecord(r *backend.Record) (*Event, error) {
 	e := &Event{Attributes: make([]Attribute, 0, max(4, len(r.Header)-5))}
 	for i := range r.Header {

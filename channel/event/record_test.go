@@ -74,7 +74,7 @@ func TestRecordsOfOthersAreRead(t *testing.T) {
 	})
 }
 
-// As the CloudEvents SDK for Go writes to NATS.
+// The CloudEvents SDK for Go writes NATS records this way.
 func TestRecordsWithTheContentTypeAsAnAttributeAreRead(t *testing.T) {
 	t.Parallel()
 	e, err := FromRecord(&backend.Record{
@@ -128,7 +128,7 @@ func TestRecordsOfOthersInStructuredModeAreRead(t *testing.T) {
 	}
 }
 
-// An event whose data is an event is in binary mode all the same.
+// A record whose data is itself an event is still decoded in binary mode.
 func TestAnEventAsDataIsNotTakenForTheWhole(t *testing.T) {
 	t.Parallel()
 	e := &Event{
@@ -155,8 +155,7 @@ func TestRecordThatIsNoEvent(t *testing.T) {
 	}
 }
 
-// An event may come in with as many attributes as are allowed and then get the
-// extensions of a dead letter. It must not be lost in the log for that.
+// An event with the maximum number of attributes gains more as a dead letter. It must still be readable from the log.
 func TestFullEventSurvivesBecomingADeadLetter(t *testing.T) {
 	t.Parallel()
 	var kv []string
@@ -210,7 +209,7 @@ func TestUnescapeLeavesWhatIsNotWellFormed(t *testing.T) {
 		{"100%", "100%"},
 		{"%4", "%4"},
 		{"%zz%41", "%zzA"},
-		{"%2541", "%41"}, // one round only
+		{"%2541", "%41"}, // decoded only once
 		{"%e2%82%ac", "€"},
 		{`"`, `"`},
 		{`""`, ""},

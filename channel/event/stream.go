@@ -7,14 +7,14 @@ import (
 	"io"
 )
 
-// StructuredStream returns e in the JSON format as a stream, for an event whose data is not in
-// memory. data reads e's Payload; length is the size of the whole document. The data is in base64
-// whatever its type, because only its end would show whether it could be written as it is.
+// StructuredStream returns e in the JSON format as a stream, for an event whose data is not in memory. data reads e's Payload;
+// length is the size of the whole document. The data is always base64-encoded, because checking whether it is valid JSON or text
+// would require reading all of it first.
 func StructuredStream(e *Event, data io.Reader) (doc io.Reader, length int64) {
 	bare := *e
 	bare.Data, bare.Payload = nil, nil
 	head := AppendStructured(nil, &bare)
-	head = head[:len(head)-1] // the brace that ends it
+	head = head[:len(head)-1] // drop the closing brace
 	size := e.Size()
 	switch {
 	case e.SpecVersion != "0.3":
@@ -37,7 +37,7 @@ func StructuredStream(e *Event, data io.Reader) (doc io.Reader, length int64) {
 // base64Reader encodes src in base64.
 type base64Reader struct {
 	src  io.Reader
-	raw  [24 << 10]byte // a multiple of 3
+	raw  [24 << 10]byte // a multiple of 3, so that only the last chunk is padded
 	text [32 << 10]byte
 	left []byte // the unread part of text
 	err  error
@@ -49,7 +49,7 @@ func (r *base64Reader) Read(p []byte) (int, error) {
 			return 0, r.err
 		}
 		n, err := io.ReadFull(r.src, r.raw[:])
-		if err == io.ErrUnexpectedEOF { // io.ReadFull returns it as it is
+		if err == io.ErrUnexpectedEOF { // io.ReadFull does not wrap this error
 			err = io.EOF
 		}
 		r.err = err

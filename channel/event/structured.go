@@ -9,8 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// fromStructured decodes the JSON format (CloudEvents JSON v1.0.2). Attributes
-// come from the body alone; e brings the transport headers.
+// fromStructured decodes the CloudEvents JSON format (v1.0.2). All attributes come from body; e supplies the transport headers.
 func (e *Event) fromStructured(body []byte) (*Event, error) {
 	media, _, _ := strings.Cut(e.DataContentType, ";")
 	media = strings.ToLower(strings.TrimSpace(media))
@@ -23,7 +22,7 @@ func (e *Event) fromStructured(body []byte) (*Event, error) {
 	if !utf8.Valid(body) {
 		return nil, invalid("body is not in UTF-8") // RFC 8259, section 8.1
 	}
-	body = bytes.TrimPrefix(body, byteOrderMark) // some editors and libraries write one
+	body = bytes.TrimPrefix(body, byteOrderMark) // some editors and libraries write a BOM
 	out := &Event{Transport: e.Transport}
 	var data, base64 json.RawMessage
 	err := members(body, func(name string, value json.RawMessage) error {
@@ -62,9 +61,8 @@ func (e *Event) fromStructured(body []byte) (*Event, error) {
 
 var byteOrderMark = []byte("\ufeff")
 
-// extension returns the name of a JSON member in lower case. Names of extensions may have
-// capitals, which the CloudEvents SDKs accept; the names in the specification must be as they
-// are there.
+// extension returns the name of a JSON member in lower case. Like the CloudEvents SDKs, it accepts capitals in extension names.
+// Names defined by the specification must already be in lower case.
 func extension(name string) (string, error) {
 	low := strings.ToLower(name)
 	if low == name {
@@ -89,7 +87,7 @@ func (e *Event) literal(a *Attribute) bool {
 	for rest := e.literals(); rest != ""; {
 		var name string
 		if name, rest, _ = strings.Cut(rest, ","); name == a.Name {
-			return a.Value != "" && a.Value[0] != '"' && json.Valid([]byte(a.Value)) // it may have been replaced
+			return a.Value != "" && a.Value[0] != '"' && json.Valid([]byte(a.Value)) // the value may have changed since decoding
 		}
 	}
 	return false
@@ -133,12 +131,12 @@ func (e *Event) structuredData(data, b64 json.RawMessage) error {
 		return e.decodeBase64("data", data)
 	}
 	if e.DataContentType == "" {
-		// Implied by the JSON format; other modes must say it.
+		// The JSON format implies this content type, but binary mode needs it to be explicit.
 		e.DataContentType = "application/json"
 	}
 	if !isJSON(e.DataContentType) {
 		if isNull(data) {
-			return nil // there is no text
+			return nil // for non-JSON types, null means no data
 		}
 		if data[0] == '"' {
 			if s := text(data); s != "" {
@@ -165,8 +163,7 @@ func (e *Event) decodeBase64(name string, raw json.RawMessage) error {
 	return nil
 }
 
-// AppendStructured appends e in the JSON format. Data that does not match its content type is
-// no error: it is written in base64.
+// AppendStructured appends e in the JSON format. Data that does not match its content type is written in base64.
 func AppendStructured(dst []byte, e *Event) []byte {
 	dst = append(dst, '{')
 	dst = member(dst, "specversion", e.SpecVersion)
@@ -190,9 +187,8 @@ func AppendStructured(dst []byte, e *Event) []byte {
 	return append(dst, '}')
 }
 
-// AppendMessage adds the headers of a message with e, in structured or binary mode, and returns
-// its body. If e's data is not in memory, it returns nil: then the data is the body in binary
-// mode, and StructuredStream in structured mode.
+// AppendMessage calls add for each HTTP header of e, in structured or binary mode, and returns the body. It returns nil if e's
+// data is not in memory. The caller then sends the Payload itself in binary mode, or StructuredStream in structured mode.
 func AppendMessage(add func(name, value string), e *Event, structured bool) []byte {
 	if !structured {
 		AppendHTTPHeader(add, e)
@@ -230,8 +226,8 @@ func (e *Event) appendData(dst []byte) []byte {
 // embeddable reports whether data can be a JSON value within the envelope.
 func embeddable(data []byte) bool { return json.Valid(data) && utf8.Valid(data) }
 
-// isText reports whether data of a content type is written as a JSON string if possible, as the
-// CloudEvents SDKs do. Without a content type a reader would take it for JSON.
+// isText reports whether data of this content type is written as a JSON string where possible, as the CloudEvents SDKs do. Data
+// without a content type is not, because a reader would interpret the string as JSON data.
 func isText(contentType string) bool { return contentType != "" && !isJSON(contentType) }
 
 func member(dst []byte, name, value string) []byte {

@@ -17,22 +17,22 @@ const (
 type Trace struct {
 	TraceID [16]byte
 	SpanID  [8]byte
-	// Flags: bit 0 tells that the trace is recorded.
+	// Flags holds the trace flags. Bit 0 means that the trace is sampled.
 	Flags byte
 }
 
 // Sampled reports whether the trace is recorded.
 func (t Trace) Sampled() bool { return t.Flags&1 != 0 }
 
-// Next returns the trace context of the next hop within the same pod. Both ends compute it: the sidecar
-// to hand it to the step, and the dispatcher to make the hop's span from the sidecar's answer.
+// Next derives the trace context of the next hop within the same pod. It is deterministic, so that the sidecar, which passes it
+// to the step, and the dispatcher, which later records the hop's span, get the same result.
 func (t Trace) Next() Trace {
-	// splitmix64 visits every number once before it repeats one.
+	// Derive the new span ID with splitmix64.
 	x := bits.BigEndian.Uint64(t.SpanID[:]) + 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	x ^= x >> 31
-	bits.BigEndian.PutUint64(t.SpanID[:], max(x, 1)) // 0 is no ID
+	bits.BigEndian.PutUint64(t.SpanID[:], max(x, 1)) // 0 is not a valid span ID
 	return t
 }
 
@@ -55,8 +55,7 @@ func (e *Event) Trace() (Trace, bool) {
 	return parseTrace(e.Get(traceParent))
 }
 
-// parseTrace parses a traceparent. Of a later version it reads only the fields of version 0, as the
-// specification asks.
+// parseTrace parses a traceparent. For later versions it reads only the fields of version 0, as the specification requires.
 func parseTrace(s string) (t Trace, ok bool) {
 	if len(s) < 55 || s[2] != '-' || s[35] != '-' || s[52] != '-' {
 		return t, false
@@ -86,7 +85,7 @@ func fromHex(dst []byte, s string) bool {
 	return err == nil
 }
 
-// WithTrace returns a copy that travels with t. All else is shared with e.
+// WithTrace returns a shallow copy of e whose traceparent header is t.
 func (e *Event) WithTrace(t Trace) *Event {
 	c := *e
 	c.Transport = make([]Attribute, 0, len(e.Transport)+1)
@@ -99,8 +98,8 @@ func (e *Event) WithTrace(t Trace) *Event {
 	return &c
 }
 
-// dropLostState removes tracestate from e if the traceparent to which it belongs is missing or
-// malformed: it says nothing about the trace that begins here. e must not be shared yet.
+// dropLostState removes tracestate from e if traceparent is missing or malformed, because the state does not apply to the new
+// trace that then starts. e must not be shared yet.
 func (e *Event) dropLostState() {
 	state, parent := false, ""
 	for i := range e.Transport {
@@ -120,14 +119,13 @@ func (e *Event) dropLostState() {
 	e.Transport = slices.DeleteFunc(e.Transport, func(a Attribute) bool { return a.Name == traceState })
 }
 
-// Continue has e, an answer that is not shared yet, continue the trace of the event that led to
-// it, unless e names a trace itself. Most steps ignore these headers, and the trace should not
-// end there.
+// Continue copies the trace headers of the request event from to its reply e, unless e has its own traceparent. Most steps do not
+// propagate these headers, and the trace should not end there. e must not be shared yet.
 func (e *Event) Continue(from *Event) {
 	if len(from.Transport) == 0 || hasHeader(e.Transport, traceParent) {
 		return
 	}
-	own := e.Transport // a header may have several lines, and all go on
+	own := e.Transport // snapshot, so that every value of a repeated header is copied
 	for _, a := range from.Transport {
 		switch a.Name {
 		case traceParent, traceState, baggage:

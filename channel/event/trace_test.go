@@ -80,7 +80,7 @@ func TestAnEventWithATraceIsACopy(t *testing.T) {
 	}
 }
 
-// Two hops of a trace with one ID would be one to whoever reads it.
+// Two hops with the same span ID would appear as one in the trace.
 func TestTheHopsInAPodHaveIDsOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	trace, _ := traveling("traceparent", parent).Trace()

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Doubts returns the parts of a Spec that compile and that no event can match, each with the
-// reason: they name an attribute that no event can have, or call a function that does not exist.
+// Doubts returns warnings about parts of a Spec that compile but can never match, because they use an invalid attribute name or
+// call an unknown function.
 func (s *Spec) Doubts() []string { return s.doubts(s.ReplyKeys) }
 
 func (s *Spec) doubts(keys *ReplyKeys) (doubts []string) {
@@ -63,7 +63,7 @@ func noAttribute(name string) string {
 func doubtsOfSQL(text string, keys *ReplyKeys) (doubts []string) {
 	tree, err := syntaxTree(text)
 	if err != nil {
-		return nil // New reports that
+		return nil // New reports syntax errors
 	}
 	var walk func(antlr.Tree)
 	walk = func(t antlr.Tree) {

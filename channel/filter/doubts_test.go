@@ -8,7 +8,7 @@ import (
 func TestDoubtsNameWhatNoEventCanMatch(t *testing.T) {
 	for name, tt := range map[string]struct {
 		spec Spec
-		want []string // "" for none
+		want []string
 	}{
 		"nothing":  {},
 		"sound":    {spec: Spec{Attributes: map[string]string{"type": "a"}, All: []Spec{{CESQL: "LENGTH(orderid) > 2 AND NOT EXISTS x AND type LIKE 'FOO(%'"}}}},

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// Filter tells which events one Trigger wants. A nil Filter wants all.
+// Filter is the compiled filter of one Trigger. A nil Filter matches all events.
 type Filter struct {
 	spec Spec
 	// condition is nil if all events pass.
@@ -29,7 +29,7 @@ func New(s Spec) (*Filter, error) {
 	return f, nil
 }
 
-// Match reports whether the Trigger wants e.
+// Match reports whether e passes the filter.
 func (f *Filter) Match(e *event.Event) bool {
 	return f == nil || f.condition == nil || f.condition.match(&subject{Event: e})
 }
@@ -51,7 +51,7 @@ func (f *Filter) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// required returns the value that s wants an attribute to have, "" if others pass as well.
+// required returns the exact value that s requires for an attribute, or "" if it does not require a single value.
 func (s *Spec) required(name string) string {
 	if v := s.Exact[name]; v != "" && !s.Patterns {
 		return v
@@ -67,10 +67,10 @@ func (s *Spec) required(name string) string {
 	return ""
 }
 
-// subject is an event that conditions are asked about.
+// subject is the event that conditions are evaluated against.
 type subject struct {
 	*event.Event
-	sql *sqlEvent // made when the first expression asks for it
+	sql *sqlEvent // created on first use by a SQL expression
 }
 
 // attribute returns the value of an attribute, "" if the event does not have it.
@@ -79,7 +79,7 @@ func (s *subject) attribute(name string) string { return plain.Attribute(s.Event
 // condition is one part of a compiled filter.
 type condition interface{ match(s *subject) bool }
 
-// comparison holds for events whose attribute has a value that is as wanted.
+// comparison is a condition that compares one attribute with an expected value.
 type comparison struct {
 	name, want string
 	as         func(value, want string) bool

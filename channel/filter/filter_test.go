@@ -105,13 +105,13 @@ func TestWhatIsWrongIsNamed(t *testing.T) {
 	}
 }
 
-// Random filters choose among random events as Knative's own broker does, alone and by an Index.
+// Random filters must match the same random events as in Knative's own broker, both directly and through an Index.
 func TestFiltersChooseAsKnativesBroker(t *testing.T) {
 	if raceEnabled {
 		t.Skip("Knative's filters have data races of their own: run it without -race")
 	}
 	t.Parallel()
-	r := rand.New(rand.NewPCG(1, 2)) // always the same numbers
+	r := rand.New(rand.NewPCG(1, 2)) // fixed seed
 	var theirs []eventfilter.Filter
 	var filters []*Filter
 	for range 200 {
@@ -208,8 +208,7 @@ func toKnative(e *event.Event) cloudevents.Event {
 	return ce
 }
 
-// knative is s as Knative's own broker understands it. Its Cleanup panics for some filters
-// within others, so it is left to the end of the program.
+// knative compiles s with Knative's own filter code. We never call the filter's Cleanup, which panics for some nested filters.
 func knative(t *testing.T, s Spec) eventfilter.Filter {
 	t.Helper()
 	var spec eventingv1.SubscriptionsAPIFilter
@@ -225,7 +224,7 @@ func knative(t *testing.T, s Spec) eventfilter.Filter {
 
 func TestAttributesAreThoseOfKnativesBroker(t *testing.T) {
 	t.Parallel()
-	r := rand.New(rand.NewPCG(3, 4)) // always the same numbers
+	r := rand.New(rand.NewPCG(3, 4)) // fixed seed
 	for range 2000 {
 		e := randomEvent(r)
 		want := map[string]string{names[r.IntN(len(names))]: values[r.IntN(len(values))], names[r.IntN(len(names))]: ""}
@@ -240,7 +239,7 @@ func TestAttributesAreThoseOfKnativesBroker(t *testing.T) {
 	}
 }
 
-// Whatever a Trigger says is refused, or answers for any event.
+// Any filter must either fail to compile or be safe to evaluate on any event.
 func FuzzFilter(f *testing.F) {
 	f.Add(`{"cesql": "type LIKE 'a%' OR NOT EXISTS subject"}`, "a", "s")
 	f.Add(`{"all": [{"exact": {"type": "a"}}, {"not": {"any": [{"prefix": {"source": "s"}}]}}]}`, "a", "s")

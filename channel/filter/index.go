@@ -2,7 +2,7 @@ package filter
 
 import "github.com/sidestep-dev/sidestep/channel/event"
 
-// Index finds the Filters that want an event among many. It does not change.
+// Index efficiently finds the Filters that match an event. It is immutable.
 type Index struct {
 	// filters is keyed by required type and source; "" stands for any.
 	filters map[required][]numbered
@@ -15,8 +15,7 @@ type numbered struct {
 	number int
 }
 
-// NewIndex makes an Index of filters, which are known by their place in the list. A nil one
-// wants every event.
+// NewIndex builds an Index. Filters are identified by their index in the slice. A nil Filter matches every event.
 func NewIndex(filters []*Filter) *Index {
 	x := &Index{filters: make(map[required][]numbered)}
 	for i, f := range filters {
@@ -29,8 +28,8 @@ func NewIndex(filters []*Filter) *Index {
 	return x
 }
 
-// Match calls found with the place of each filter that wants e, in no order.
-func (x *Index) Match(e *event.Event, found func(place int)) {
+// Match calls found with the index of each filter that matches e, in no particular order.
+func (x *Index) Match(e *event.Event, found func(index int)) {
 	s := subject{Event: e}
 	for _, r := range [...]required{{e.Type, e.Source}, {e.Type, ""}, {"", e.Source}, {"", ""}} {
 		for _, f := range x.filters[r] {

@@ -51,7 +51,7 @@ func (s *Spec) plain(to []plain.Condition) (_ []plain.Condition, ok bool) {
 	}
 	inner, ok := s.Not.plain(nil)
 	switch {
-	case !ok || len(inner) > 1: // "not both" are two cases
+	case !ok || len(inner) > 1: // negating several conditions would need an OR
 		return to, false
 	case len(inner) == 1:
 		inner[0].Not = !inner[0].Not
@@ -62,7 +62,7 @@ func (s *Spec) plain(to []plain.Condition) (_ []plain.Condition, ok bool) {
 // Alone reports for each Filter whether no other Filter can match the same event, judging by the
 // types and sources that they require.
 func (x *Index) Alone() []bool {
-	n, byType := 0, make(map[string]map[string]int) // how many Filters, by type and source
+	n, byType := 0, make(map[string]map[string]int) // number of Filters by type and source
 	for r, filters := range x.filters {
 		if byType[r.eventType] == nil {
 			byType[r.eventType] = make(map[string]int)
@@ -77,7 +77,7 @@ func (x *Index) Alone() []bool {
 	return alone
 }
 
-// rivals counts the Filters that may want an event of a source, "" for any.
+// rivals counts the Filters that may match an event from the given source. An empty source means any source.
 func rivals(bySource map[string]int, source string) (n int) {
 	if source != "" {
 		return bySource[source] + bySource[""]

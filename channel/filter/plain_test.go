@@ -8,11 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// Whoever has the conditions of a filter chooses the same events, and where they are said to be
-// alone nobody else wants these.
+// A filter's plain conditions must match the same events as the filter. If Alone is true, no other filter may match those events.
 func TestPlainConditionsChooseAsTheirFilter(t *testing.T) {
 	t.Parallel()
-	r := rand.New(rand.NewPCG(5, 6)) // always the same numbers
+	r := rand.New(rand.NewPCG(5, 6)) // fixed seed
 	known, unknown, alone := 0, 0, 0
 	for range 2000 {
 		filters := make([]*Filter, 3)

@@ -14,8 +14,8 @@ import (
 	cloudevents "github.com/cloudevents/sdk-go/v2"
 )
 
-// Knative's RequestReply gives each request a correlation id, and has a Trigger for each of its pods that takes the
-// replies to that pod's requests:
+// Knative's RequestReply gives each request a correlation id. Each of its pods has a Trigger that selects the replies to that
+// pod's requests:
 //
 //	correlation id   <event id>:<the event id, encrypted with the RequestReply's key>:<pod>
 //	filter           KN_VERIFY_CORRELATION_ID(replyid, "<name>", "<namespace>", "<Secret>", <pod>, <number of pods>)
@@ -26,11 +26,11 @@ const ReplyKeysSecret = "request-reply-keys"
 
 // ReplyKeys are the keys of Knative's RequestReplies. The zero value has none.
 type ReplyKeys struct {
-	byOwner atomic.Pointer[map[string][]cipher.AEAD] // by "namespace.name"
+	byOwner atomic.Pointer[map[string][]cipher.AEAD] // keyed by "namespace.name"
 }
 
-// Set replaces the keys by the data of ReplyKeysSecret, whose entries are named "namespace.name.key-0". It may be
-// called while filters are evaluated. Entries that are no AES keys are left out.
+// Set replaces the keys with the data of ReplyKeysSecret, whose entries are named "namespace.name.key-0". Entries that are not
+// AES keys are skipped. Set is safe to call while filters are being evaluated.
 func (k *ReplyKeys) Set(data map[string][]byte) {
 	byOwner := make(map[string][]cipher.AEAD, len(data))
 	for name, key := range data {
@@ -46,7 +46,7 @@ func (k *ReplyKeys) Set(data map[string][]byte) {
 	k.byOwner.Store(&byOwner)
 }
 
-// verify reports whether a correlation id was made by a RequestReply, in the given one of its pods.
+// verify reports whether a correlation id was issued by the given pod of the RequestReply named owner.
 func (k *ReplyKeys) verify(id, owner string, pod, pods int32) bool {
 	parts, byOwner := strings.SplitN(id, ":", 3), k.byOwner.Load()
 	if len(parts) != 3 || byOwner == nil || pods <= 0 {
@@ -71,8 +71,8 @@ func (k *ReplyKeys) verify(id, owner string, pod, pods int32) bool {
 	return false
 }
 
-// keyedContext brings the keys to verifyCorrelationID: the expression language gives a function nothing but its
-// arguments and the event.
+// keyedContext passes the keys to verifyCorrelationID inside the event, since a CESQL function receives only the event and its
+// arguments.
 type keyedContext struct {
 	cloudevents.EventContext
 	keys *ReplyKeys
@@ -84,10 +84,10 @@ func verifyCorrelationID(e cloudevents.Event, args []any) (any, error) {
 	return keyed && secret == ReplyKeysSecret && c.keys.verify(id, namespace+"."+name, args[4].(int32), args[5].(int32)), nil
 }
 
-// The expression language has one table of functions for the process, without a lock.
+// The function is registered in init because the CESQL library's function table is global and has no lock.
 func init() {
 	text, number := cesql.StringType, cesql.IntegerType
 	args := []cesql.Type{text, text, text, text, number, number}
-	// It fails only in a program that has added its own function of this name, which then applies.
+	// AddFunction fails only if the program has registered its own function under this name, which then takes precedence.
 	_ = runtime.AddFunction(function.NewFunction(verifyFunction, args, nil, cesql.BooleanType, verifyCorrelationID))
 }

@@ -9,36 +9,35 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// Spec is a filter as it is written in a Trigger. All its fields must match; the zero value wants
-// every event.
+// Spec is a filter as written in a Trigger. An event must satisfy all fields. The zero value matches every event.
 type Spec struct {
-	// Attributes must have these values; "" matches any value, but not a missing attribute.
+	// Attributes maps attribute names to required values. "" matches any value, but not a missing attribute.
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// Exact, Prefix and Suffix map attribute names to the required value, prefix and suffix.
 	Exact  map[string]string `json:"exact,omitempty"`
 	Prefix map[string]string `json:"prefix,omitempty"`
 	Suffix map[string]string `json:"suffix,omitempty"`
-	// Patterns: each value of Exact also matches as a regular expression for the whole attribute, unless its only special
-	// characters are dots. That is how a workflow chooses events.
+	// Patterns makes each value of Exact also match as an anchored regular expression, unless its only special characters are
+	// dots. Workflows select events this way.
 	Patterns bool `json:"patterns,omitempty"`
-	// All of these must want the event, or Any of these, or Not this one.
+	// All, Any and Not combine nested filters with AND, OR and NOT.
 	All []Spec `json:"all,omitempty"`
 	Any []Spec `json:"any,omitempty"`
 	Not *Spec  `json:"not,omitempty"`
 	// CESQL is an expression in the CloudEvents SQL Expression Language.
 	CESQL string `json:"cesql,omitempty"`
-	// ReplyKeys verify the correlation ids of Knative's RequestReply; nil: none is valid. The outermost Spec's apply.
+	// ReplyKeys verifies the correlation ids of Knative's RequestReply; if nil, no id is valid. It is ignored in nested Specs.
 	ReplyKeys *ReplyKeys `json:"-"`
 }
 
-// maxDepth bounds how deep filters may be within one another.
+// maxDepth limits the nesting depth of filters.
 const maxDepth = 64
 
 // maxExpression bounds an expression, in bytes. Compiling a longer expression takes hundreds of
 // megabytes, at the expense of all other events.
 const maxExpression = 128 << 10
 
-// compile returns the condition that s is, nil if it wants every event.
+// compile returns the condition for s, or nil if s matches every event.
 func (s *Spec) compile(depth int, keys *ReplyKeys) (condition, error) {
 	if depth > maxDepth {
 		return nil, fmt.Errorf("filters are more than %d deep within one another", maxDepth)
@@ -58,7 +57,7 @@ func (s *Spec) compile(depth int, keys *ReplyKeys) (condition, error) {
 			}
 			c := &comparison{name: name, want: m.values[name], as: m.as}
 			if m.dialect == "exact" && s.Patterns {
-				if p, _ := notation.CompilePattern(c.want); p != nil { // any other text matches itself
+				if p, _ := notation.CompilePattern(c.want); p != nil { // a value that is not a pattern is compared literally
 					c.as = func(value, _ string) bool { return p.Matches(value) }
 				}
 			}
@@ -88,8 +87,7 @@ func (s *Spec) compile(depth int, keys *ReplyKeys) (condition, error) {
 	return all, nil
 }
 
-// compileNested returns the conditions made of others. Filters that want every event say
-// nothing, and are left out, as Knative's own brokers do.
+// compileNested compiles All, Any and Not. Empty nested filters are ignored, as in Knative's own brokers.
 func (s *Spec) compileNested(depth int, keys *ReplyKeys) (allOf, error) {
 	all, err := compileList("all", s.All, depth, keys)
 	if err != nil {

@@ -13,18 +13,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// sqlEvent is an event as expressions are asked about it.
+// sqlEvent is the event type that the CESQL library evaluates expressions against.
 type sqlEvent = cloudevents.Event
 
 // query is an expression in CloudEvents SQL.
 type query struct {
 	expression cesql.Expression
 	keys       *ReplyKeys // nil unless the expression may need them
-	longest    int        // an event with a longer attribute would take more than maxWork
+	longest    int        // maximum attribute length for which evaluation stays within maxWork
 }
 
 func parseSQL(text string, keys *ReplyKeys) (q *query, err error) {
-	// Users write expressions, and the parser may panic over one.
+	// The parser may panic on a user's malformed expression.
 	defer func() {
 		if recover() != nil {
 			err = fmt.Errorf("%.200q is no expression in CloudEvents SQL", text)
@@ -43,12 +43,12 @@ func parseSQL(text string, keys *ReplyKeys) (q *query, err error) {
 		return nil, fmt.Errorf("cesql: %w", err)
 	}
 	if !strings.Contains(strings.ToUpper(text), verifyFunction) {
-		keys = nil // passing them costs an allocation for each event
+		keys = nil // passing the keys costs an allocation per event
 	}
 	return &query{expression, keys, longest}, nil
 }
 
-// match reports whether the expression is true. An error, or a value that is no boolean, counts as false.
+// match reports whether the expression is true. Errors and non-boolean results count as false.
 func (q *query) match(s *subject) (matches bool) {
 	defer func() {
 		if recover() != nil {
@@ -73,7 +73,7 @@ func (q *query) match(s *subject) (matches bool) {
 	return matches
 }
 
-// toSQL returns the attributes of e as the expression language takes them.
+// toSQL converts e's attributes to the CESQL library's event type.
 func toSQL(e *event.Event) *sqlEvent {
 	c := &cloudevents.EventContextV1{ID: e.ID, Type: e.Type, Extensions: make(map[string]any, len(e.Attributes))}
 	if u, err := url.Parse(e.Source); err == nil {
@@ -90,7 +90,7 @@ func toSQL(e *event.Event) *sqlEvent {
 	return &cloudevents.Event{Context: c}
 }
 
-// setStandard sets an attribute that has a field of its own, and reports whether it has one.
+// setStandard stores the attribute in its dedicated field of c. It returns false if there is no such field.
 func setStandard(c *cloudevents.EventContextV1, a *event.Attribute) bool {
 	switch a.Name {
 	case "subject":

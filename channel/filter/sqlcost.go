@@ -15,19 +15,20 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Limits of an expression. The library can be interrupted neither while it parses nor while it evaluates.
+// Limits on an expression. They are needed because the CESQL library cannot be interrupted while it parses or evaluates.
 const (
-	// maxNesting bounds brackets, NOT and signs within each other.
+	// maxNesting limits the nesting depth of parentheses, NOT and minus signs.
 	maxNesting = 256
-	// maxStrays bounds the characters that the language does not have. The library skips them, and prints a line for each.
+	// maxStrays limits the number of unrecognized characters. The library skips them, but prints a line for each.
 	maxStrays = 64
-	// maxWork bounds the bytes that one evaluation copies and compares. It must do for attributes of usualLength.
+	// maxWork limits the bytes that one evaluation copies and compares. An expression is rejected if it could exceed the limit
+	// with attributes of usualLength.
 	maxWork     = 64 << 20
 	usualLength = 256
 )
 
-// parsing ends at its first mistake, by ending its goroutine. The parser's own way to go on takes minutes for 30 kB of "(",
-// and so does a panic, which each of its rules recovers and raises again.
+// parsing is a parser run that stops at the first error by calling runtime.Goexit. ANTLR's own error recovery takes minutes for
+// 30 kB of "(". A panic is just as slow, because every parser rule recovers and rethrows it.
 type parsing struct {
 	*antlr.BailErrorStrategy
 	*antlr.DefaultErrorListener
@@ -62,7 +63,7 @@ func (p *parsing) SyntaxError(_ antlr.Recognizer, _ any, _, _ int, message strin
 
 func (p *parsing) parse(text string) {
 	defer func() {
-		if recover() != nil { // users write expressions, and the parser may panic over one
+		if recover() != nil { // the parser may panic on a user's malformed expression
 			p.err = errors.New("syntax error")
 		}
 	}()
@@ -90,7 +91,7 @@ func syntaxTree(text string) (antlr.Tree, error) {
 }
 
 func nesting(tokens []antlr.Token) (deepest int) {
-	var outer []int // the depth around each open bracket
+	var outer []int // stack of the depths outside each open parenthesis
 	around, depth := 0, 0
 	for _, t := range tokens {
 		switch t.GetTokenType() {
@@ -103,7 +104,7 @@ func nesting(tokens []antlr.Token) (deepest int) {
 				around, outer = outer[n], outer[:n]
 			}
 			depth = around
-		case gen.CESQLParserLexerIDENTIFIER, gen.CESQLParserLexerFUNCTION_IDENTIFIER_WITH_UNDERSCORE: // a bracket may follow
+		case gen.CESQLParserLexerIDENTIFIER, gen.CESQLParserLexerFUNCTION_IDENTIFIER_WITH_UNDERSCORE: // may be a function call
 		default:
 			depth = around
 		}
@@ -121,8 +122,8 @@ func (a amount) times(n int) amount {
 	return amount{min(a.fixed, maxWork+1) * float64(n), min(a.perByte, maxWork+1) * float64(n)}
 }
 
-// workOf returns the length of an expression's value as a text, and the work of evaluating it. Each CONCAT_WS can multiply
-// the length, and LIKE may try its pattern at each position.
+// workOf estimates the string length of an expression's value and the cost of evaluating it. Each CONCAT_WS can multiply the
+// length, and LIKE may try its pattern at each position.
 func workOf(t antlr.Tree) (length, work amount) {
 	var first amount // the length of the first operand
 	for _, operand := range operandsOf(t) {
@@ -168,7 +169,7 @@ func operandsOf(t antlr.Tree) (operands []antlr.Tree) {
 	return operands
 }
 
-// longestFor returns how long an event's attributes may be, for an evaluation within maxWork.
+// longestFor returns the maximum attribute length for which evaluating the expression stays within maxWork.
 func longestFor(tree antlr.Tree) (int, error) {
 	_, work := workOf(tree)
 	if work.fixed+usualLength*work.perByte > maxWork {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// String returns the filter in words, such as "type=order, source=/shop/*"; "" if it wants every event.
+// String returns a readable form of the filter, such as "type=order, source=/shop/*", or "" if it matches every event.
 func (f *Filter) String() string {
 	if f == nil {
 		return ""

@@ -22,12 +22,12 @@ func path(p string) func(*http.Request) {
 	return func(r *http.Request) { r.URL.Path = p }
 }
 
-// byHost posts as a sender within a cluster does.
+// byHost addresses the channel by host name, as senders in a cluster do.
 func byHost(host, path string) func(*http.Request) {
 	return func(r *http.Request) { r.Host, r.URL.Path = host, path }
 }
 
-// What Knative's data plane contract asks of an ingress, as far as it needs neither load nor a fault.
+// Covers the parts of Knative's data plane contract for ingress that can be tested without load or fault injection.
 func TestEveryRefusalIsPreciseAndStoresNothing(t *testing.T) {
 	t.Parallel()
 	const json = "application/cloudevents+json"
@@ -162,7 +162,7 @@ func TestChannelIsFoundByHostAndByPath(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// Two channels must not share a host, nor a prefix of one.
+// A host name must match completely. A prefix is not enough.
 func TestHostIsMatchedAsAWhole(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()

@@ -41,7 +41,7 @@ func TestASenderCannotSkipAStepThatAnswersLate(t *testing.T) {
 		pausedSequence("outer", calls("approval")),
 		pausedSequence("outer-plain", calls("plain")),
 		pausedSequence("circle", calls("circle")),
-		pausedSequence("posting", func(s *channel.Subscription) { // as under an EventPolicy with filters
+		pausedSequence("posting", func(s *channel.Subscription) { // replies by HTTP, as with an EventPolicy that has filters
 			s.AnswersWithin, s.Reply = time.Hour, &channel.Destination{Target: egress.Target{URL: "http://posting-2.example"}}
 		}),
 	)

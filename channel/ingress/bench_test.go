@@ -12,12 +12,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// sink takes records and forgets them: what is measured is ingress alone.
+// sink is a backend that discards records, so that benchmarks measure only ingress.
 type sink struct{ backend.Backend }
 
 func (sink) Publish(context.Context, string, *backend.Record) error { return nil }
 
-// blank is a response that costs nothing.
+// blank is a ResponseWriter that discards the body.
 type blank struct {
 	header http.Header
 	status int
@@ -27,10 +27,10 @@ func (b *blank) Header() http.Header         { return b.header }
 func (b *blank) Write(p []byte) (int, error) { return len(p), nil }
 func (b *blank) WriteHeader(status int)      { b.status = status }
 
-// SetReadDeadline as net/http's responses have it.
+// SetReadDeadline mimics net/http's ResponseWriter, which also has this method.
 func (b *blank) SetReadDeadline(time.Time) error { return nil }
 
-// oneEvent posts an event of 1 KiB again and again.
+// oneEvent returns a function that posts the same 1 KiB event on every call.
 func oneEvent(tb testing.TB) (post func(), status func() int) {
 	tb.Helper()
 	f := newFixture(tb, func(s *setup) {
@@ -51,7 +51,7 @@ func oneEvent(tb testing.TB) (post func(), status func() int) {
 	}, func() int { return w.status }
 }
 
-// maxAllocs is per event, at ingress, beside those of net/http. The incumbent
+// maxAllocs limits ingress allocations per event, excluding net/http's. For comparison, the implementation that Sidestep replaces
 // makes 264 per delivery.
 const maxAllocs = 16
 

@@ -17,8 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
-// overhead is about how much memory a request takes beside its body: for its header, the event and
-// the record.
+// overhead estimates the memory that a request needs in addition to its body, for the header, the event and the record.
 const overhead = 4 << 10
 
 // Sizes of the buffers that bodies are read into.
@@ -32,15 +31,15 @@ var bodies = sync.Pool{New: func() any { return &body{bytes: make([]byte, 0, fir
 // body is the part of a request's body that is in memory, and is charged to the budget. Its bytes
 // may be used until free is called.
 type body struct {
-	bytes  []byte
-	upload budget.Upload // its charge against the budget
-	x      *exchange
-	from   paced
-	most   int  // bytes that may be in memory
-	stream bool // the rest goes to the store for payloads
-	more   bool // more of the body is still unread
+	bytes       []byte
+	upload      budget.Upload // the body's charge against the memory budget
+	x           *exchange
+	from        paced
+	maxInMemory int  // in bytes
+	stream      bool // a body over maxInMemory is streamed to the payload store
+	more        bool // more of the body is still unread
 
-	endStoring func() // see Claims.Begin; nil for most
+	endStoring func() // returned by Claims.Begin; usually nil
 }
 
 func (b *body) free() {
@@ -54,7 +53,7 @@ func (b *body) free() {
 	}
 }
 
-// GiveWay implements budget.Holder. A read that is under way fails.
+// GiveWay implements budget.Holder. It interrupts the read in progress.
 func (b *body) GiveWay() { b.x.request.ReadUntil(longAgo) }
 
 var longAgo = time.Unix(1, 0)
@@ -90,8 +89,8 @@ func (b *body) wait(n int64) error {
 	}
 }
 
-// read reads the body, up to the limit for memory. The budget is charged before memory is allocated: once
-// if the client has announced the length, or else each time that the buffer doubles.
+// read reads the body, up to the in-memory limit. The budget is charged before memory is allocated: once if the client has
+// declared the length, and otherwise each time the buffer doubles.
 func (x *exchange) read() (whole *body, _ error) {
 	length := x.request.Length()
 	memory, limit := x.limits()
@@ -99,11 +98,11 @@ func (x *exchange) read() (whole *body, _ error) {
 		return nil, tooLarge(length, limit)
 	}
 	b, _ := bodies.Get().(*body)
-	b.x, b.most, b.stream = x, memory, limit > int64(memory)
+	b.x, b.maxInMemory, b.stream = x, memory, limit > int64(memory)
 	b.pace()
-	b.more = length > int64(b.most)
+	b.more = length > int64(b.maxInMemory)
 	if b.more {
-		length = 0 // nothing is read before it is known to be an event
+		length = 0 // a large body is not read until the header proves to be an event
 	}
 	defer func() {
 		if whole == nil { // after an error or a panic
@@ -113,8 +112,7 @@ func (x *exchange) read() (whole *body, _ error) {
 	if err := b.begin(max(length, firstBuffer) + overhead); err != nil {
 		return nil, err
 	}
-	// One byte more than is expected: so that the end is seen without
-	// another buffer.
+	// Allocate one extra byte, so that EOF is detected without growing the buffer.
 	if need := int(max(length, 0)) + 1; cap(b.bytes) < need {
 		b.bytes = make([]byte, 0, need)
 	}
@@ -128,7 +126,7 @@ func (x *exchange) read() (whole *body, _ error) {
 	return b, nil
 }
 
-// fill reads to the end of the body, or one byte beyond the limit for memory.
+// fill reads to the end of the body, or to one byte past maxInMemory.
 func (b *body) fill() error {
 	for {
 		if len(b.bytes) == cap(b.bytes) {
@@ -140,21 +138,21 @@ func (b *body) fill() error {
 			b.bytes = grown
 		}
 		// Read at most one byte past the limit: on a chunked body, net/http blocks until the buffer is full.
-		n, err := b.from.Read(b.bytes[len(b.bytes):min(cap(b.bytes), b.most+1)])
+		n, err := b.from.Read(b.bytes[len(b.bytes):min(cap(b.bytes), b.maxInMemory+1)])
 		b.bytes = b.bytes[:len(b.bytes)+n]
-		if len(b.bytes) > b.most {
+		if len(b.bytes) > b.maxInMemory {
 			if b.stream {
 				b.more = true
 				return nil
 			}
 			return refusal{
 				status: http.StatusRequestEntityTooLarge,
-				text:   fmt.Sprintf("the event is larger than %d bytes, the most that is accepted", b.most),
+				text:   fmt.Sprintf("the event is larger than %d bytes, the most that is accepted", b.maxInMemory),
 			}
 		}
 		switch {
 		case errors.Is(err, io.EOF):
-			// Not every server tells a connection's end from the body's.
+			// fasthttp also returns EOF when the connection closes early, so check the length.
 			if want := b.x.request.Length(); want >= 0 && int64(len(b.bytes)) != want {
 				return brokenOff(int64(len(b.bytes)), want)
 			}
@@ -165,8 +163,7 @@ func (b *body) fill() error {
 	}
 }
 
-// errGaveWay ends the read of a body whose client had stopped sending while others waited for
-// memory.
+// errGaveWay means that a stalled upload was evicted because other requests were waiting for its memory.
 var errGaveWay = errors.New("gave way")
 
 // unreadable returns the answer to a client whose body could not be read.
@@ -191,7 +188,7 @@ func brokenOff(got, want int64) refusal {
 	}
 }
 
-// store hands the data of e to the store for payloads, in one pass as it comes.
+// store streams e's data to the payload store as it arrives.
 func (x *exchange) store(e *event.Event, b *body) error {
 	length := x.request.Length()
 	if !b.more {
@@ -239,7 +236,7 @@ func (x *exchange) store(e *event.Event, b *body) error {
 	return err
 }
 
-// beginStoring returns when the data has been read. If a step can use the time, the store may still be at work.
+// beginStoring returns once the data has been read. If the first step can start early, storing may continue in the background.
 func (x *exchange) beginStoring(e *event.Event, b *body, in event.Incoming) (p event.Payload, err error) {
 	claims, ok := x.Payloads.(*channel.Claims)
 	if !ok || x.atLink || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(disk.PartSize) {
@@ -249,8 +246,8 @@ func (x *exchange) beginStoring(e *event.Event, b *body, in event.Incoming) (p e
 	return p, err
 }
 
-// counted remembers the client's read error, as the error that a store returns does not tell
-// whether the client or the store failed.
+// counted counts the bytes read from the client and remembers the read error, because the store's error does not show whether the
+// client or the store failed.
 type counted struct {
 	from io.Reader
 	n    int64

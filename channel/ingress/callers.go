@@ -15,14 +15,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// A client asks for the answer of a flow by "Prefer: wait=SECONDS" (RFC 7240), by a token of its own, or both:
+// A client requests a flow's answer by sending "Prefer: wait=SECONDS" (RFC 7240), a token of its choice, or both:
 //
 //	POST /ns/channel          --> 200, 204 or 502: the answer     202 and a Location: none yet
 //	GET  /answers/ns/TOKEN    --> the same, and 404 for a token that is not known
 const (
-	// TokenHeader has the token that a client has chosen for the answer.
+	// TokenHeader carries a client-chosen token under which the answer can be fetched.
 	TokenHeader = "Sidestep-Token"
-	// AnswersPath begins the paths of answers.
+	// AnswersPath is the path prefix for fetching answers.
 	AnswersPath = "/answers/"
 	// MaxWait is the longest time that a request waits for an answer.
 	MaxWait = 5 * time.Minute
@@ -30,13 +30,13 @@ const (
 
 // wish holds a request's options for getting the flow's answer instead of a 202.
 type wish struct {
-	wait  time.Duration // negative: it has no such preference
-	token string        // "": it has none
+	wait  time.Duration // from "Prefer: wait"; negative if absent
+	token string        // from TokenHeader; empty if absent
 }
 
 func (w wish) any() bool { return w.wait >= 0 || w.token != "" }
 
-// wishOf reads the headers of a request. The error is a refusal.
+// wishOf parses the Prefer and token headers of a request. Errors are of type refusal.
 func wishOf(r request) (wish, error) {
 	w := wish{wait: preferredWait(r.Field("Prefer"))}
 	if token := r.Field(TokenHeader); token != "" {
@@ -48,8 +48,8 @@ func wishOf(r request) (wish, error) {
 	return w, nil
 }
 
-// preferredWait returns the preference wait of a Prefer header, at most MaxWait, or -1. As RFC 7240
-// demands, only the first wait counts, and an unreadable one is ignored.
+// preferredWait returns the "wait" value of a Prefer header, capped at MaxWait, or -1 if there is none. As RFC 7240 requires,
+// only the first value counts, and an invalid one is ignored.
 func preferredWait(header string) time.Duration {
 	for header != "" {
 		var preference string
@@ -68,8 +68,8 @@ func preferredWait(header string) time.Duration {
 	return -1
 }
 
-// wishForAnswer reads the request's wish. A preference that cannot be met is ignored, and the 202 says
-// why. A token that cannot be honoured is refused, as its owner would look for the answer in vain.
+// wishForAnswer checks whether the client wants the flow's answer and can get it. If it cannot, "Prefer: wait" is ignored and the
+// 202 explains why. A request with a token is refused instead, because the client would poll for the answer in vain.
 func (x *exchange) wishForAnswer() (w wish, err error) {
 	if w, err = wishOf(x.request); err != nil || !w.any() {
 		return w, err
@@ -99,8 +99,8 @@ func (x *exchange) wishForAnswer() (w wish, err error) {
 	return wish{wait: -1}, nil
 }
 
-// withContext returns e with the Context from the request: the request's caller, or the Context
-// that another dispatcher passed on.
+// withContext attaches a flow.Context to e: either the one forwarded by another dispatcher, or a new one that identifies the
+// waiting client.
 func (x *exchange) withContext(e *event.Event, w wish) (*event.Event, error) {
 	if header := x.request.Field(flow.ContextHeader); header != "" {
 		return x.Dispatcher.Continue(x.channel, e, header)
@@ -124,11 +124,11 @@ func (x *exchange) withContext(e *event.Event, w wish) (*event.Event, error) {
 // maxPrefix limits the header X-Forwarded-Prefix, in bytes.
 const maxPrefix = 256
 
-// plainPath matches a path that a client cannot take for a host, a query or a fragment.
+// plainPath matches paths that a client cannot misread as containing a host, query or fragment.
 var plainPath = regexp.MustCompile(`^(/[\w.~%:@+=-]+)+$`)
 
-// forwardedPrefix returns the path that gateways have cut off the request's path, or "". Each gateway adds its part to
-// X-Forwarded-Prefix. A value that is no plain path is ignored.
+// forwardedPrefix returns the path prefix that gateways have stripped from the request, or "". Each gateway adds its part to
+// X-Forwarded-Prefix. Anything but a plain path is ignored.
 func forwardedPrefix(r request) string {
 	header := r.Field("X-Forwarded-Prefix")
 	if header == "" || len(header) > maxPrefix {
@@ -144,7 +144,7 @@ func forwardedPrefix(r request) string {
 	return ""
 }
 
-// lookUp serves the Location of an answer.
+// lookUp serves GET /answers/NAMESPACE/TOKEN.
 func (x *exchange) lookUp() answer {
 	if x.AdmitLink != nil {
 		if err := x.AdmitLink(); err != nil {

@@ -53,7 +53,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	answerWith(w, "text/html", append([]byte("got "), data...))
 }
 
-// held returns a step that answers as echo does once release was called.
+// held returns a step that blocks until release is called, and then echoes the event.
 func held() (step http.HandlerFunc, release func()) {
 	released := make(chan struct{})
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -239,7 +239,7 @@ func TestPreferIsReadAsTheRFCSays(t *testing.T) {
 	f := answering(t, echo)
 	for _, tt := range []struct {
 		headers []string
-		applied string // "": the preference is ignored
+		applied string // expected Preference-Applied; empty if the preference is ignored
 	}{
 		{[]string{"respond-async, WAIT = 20"}, "wait=20"},
 		{[]string{"reply", `wait="21"; foo=bar`}, "wait=21"},
@@ -286,7 +286,7 @@ func TestTheFlowGoesOnWhileTheStoreForAnswersIsAway(t *testing.T) {
 func TestRequestsBeyondTheBudgetGetTheirLocationAtOnce(t *testing.T) {
 	step, release := held()
 	defer release()
-	f := answering(t, step, func(s *setup) { s.bytes = 512 << 10 }) // eight may wait, four of one namespace
+	f := answering(t, step, func(s *setup) { s.bytes = 512 << 10 }) // enough for eight waiters, or four per namespace
 	var waiting sync.WaitGroup
 	for range 4 {
 		waiting.Go(func() {
@@ -331,7 +331,7 @@ func TestAThousandWaitingCallersTakeLittleMemory(t *testing.T) {
 	f.apply(c)
 	used := func() int64 {
 		runtime.GC()
-		runtime.GC() // the second one empties the pools
+		runtime.GC() // a second GC empties the sync.Pools
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapInuse + m.StackInuse)
@@ -355,7 +355,7 @@ func TestAThousandWaitingCallersTakeLittleMemory(t *testing.T) {
 		each = (used() - before) / callers
 		return each <= most
 	})
-	time.Sleep(time.Second) // only for the figure: by then the server has let go of all connections
+	time.Sleep(time.Second) // let the server release all connections; affects only the logged figure
 	t.Logf("%d bytes for each caller", min(each, (used()-before)/callers))
 	f.dispatcher.Calls().End()
 	for _, conn := range conns {

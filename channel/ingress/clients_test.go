@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// chunks is a body whose length the client does not tell.
+// chunks returns a body of undeclared length, which is sent chunked.
 func chunks(s string) io.ReadCloser { return io.NopCloser(strings.NewReader(s)) }
 
 const head = "POST /ns/a HTTP/1.1\r\nHost: x\r\nce-specversion: 1.0\r\nce-id: 1\r\nce-source: s\r\nce-type: t\r\n"
@@ -60,8 +60,7 @@ func TestClientThatLeavesBeforeItsAnswerIsCountedAs499(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// Who sends slowly must not keep a table alive: removals wait for those who
-// work from an older one.
+// A slow upload must not hold a view of the table, because removing a channel waits until all older views are released.
 func TestSlowBodyDoesNotHoldTheTable(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()
@@ -114,8 +113,7 @@ func (f *fixture) wantAnswer(c io.Reader, status int) {
 	read(f.t, res).want(f.t, status, "")
 }
 
-// Many at once, each with a body of its own: none gets another's bytes, though
-// buffers are used again.
+// Buffers are reused, but concurrent requests must never see each other's bytes.
 func TestConcurrentPostsDoNotMix(t *testing.T) {
 	t.Parallel()
 	const clients, each = 8, 25
@@ -155,8 +153,7 @@ func TestConcurrentPostsDoNotMix(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// It has sent all and closed its half: net/http takes that for a client that has
-// gone, and would answer 200 for an event that was not stored.
+// net/http treats a client that half-closes after sending as disconnected, and would answer 200 for an event that was not stored.
 func TestClientThatClosesItsHalfIsNotToldThatItsEventWasAccepted(t *testing.T) {
 	t.Parallel()
 	g := newGate()

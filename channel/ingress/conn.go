@@ -8,9 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// clientConn is a connection of a Server. The server sets four deadlines for each request, and most
-// requests have come whole before a read has to wait. So a read deadline is passed to the system
-// only when a read begins.
+// clientConn is a Server connection that applies read deadlines lazily, only when a read begins. fasthttp sets four deadlines per
+// request, but most requests arrive complete and need no further read.
 type clientConn struct {
 	net.Conn
 	of      *lingering
@@ -18,7 +17,7 @@ type clientConn struct {
 
 	mu          sync.Mutex
 	reading     bool
-	readUntil   time.Time // as it was asked for
+	readUntil   time.Time // the requested read deadline, which may not be applied yet
 	read, write socket.Deadline
 }
 
@@ -38,7 +37,7 @@ func (c *clientConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// limitRead is called with c.mu held.
+// limitRead applies the requested read deadline. c.mu must be held.
 func (c *clientConn) limitRead() error {
 	if t, set := c.read.Move(c.readUntil); set {
 		return c.Conn.SetReadDeadline(t)

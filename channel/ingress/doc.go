@@ -1,5 +1,4 @@
-// Package ingress is where events come in: a Handler that answers 202
-// when an event is durable, and never before.
+// Package ingress receives events over HTTP. Its Handler responds with 202 only once the event is stored durably.
 //
 //	POST --> resolve --> room? --> read --> decode --> publish --> 202
 //	          | host or    |        |         |           |
@@ -9,30 +8,30 @@
 //	          |            +-- 503: the backend is full
 //	          +-- 400 404 405
 //
-// Every refusal names the fault in its body and, where there is a limit, names it; 503 says in
-// Retry-After when to come again. A refused request has changed nothing.
+// The body of every error response explains the problem and states the limit, if one was exceeded. A 503 carries Retry-After. A
+// refused request has no effect.
 //
 // A client may wait for the answer of the flow instead of a 202: see callers.go.
 //
-// The other answers follow Knative's data plane contract: the Knative channel specification (data
-// plane) and CloudEvents v1.0.2, HTTP protocol binding and webhook abuse protection.
+// All other responses follow the data plane contract of the Knative channel specification, and the HTTP protocol binding and
+// webhook abuse protection of CloudEvents v1.0.2.
 //
-// A Handler knows no HTTP library. Server serves it with fasthttp, and it is an
-// http.Handler for net/http: two servers, one meaning.
+// A Handler's logic is independent of the HTTP library. Server runs it on fasthttp, and it is also an http.Handler for net/http.
+// Both behave the same.
 //
-// A panic costs only its request, which gets a 500: budget, table and a caller's place are given back in deferred calls.
+// A panic affects only its own request, which gets a 500. Deferred calls release its memory budget, table view and caller slot.
 //
 // Goroutines: one for each active connection.
 //
 // # Decisions
 //
-//   - fasthttp differs from net/http in four ways, each with a test. It does not notice a body that broke off, so the
-//     length is compared. It would read bodies before the budget is charged, so it streams them. It resolves dots and
-//     slashes, so the original path is used. It does not notice a client that has gone, so the event is stored
-//     without an answer, and the connection of a waiting caller is checked each second.
-//   - net/http takes a half-closed connection for a client that has gone, and answers 200 if the handler says
-//     nothing. So the handler answers 503 then.
-//   - Stalled uploads give way oldest first. They are taken from the waiting event's own namespace
-//     if its share is used up, and else from the namespace that holds most. So a namespace whose
-//     network broke can still send.
+//   - fasthttp differs from net/http in four ways, each covered by a test. It does not detect a truncated body, so we compare the
+//     length. It would read bodies before the budget is charged, so we make it stream them. It normalizes dots and slashes, so we
+//     use the original path. It does not detect a disconnected client, so that client's event is still stored, and we poll the
+//     connection of a waiting caller every second.
+//   - net/http treats a half-closed connection as a disconnect, and sends 200 if the handler writes nothing. The handler
+//     therefore sends an explicit 503.
+//   - When memory is short, stalled uploads are evicted, oldest first. They are taken from the waiting event's own namespace if
+//     that has used up its share, and otherwise from the namespace that holds the most. A namespace whose network failed can thus
+//     still send new events.
 package ingress

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 )
 
-// witness is a response that tells when it gets its status.
+// witness is a ResponseWriter that reports when the status is written.
 type witness struct {
 	*httptest.ResponseRecorder
 	status func(int)
@@ -53,8 +53,7 @@ func TestNo202BeforeTheEventIsDurable(t *testing.T) {
 	f.wantStored(1)
 }
 
-// The broker has it, but its word got lost: the publish is tried again, and
-// dropped there as a duplicate.
+// The broker stores the event, but its ack is lost. The publish is retried, and the broker drops the duplicate.
 func TestLostConfirmationIsNeither503NorASecondEvent(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()
@@ -68,7 +67,7 @@ func TestLostConfirmationIsNeither503NorASecondEvent(t *testing.T) {
 	f.wantStored(1)
 }
 
-// Knative: the same event posted twice is two events.
+// As in Knative, posting the same event twice stores it twice.
 func TestSameEventPostedTwiceIsTwoEvents(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()

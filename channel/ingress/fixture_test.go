@@ -25,16 +25,16 @@ import (
 )
 
 const (
-	// patience is for what must happen; what must not is not waited for.
-	patience = 20 * time.Second
+	// testTimeout limits waits for things that must happen, so it expires only in a failing test.
+	testTimeout = 20 * time.Second
 
-	limit = 4096 // bytes of an event
+	limit = 4096 // maximum event size in bytes
 	host  = "a-kn-channel.ns.svc.cluster.local"
 	group = "uid-of-a"
 )
 
-// fixture is ingress before a dispatcher. Channel ns/a has one group, which
-// nobody reads unless a test subscribes: what was accepted can be counted.
+// fixture is an ingress Handler with a dispatcher. Channel ns/a has one consumer group, which is not read unless a test
+// subscribes, so accepted events can be counted.
 type fixture struct {
 	t          testing.TB
 	memory     *membackend.Backend
@@ -44,20 +44,20 @@ type fixture struct {
 	handler    *ingress.Handler
 	url        string // "" unless serve was called
 
-	// Of setup.payloads.
+	// These are set only if setup.payloads is true.
 	payloads *faultstore.Store
 	room     *claimcheck.Checkroom
 
 	mu       sync.Mutex
-	statuses []int // as Observe was told them
+	statuses []int // response statuses reported to Observe
 }
 
-// setup may be changed before a fixture is made of it.
+// setup holds the options for newFixture.
 type setup struct {
 	store membackend.Options
-	wrap  func(backend.Backend) backend.Backend // around the faults
+	wrap  func(backend.Backend) backend.Backend // wraps the fault-injecting backend
 	bytes int64
-	// payloads has data beyond threshold go to a store.
+	// payloads enables a payload store for data above threshold.
 	payloads bool
 }
 
@@ -80,7 +80,7 @@ func newFixture(t testing.TB, edit ...func(*setup)) *fixture {
 	sender := egress.New(config)
 	d, err := channel.New(channel.Config{
 		Backend: s.wrap(f.faults), Sender: sender, Budget: f.budget, Claims: claims,
-		Key: []byte("0123456789abcdef0123456789abcdef"), Tuning: channel.Tuning{Threshold: threshold, MaxEventBytes: mostEvent},
+		Key: []byte("0123456789abcdef0123456789abcdef"), Tuning: channel.Tuning{Threshold: threshold, MaxEventBytes: maxEvent},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -88,10 +88,10 @@ func newFixture(t testing.TB, edit ...func(*setup)) *fixture {
 	f.dispatcher = d
 	f.handler = &ingress.Handler{Dispatcher: d, Budget: f.budget, MaxEventBytes: limit, Observe: f.observe}
 	if claims != nil {
-		f.handler.Payloads, f.handler.MaxBodyBytes = claims, mostStructured
+		f.handler.Payloads, f.handler.MaxBodyBytes = claims, maxStructured
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := d.Close(ctx); err != nil {
 			t.Errorf("close dispatcher: %v", err)
@@ -107,15 +107,14 @@ func aChannel() *channel.Channel {
 	return &channel.Channel{Namespace: "ns", Name: "a", Hosts: []string{host}}
 }
 
-// goneChannel was removed and has yet to be drained.
+// goneChannel returns a channel that has been removed but not yet drained.
 func goneChannel() *channel.Channel {
 	return &channel.Channel{
 		Namespace: "ns", Name: "gone", Hosts: []string{"gone-kn-channel.ns.svc.cluster.local"}, Draining: true,
 	}
 }
 
-// serve starts an HTTP server: a Server, or net/http's (see onNetHTTP). Its end
-// comes before the dispatcher's.
+// serve starts a Server, or a net/http server (see onNetHTTP). It is shut down before the dispatcher.
 func (f *fixture) serve() *fixture {
 	f.t.Helper()
 	if onNetHTTP() {
@@ -132,7 +131,7 @@ func (f *fixture) serve() *fixture {
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	f.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := errors.Join(s.Shutdown(ctx), <-done); err != nil {
 			f.t.Errorf("stop serving: %v", err)
@@ -148,7 +147,7 @@ func (f *fixture) observe(_ *channel.Channel, status, _ int, _ time.Duration) {
 	f.statuses = append(f.statuses, status)
 }
 
-// observed waits until so many requests were answered, and returns the statuses.
+// observed waits until n requests have been answered, and returns their statuses.
 func (f *fixture) observed(n int) []int {
 	f.t.Helper()
 	var seen []int
@@ -192,17 +191,17 @@ func (f *fixture) wantStored(n int64) {
 	}
 }
 
-// wantBudgetFree: what requests took, they gave back.
+// wantBudgetFree asserts that all requests have released their memory budget.
 func (f *fixture) wantBudgetFree() {
 	f.t.Helper()
 	await.For(f.t, "the budget to be free again", func() bool { return f.budget.Used() == 0 })
 }
 
-// request is a valid event in binary mode, posted by path, unless edited.
+// request returns a POST of a valid binary-mode event to /ns/a. edit may modify it.
 func request(ctx context.Context, base, body string, edit func(*http.Request)) *http.Request {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/ns/a", strings.NewReader(body))
 	if err != nil {
-		panic(err) // the test's own URL
+		panic(err) // the test built an invalid URL
 	}
 	r.Header = http.Header{
 		"Content-Type":   {"text/plain"},

@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// gate holds up each Publish until the test opens it. It tells when one has
-// come to it, and when a record has become durable.
+// gate is a backend that blocks each Publish until the test opens it. It signals when a Publish arrives, and when its record is
+// durable.
 type gate struct {
 	backend.Backend
 	came    chan struct{}
@@ -21,7 +21,7 @@ func newGate() *gate {
 	return &gate{came: make(chan struct{}, 64), open: make(chan struct{}), durable: func() {}}
 }
 
-// around is for setup.wrap.
+// around is a fixture option that installs g in front of the backend.
 func (g *gate) around(s *setup) {
 	s.wrap = func(b backend.Backend) backend.Backend {
 		g.Backend = b
@@ -45,19 +45,19 @@ func (g *gate) Publish(ctx context.Context, log string, r *backend.Record) error
 
 func wait(t *testing.T, what string, c <-chan struct{}) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	select {
 	case <-c:
 	case <-ctx.Done():
-		t.Fatalf("waited %v for %s", patience, what)
+		t.Fatalf("waited %v for %s", testTimeout, what)
 	}
 }
 
 // receive takes the next record from the log of channel ns/a.
 func (f *fixture) receive() *backend.Delivery {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	s, err := f.memory.Subscribe(ctx, "ns/a", group, backend.Options{})
 	if err != nil {

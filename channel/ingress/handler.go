@@ -27,48 +27,42 @@ const (
 	DefaultBodyRate   = 1 << 10
 )
 
-// Handler takes events for the channels of a Dispatcher. Fields are not
-// changed once it serves.
+// Handler receives events for the channels of a Dispatcher. Its fields must not be changed once it is serving.
 type Handler struct {
-	// Dispatcher has the channels and stores their events.
+	// Dispatcher provides the channels and stores their events.
 	Dispatcher *channel.Dispatcher
 	// Budget bounds the bytes of requests in memory.
 	Budget *budget.Budget
-	// MaxEventBytes bounds an event as it is stored in the log: the backend's
-	// limit, or less.
+	// MaxEventBytes limits the size of an event as stored in the log. It must not exceed the backend's limit.
 	MaxEventBytes int
-	// MaxBodyBytes bounds the body of a request that has to be in memory: every body if there are no
-	// Payloads, else only a body in structured mode. 0: MaxEventBytes.
+	// MaxBodyBytes limits request bodies that must be held in memory: all bodies if Payloads is nil, and otherwise those in
+	// structured mode. The default is MaxEventBytes.
 	MaxBodyBytes int
-	// Payloads takes in the data that is too large for the log; may be nil.
+	// Payloads stores data that is too large for the log. It may be nil.
 	Payloads event.PayloadStore
-	// BudgetWait is how long a request waits for Budget before it is
-	// refused. 0: DefaultBudgetWait.
+	// BudgetWait is how long a request waits for memory before it is refused. 0 means DefaultBudgetWait.
 	BudgetWait time.Duration
-	// Admit, if set, decides whether a sender may post to a channel. It is called before the body is read,
-	// with the request's Authorization header. The function that it returns, unless nil, is called once the
-	// event is known. A refusal is the error that Refuse makes; any other is answered with 503.
+	// Admit, if set, decides whether a sender may post to a channel. It is called with the Authorization header before the body
+	// is read. It may return a second check, which is called with the decoded event. To reject the request, return an error made
+	// by Refuse; any other error results in a 503.
 	Admit func(ctx context.Context, c *channel.Channel, authorization string) (func(*event.Event) error, error)
-	// AdmitLink, if set, may refuse a request for an answer, which needs no other right than its token.
+	// AdmitLink, if set, may reject requests to answer URLs and late-answer links, which otherwise need only their token.
 	AdmitLink func() error
-	// OwnName, if set, reports whether a host name certainly means this server. Web pages get answers only under
-	// such names: any other could be a stranger's that resolves to this server (DNS rebinding).
+	// OwnName, if set, reports whether a host name is certain to refer to this server. Browsers get answers only under such
+	// names, because an attacker could point any other name at this server (DNS rebinding).
 	OwnName func(host string) bool
 	// Entrances, if set, returns the names that the first channel of a flow may have. A sender that posts to the
 	// flow's own name is then told the right address.
 	Entrances func(flow string) []string
-	// Stopping, if set, reports whether the server will shut down soon. Answers then close their connections: a
-	// shutdown closes idle ones without notice, and a request that is just being sent on one gets no answer.
+	// Stopping, if set, reports whether the server will shut down soon. If so, each response closes its connection. Otherwise
+	// shutdown could close an idle connection just as the client sends on it, and that request would get no response.
 	Stopping func() bool
-	// BodyIdle is how long the body of a request may pause, and the reader of a link.
-	// 0: DefaultBodyIdle.
+	// BodyIdle is how long a client may stall while sending a body or downloading a payload. 0 means DefaultBodyIdle.
 	BodyIdle time.Duration
-	// BodyYield is how long the body of a request may pause while others wait for
-	// the memory that it holds. 0: DefaultBodyYield.
+	// BodyYield is how long an upload may stall while other requests wait for its memory. 0 means DefaultBodyYield.
 	BodyYield time.Duration
-	// BodyRate is how many bytes a second a body must have on average, once
-	// BodyIdle has passed: a payload of any size may take its time, and nobody
-	// keeps a place by sending a byte now and then. 0: DefaultBodyRate.
+	// BodyRate is the minimum average upload speed in bytes per second, enforced after BodyIdle has passed. A large upload can
+	// thus take as long as it needs, but a client cannot hold memory by trickling bytes. 0 means DefaultBodyRate.
 	BodyRate int64
 
 	// Observe is used in place of Observer.Requested.
@@ -80,18 +74,18 @@ type Handler struct {
 	// Deprecated: have the Dispatcher's Observer implement Observer.
 	Stored func(c *channel.Channel, e *event.Event, start time.Time)
 
-	secretLogged atomic.Int64 // the second in which the log was last told of a webhook's secret
+	secretLogged atomic.Int64 // Unix second of the last log message about an unusable webhook secret
 }
 
 func (h *Handler) isStopping() bool { return h.Stopping != nil && h.Stopping() }
 
-// Observer is a Dispatcher's Observer that is also told of requests. It is optional.
+// Observer is an optional interface that a Dispatcher's Observer can implement to be notified of requests.
 type Observer interface {
 	channel.Observer
-	// Requested is called once for each request, except about an answer: with its channel, nil if there is none; the status
-	// of the answer, 499 if the client had gone; the bytes of its body; and how long it took.
+	// Requested is called once per request, except for requests that fetch or post an answer. c is nil if no channel matched.
+	// status is the response status, or 499 if the client disconnected. bytes is the size of the request body.
 	Requested(c *channel.Channel, status, bytes int, took time.Duration)
-	// Accepted is called for each event that is durable now, with the time at which its request began.
+	// Accepted is called once an event is stored durably. start is when its request began.
 	Accepted(c *channel.Channel, e *event.Event, start time.Time)
 }
 
@@ -119,17 +113,17 @@ const statusClientGone = 499
 type request interface {
 	Method() string
 	Host() string
-	// Path is as it was sent, but for its percent-encoding.
+	// Path returns the path, percent-decoded but not normalized.
 	Path() string
-	// Query is as it was sent.
+	// Query returns the raw query string.
 	Query() string
-	// Length of the body, negative if the client did not tell.
+	// Length returns the declared length of the body, or a negative number if it is unknown.
 	Length() int64
 	Fields(yield func(name, value string) bool)
 	// Field returns the values of a header, with commas between them.
 	Field(name string) string
 	Body() io.Reader
-	// ReadUntil bounds the reading of the body; zero: it is over.
+	// ReadUntil sets the deadline for reading the body. The zero time means that reading has finished.
 	ReadUntil(t time.Time)
 	// Context ends when nobody waits for the answer any more.
 	Context() context.Context
@@ -138,23 +132,23 @@ type request interface {
 // answer is the response that the server is to send.
 type answer struct {
 	status     int
-	text       string // "" for none
+	text       string // the response body, if any
 	retryAfter time.Duration
-	// closing: the connection is of no further use.
+	// closing closes the connection after the response.
 	closing bool
-	// allow tells the methods; handshake that anyone may send at any rate.
+	// allow adds the Allow header. handshake adds the WebHook-Allowed-* headers, permitting any origin and rate.
 	allow, handshake bool
-	// page: text is HTML.
+	// page is true if text is HTML.
 	page bool
-	// repeat is the RepeatHeader.
+	// repeat sets the RepeatHeader.
 	repeat bool
-	// run is the RunHeader.
+	// run is the value of the RunHeader.
 	run string
 	// location is where a redirect leads.
 	location string
-	// exact: no end of line follows the text.
+	// exact omits the newline after text.
 	exact bool
-	// waiter, if set, makes the response in place of all the above.
+	// waiter, if set, produces the response, and the other fields are ignored.
 	waiter *waiter
 }
 
@@ -167,41 +161,40 @@ func (a *answer) body() string {
 
 const allowed = http.MethodPost + ", " + http.MethodOptions
 
-// drained is the most of a refused request's body that is read for the sake of its
-// connection; both servers do so.
+// drained is the size of the largest refused body that both servers read and discard in order to reuse the connection.
 const drained = 64 << 10
 
-// exchange is one request on its way through the Handler.
+// exchange holds the state of one request in the Handler.
 type exchange struct {
 	*Handler
 	request request
 	start   time.Time
-	channel *channel.Channel // nil until it was resolved
-	view    *channel.View    // in which it was; not held
-	bytes   int              // of the body, as far as it was read
-	unread  bool             // more of the body was not than is worth reading
-	atLink  bool             // the request is for the link of a late answer
+	channel *channel.Channel // nil until resolved
+	view    *channel.View    // the table view in which channel was resolved; already released
+	bytes   int              // body bytes read so far
+	unread  bool             // too much of the body is unread to drain it
+	atLink  bool             // the request is for a late-answer link
 	waiter  *waiter          // nil unless the client wants the flow's answer
-	remark  string           // why its preference is ignored
+	remark  string           // tells the client why "Prefer: wait" was ignored
 	repeat  bool             // the event has been accepted before
-	run     string           // the RunHeader
+	run     string           // value of the RunHeader
 }
 
-// handle makes the answer to a request.
+// handle processes a request and returns the response to send.
 func (h *Handler) handle(r request) (a answer) {
 	x := exchange{Handler: h, request: r, start: time.Now()}
-	defer x.contain(&a) // a panic of the Observer
+	defer x.contain(&a) // recovers from a panic in the Observer
 	a = x.serve()
-	if a.status != 0 && !x.atLink { // requests about answers bring no new event
+	if a.status != 0 && !x.atLink { // fetching or posting an answer does not count as a new event
 		h.requested(x.channel, a.status, x.bytes, x.start)
 	}
 	return a
 }
 
-// internalError answers a request that has panicked. Its event may be stored or not.
+// internalError is the response after a panic. The event may or may not have been stored.
 var internalError = answer{status: http.StatusInternalServerError, text: panics.ErrInternal.Error(), closing: true}
 
-// contain turns a panic into the answer. It must be deferred.
+// contain recovers from a panic and sets *a to a 500 response. It must be deferred.
 func (x *exchange) contain(a *answer) {
 	v := recover()
 	if v == nil {
@@ -247,7 +240,7 @@ func (x *exchange) serve() (a answer) {
 	return answer{status: http.StatusAccepted, text: x.remark, repeat: x.repeat, run: x.run, waiter: x.waiter}
 }
 
-// accept returns nil when the event is durable.
+// accept reads and stores the request's event. It returns nil once the event is durable.
 func (x *exchange) accept() error {
 	x.unread = x.request.Length() < 0 || x.request.Length() > drained
 	if err := x.findChannel(); err != nil {
@@ -282,7 +275,7 @@ func (x *exchange) accept() error {
 	return x.enter(e, b, wish, allows)
 }
 
-// enter stores the event of a body, if its sender may send it.
+// enter authorizes a decoded event and stores it.
 func (x *exchange) enter(e *event.Event, b *body, w wish, allows func(*event.Event) error) error {
 	if allows != nil {
 		if err := allows(e); err != nil {
@@ -303,8 +296,8 @@ func (x *exchange) enter(e *event.Event, b *body, w wish, allows func(*event.Eve
 	return x.publish(entering)
 }
 
-// findChannel holds the table only for a moment. While a client takes its time to send, that would keep alive removed
-// channels and steps.
+// findChannel resolves the request's channel. It releases the table view immediately, because holding it during a slow upload
+// would keep removed channels and steps alive.
 func (x *exchange) findChannel() error {
 	view := x.Dispatcher.Hold()
 	defer view.Release()
@@ -315,7 +308,7 @@ func (x *exchange) findChannel() error {
 	return err
 }
 
-// fit makes e fit into a record: large data goes to the store for payloads.
+// fit makes e fit in a log record by moving large data to the payload store.
 func (x *exchange) fit(e *event.Event, b *body) error {
 	size, large := event.RecordSize(e), x.Payloads != nil && (b.more || len(e.Data) > x.Payloads.Threshold())
 	if large {
@@ -327,13 +320,13 @@ func (x *exchange) fit(e *event.Event, b *body) error {
 	if large {
 		return x.store(e, b)
 	}
-	if x.channel.KeepsInput && gunzip.Is(e.ContentEncoding()) { // it may become a large file
+	if x.channel.KeepsInput && gunzip.Is(e.ContentEncoding()) { // the decompressed input may need the payload store
 		return x.Dispatcher.PayloadRoom(x.channel, -1)
 	}
 	return nil
 }
 
-// admit asks whether the sender may be heard at all.
+// admit calls Handler.Admit, if set, with the request's Authorization header.
 func (x *exchange) admit() (func(*event.Event) error, error) {
 	if x.Admit == nil {
 		return nil, nil
@@ -351,7 +344,7 @@ func (x *exchange) admit() (func(*event.Event) error, error) {
 // limits returns how many bytes of a request's body may be in memory, and how many are accepted at all.
 func (x *exchange) limits() (memory int, all int64) {
 	memory = cmp.Or(x.MaxBodyBytes, x.MaxEventBytes)
-	if x.channel != nil && !x.atLink && (x.channel.Webhook != nil || x.inflates()) { // nothing of these is stored unread
+	if x.channel != nil && !x.atLink && (x.channel.Webhook != nil || x.inflates()) { // verified or inflated in memory, never streamed
 		memory = min(memory, workflow.MaxData)
 		return memory, int64(memory)
 	}
@@ -378,7 +371,7 @@ func (x *exchange) event(b *body) (*event.Event, error) {
 	return event.FromHTTP(x.request.Fields, data)
 }
 
-// publish looks for the channel again if the table has changed meanwhile.
+// publish stores the event. It resolves the channel again if the table has changed since findChannel.
 func (x *exchange) publish(e *event.Event) error {
 	view := x.Dispatcher.Hold()
 	defer view.Release()

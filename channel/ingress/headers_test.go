@@ -64,8 +64,7 @@ func TestHeadersThatTravelAndThoseThatDoNot(t *testing.T) {
 	}
 }
 
-// Data stays as it was compressed, and who gets it can tell. What must be read to be
-// understood cannot be compressed.
+// Compressed data is delivered unchanged, with its Content-Encoding. A structured event must be parsed, so it may not be compressed.
 func TestCompressedDataArrivesWithItsEncoding(t *testing.T) {
 	t.Parallel()
 	var zipped bytes.Buffer
@@ -85,8 +84,7 @@ func TestCompressedDataArrivesWithItsEncoding(t *testing.T) {
 	}).want(t, http.StatusUnsupportedMediaType, "", "uncompressed", "binary mode")
 }
 
-// What a client must not say does not even reach the log, where it would be
-// believed.
+// Internal headers sent by a client must not reach the log, where they would be trusted.
 func TestInternalHeadersFromOutsideDoNotReachTheLog(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()

@@ -18,31 +18,31 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// A request says in the query of the link what it wants, as most systems that call back can be given nothing but a URL.
-// Other parameters are ignored unless they look misspelt: mail programs add their own.
+// Options for a late-answer link are query parameters, because most systems that call back can be configured only with a URL.
+// Unknown parameters are ignored unless they look like typos, since email clients add their own.
 const (
 	failedParameter = "failed"
 	withinParameter = "within"
 )
 
-// linkRequest is the query of a request for a link.
+// linkRequest holds the parsed query parameters of a late-answer link.
 type linkRequest struct {
 	choice string
 	failed bool
 	within time.Duration
 }
 
-// linkPage is the content of a link's page, beside its sentence.
+// linkPage holds what a link's HTML page shows below its status message.
 type linkPage struct {
 	text    string
 	buttons []button
 }
 
-// button posts to the page's own address, with another query unless that is "".
+// button is a form button that posts to the page's own URL. query, if not empty, replaces the URL's query.
 type button struct{ label, query string }
 
-// lateAnswer serves the link that a step was given for its late answer. Only a POST or PUT answers: mail scanners open
-// every link, so a GET shows a page with a button.
+// lateAnswer serves the link that a step was given for its late answer. Only POST and PUT submit an answer. A GET just shows a
+// page with a button, because email scanners open every link.
 func (x *exchange) lateAnswer() answer {
 	var page linkPage
 	a, err := x.openLink(&page)
@@ -120,7 +120,7 @@ func (x *exchange) openLink(page *linkPage) (answer, error) {
 	return answer{status: http.StatusAccepted, text: text}, x.postAnswer(link, want.choice)
 }
 
-// checkChoice refuses all but the named choices, if the step has named some. It reads no body.
+// checkChoice rejects anything but the step's declared choices, if it has declared any. It does not read the body.
 func (x *exchange) checkChoice(link *channel.Link, want linkRequest) error {
 	named := link.Choices()
 	switch {
@@ -154,7 +154,7 @@ func (want linkRequest) buttons(link *channel.Link) (all []button) {
 	return all
 }
 
-// postAnswer stores the request's event or plain data, or else the choice, as the answer.
+// postAnswer stores the late answer. That is the event or plain data in the body or, if the body is empty, the choice in the URL.
 func (x *exchange) postAnswer(link *channel.Link, chosen string) error {
 	b, err := x.read()
 	if err != nil {
@@ -216,9 +216,9 @@ func (x *exchange) postFailure(link *channel.Link) error {
 	return x.Dispatcher.ReportFailure(x.request.Context(), link, strings.Join(strings.Fields(reason), " "))
 }
 
-// linkRequestOf reads the query of a link. The error is a refusal.
+// linkRequestOf parses the query of a link. Errors are of type refusal.
 func linkRequestOf(query string) (want linkRequest, err error) {
-	values, _ := url.ParseQuery(query) // it still returns the readable parameters
+	values, _ := url.ParseQuery(query) // on error, the valid parameters are still returned
 	given := func(name string) bool { return values.Has(name) || strings.Contains("&"+query, "&"+name+"=") }
 	bad := func(text string) (linkRequest, error) {
 		return want, refusal{status: http.StatusBadRequest, text: text}
@@ -246,8 +246,8 @@ func linkRequestOf(query string) (want linkRequest, err error) {
 	return want, nil
 }
 
-// meantParameter returns the parameter of links that a name resembles, or "". To ignore a misspelt one would let the event
-// go on as a success. Two edits would be too many: mailid is no misspelling of failed.
+// meantParameter returns the link parameter that name resembles, or "". Ignoring a typo would let the event continue as a
+// success. Only one edit is allowed, because with two, "mailid" would count as a typo of "failed".
 func meantParameter(name, value string) string {
 	name = strings.ToLower(name)
 	if name == "fail" || name == "failure" || name == "error" && value != "" {
@@ -261,10 +261,10 @@ func meantParameter(name, value string) string {
 	return ""
 }
 
-// linkPolicy lets the page of a link load nothing, run nothing, and appear in no frame.
+// linkPolicy is the Content-Security-Policy of a link's page. It forbids external resources, scripts and framing.
 const linkPolicy = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 
-// render returns the page, which begins with a sentence.
+// render returns the page's HTML, with sentence at the top.
 func (p *linkPage) render(sentence string) string {
 	var rest strings.Builder
 	if p.text != "" {

@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// asking returns a fixture whose step promises its answers within a time, with further headers. link posts an event, and returns the path of
-// its link; went has what the step's reply gets.
+// asking returns a fixture whose step promises a late answer within the given time, adding fields to its response header. link
+// posts an event and returns the path of its late-answer link. went receives what reaches the step's reply address.
 func asking(t *testing.T, within string, fields ...string) (f *fixture, link func() string, went <-chan string) {
 	t.Helper()
 	links, replies := make(chan string, 8), make(chan string, 8)
@@ -35,7 +35,7 @@ func asking(t *testing.T, within string, fields ...string) (f *fixture, link fun
 	}))
 	t.Cleanup(server.Close)
 	f = newFixture(t, withPayloads, func(s *setup) { s.bytes = 64 << 20 }).serve()
-	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: mostEvent, AnswerBase: "https://outside.example"}); err != nil {
+	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: maxEvent, AnswerBase: "https://outside.example"}); err != nil {
 		t.Fatal(err)
 	}
 	c := aChannel()
@@ -60,7 +60,7 @@ func next(t *testing.T, from <-chan string) string {
 	select {
 	case s := <-from:
 		return s
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("nothing came")
 		return ""
 	}

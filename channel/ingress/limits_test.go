@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// unread fails the test when the body that it is gets read.
+// unread is a request body that fails the test if it is read.
 type unread struct{ t *testing.T }
 
 func (u unread) Read([]byte) (int, error) {
@@ -25,8 +25,8 @@ func (u unread) Read([]byte) (int, error) {
 func TestBodyThatIsAnnouncedAsTooLargeIsNeverSent(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()
-	// It is our word that counts, not that none comes for a while.
-	client := &http.Client{Transport: &http.Transport{ExpectContinueTimeout: patience, DisableKeepAlives: true}}
+	// Use a long timeout, so that the client waits for the server's response instead of sending the body anyway.
+	client := &http.Client{Transport: &http.Transport{ExpectContinueTimeout: testTimeout, DisableKeepAlives: true}}
 	r := request(context.Background(), f.url, "", with("Expect", "100-continue"))
 	r.Body, r.ContentLength = io.NopCloser(unread{t}), limit+1
 	res, err := client.Do(r)
@@ -42,7 +42,7 @@ func TestBodyOfUnknownLengthIsRefusedAsSoonAsItIsTooLarge(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()
 	c := f.dial()
-	// The chunk goes one byte beyond the limit, and there is no end to it.
+	// Send one byte more than the limit, and never finish the chunk.
 	fmt.Fprintf(c, "POST /ns/a HTTP/1.1\r\nHost: x\r\nce-specversion: 1.0\r\nce-id: 1\r\nce-source: s\r\nce-type: t\r\n"+
 		"Transfer-Encoding: chunked\r\n\r\n%x\r\n%s", 1<<20, strings.Repeat("x", limit+1))
 	res, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -54,7 +54,7 @@ func TestBodyOfUnknownLengthIsRefusedAsSoonAsItIsTooLarge(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// A client that is still sending must be able to read why nobody listens.
+// A client that is still sending must be able to read the error response.
 func TestHeaderThatIsTooLargeIsAnsweredAndNotReset(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()
@@ -68,7 +68,7 @@ func TestHeaderThatIsTooLargeIsAnsweredAndNotReset(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// Each mode lets in what the other does: what comes as JSON leaves as headers.
+// Both modes need the same limit, because attributes that arrive as JSON are forwarded as headers.
 func TestAttributesHaveOneLimitInBothModes(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(s *setup) { s.store.MaxRecordBytes = 1 << 20 })
@@ -93,7 +93,7 @@ func TestMalformedRequestIsAnsweredAndNotReset(t *testing.T) {
 	}
 }
 
-// dial opens a connection that sends what it is told to and no more.
+// dial opens a raw connection to the server.
 func (f *fixture) dial() net.Conn {
 	f.t.Helper()
 	c, err := net.Dial("tcp", strings.TrimPrefix(f.url, "http://"))
@@ -101,13 +101,13 @@ func (f *fixture) dial() net.Conn {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { c.Close() })
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		f.t.Fatal(err)
 	}
 	return c
 }
 
-// The event is what must fit, with its attributes: the log stores both.
+// The size limit covers data and attributes together, because the log stores both.
 func TestAttributesCountAgainstTheLimit(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()
@@ -126,7 +126,7 @@ func TestLimitOfTheBackendIsNamedToo(t *testing.T) {
 	f.wantStored(0)
 }
 
-// Bodies of every size around those of the buffers arrive whole.
+// Bodies with sizes near the buffer boundaries arrive intact.
 func TestBodyArrivesWholeWhateverItsLength(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(s *setup) { s.store.MaxRecordBytes = 1 << 20 })

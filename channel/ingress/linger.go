@@ -8,21 +8,20 @@ import (
 	"time"
 )
 
-// A client that is refused in the middle of its request still sends. If the connection
-// were closed with some of that unread, the system would answer it with a reset, and
-// a reset takes the answer away from a client that has yet to read it (RFC 9112, 9.6).
+// A client that is refused in the middle of its request keeps sending. Closing the connection with unread input makes the OS send
+// a reset, which can destroy the response before the client has read it (RFC 9112, 9.6).
 //
-//	answer --> close our half --> discard the input: to its end, or for lingerMost --> close
+//	answer --> close our half --> discard input until EOF or maxLinger --> close
 const (
-	lingerMost  = 5 * time.Second
-	lingerPause = time.Second // how long the client may send nothing
+	maxLinger   = 5 * time.Second
+	lingerPause = time.Second // idle timeout while discarding input
 )
 
-// lingering counts the connections that the server has let go of and that are not closed yet:
-// refused clients, and requests that wait for long.
+// lingering counts the connections that fasthttp has released but that are still open: those of refused clients, and of requests
+// that wait a long time for an answer.
 type lingering struct{ conns sync.WaitGroup }
 
-// linger makes Close wait for the client. The goroutine that serves the connection calls it.
+// linger makes Close drain the client's input first. It must be called from the goroutine that serves the connection.
 func (c *clientConn) linger() {
 	if !c.sending {
 		c.sending = true
@@ -40,7 +39,7 @@ func (c *clientConn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite closes our half, if the connection has two.
+// CloseWrite shuts down the writing side, if the connection supports that.
 func (c *clientConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -51,7 +50,7 @@ func (c *clientConn) CloseWrite() error {
 // linger reads and discards the client's remaining input.
 func linger(from io.Reader, readUntil func(time.Time)) {
 	var b [8 << 10]byte
-	for end := time.Now().Add(lingerMost); time.Now().Before(end); {
+	for end := time.Now().Add(maxLinger); time.Now().Before(end); {
 		readUntil(time.Now().Add(lingerPause))
 		if _, err := from.Read(b[:]); err != nil {
 			return

@@ -19,8 +19,8 @@ import (
 // HandleLinks makes h serve the GET and HEAD requests for paths that begin with
 // prefix. It must be called before Serve.
 //
-// After such a request net/http serves its connection, including events, which the same Handler
-// takes. net/http knows ranges, and can cut a stream.
+// The first such request moves its connection to net/http, which supports range requests and can abort a stream. Later events on
+// that connection still reach the same Handler.
 //
 //	connection --> fasthttp: POST, POST, ... GET /claims/... --+
 //	                                                           | with the bytes already read
@@ -41,8 +41,7 @@ func (s *Server) HandleLinks(prefix string, h http.Handler) {
 	}
 }
 
-// WithLinks returns a handler for a server of net/http: links serves the GET and HEAD requests for
-// paths that begin with prefix, and events all others.
+// WithLinks returns a net/http handler that routes GET and HEAD requests under prefix to links, and everything else to events.
 func WithLinks(events http.Handler, prefix string, links http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if asksForLink(r.Method, r.URL.Path, prefix) {
@@ -63,7 +62,7 @@ const chunked = -1
 // links serves the connections that were handed over to net/http.
 type links struct {
 	prefix string
-	idle   time.Duration // how long a reader may take for the next bytes
+	idle   time.Duration // how long a client may stall while downloading
 	server http.Server
 	handed chan net.Conn
 	closed chan struct{}
@@ -71,13 +70,12 @@ type links struct {
 	serve  sync.WaitGroup
 }
 
-// take hands the connection of a request for a link over to net/http. It returns false if the
-// request is for something else.
+// take hands the connection over to net/http if the request is for a link, and reports whether it did.
 func (l *links) take(ctx *fasthttp.RequestCtx) bool {
 	if l == nil || !asksForLink(view(ctx.Method()), (*fastRequest)(ctx).Path(), l.prefix) {
 		return false
 	}
-	// fasthttp may have read part of a body. Requests for links have none.
+	// A request with a body cannot be handed over, as fasthttp may have read part of it. Valid link requests have no body.
 	if n := ctx.Request.Header.ContentLength(); n > 0 || n == chunked {
 		return false
 	}
@@ -127,12 +125,11 @@ func (l *linkListener) Close() error {
 	return nil
 }
 
-// Addr is not known: connections come from the Server's own listener.
+// Addr returns a placeholder, because connections come from the Server's own listener.
 func (*linkListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// givenConn is a connection that was handed over. It first repeats the request, which fasthttp had
-// read already. Its client may take any time for a whole payload, but must keep reading, as a
-// block of it is held in memory.
+// givenConn is a connection taken over from fasthttp. Read first replays the request header that fasthttp consumed. Each Write
+// has an idle timeout: a download may take any time, but must not stall, because it holds a block of the payload in memory.
 type givenConn struct {
 	net.Conn
 	head []byte

@@ -35,7 +35,7 @@ func serveLinks(t *testing.T, text string) (f *fixture, address string) {
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := errors.Join(s.Shutdown(ctx), <-done); err != nil {
 			t.Errorf("stop serving: %v", err)
@@ -53,16 +53,16 @@ func TestLinksAndEventsShareAConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	answers := bufio.NewReader(c)
 	const event = "POST /ns/a HTTP/1.1\r\nHost: x\r\nCe-Id: 1\r\nCe-Source: /s\r\nCe-Type: t\r\nCe-Specversion: 1.0\r\nContent-Length: 2\r\n\r\nhi"
 	for i, tt := range []struct {
 		request, body string
 		status        int
 	}{
-		{event, "", 202}, // by fasthttp
+		{event, "", 202}, // served by fasthttp
 		{"GET /claims/x HTTP/1.1\r\nHost: x\r\nRange: bytes=2-4\r\n\r\n", "234", 206},
-		{event, "", 202}, // by net/http
+		{event, "", 202}, // served by net/http
 		{"HEAD /claims/x HTTP/1.1\r\nHost: x\r\n\r\n", "", 200},
 		{"GET /claims/x HTTP/1.1\r\nHost: x\r\n\r\n", "0123456789", 200},
 		{"GET /ns/a HTTP/1.1\r\nHost: x\r\n\r\n", "want POST, with an event\n", 405},
@@ -90,7 +90,7 @@ func TestRequestsSentAheadOfALinksAnswerAreAnsweredInOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	const n = 20
 	go func() {
 		_, _ = io.WriteString(c, strings.Repeat("GET /claims/x HTTP/1.1\r\nHost: x\r\n\r\n", n))
@@ -168,7 +168,7 @@ func TestManyReadLinksAtOnce(t *testing.T) {
 	wg.Wait()
 }
 
-// It asks for a payload and does not read it.
+// The client requests a payload and never reads it.
 func TestReaderOfALinkThatStopsReadingIsCutOff(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -181,7 +181,7 @@ func TestReaderOfALinkThatStopsReadingIsCutOff(t *testing.T) {
 	cut := make(chan struct{})
 	s.HandleLinks("/claims/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		defer close(cut)
-		for b := make([]byte, 64<<10); ; { // without end
+		for b := make([]byte, 64<<10); ; { // an endless response
 			if _, err := w.Write(b); err != nil {
 				return
 			}
@@ -190,7 +190,7 @@ func TestReaderOfALinkThatStopsReadingIsCutOff(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := errors.Join(s.Shutdown(ctx), <-done); err != nil {
 			t.Errorf("stop serving: %v", err)

@@ -16,9 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// A connection of fasthttp has 36 KiB of buffers while its request is served. So a request that has to wait for
-// long takes its connection out of the server, which frees them, and closes it after the response. Beside such a
-// wait a new connection costs little.
+// fasthttp holds 36 KiB of buffers per connection while it serves a request. To free them, a request that waits longer than
+// shortWait hijacks its connection, and closes it after the response. Reconnecting is cheap compared with such a wait.
 const (
 	shortWait = 100 * time.Millisecond
 	// shortBody is the largest response that is copied into the server's buffers.
@@ -43,18 +42,18 @@ func (s *Server) respond(ctx *fasthttp.RequestCtx, w *waiter) {
 	}
 	conn, ours := ctx.Conn(), make(chan struct{})
 	ctx.HijackSetNoResponse(true)
-	ctx.Hijack(func(net.Conn) { close(ours) }) // that connection would keep the buffers
+	ctx.Hijack(func(net.Conn) { close(ours) }) // ignore fasthttp's wrapper, which would retain the buffers
 	later = true
 	s.lingering.conns.Go(func() { s.respondLater(conn, ours, w, r) })
 }
 
-// respondLater sends r, or waits for the response if r is nil. conn may be used once ours is closed.
+// respondLater sends r on a hijacked connection, first waiting for the response if r is nil. ours is closed once conn is usable.
 func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r *http.Response) {
 	defer conn.Close()
 	defer w.close()
 	log, background := s.handler.Dispatcher.Logger, context.Background()
 	if r == nil && panics.Contain(log, func() error {
-		for !w.await(background, time.Now().Add(leftEvery)) && !hasLeft(conn, ours) {
+		for !w.await(background, time.Now().Add(disconnectPollInterval)) && !hasLeft(conn, ours) {
 		}
 		r = w.response(background)
 		return nil
@@ -66,22 +65,22 @@ func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r 
 	case <-time.After(writeTimeout): // the server could not send earlier responses, and has closed the connection
 	}
 	r.Close = true
-	// If this fails, the client has left, or sees a body that is too short.
+	// Errors are ignored: either the client is gone, or it will notice the truncated body.
 	_ = panics.Contain(log, func() error {
 		defer r.Body.Close()
-		r.Body = io.NopCloser(r.Body) // Write closes it, but not after a panic
-		// Without a buffer each header takes four system calls. Its ReadFrom is hidden, which would cut a large body into small pieces.
+		r.Body = io.NopCloser(r.Body) // we close the body ourselves, since r.Write does not after a panic
+		// Unbuffered, each header takes four system calls. Hide bufio's ReadFrom, which would write a large body in small pieces.
 		out := bufio.NewWriter(&givenConn{Conn: conn, idle: cmp.Or(s.handler.BodyIdle, DefaultBodyIdle)})
 		return errors.Join(r.Write(struct{ io.Writer }{out}), out.Flush())
 	})
 }
 
-// leftEvery is how often the connection of a waiting request is checked. A blocked read would notice its end at once,
-// but takes a second goroutine for each request.
-const leftEvery = time.Second
+// disconnectPollInterval is how often a waiting request checks whether its client has disconnected. A blocking read would notice
+// immediately, but would need a second goroutine per request.
+const disconnectPollInterval = time.Second
 
-// hasLeft reports whether the client has closed the connection, or its half of it. Further input is discarded, as the
-// connection is closed after the response.
+// hasLeft reports whether the client has closed or half-closed the connection. It discards any further input, as the connection
+// is closed after the response.
 func hasLeft(conn net.Conn, ours <-chan struct{}) bool {
 	select {
 	case <-ours:
@@ -98,7 +97,7 @@ func hasLeft(conn net.Conn, ours <-chan struct{}) bool {
 func copyResponse(ctx *fasthttp.RequestCtx, r *http.Response) {
 	defer r.Body.Close()
 	if _, err := io.Copy(ctx, r.Body); err != nil {
-		ctx.Conn().Close() // no status would be true
+		ctx.Conn().Close() // abort, because any status code would be misleading
 		return
 	}
 	ctx.SetStatusCode(r.StatusCode)

@@ -9,20 +9,19 @@ import (
 	"go.uber.org/goleak"
 )
 
-// netHTTP is set in a process that runs all tests on net/http's server.
+// netHTTP is the environment variable that makes all tests use net/http's server.
 const netHTTP = "SIDESTEP_TEST_INGRESS_NETHTTP"
 
 func onNetHTTP() bool { return os.Getenv(netHTTP) != "" }
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m,
-		// One sleeps for 10 s before it sees that its server has ended, the
-		// other keeps the date for the process.
+		// fasthttp's worker pool sleeps for 10 s before it notices a shutdown, and its date updater never exits.
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }
 
-// client does not keep connections: none outlives its test.
+// client disables keep-alives, so that no connection outlives its test.
 var client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 
 // TestNetHTTPServesTheSame runs every test again on net/http's server.

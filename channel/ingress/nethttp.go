@@ -26,7 +26,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if a.waiter != nil {
 		waiter := a.waiter
-		n.ReadUntil(time.Time{}) // or the server would end the request's context while it waits
+		n.ReadUntil(time.Time{}) // an expiring read deadline would cancel the request's context during the wait
 		answering := func(w http.ResponseWriter, r *http.Request) { respond(w, r, waiter) }
 		panics.Handler(h.Dispatcher.Logger, http.HandlerFunc(answering)).ServeHTTP(w, r)
 		return
@@ -48,7 +48,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		header.Set("Content-Type", "text/plain; charset=utf-8")
 	}
 	header.Set("X-Content-Type-Options", "nosniff")
-	// So that the client knows where the answer ends while we linger.
+	// With Content-Length, the client can finish reading the response while we still drain its request.
 	header.Set("Content-Length", strconv.Itoa(len(a.body())))
 	w.WriteHeader(a.status)
 	_, _ = io.WriteString(w, a.body())
@@ -64,18 +64,18 @@ func respond(w http.ResponseWriter, r *http.Request, waiter *waiter) {
 	response := waiter.response(r.Context())
 	defer response.Body.Close()
 	header := w.Header()
-	header["Content-Type"] = nil // an event without one gets none by guessing
+	header["Content-Type"] = nil // disable content sniffing for events without a content type
 	maps.Copy(header, response.Header)
 	if response.StatusCode != http.StatusNoContent {
 		header.Set("Content-Length", strconv.FormatInt(response.ContentLength, 10))
 	}
 	w.WriteHeader(response.StatusCode)
 	if _, err := io.Copy(w, response.Body); err != nil {
-		panic(http.ErrAbortHandler) // so that the client does not take a part for the whole
+		panic(http.ErrAbortHandler) // abort, so that the client does not mistake a truncated body for a complete one
 	}
 }
 
-// fields yields the headers of an answer, except the headers of its text.
+// fields yields the response headers, except those that describe a plain text body.
 func (a *answer) fields(yield func(name, value string) bool) {
 	if a.allow && !yield("Allow", allowed) {
 		return
@@ -104,11 +104,11 @@ func (a *answer) fields(yield func(name, value string) bool) {
 	}
 }
 
-// netRequest is a request of net/http's server.
+// netRequest implements request for net/http.
 type netRequest struct {
 	r         *http.Request
 	w         http.ResponseWriter
-	unbounded atomic.Bool // there is no connection, as in a recorder
+	unbounded atomic.Bool // deadlines are unsupported, as with httptest.ResponseRecorder
 }
 
 func (n *netRequest) Method() string           { return n.r.Method }

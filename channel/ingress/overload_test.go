@@ -59,12 +59,12 @@ func TestBackendThatTakesNothingIs503AndSaysWhenToComeAgain(t *testing.T) {
 	}
 }
 
-// A full backend refuses before the body is taken in.
+// If the backend is full, the request is refused before its body is read.
 func TestFullBackendIsToldBeforeTheBodyIsRead(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(s *setup) { s.store.MaxBytes = 100 }).serve()
 	f.post(strings.Repeat("x", 100), nil).want(t, http.StatusAccepted, "")
-	f.handler.Budget.Force(f.budget.Total()) // reading would have to wait
+	f.handler.Budget.Force(f.budget.Total()) // exhaust the budget, so that reading the body would block
 	defer f.handler.Budget.Release(f.budget.Total())
 	f.post("data", nil).want(t, http.StatusServiceUnavailable, "5", "full")
 	f.wantStored(1)
@@ -124,8 +124,7 @@ func TestBudgetThatBecomesFreeInTimeLetsTheEventIn(t *testing.T) {
 	})
 }
 
-// A body of unknown length is charged as it grows: at no time is there more
-// memory in use than was charged.
+// A body of unknown length is charged to the budget as it grows, so it never uses more memory than was charged.
 func TestBudgetRunsOutInTheMiddleOfABody(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(s *setup) { s.bytes = 10 << 10 })

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// paced is a body with a minimum speed. An upload of 5 GiB over a slow line takes hours and must
-// not be cut, but a client that sends a byte now and then is.
+// paced is a body reader that enforces a minimum speed. A fixed timeout would not do: a 5 GiB upload over a slow link may take
+// hours, yet a client that trickles bytes must be cut off.
 //
 //	deadline of a read = the sooner of  now + idle
 //	                                    start + idle + bytes / rate
@@ -18,17 +18,17 @@ type paced struct {
 	from    io.Reader
 	request request
 	upload  *budget.Upload
-	length  int64 // negative: not known
+	length  int64 // negative if unknown
 	idle    time.Duration
 	rate    int64
 	reads   int
-	start   time.Time // of the first read that was not free
-	until   time.Time // the deadline that is set
+	start   time.Time // when the deadline was first extended
+	until   time.Time // the current read deadline
 	n       int64
 }
 
-// freeReads is how many reads use the deadline that the server has set, which saves looking at the
-// clock. Most bodies need two: the first returns all data and the second the end.
+// freeReads is how many reads use the server's initial deadline, which avoids reading the clock. Most bodies need two reads: one
+// for the data and one for EOF.
 const freeReads = 2
 
 // pace wraps the request's body so that the Handler's limits apply. The server has set the first
@@ -59,13 +59,13 @@ func (p *paced) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// extend moves the deadline, unless it would change by little.
+// extend moves the read deadline forward, skipping small changes.
 func (p *paced) extend(now time.Time) {
 	if p.start.IsZero() {
 		p.start = now
 	}
 	until := now.Add(p.idle)
-	// In this order, or else a large number of bytes exceeds a Duration.
+	// Divide first, or a large byte count would overflow a Duration.
 	earned := time.Duration(float64(p.n) / float64(p.rate) * float64(time.Second))
 	if last := p.start.Add(p.idle + earned); earned >= 0 && last.Before(until) {
 		until = last

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// In these tests time passes in pauses of the test's; what is checked is what came of
-// them, and not how long anything took.
+// These tests sleep in real time, but assert only on outcomes, never on durations.
 
 func TestUploadGoesOnForAsLongAsBytesKeepComing(t *testing.T) {
 	t.Parallel()
@@ -29,7 +28,7 @@ func TestUploadGoesOnForAsLongAsBytesKeepComing(t *testing.T) {
 			body := bytesOf(1, n)
 			c := f.dial()
 			fmt.Fprint(c, head+begin(n))
-			// 20 parts, 3 s in all: longer than any pause may be.
+			// The 20 parts take 3 s in total, which is longer than the idle timeout.
 			for i := range 20 {
 				time.Sleep(150 * time.Millisecond)
 				if _, err := c.Write(body[i*n/20 : (i+1)*n/20]); err != nil {
@@ -70,7 +69,7 @@ func TestUploadThatStopsIsRefusedAndLeavesNothing(t *testing.T) {
 	}
 }
 
-// A byte now and then keeps no place.
+// A client cannot keep an upload alive by sending an occasional byte.
 func TestUploadThatTricklesIsRefused(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads)
@@ -95,7 +94,7 @@ func TestUploadThatTricklesIsRefused(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// A connection that carried a slow upload carries the next event.
+// A connection can be reused after a slow upload.
 func TestConnectionOfASlowUploadIsOfFurtherUse(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads)
@@ -108,7 +107,7 @@ func TestConnectionOfASlowUploadIsOfFurtherUse(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		fmt.Fprintf(c, "%s", body)
 		f.wantStatus(c, http.StatusAccepted)
-		time.Sleep(2200 * time.Millisecond) // longer than a body may pause
+		time.Sleep(2200 * time.Millisecond) // longer than BodyIdle
 	}
 	f.wantObjects(3)
 }

@@ -27,7 +27,7 @@ func (b *bug) hit() {
 	}
 }
 
-// Read is the end of a body.
+// Read lets a bug be appended to a request body, so that reading the body panics.
 func (b *bug) Read([]byte) (int, error) {
 	b.hit()
 	return 0, io.EOF
@@ -115,7 +115,7 @@ func TestAPanicWhileACallerWaitsCostsOnlyItsRequest(t *testing.T) {
 			step, release := held()
 			f, before := answering(t, step), panics.Count()
 			defer release()
-			new(bug).inStore(f, faultstore.Put) // the note that the event was accepted, when time is up
+			new(bug).inStore(f, faultstore.Put) // panic when the wait expires and the token is recorded in the store
 			a := f.post("it", headers("Prefer", wait))
 			release()
 			f.wantContained(a, before)

@@ -19,12 +19,12 @@ import (
 
 // Sizes of the fixtures with payloads, in bytes.
 const (
-	threshold      = 2 << 10 // of data, in a record
-	mostStructured = 64 << 10
-	mostEvent      = 8 << 20
+	threshold     = 2 << 10 // maximum size of data stored inline in a record
+	maxStructured = 64 << 10
+	maxEvent      = 8 << 20
 )
 
-// withPayloads is for newFixture.
+// withPayloads is a fixture option that enables the payload store.
 func withPayloads(s *setup) { s.payloads = true }
 
 func claimKeys(t testing.TB) *claimcheck.Keys {
@@ -36,7 +36,7 @@ func claimKeys(t testing.TB) *claimcheck.Keys {
 	return keys
 }
 
-// openPayloads makes a store in memory and what keeps payloads in it.
+// openPayloads creates an in-memory payload store and returns its Claims.
 func (f *fixture) openPayloads() *channel.Claims {
 	f.t.Helper()
 	f.payloads = faultstore.New(blobstore.Memory())
@@ -100,14 +100,14 @@ func (f *fixture) stored() []byte {
 	return nil
 }
 
-// bytesOf are n bytes that look like nothing.
+// bytesOf returns n pseudo-random bytes.
 func bytesOf(seed byte, n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b)
 	return b
 }
 
-// scaled is n, or more with SIDESTEP_LONG=1.
+// scaled returns n, or long if SIDESTEP_LONG=1.
 func scaled(n, long int) int {
 	if os.Getenv("SIDESTEP_LONG") == "1" {
 		return long
@@ -115,17 +115,17 @@ func scaled(n, long int) int {
 	return n
 }
 
-// closeDispatcher has the dispatcher delete what is to be deleted.
+// closeDispatcher closes the dispatcher, which completes pending payload deletions.
 func (f *fixture) closeDispatcher() {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := f.dispatcher.Close(ctx); err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-// callStatus is call for a client that may have gone.
+// callStatus is like call, but also works if the client has disconnected. It returns only the status.
 func (f *fixture) callStatus(ctx context.Context, body string) int {
 	f.t.Helper()
 	w := httptest.NewRecorder()
@@ -134,7 +134,7 @@ func (f *fixture) callStatus(ctx context.Context, body string) int {
 	return w.Code
 }
 
-// wantStatus reads the answer to what was sent over c.
+// wantStatus reads a response from c and asserts its status.
 func (f *fixture) wantStatus(c io.Reader, status int) {
 	f.t.Helper()
 	res, err := http.ReadResponse(bufio.NewReader(c), nil)

@@ -27,7 +27,7 @@ func inChunks(body []byte) func(*http.Request) {
 func TestDataBeyondTheThresholdGoesToTheStoreInOnePass(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads, func(s *setup) { s.bytes = 64 << 20 }).serve()
-	for _, n := range []int{0, 1, threshold - 1, threshold, threshold + 1, 3 * threshold, 1 << 20, 1<<20 + 1, mostEvent} {
+	for _, n := range []int{0, 1, threshold - 1, threshold, threshold + 1, 3 * threshold, 1 << 20, 1<<20 + 1, maxEvent} {
 		for _, chunked := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%d bytes, chunked %v", n, chunked), func(t *testing.T) {
 				body := bytesOf(byte(n), n)
@@ -77,33 +77,33 @@ func TestDataInStructuredModeGoesToTheStoreByItsSize(t *testing.T) {
 	f.wantObjects(0)
 	f.post(structured(threshold+1), asStructured).want(t, http.StatusAccepted, "")
 	f.wantObjects(1)
-	// It has a limit of its own, as it must be in memory.
+	// Structured mode has a lower limit, because the body must fit in memory.
 	for _, edit := range []func(*http.Request){asStructured, func(r *http.Request) {
 		asStructured(r)
-		r.ContentLength, r.Body = -1, chunks(structured(mostStructured))
+		r.ContentLength, r.Body = -1, chunks(structured(maxStructured))
 	}} {
-		f.post(structured(mostStructured), edit).
-			want(t, http.StatusRequestEntityTooLarge, "", strconv.Itoa(mostStructured))
+		f.post(structured(maxStructured), edit).
+			want(t, http.StatusRequestEntityTooLarge, "", strconv.Itoa(maxStructured))
 	}
 	f.wantObjects(1)
 	f.wantStored(2)
 	f.wantBudgetFree()
 }
 
-// Who asks first is told by the limit of the mode that it is in.
+// A client that sends "Expect: 100-continue" is checked against the limit for its content mode.
 func TestBodyBeyondALimitIsNeverSentByWhoAsksFirst(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		contentType string
 		limit       int64
 	}{
-		"binary":     {"text/plain", mostEvent},
-		"structured": {"application/cloudevents+json", mostStructured},
+		"binary":     {"text/plain", maxEvent},
+		"structured": {"application/cloudevents+json", maxStructured},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t, withPayloads).serve()
-			client := &http.Client{Transport: &http.Transport{ExpectContinueTimeout: patience, DisableKeepAlives: true}}
+			client := &http.Client{Transport: &http.Transport{ExpectContinueTimeout: testTimeout, DisableKeepAlives: true}}
 			r := request(context.Background(), f.url, "", with("Expect", "100-continue"))
 			r.Header.Set("Content-Type", tt.contentType)
 			r.Body, r.ContentLength = io.NopCloser(unread{t}), tt.limit+1
@@ -122,8 +122,8 @@ func TestBodyBeyondALimitIsNeverSentByWhoAsksFirst(t *testing.T) {
 func TestBodyThatGrowsBeyondTheLimitLeavesNothing(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads).serve()
-	body := bytesOf(1, mostEvent+1)
-	f.post("", inChunks(body)).want(t, http.StatusRequestEntityTooLarge, "", strconv.Itoa(mostEvent))
+	body := bytesOf(1, maxEvent+1)
+	f.post("", inChunks(body)).want(t, http.StatusRequestEntityTooLarge, "", strconv.Itoa(maxEvent))
 	f.wantStored(0)
 	f.wantObjects(0)
 	f.wantBudgetFree()
@@ -155,8 +155,7 @@ func TestClientThatLeavesInTheMiddleOfAPayloadLeavesNothing(t *testing.T) {
 	}
 }
 
-// A client that sends more than it announced sends another request, and a malformed
-// one at that.
+// Bytes beyond the declared length are treated as a second, malformed request.
 func TestPayloadEndsWhereItsLengthSays(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads).serve()
@@ -169,14 +168,13 @@ func TestPayloadEndsWhereItsLengthSays(t *testing.T) {
 	}
 }
 
-// What became of an event that was refused for certain is deleted; what may be in
-// the log is kept.
+// The payload is deleted if its event was definitely rejected, and kept if the event may be in the log.
 func TestPayloadOfAnEventThatWasNotStoredIsDeletedIfThatIsCertain(t *testing.T) {
 	t.Parallel()
 	fail := func(err error) faultbackend.Fault { return faultbackend.Fault{Do: faultbackend.Fail, Err: err} }
 	tests := []struct {
 		name   string
-		faults []faultbackend.Fault // of one publish after the other
+		faults []faultbackend.Fault // one fault for each successive publish
 		status int
 		kept   int
 	}{
@@ -202,13 +200,13 @@ func TestPayloadOfAnEventThatWasNotStoredIsDeletedIfThatIsCertain(t *testing.T) 
 			if a.status != tt.status {
 				t.Fatalf("got status %d, %q; want %d", a.status, a.text, tt.status)
 			}
-			f.closeDispatcher() // which deletes what is to be deleted
+			f.closeDispatcher() // completes pending deletions
 			f.wantObjects(tt.kept)
 		})
 	}
 }
 
-// The client goes while its event is on its way to the log: it may get there.
+// If the client disconnects during the publish, its event may still reach the log.
 func TestPayloadIsKeptWhenItsClientGoesDuringThePublish(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -223,7 +221,7 @@ func TestPayloadIsKeptWhenItsClientGoesDuringThePublish(t *testing.T) {
 	f.wantObjects(1)
 }
 
-// abandoned stores records that nobody waits for any more.
+// abandoned is a backend that stores a record although the publisher has stopped waiting.
 type abandoned struct {
 	backend.Backend
 	leave func()
@@ -244,7 +242,7 @@ func TestStoreThatIsDownRefusesLargeEventsAndNoSmallOnes(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t, withPayloads).serve()
 			f.payloads.Down(fmt.Errorf("put: %w: secret inside", cause))
-			large := bytesOf(1, mostEvent)
+			large := bytesOf(1, maxEvent)
 			for range 3 {
 				a := f.post(string(large), nil)
 				a.want(t, http.StatusServiceUnavailable, "5", "store for large payloads")
@@ -264,8 +262,7 @@ func TestStoreThatIsDownRefusesLargeEventsAndNoSmallOnes(t *testing.T) {
 	}
 }
 
-// The plainest of clients writes all of its request before it reads the answer.
-// It must not find a reset instead.
+// A simple client writes its whole request before reading the response. It must get the response, not a connection reset.
 func TestRefusalInTheMiddleOfABodyReachesAClientThatStillSends(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -295,11 +292,11 @@ func TestRefusalInTheMiddleOfABodyReachesAClientThatStillSends(t *testing.T) {
 	}
 }
 
-// What streams through is not in memory: what is charged is what it streams through.
+// A streamed body is charged to the budget for its buffers, not for its full size.
 func TestBudgetIsChargedForTheBuffersOfWhatStreamsThrough(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads, func(s *setup) { s.bytes = 1 << 20 }).serve()
-	buffers := f.room.Memory(mostEvent)
+	buffers := f.room.Memory(maxEvent)
 	for _, chunked := range []bool{false, true} {
 		came, open := make(chan struct{}, 1), make(chan struct{})
 		f.payloads.SetPlan(func(faultstore.Op, string) error {
@@ -307,7 +304,7 @@ func TestBudgetIsChargedForTheBuffersOfWhatStreamsThrough(t *testing.T) {
 			<-open
 			return nil
 		})
-		body := bytesOf(1, mostEvent)
+		body := bytesOf(1, maxEvent)
 		edit := func(*http.Request) {}
 		if chunked {
 			edit = inChunks(body)
@@ -316,9 +313,9 @@ func TestBudgetIsChargedForTheBuffersOfWhatStreamsThrough(t *testing.T) {
 		go func() { done <- f.post(string(body), edit) }()
 		wait(t, "the payload to come in", came)
 		if used := f.budget.Used(); used < buffers || used > buffers+16<<10 {
-			t.Errorf("%d bytes are charged while %d stream through, chunked %v, want a few more than %d", used, mostEvent, chunked, buffers)
+			t.Errorf("%d bytes are charged while %d stream through, chunked %v, want a few more than %d", used, maxEvent, chunked, buffers)
 		}
-		// So there is no room for another one, but for a small event.
+		// The remaining budget fits a small event, but not a second large one.
 		f.post(string(body), edit).want(t, http.StatusServiceUnavailable, "1", "no memory")
 		f.post("small", func(*http.Request) {}).want(t, http.StatusAccepted, "")
 		f.payloads.SetPlan(nil)
@@ -328,7 +325,7 @@ func TestBudgetIsChargedForTheBuffersOfWhatStreamsThrough(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// 10,000 small and 100 large events at once, a tenth of that unless asked for more.
+// Posts 1,000 small and 10 large events concurrently, or ten times as many with SIDESTEP_LONG=1.
 func TestManySmallAndLargeEventsAtOnce(t *testing.T) {
 	t.Parallel()
 	const clients = 64

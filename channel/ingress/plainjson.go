@@ -18,18 +18,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// PlainJSONType is the type of the event that a workflow makes of a request without one.
+// PlainJSONType is the event type given to workflow input that is not posted as a CloudEvent.
 const PlainJSONType = workflow.InputType
 
-// RunHeader has the id of the run, in the response to a post that a workflow has accepted. An id with other characters than
-// printable ASCII is percent-encoded.
+// RunHeader is the response header that carries the run's id when a workflow accepts a request. The id is percent-encoded if it
+// contains anything but printable ASCII.
 const RunHeader = "Sidestep-Run"
 
 func (x *exchange) nameRun(id string) {
 	if strings.ContainsFunc(id, func(r rune) bool { return r < ' ' || r > '~' }) {
 		id = url.PathEscape(id)
 	}
-	if x.run = strings.Clone(id); x.waiter != nil { // the id may be a part of the body, which is reused
+	if x.run = strings.Clone(id); x.waiter != nil { // id may alias the body's buffer, which is reused
 		x.waiter.run = x.run
 	}
 }
@@ -46,23 +46,23 @@ func (x *exchange) workflowEvent(data []byte) (*event.Event, error) {
 	return e, err
 }
 
-// plainEvent names the run by the sender's Idempotency-Key, or else at random.
+// plainEvent wraps a plain request in an event. Its id, which names the run, is the Idempotency-Key if given, or else random.
 func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	r := x.request
 	if x.channel.KeepsInput {
 		return x.uploadEvent(data)
 	}
-	// Any page can make a browser post other types without asking the server first. Other clients may be as lax as curl -d is.
+	// Browsers must declare JSON, which forces a CORS preflight. Other clients, such as curl -d, may send any Content-Type.
 	if r.Field("Origin") != "" && !workflow.IsJSON(r.Field("Content-Type")) {
 		return nil, refusal{status: http.StatusUnsupportedMediaType, text: "want Content-Type: application/json, or a CloudEvent"}
 	}
 	return x.jsonEvent(idHeaderOf(r.Field("Idempotency-Key")), workflow.JSONType(r.Field("Content-Type")), data)
 }
 
-// simpleType matches the content types that any page can make a browser post without asking the server first.
+// simpleType matches the content types that a browser posts without a CORS preflight.
 var simpleType = regexp.MustCompile(`(?i)^\s*$|text/plain|multipart/form-data|application/x-www-form-urlencoded`)
 
-// uploadEvent makes an event of any data, for a workflow that does not read its input.
+// uploadEvent wraps arbitrary data in an event, for a workflow that does not parse its input.
 func (x *exchange) uploadEvent(data []byte) (*event.Event, error) {
 	r := x.request
 	if r.Field("Origin") != "" && simpleType.MatchString(r.Field("Content-Type")) {
@@ -83,7 +83,8 @@ func checkNoCoding(coding string) error {
 	return nil
 }
 
-// jsonEvent makes an event of JSON. id is written as in ce-id; "": a random one. Data that has yet to be read keeps its charset.
+// jsonEvent wraps JSON in an event. id must be escaped as for the ce-id header; if empty, a random id is used. Data in memory is
+// converted to UTF-8, while data that is not read yet (nil) keeps its charset.
 func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event, error) {
 	if err := checkNoCoding(x.request.Field("Content-Encoding")); err != nil {
 		return nil, err
@@ -93,7 +94,7 @@ func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event,
 		if !readable {
 			return nil, refusal{status: http.StatusBadRequest, text: "want JSON in UTF-8, or in a known charset that the Content-Type names"}
 		}
-		contentType, data = "application/json", bytes.TrimPrefix(text, []byte("\ufeff")) // editors on Windows begin a file with that mark
+		contentType, data = "application/json", bytes.TrimPrefix(text, []byte("\ufeff")) // strip the BOM that Windows editors write
 	}
 	if len(data) > 0 && !json.Valid(data) {
 		return nil, refusal{status: http.StatusBadRequest, text: "want JSON, or a CloudEvent: " + json.Unmarshal(data, new(any)).Error()}
@@ -117,10 +118,10 @@ func (x *exchange) inputEvent(id, contentType string, data []byte) (*event.Event
 	return event.FromFields(fields, data)
 }
 
-// idEscapes keeps the characters that mean something in ce-id, and nothing in a key.
+// idEscapes escapes the characters that are special in a ce-id header but literal in an Idempotency-Key.
 var idEscapes = strings.NewReplacer("%", "%25", `"`, "%22")
 
-// idHeaderOf returns the ce-id whose id is an Idempotency-Key, which may have quotes around it.
+// idHeaderOf converts an Idempotency-Key, which may be quoted, to a ce-id header value.
 func idHeaderOf(key string) string {
 	if len(key) > 1 && key[0] == '"' && key[len(key)-1] == '"' {
 		key = key[1 : len(key)-1]

@@ -22,7 +22,7 @@ func TestTheIDOfARunIsItsKeyAsItIsWritten(t *testing.T) {
 	}
 }
 
-// typedPost has no header but its content type.
+// typedPost is a request whose only header is Content-Type.
 type typedPost struct {
 	request
 	contentType string

@@ -8,21 +8,21 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// The payloads of one namespace have used up its quota: only they are refused.
+// When a namespace has used up its payload quota, only its large events are refused.
 func TestPayloadsBeyondTheQuotaOfTheirNamespaceAreRefused(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads).serve()
 	// Five payloads fit, with their trailers. A listing that overlaps with a post may count that payload twice.
 	const quota = 55 * threshold
-	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: mostEvent, PayloadQuota: quota}); err != nil {
+	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: maxEvent, PayloadQuota: quota}); err != nil {
 		t.Fatal(err)
 	}
 	large := string(bytesOf(1, 10*threshold))
-	accepted, deadline := 0, time.Now().Add(patience)
+	accepted, deadline := 0, time.Now().Add(testTimeout)
 	a := f.post(large, nil)
 	for ; a.status == http.StatusAccepted && time.Now().Before(deadline); a = f.post(large, nil) {
 		accepted++
-		time.Sleep(time.Millisecond) // for who looks after it
+		time.Sleep(time.Millisecond) // let the background quota check run
 	}
 	a.want(t, http.StatusServiceUnavailable, "5", "payloads of namespace ns")
 	if accepted < 4 {

@@ -2,5 +2,5 @@
 
 package ingress_test
 
-// raceEnabled: the race detector allocates on its own account.
+// raceEnabled lets tests skip allocation counts, which the race detector distorts.
 const raceEnabled = true

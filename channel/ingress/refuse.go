@@ -14,31 +14,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// How long a client is asked to wait. A full backend takes longer to get room
-// than a broker to come back.
+// Retry-After values. A full backend usually takes longer to recover than an unavailable one.
 const (
 	retryAfter     = time.Second
 	retryAfterFull = 5 * time.Second
 )
 
-// refusal is an answer other than 202.
+// refusal is an error that carries the HTTP response for a rejected request.
 type refusal struct {
 	status int
 	text   string
-	// retryAfter is 0 where coming again as it is will not help.
+	// retryAfter is 0 if retrying the same request will not help.
 	retryAfter time.Duration
-	// cut: we have ended the reading of the body.
+	// cut is true if the server aborted reading the body.
 	cut bool
-	// origin, if set, serves the request's path and query.
+	// origin, if set, redirects the client to the same path and query at that origin.
 	origin string
 }
 
 func (r refusal) Error() string { return r.text }
 
-// Refuse returns the error of a Handler.Admit that lets nobody in; text is for the sender.
+// Refuse returns an error with which Handler.Admit rejects a request. text is shown to the sender.
 func Refuse(status int, text string) error { return refusal{status: status, text: text} }
 
-// Redirect returns the error of a Handler.AdmitLink that has the request repeated at an origin, such as "https://host".
+// Redirect returns an error with which Handler.AdmitLink redirects a request to another origin, such as "https://host".
 func Redirect(origin, text string) error {
 	return refusal{status: http.StatusTemporaryRedirect, text: text, origin: origin}
 }
@@ -50,7 +49,7 @@ func tooLarge(size, limit int64) refusal {
 	}
 }
 
-// quotaSpent returns the refusal for a namespace that has used up its quota. Other namespaces go on.
+// quotaSpent returns the refusal for a namespace that has used up its quota. Other namespaces are not affected.
 func quotaSpent(whose, but string) refusal {
 	return refusal{
 		status: http.StatusServiceUnavailable, retryAfter: retryAfterFull,
@@ -58,10 +57,10 @@ func quotaSpent(whose, but string) refusal {
 	}
 }
 
-// refuse returns the answer that err calls for.
+// refuse returns the response for err.
 func (x *exchange) refuse(err error) answer {
 	r := classify(err, x.MaxEventBytes)
-	// To net/http a client whose body we no longer read has gone, too.
+	// net/http also cancels the context when we abort reading the body (r.cut), although the client is still there.
 	if x.request.Context().Err() != nil && !r.cut {
 		return answer{status: statusClientGone}
 	}
@@ -71,8 +70,7 @@ func (x *exchange) refuse(err error) answer {
 	}
 	return answer{
 		status: r.status, text: r.text, retryAfter: r.retryAfter, location: location,
-		// As http.MaxBytesReader does: or else a server waits for more of
-		// the body, to keep the connection, before it answers.
+		// Close the connection, as http.MaxBytesReader does. Otherwise the server would drain the body before responding.
 		closing: r.status == http.StatusRequestEntityTooLarge || x.unread,
 	}
 }
@@ -87,7 +85,7 @@ func classify(err error, limit int) refusal {
 	switch {
 	case errors.As(err, &r):
 		return r
-	case errors.Is(err, panics.ErrInternal): // in a goroutine of the payload store
+	case errors.Is(err, panics.ErrInternal): // a panic in one of the payload store's goroutines
 		return refusal{status: internalError.status, text: internalError.text}
 	case errors.Is(err, event.ErrAttributes):
 		return refusal{status: http.StatusRequestHeaderFieldsTooLarge, text: err.Error()}
@@ -101,7 +99,7 @@ func classify(err error, limit int) refusal {
 			text:   fmt.Sprintf("the event is too large for the backend: at most %d bytes are accepted", limit),
 		}
 	case errors.Is(err, backend.ErrNotFound):
-		// The table has the channel: the next attempt finds its log made, or another table.
+		// The channel is in the table but has no log. By the next attempt, the log will exist or the table will have changed.
 		return refusal{
 			status: http.StatusServiceUnavailable, retryAfter: retryAfter,
 			text: "the log of the channel is being made or removed; send the event again",

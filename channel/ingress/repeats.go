@@ -10,17 +10,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// RepeatHeader is "true" on the response to an event that has been accepted before, and begins no run.
+// RepeatHeader is set to "true" in the response to a duplicate event, which does not start a new run.
 const RepeatHeader = "Sidestep-Repeat"
 
-// sender returns the subject of the request's bearer token, or "". Where tokens count, Admit has verified it.
+// sender returns the issuer and subject of the request's bearer token, or "". If tokens are required, Admit has verified it.
 func (x *exchange) sender() string {
 	if x.Admit == nil || !x.channel.Deduplicates() {
 		return ""
 	}
 	_, rest, _ := strings.Cut(x.request.Field("Authorization"), ".")
 	payload, _, _ := strings.Cut(rest, ".")
-	text, _ := base64.RawURLEncoding.DecodeString(payload) // a wrong one is no JSON
+	text, _ := base64.RawURLEncoding.DecodeString(payload) // invalid base64 makes Unmarshal fail below
 	var claims struct{ Iss, Sub string }
 	if json.Unmarshal(text, &claims) != nil {
 		return ""
@@ -33,7 +33,8 @@ var askAgain = refusal{
 	text: "the event is stored, but the payload store is unavailable: send it again for the answer, and it still runs once",
 }
 
-// afterStoring handles the result of Accept for an event that is stored. The error is a refusal of its answer.
+// afterStoring lets a client that posted a duplicate wait for the original run's answer. r and err are the results of Accept. An
+// error means that the event is stored, but the client cannot get the answer.
 func (x *exchange) afterStoring(r *channel.Repeat, err error) error {
 	x.repeat = r != nil
 	switch {

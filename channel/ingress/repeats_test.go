@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// charging is answering for a channel that edit changes. It counts the calls of the step.
+// charging is like the answering fixture, but applies edit to the channel. wantCalls asserts how often the step was called.
 func charging(t *testing.T, step http.HandlerFunc, edit func(*channel.Channel)) (f *fixture, wantCalls func(int64)) {
 	t.Helper()
 	var calls atomic.Int64
@@ -160,7 +160,7 @@ func TestStoredAnswersLeaveRoomForEvents(t *testing.T) {
 		answerWith(w, "text/plain", large[:threshold/2])
 	}, func(*channel.Channel) {})
 	const events, quota = 100, 40 * threshold
-	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: mostEvent, PayloadQuota: 1}); err != nil {
+	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: maxEvent, PayloadQuota: 1}); err != nil {
 		t.Fatal(err)
 	}
 	await.For(f.t, "the quota to count", func() bool { return f.room.Room("ns", 2) != nil })

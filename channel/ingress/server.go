@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// Bounds on a client of a Server.
+// Limits on a Server's client connections.
 const (
 	headerTimeout  = 10 * time.Second
 	idleTimeout    = 2 * time.Minute
@@ -30,22 +30,22 @@ const (
 	writeTimeout   = time.Minute
 )
 
-// Server serves a Handler over HTTP/1.1 without TLS, for about half of the processor time that
-// net/http takes. For all else a Handler is an http.Handler as well.
+// Server serves a Handler over HTTP/1.1 without TLS, using about half the CPU time of net/http. For TLS or HTTP/2, use the
+// Handler as an http.Handler.
 type Server struct {
 	fast    fasthttp.Server
 	handler *Handler
 	logger  *slog.Logger
-	links   *links // nil unless there are any
-	// lingering are connections that will be closed as soon as the client has read the answer.
+	links   *links // nil unless HandleLinks was called
+	// lingering tracks connections that stay open until the client has read the response.
 	lingering lingering
 
 	mu       sync.Mutex
-	listener net.Listener // being served
+	listener net.Listener // set by Serve
 	stopped  bool
 }
 
-// NewServer makes a Server. logger gets clients' mistakes, at level debug; nil: nothing is logged.
+// NewServer returns a Server for h. Client errors are logged at debug level. logger may be nil.
 func NewServer(h *Handler, logger *slog.Logger) *Server {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -55,8 +55,7 @@ func NewServer(h *Handler, logger *slog.Logger) *Server {
 		Handler:       s.serve,
 		ExpectHandler: h.expect,
 		ErrorHandler:  refuseRequest,
-		// A body is read when there is memory for it, and no sooner: beyond
-		// this size it is left to the Handler.
+		// Stream all bodies, so that the Handler reads them only once it has reserved memory.
 		StreamRequestBody:            true,
 		MaxRequestBodySize:           1,
 		DisablePreParseMultipartForm: true,
@@ -72,7 +71,7 @@ func NewServer(h *Handler, logger *slog.Logger) *Server {
 		CloseOnShutdown:       true,
 		SecureErrorLogMessage: true,
 		Logger:                debugLog{logger},
-		// They are net/http's to close, see HandleLinks.
+		// net/http closes the connections that it takes over; see HandleLinks.
 		KeepHijackedConns: true,
 	}
 	return s
@@ -117,8 +116,7 @@ func writeAnswer(ctx *fasthttp.RequestCtx, a *answer) {
 	}
 }
 
-// lingerOn makes the connection of a request that is not read to its end close in a way that lets
-// the client read the answer.
+// lingerOn makes the connection drain unread input before closing, so that the client can still read the response.
 func lingerOn(ctx *fasthttp.RequestCtx) {
 	if c, ok := ctx.Conn().(*clientConn); ok {
 		c.linger()
@@ -151,8 +149,8 @@ func writeText(ctx *fasthttp.RequestCtx, text string) {
 	ctx.SetBodyString(text)
 }
 
-// Serve takes connections until Shutdown, and then returns nil; at once if
-// Shutdown came first. It closes l.
+// Serve accepts connections until Shutdown is called, and then returns nil. If Shutdown was already called, it returns
+// immediately. It closes l.
 func (s *Server) Serve(l net.Listener) error {
 	l = &listener{Listener: socket.Clients(l, s.logger), lingering: &s.lingering}
 	defer l.Close()
@@ -160,7 +158,7 @@ func (s *Server) Serve(l net.Listener) error {
 	stopped := s.stopped
 	s.listener = l
 	if s.links != nil && !stopped {
-		s.links.run() // with s.mu held, so that it is before Shutdown waits for it
+		s.links.run() // start under s.mu, so that Shutdown cannot miss the goroutine
 	}
 	s.mu.Unlock()
 	if stopped {
@@ -175,16 +173,14 @@ func (s *Server) Serve(l net.Listener) error {
 	return err
 }
 
-// Shutdown takes no more connections, and returns when all requests were
-// answered or ctx ends.
+// Shutdown stops accepting connections, and waits until all requests are answered or ctx ends.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.stopped = true
 	l := s.listener
 	s.mu.Unlock()
 	if l != nil {
-		// fasthttp does not know of it yet if Serve has just begun, and would
-		// serve it for ever.
+		// If Serve has only just started, fasthttp has not registered the listener yet and would never close it.
 		l.Close()
 	}
 	err := s.fast.ShutdownWithContext(ctx)
@@ -194,7 +190,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(err, s.lingering.wait(ctx))
 }
 
-// listener of a Server may be closed again.
+// listener wraps accepted connections in clientConn. It is safe to close more than once.
 type listener struct {
 	net.Listener
 	lingering *lingering
@@ -219,23 +215,21 @@ type debugLog struct{ *slog.Logger }
 
 func (l debugLog) Printf(format string, args ...any) { l.Debug(fmt.Sprintf(format, args...)) }
 
-// expect spares a client that asks (Expect: 100-continue) from sending a body
-// that is too large.
+// expect handles "Expect: 100-continue", rejecting an oversized body before the client sends it.
 func (h *Handler) expect(ctx *fasthttp.RequestCtx) (status int) {
-	status = http.StatusInternalServerError // after a panic
+	status = http.StatusInternalServerError // returned if the code below panics
 	defer h.containFast(ctx)
 	x := exchange{Handler: h, request: (*fastRequest)(ctx)}
 	_, limit := x.limits()
 	if length := x.request.Length(); length > limit {
 		writeText(ctx, tooLarge(length, limit).text+"\n")
-		lingerOn(ctx) // it may not have waited for the answer, and be sending
+		lingerOn(ctx) // the client may have started sending without waiting
 		return http.StatusRequestEntityTooLarge
 	}
 	return http.StatusContinue
 }
 
-// fastRequest is a request of fasthttp's server. Its strings are parts of the
-// server's buffers: they are gone when the request was answered.
+// fastRequest implements request for fasthttp. Its strings alias the server's buffers, and are invalid after the response.
 type fastRequest fasthttp.RequestCtx
 
 func (r *fastRequest) ctx() *fasthttp.RequestCtx { return (*fasthttp.RequestCtx)(r) }
@@ -245,8 +239,7 @@ func (r *fastRequest) Host() string   { return view(r.ctx().Host()) }
 func (r *fastRequest) Query() string  { return view(r.ctx().URI().QueryString()) }
 func (r *fastRequest) Length() int64  { return int64(r.ctx().Request.Header.ContentLength()) }
 
-// Path does not use the server's own, in which slashes and dots are resolved:
-// "/ns//name" is malformed, not another way to say "/ns/name".
+// Path avoids fasthttp's normalized path, because "/ns//name" must be rejected rather than treated as "/ns/name".
 func (r *fastRequest) Path() string {
 	p := r.ctx().URI().PathOriginal()
 	if bytes.IndexByte(p, '%') >= 0 {
@@ -281,14 +274,14 @@ func (r *fastRequest) Body() io.Reader {
 	return http.NoBody
 }
 
-// ReadUntil leaves the deadline of a body that is over to the next request's.
+// ReadUntil sets the read deadline. It ignores the zero time, because fasthttp sets a new deadline for the next request.
 func (r *fastRequest) ReadUntil(t time.Time) {
 	if !t.IsZero() {
 		_ = r.ctx().Conn().SetReadDeadline(t)
 	}
 }
 
-// Context never ends: this server does not watch whether a client has gone.
+// Context is never cancelled, because fasthttp does not detect client disconnects.
 func (*fastRequest) Context() context.Context { return context.Background() }
 
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }

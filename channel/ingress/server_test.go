@@ -11,11 +11,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/ingress"
 )
 
-// A process may be told to stop in the moment in which it has started.
+// A process may be asked to stop immediately after it starts.
 func TestShutdownDoesNotMissAServeThatHasJustBegun(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	for i := range 1000 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -26,7 +26,7 @@ func TestShutdownDoesNotMissAServeThatHasJustBegun(t *testing.T) {
 		s.HandleLinks("/links/", http.NotFoundHandler())
 		done := make(chan error, 1)
 		go func() { done <- s.Serve(l) }()
-		for range i % 20 { // so that Shutdown meets Serve at different points
+		for range i % 20 { // vary the timing of the race between Shutdown and Serve
 			runtime.Gosched()
 		}
 		if err := s.Shutdown(ctx); err != nil {

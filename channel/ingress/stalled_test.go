@@ -19,10 +19,10 @@ func (f *fixture) stall(n int) (stalled []net.Conn) {
 		used = f.budget.Used()
 		c := f.dial()
 		fmt.Fprintf(c, "%sContent-Length: %d\r\n\r\n%s", head, n, bytesOf(1, n/2))
-		// A namespace's uploads get three quarters. Only near that limit does a short silence mean that it is reached.
+		// A namespace's uploads get 3/4 of the budget. Only near that limit is a short wait enough to conclude that it is reached.
 		wait := 100 * time.Millisecond
 		if begun := int64(len(stalled)); begun == 0 || used+2*used/begun <= f.budget.Total()*3/4 {
-			wait = patience
+			wait = testTimeout
 		}
 		stalled = append(stalled, c)
 		for end := time.Now().Add(wait); f.budget.Used() == used && time.Now().Before(end); {
@@ -32,8 +32,7 @@ func (f *fixture) stall(n int) (stalled []net.Conn) {
 	return stalled
 }
 
-// A network breaks: what it leaves half-way must not shut out who has nothing to do with
-// it.
+// Uploads left half-finished by a network failure must not block other namespaces.
 func TestUploadsThatStandStillShutOutNoOtherNamespace(t *testing.T) {
 	t.Parallel()
 	for name, n := range map[string]int{"events in memory": threshold, "payloads": 20 * threshold} {
@@ -54,15 +53,15 @@ func TestUploadsThatStandStillShutOutNoOtherNamespace(t *testing.T) {
 	}
 }
 
-// They give way to their own namespace's events, too, and are told to come again. One
-// that goes on, slow as it may be, is taken.
+// Stalled uploads are also evicted for events of their own namespace, and are told to retry. A slow upload that keeps making
+// progress is accepted.
 func TestUploadsThatStandStillGiveWayAndSlowOnesDoNot(t *testing.T) {
 	t.Parallel()
 	for name, n := range map[string]int{"events in memory": threshold, "payloads": 20 * threshold} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newFixture(t, withPayloads, func(s *setup) { s.bytes = 512 << 10 })
-			f.handler.BodyYield, f.handler.BudgetWait = time.Second, patience
+			f.handler.BodyYield, f.handler.BudgetWait = time.Second, testTimeout
 			f.serve()
 			slow, body := f.dial(), bytesOf(3, n)
 			fmt.Fprintf(slow, "%sContent-Length: %d\r\n\r\n", head, n)

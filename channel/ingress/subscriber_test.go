@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// subscriber is a step: it keeps the requests that come to it.
+// subscriber is a step that records the requests it receives.
 type subscriber struct{ requests chan delivered }
 
 type delivered struct {
@@ -19,7 +19,7 @@ type delivered struct {
 	body   string
 }
 
-// subscribe has the events of channel ns/a delivered to a real step.
+// subscribe starts a real step and subscribes it to channel ns/a.
 func (f *fixture) subscribe() *subscriber {
 	f.t.Helper()
 	s := &subscriber{requests: make(chan delivered, 64)}
@@ -46,7 +46,7 @@ func (s *subscriber) next(t *testing.T) delivered {
 	select {
 	case d := <-s.requests:
 		return d
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("no event came to the subscriber")
 		return delivered{}
 	}

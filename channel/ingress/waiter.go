@@ -14,18 +14,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// waiter is a request that waits for the answer of a flow. It refers to nothing of the request, so that a server
-// may free the request's buffers. It must be closed.
+// waiter is a request that waits for a flow's answer. It holds no references into the request, so the server may free the
+// request's buffers. It must be closed.
 type waiter struct {
 	call       *callers.Call
-	wait       time.Duration // as it was granted; negative: none was asked for
+	wait       time.Duration // the granted "Prefer: wait" time; negative if not requested
 	deadline   time.Time
 	location   string
-	run        string // the RunHeader
+	run        string // value of the RunHeader
 	structured bool   // the answer is wanted in structured mode
 	named      bool   // the client has chosen the token
-	repeat     bool   // the answer is that of an earlier post
-	asks       bool   // the request is a GET of the location
+	repeat     bool   // the event is a duplicate, and gets the original run's answer
+	asks       bool   // the request is a GET of the answer URL
 
 	answer callers.Answer
 	err    error // why there is no answer
@@ -34,10 +34,10 @@ type waiter struct {
 // await waits until the given time at most, and reports whether the response is known by then.
 func (w *waiter) await(ctx context.Context, until time.Time) bool {
 	if w.named {
-		w.call.Accepted(ctx) // at once: the client may ask for the answer after this process has died
+		w.call.Accepted(ctx) // persist the token now, so that the client can poll even if this process dies
 	}
 	if w.asks && w.err == nil {
-		// Only a request with a known token waits, so that strangers cannot keep others from waiting.
+		// Only requests with a known token may wait, so that strangers cannot use up the waiting slots.
 		w.answer, w.err = w.call.Look(ctx)
 		if !errors.Is(w.err, callers.ErrPending) {
 			return true
@@ -56,7 +56,7 @@ func (w *waiter) await(ctx context.Context, until time.Time) bool {
 	return last || !w.call.Waits()
 }
 
-// response ends the waiting after await, and returns the response. Its Body must be closed.
+// response stops waiting and returns the response. Call it after await, and close the Body.
 func (w *waiter) response(ctx context.Context) *http.Response {
 	waited := w.err == nil || w.call.Waits()
 	if a, handed := w.call.Leave(); handed {
@@ -72,7 +72,7 @@ func (w *waiter) response(ctx context.Context) *http.Response {
 	if w.repeat {
 		r.Header.Set(RepeatHeader, "true")
 	}
-	// A step has made the answer, and it comes from our address: no browser may run it.
+	// The content comes from a step but is served from our origin, so browsers must not execute it.
 	r.Header.Set("Content-Security-Policy", "sandbox; default-src 'none'")
 	r.Header.Set("X-Content-Type-Options", "nosniff")
 	r.Header.Set("Cache-Control", "private, no-store")
@@ -90,7 +90,7 @@ func (w *waiter) outcome(ctx context.Context) *http.Response {
 	case errors.Is(err, callers.ErrUnknown) && !w.call.StoreIsBehind():
 		return problemResponse(http.StatusNotFound, "no event with this token is under way, or was answered within the last 24 hours", nil)
 	case err != nil:
-		return w.storeAway(ctx)
+		return w.storeUnavailable(ctx)
 	case f != nil && f.Cancelled:
 		return problemResponse(http.StatusGone, "the run was cancelled", f)
 	case f != nil && f.Erased:
@@ -103,9 +103,9 @@ func (w *waiter) outcome(ctx context.Context) *http.Response {
 	return w.eventResponse(ctx, w.answer.Event)
 }
 
-// storeAway returns the response for an answer that cannot be read now. A POST gets a 202: its event is accepted, and
-// must not be sent again.
-func (w *waiter) storeAway(ctx context.Context) *http.Response {
+// storeUnavailable returns the response for an answer that cannot be read now. A POST gets a 202, because its event is accepted
+// and must not be sent again.
+func (w *waiter) storeUnavailable(ctx context.Context) *http.Response {
 	r := problemResponse(http.StatusServiceUnavailable, "the payload store, where answers are, is unavailable: ask again", nil)
 	if !w.asks {
 		w.call.Accepted(ctx)
@@ -128,7 +128,7 @@ func (w *waiter) eventResponse(ctx context.Context, e *event.Event) *http.Respon
 	if errors.Is(err, event.ErrPayloadGone) {
 		return problemResponse(http.StatusGone, "the data of the answer is no longer in the payload store", nil)
 	} else if err != nil {
-		return w.storeAway(ctx)
+		return w.storeUnavailable(ctx)
 	}
 	r.Body, r.ContentLength = data, e.Size()
 	if structured {
@@ -159,7 +159,7 @@ func textResponse(status int, text string) *http.Response {
 
 // problemResponse returns problem details as in RFC 9457. f may be nil.
 func problemResponse(status int, detail string, f *callers.Failure) *http.Response {
-	body, _ := json.Marshal(struct { // of texts and numbers: it cannot fail
+	body, _ := json.Marshal(struct { // marshaling strings and numbers cannot fail
 		Title  string `json:"title"`
 		Status int    `json:"status"`
 		Detail string `json:"detail"`

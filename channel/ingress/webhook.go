@@ -9,12 +9,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/webhook"
 )
 
-// challenge ends a post that only tests the address of a webhook. It is the text of the answer.
+// challenge is returned as an error for a webhook provider's URL verification request. Its value is the response body.
 type challenge string
 
 func (challenge) Error() string { return "the post is a challenge" }
 
-// acceptWebhook is accept for a channel with a Webhook. The signature comes first, so that a stranger learns nothing of the channel.
+// acceptWebhook is like accept, for a webhook channel. It checks the signature first, so that strangers learn nothing about the
+// channel.
 func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 	signature, err := webhook.Parse(x.channel.Webhook.Scheme, x.request.Field, x.start)
 	if err != nil {
@@ -31,7 +32,7 @@ func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 	if err := x.inflate(b); err != nil {
 		return err
 	}
-	if err := b.charge(int64(len(b.bytes))); err != nil { // for what is read from it
+	if err := b.charge(int64(len(b.bytes))); err != nil { // reserve memory for the parsed copy of the body
 		return err
 	}
 	delivery, err := signature.Open(x.request.Field("Content-Type"), b.bytes)
@@ -59,7 +60,7 @@ func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 
 var errNoSecrets = errors.New("this process has no secrets; give it a folder of them with --secrets")
 
-// verify refuses a post with 503 if the secret is at fault: the provider then sends it again.
+// verify checks the signature. If our own secret is unusable it refuses with 503, so that the provider retries.
 func (x *exchange) verify(signature *webhook.Signature, body []byte) error {
 	name, err := strings.ToLower(x.channel.Webhook.Secret), errNoSecrets
 	if read := x.Dispatcher.Secrets; read != nil {
@@ -74,7 +75,7 @@ func (x *exchange) verify(signature *webhook.Signature, body []byte) error {
 	case errors.Is(err, webhook.ErrMismatch):
 		return refusal{status: http.StatusUnauthorized, text: err.Error()}
 	}
-	// Anyone can post, and must not fill the log.
+	// Log at most once per second, because anyone can trigger this error.
 	if second := x.start.Unix(); x.secretLogged.Swap(second) != second {
 		x.Dispatcher.Logger.Error("webhooks are refused, as their secret cannot be used", "workflow", x.channel.LogName(), "secret", name, "error", err)
 	}
@@ -86,7 +87,7 @@ func (x *exchange) verify(signature *webhook.Signature, body []byte) error {
 
 var errWebhookEdited = refusal{status: http.StatusServiceUnavailable, retryAfter: retryAfter, text: "the webhook was edited just now; send the event again"}
 
-// without is a request that lacks the headers whose names begin with a prefix.
+// without wraps a request and hides the headers whose names begin with prefix.
 type without struct {
 	request
 	prefix string

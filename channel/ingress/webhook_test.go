@@ -36,7 +36,7 @@ func echoWorkflow(t *testing.T, hook *flow.Webhook) *fixture {
 	return f.serve()
 }
 
-// postWith sends a body with no other headers than these pairs of names and values.
+// postWith posts body with only the given headers, listed as alternating names and values.
 func (f *fixture) postWith(body string, pairs ...string) answer {
 	return f.post(body, func(r *http.Request) {
 		r.Header = http.Header{}
@@ -99,7 +99,7 @@ func TestAWebhookWithoutItsSecretTakesNothing(t *testing.T) {
 
 func TestAWorkflowTakesGzipUpToALimit(t *testing.T) {
 	t.Parallel()
-	f, large := echoWorkflow(t, nil), `"`+strings.Repeat("x", mostStructured-2)+`"`
+	f, large := echoWorkflow(t, nil), `"`+strings.Repeat("x", maxStructured-2)+`"`
 	post := func(body string, pairs ...string) answer {
 		return f.postWith(body, append([]string{"Content-Encoding", "gzip", "Content-Type", "application/json", "Prefer", "wait=100"}, pairs...)...)
 	}

@@ -1,5 +1,5 @@
-// Package plain has conditions on the attributes of an event. Most filters consist of such
-// conditions. They need no expression language, so a sidecar can check them too.
+// Package plain implements simple conditions on event attributes, which suffice for most filters. They need no expression
+// language, so a sidecar can check them too.
 package plain
 
 import (
@@ -8,10 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Bounds on the conditions of one filter: they travel in a header.
+// Limits on the conditions of one filter, which must fit in an HTTP header.
 const (
 	MaxConditions = 16
-	MaxBytes      = 1 << 10 // of all their names and values
+	MaxBytes      = 1 << 10 // total size of all names and values
 )
 
 // Kind says how a value is compared.
@@ -19,14 +19,14 @@ type Kind uint8
 
 // The kinds of conditions.
 const (
-	Exact   Kind = iota // the value is Condition.Value
-	Prefix              // it begins with it
-	Suffix              // it ends with it
+	Exact   Kind = iota // the attribute equals Condition.Value
+	Prefix              // the attribute begins with Condition.Value
+	Suffix              // the attribute ends with Condition.Value
 	Present             // the event has the attribute
-	Kinds               // how many there are
+	Kinds               // the number of kinds
 )
 
-// Condition holds for events whose attribute has a value that is as wanted.
+// Condition is a test on the value of one event attribute.
 type Condition struct {
 	Name  string
 	Kind  Kind
@@ -77,7 +77,7 @@ func Attribute(e *event.Event, name string) string {
 	case "datamediatype":
 		media, _, _ := strings.Cut(e.DataContentType, ";")
 		return strings.TrimSpace(media)
-	case "dataschema", "schemaurl": // its name in CloudEvents 1.0 and in 0.3
+	case "dataschema", "schemaurl": // the same attribute, as named in CloudEvents 1.0 and 0.3
 		if v := e.Get("dataschema"); v != "" {
 			return v
 		}

@@ -7,36 +7,34 @@ import (
 	"time"
 )
 
-// Budget is a byte budget. Make it with New. Its methods may be called from any
-// goroutine.
+// Budget limits the bytes of memory in use. Create one with New. It is safe for concurrent use.
 type Budget struct {
 	mu    sync.Mutex
 	total int64
 	used  int64
-	// turns are the queues of namespaces that wait, the next first. queues has Acquire's queues by
-	// namespace; Uploads have their own.
+	// turns lists the queues with waiters, in round-robin order. queues holds Acquire's queues, keyed by namespace. Uploads have
+	// separate queues.
 	turns  []*queue
 	queues map[string]*queue
-	// nextWaits is set while the next in line waits for room: nobody may overtake it.
+	// nextWaits is set while the first waiter is blocked for lack of memory. New requests must not overtake it.
 	nextWaits bool
-	// growers wait in Grow, the next first, and hold growersHold bytes.
+	// growers is the FIFO queue of callers blocked in Grow. growersHold is the total that they already hold, in bytes.
 	growers     []*grower
 	growersHold int64
 
-	uploads map[string]*uploads // by namespace
-	last    *uploads            // the most recently used
-	crowd   int                 // removes namespaces without an upload when uploads has so many
+	uploads map[string]*uploads // keyed by namespace
+	last    *uploads            // the most recently used entry of uploads
+	pruneAt int                 // size of the uploads map at which idle namespaces are removed
 	made    time.Time
 }
 
-// queue has the waiters of one namespace, in order.
+// queue holds the waiters of one namespace, in arrival order.
 type queue struct {
 	namespace string
 	waiters   []*waiter
-	inTurn    bool // it is in Budget.turns
-	// deficit is how many bytes the namespace may still take in this round of turns (deficit round
-	// robin: Shreedhar and Varghese, 1995): fair by bytes, not by count, so that small events do not
-	// wait behind large ones of another namespace.
+	inTurn    bool // the queue is in Budget.turns
+	// deficit is how many bytes the namespace may still take in this round (deficit round robin; Shreedhar and Varghese, 1995).
+	// Sharing by bytes rather than by count keeps small events from waiting behind another namespace's large ones.
 	deficit int64
 }
 
@@ -44,7 +42,7 @@ type waiter struct {
 	n       int64
 	upload  *Upload // nil if the waiter called Acquire
 	granted chan struct{}
-	done    bool // granted; guarded by Budget.mu
+	done    bool // the bytes were granted; guarded by Budget.mu
 }
 
 // quantum is how many bytes a namespace may take in one turn.
@@ -54,7 +52,7 @@ const quantum = 256 << 10
 func New(total int64) *Budget {
 	return &Budget{
 		total: max(total, 1), queues: make(map[string]*queue),
-		uploads: make(map[string]*uploads), crowd: leastCrowd, made: time.Now(),
+		uploads: make(map[string]*uploads), pruneAt: minPruneAt, made: time.Now(),
 	}
 }
 
@@ -113,7 +111,7 @@ func (b *Budget) TrySpare(n int64) bool {
 	return true
 }
 
-// Acquire waits for n bytes. An error is the context's, and nothing was taken.
+// Acquire waits for n bytes and takes them. If ctx ends first, it takes nothing and returns the context's error.
 func (b *Budget) Acquire(ctx context.Context, namespace string, n int64) error {
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
@@ -139,7 +137,7 @@ func (b *Budget) queueUp(ctx context.Context, q *queue, w *waiter) error {
 		b.turns = append(b.turns, q)
 	}
 	q.waiters = append(q.waiters, w)
-	b.grant() // all others may wait for their share, which is no reason for w to wait
+	b.grant() // w may be able to proceed if the others are blocked only by their namespace's share
 	b.makeRoom(w)
 	b.mu.Unlock()
 	if b.granted(ctx, w) {
@@ -148,7 +146,7 @@ func (b *Budget) queueUp(ctx context.Context, q *queue, w *waiter) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if w.done {
-		return nil // granted at the same moment: it is the caller's
+		return nil // granted just as ctx ended, so the caller owns the bytes
 	}
 	// Remove w entirely: callers that keep trying while the budget is used up must not fill the
 	// memory with abandoned waiters.
@@ -159,7 +157,7 @@ func (b *Budget) queueUp(ctx context.Context, q *queue, w *waiter) error {
 
 // granted returns false if ctx ends before w is granted.
 func (b *Budget) granted(ctx context.Context, w *waiter) bool {
-	look := time.NewTicker(again)
+	look := time.NewTicker(stallPollInterval)
 	defer look.Stop()
 	for {
 		select {
@@ -175,8 +173,8 @@ func (b *Budget) granted(ctx context.Context, w *waiter) bool {
 	}
 }
 
-// Force takes n bytes at once, beyond the budget if it must be. It is for data that is in memory
-// already, and makes later callers wait.
+// Force takes n bytes immediately, even if that exceeds the budget, in which case later callers wait. It is for data that is
+// already in memory.
 func (b *Budget) Force(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -191,9 +189,8 @@ func (b *Budget) Release(n int64) {
 	b.grant()
 }
 
-// grant serves the namespaces in turn until the next in line does not fit. It
-// stops there, so that a large request is not starved by small ones. Uploads that
-// hold their share are passed by: others need not wait for them.
+// grant serves the namespaces round-robin. It stops at the first request that does not fit, so that small requests cannot starve
+// a large one. It skips uploads whose namespace has used up its share, so that they do not block others.
 func (b *Budget) grant() {
 	b.grantGrowers()
 	b.nextWaits = false
@@ -230,7 +227,7 @@ func (b *Budget) grant() {
 	}
 }
 
-// leave takes q, the next in turn, out of the line.
+// leave removes q, which must be first, from b.turns.
 func (b *Budget) leave(q *queue) {
 	b.turns = b.turns[1:]
 	q.inTurn, q.deficit = false, 0

@@ -14,16 +14,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// line has waiters queue up one after the other and notes who is served. It
-// works within a synctest bubble only: there, "is waiting" can be seen.
-type line struct {
+// waitQueue enqueues waiters one at a time and records the order in which they are served. It needs a synctest bubble to detect
+// that a goroutine is blocked.
+type waitQueue struct {
 	b      *Budget
 	mu     sync.Mutex
 	served []string
 }
 
-// join queues up name for n bytes and returns once it waits or has them.
-func (l *line) join(ctx context.Context, t *testing.T, namespace, name string, n int64) {
+// join starts a waiter for n bytes, and returns once the waiter is blocked or has been served.
+func (l *waitQueue) join(ctx context.Context, t *testing.T, namespace, name string, n int64) {
 	t.Helper()
 	go func() {
 		if l.b.Acquire(ctx, namespace, n) != nil {
@@ -36,7 +36,7 @@ func (l *line) join(ctx context.Context, t *testing.T, namespace, name string, n
 	synctest.Wait()
 }
 
-func (l *line) want(t *testing.T, names ...string) {
+func (l *waitQueue) want(t *testing.T, names ...string) {
 	t.Helper()
 	synctest.Wait()
 	l.mu.Lock()
@@ -69,7 +69,7 @@ func TestTryAcquireTakesWhatIsFree(t *testing.T) {
 func TestTryAcquireDoesNotOvertakeThoseWhoWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(5)
 		l.join(t.Context(), t, "a", "large", 6)
 		if l.b.TryAcquire(1) {
@@ -83,7 +83,7 @@ func TestTryAcquireDoesNotOvertakeThoseWhoWait(t *testing.T) {
 func TestOrderWithinANamespace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(10)
 		for i := range 5 {
 			l.join(t.Context(), t, "a", fmt.Sprint(i), 2)
@@ -100,12 +100,12 @@ func TestOrderWithinANamespace(t *testing.T) {
 func TestLargeRequestIsNotStarvedBySmallOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(10)
 		l.join(t.Context(), t, "a", "large", 10)
 		l.join(t.Context(), t, "b", "small", 1)
 		l.b.Release(9)
-		l.want(t) // small would fit, and is behind
+		l.want(t) // small would fit, but is queued behind large
 		l.b.Release(1)
 		l.want(t, "large")
 		l.b.Release(10)
@@ -116,9 +116,8 @@ func TestLargeRequestIsNotStarvedBySmallOnes(t *testing.T) {
 func TestOneNamespaceDoesNotHoldUpAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		// Each wants a quantum a time: served in turn, whatever the length
-		// of the queues.
-		l := line{b: New(quantum)}
+		// Each waiter requests one quantum, so the namespaces alternate regardless of their queue lengths.
+		l := waitQueue{b: New(quantum)}
 		l.b.Force(quantum)
 		for i := range 20 {
 			l.join(t.Context(), t, "a", fmt.Sprint("a", i), quantum)
@@ -150,7 +149,7 @@ func TestSharesAreFairByBytesAndNotByCount(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const large, small = quantum, quantum / 16
-		l := line{b: New(large)}
+		l := waitQueue{b: New(large)}
 		l.b.Force(large)
 		for range 10 {
 			l.join(t.Context(), t, "large", "l", large)
@@ -158,7 +157,7 @@ func TestSharesAreFairByBytesAndNotByCount(t *testing.T) {
 		for range 160 {
 			l.join(t.Context(), t, "small", "s", small)
 		}
-		// Give back what was taken until half of all bytes were served.
+		// Keep releasing the granted bytes until half of all requested bytes have been served.
 		bytes := map[string]int64{}
 		held, seen := int64(large), 0
 		for bytes["l"]+bytes["s"] < 10*large {
@@ -189,7 +188,7 @@ func TestCancelWhileWaiting(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		why := errors.New("why")
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(5)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		result := make(chan error, 1)
@@ -202,7 +201,7 @@ func TestCancelWhileWaiting(t *testing.T) {
 		if err := <-result; !errors.Is(err, why) {
 			t.Errorf("got %v, want the cause", err)
 		}
-		// Nothing is released, yet there is room once the first gave up.
+		// Nothing is released, but the next waiter can proceed once the first has given up.
 		synctest.Wait()
 		if used := l.b.Used(); used != 10 && used != 6 {
 			t.Errorf("used %d: those behind were not woken", used)
@@ -230,7 +229,7 @@ func TestEndedContextTakesNothing(t *testing.T) {
 func TestThoseWhoGaveUpLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(10)
 		ctx, cancel := context.WithCancel(t.Context())
 		l.join(t.Context(), t, "a", "first", 10)
@@ -256,7 +255,7 @@ func TestThoseWhoGaveUpLeaveNothingBehind(t *testing.T) {
 func TestForceGoesBeyondTheBudgetAndHoldsUpWhoComesLater(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(25)
 		wantUsed(t, l.b, 25)
 		l.join(t.Context(), t, "b", "later", 1)
@@ -271,7 +270,7 @@ func TestForceGoesBeyondTheBudgetAndHoldsUpWhoComesLater(t *testing.T) {
 func TestRequestLargerThanTheBudgetIsLetThroughAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(1)
 		l.join(t.Context(), t, "a", "huge", 100)
 		l.want(t)
@@ -287,7 +286,7 @@ func TestRequestLargerThanTheBudgetIsLetThroughAlone(t *testing.T) {
 func TestALargerBudgetServesThoseWhoWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(10)}
+		l := waitQueue{b: New(10)}
 		l.b.Force(10)
 		l.join(t.Context(), t, "a", "first", 6)
 		l.join(t.Context(), t, "b", "second", 6)
@@ -298,6 +297,6 @@ func TestALargerBudgetServesThoseWhoWait(t *testing.T) {
 			t.Errorf("a byte was free of %d", l.b.Total())
 		}
 		l.b.Release(16)
-		l.want(t, "first", "second") // alone it may be larger than all
+		l.want(t, "first", "second") // a request may exceed the total if nothing else is in use
 	})
 }

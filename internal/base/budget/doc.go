@@ -7,10 +7,9 @@
 //	    namespace a: w1 w2 w3   \   granted in turn, one namespace
 //	    namespace b: w4         /   after the other, in order within each
 //
-// Package ingress waits for it before it reads a client's request, and package channel before it
-// takes a record from a log. A step's answer is in memory already, and is added with Force. The parts
-// of a join are read by a task that holds its record already, and are added with Grow. The runs of
-// workflows have shares of their own: see channel/internal/engine.
+// Package ingress acquires budget before it reads a client's request, and the engine before it takes a record from a log. A
+// step's answer is already in memory, so it is added with Force. The parts of a join are added with Grow, because the task that
+// reads them already holds budget. Workflow runs have separate shares; see channel/internal/engine.
 //
 // The data that a client is still sending is an Upload, for which stricter rules hold.
 //

@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// grower is a caller of Grow that waits.
+// grower is a caller that is blocked in Grow.
 type grower struct {
 	held, n int64
 	granted chan struct{}
 }
 
-// Grow waits for n more bytes for a caller that holds some already. With Acquire such callers could wait for each
-// other for ever. Grow lets the next one go beyond the budget as soon as the callers that do not wait here are within
-// it. An error is the context's, and nothing was taken.
+// Grow waits for n more bytes for a caller that already holds some. With Acquire, such callers could deadlock. Grow instead lets
+// the first waiter exceed the budget, as soon as the bytes held by everyone not waiting in Grow fit within it. If ctx ends first,
+// it takes nothing and returns the context's error.
 func (b *Budget) Grow(ctx context.Context, held, n int64) error {
 	b.mu.Lock()
 	if len(b.growers) == 0 && b.used-held <= b.total {
@@ -34,7 +34,7 @@ func (b *Budget) Grow(ctx context.Context, held, n int64) error {
 	defer b.mu.Unlock()
 	i := slices.Index(b.growers, g)
 	if i < 0 {
-		return nil // granted at the same moment: it is the caller's
+		return nil // granted just as ctx ended, so the caller owns the bytes
 	}
 	b.growers, b.growersHold = slices.Delete(b.growers, i, i+1), b.growersHold-held
 	return context.Cause(ctx)

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// Random requests, releases and cancellations: what was acquired never exceeds
-// the total, and in the end everybody was served or had given up.
+// Under random requests, releases and cancellations, usage never exceeds the total, and every waiter is served or cancelled.
 func TestRandomUseNeverExceedsTheTotalNorLosesAWakeup(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
@@ -18,7 +17,7 @@ func TestRandomUseNeverExceedsTheTotalNorLosesAWakeup(t *testing.T) {
 			t.Parallel()
 			const total, workers, rounds = 1 << 20, 16, 200
 			b := New(total)
-			var held atomic.Int64 // never more than used
+			var held atomic.Int64 // a lower bound on Budget.Used
 			var wg sync.WaitGroup
 			for i := range uint64(workers) {
 				wg.Go(func() {
@@ -46,7 +45,7 @@ func TestRandomUseNeverExceedsTheTotalNorLosesAWakeup(t *testing.T) {
 	}
 }
 
-// acquire takes n bytes in one of the ways there are.
+// acquire takes n bytes by a randomly chosen method.
 func acquire(r *rand.Rand, b *Budget, namespace string, n int64) bool {
 	switch r.IntN(4) {
 	case 0:
@@ -55,7 +54,7 @@ func acquire(r *rand.Rand, b *Budget, namespace string, n int64) bool {
 		ctx, cancel := context.WithCancel(context.Background())
 		var wg sync.WaitGroup
 		defer wg.Wait()
-		wg.Go(cancel) // at any moment, also as it is granted
+		wg.Go(cancel) // the cancellation races with the grant
 		return b.Acquire(ctx, namespace, n) == nil
 	default:
 		return b.Acquire(context.Background(), namespace, n) == nil

@@ -1,18 +1,17 @@
 package budget
 
-// Replies counts the memory of the answers in one chain. Two replies are needed at a time: the
-// current step's input, and its answer. Replies belongs to one goroutine.
+// Replies accounts for the memory of the replies in one chain of steps. Two are live at a time: the current step's input and its
+// output. It is not safe for concurrent use.
 type Replies struct {
 	Budget *Budget
 
 	coming, entered, last int64
 }
 
-// replyShare is the part of the budget that one reply may take with Take.
+// Take grants one reply at most 1/replyShare of the budget.
 const replyShare = 8
 
-// Take takes room for a reply that is being read and could be stored elsewhere, and reports whether
-// there was room.
+// Take tries to reserve n more bytes for the reply being read. If it returns false, the reply must be stored elsewhere.
 func (r *Replies) Take(n int64) bool {
 	if r.coming+n > r.Budget.Total()/replyShare || !r.Budget.TrySpare(n) {
 		return false
@@ -21,11 +20,11 @@ func (r *Replies) Take(n int64) bool {
 	return true
 }
 
-// Most returns the largest reply that Take has room for.
+// Most returns the size of the largest reply that Take allows.
 func (r *Replies) Most() int64 { return r.Budget.Total() / replyShare }
 
-// Lend takes room for a buffer that a reply passes through: n bytes, or Most if that is less. size is 0 if there is no
-// room. Any goroutine may call giveBack.
+// Lend reserves min(n, Most()) bytes for a streaming buffer. size is 0 if the memory is not available. Any goroutine may call
+// giveBack to release it.
 func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	b, size := r.Budget, min(n, r.Most())
 	if !b.TrySpare(size) {
@@ -34,13 +33,13 @@ func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	return size, func() { b.Release(size) }
 }
 
-// Adopt takes over the room that another goroutine has taken for the reply that is being read.
+// Adopt takes over the bytes that other has reserved for the reply being read.
 func (r *Replies) Adopt(other *Replies) {
 	r.coming += other.coming
 	other.coming = 0
 }
 
-// Came counts a reply that is in memory, whether or not Take was asked before.
+// Came accounts for a complete reply of n bytes, whether or not Take reserved them, and releases the oldest reply.
 func (r *Replies) Came(n int64) {
 	if more := n - r.coming - r.entered; more > 0 {
 		r.Budget.Force(more)
@@ -50,7 +49,7 @@ func (r *Replies) Came(n int64) {
 	r.coming, r.entered, r.last = 0, r.last, n
 }
 
-// Failed gives back the bytes taken for a reply that did not come.
+// Failed releases the bytes reserved for a reply that did not arrive.
 func (r *Replies) Failed() {
 	if r.coming > 0 {
 		r.Budget.Release(r.coming)

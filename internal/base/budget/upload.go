@@ -6,34 +6,32 @@ import (
 	"time"
 )
 
-// Upload is the part of a Budget that a request holds while its client sends data, until that is
-// stored. A broken network can leave thousands of them half-finished, so they have two more rules:
+// Upload is the part of a Budget that a request holds while its body is received and stored. A network failure can leave
+// thousands of uploads half-finished, so two extra rules apply:
 //
-//   - The uploads of one namespace together take at most three times as many bytes as they leave
-//     free, so that there is room for another namespace. A single upload may take all free memory.
-//   - An upload whose client has sent nothing for Patience is ended by Holder.GiveWay if somebody
-//     waits for memory.
+//   - The uploads of one namespace together take at most three times as many bytes as they leave free, so that memory remains for
+//     other namespaces. A single upload may take all free memory.
+//   - If others are waiting for memory, an upload whose client has been silent for Patience is evicted with Holder.GiveWay.
 //
-// Begin it, and End it. It must not be copied in between.
+// Call Begin first and End last. The Upload must not be copied in between.
 type Upload struct {
 	// Holder reads the data.
 	Holder Holder
-	// Patience is how long the data may pause when others wait for the memory.
+	// Patience is how long the client may stall while others are waiting for memory.
 	Patience time.Duration
 
 	budget *Budget
 	of     *uploads
 	held   int64
-	// clientSince is when the Holder began to wait for its client, by Budget.clock. It is 0 while
-	// it does not wait, and gaveWay once it must stop.
+	// clientSince is the Budget.clock time at which the Holder began waiting for its client. It is 0 while the Holder is not
+	// waiting, and gaveWay after an eviction.
 	clientSince atomic.Int64
 	prev, next  *Upload
 }
 
 // Holder reads the data of an Upload.
 type Holder interface {
-	// GiveWay ends the wait for a client, at once and from any goroutine. It must
-	// not call the Budget.
+	// GiveWay immediately interrupts the read from the client. It may be called from any goroutine, and must not call the Budget.
 	GiveWay()
 }
 
@@ -43,21 +41,21 @@ const gaveWay = -1
 // gets three quarters of the budget, and each further namespace three quarters of the rest.
 const share = 3
 
-// again is how often a waiter looks for uploads that have stalled.
-const again = time.Second
+// stallPollInterval is how often a waiter checks for stalled uploads.
+const stallPollInterval = time.Second
 
 // uploads lists the uploads of one namespace.
 type uploads struct {
 	queue
 
 	held        int64
-	first, last *Upload // in the order in which they began
-	// look is the earliest time at which another upload may count as stalled.
-	look int64
+	first, last *Upload // linked list, oldest first
+	// nextCheck is the earliest time at which another upload can count as stalled.
+	nextCheck int64
 }
 
-// Begin has u hold n bytes for a namespace, if they are free; now is when its client was
-// last heard of. If it returns false WaitForRoom may still get them.
+// Begin registers u in a namespace and tries to take n bytes. now is when the client last sent data. If Begin returns false, the
+// caller can wait for the bytes with WaitForRoom.
 func (u *Upload) Begin(b *Budget, namespace string, now time.Time, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -67,7 +65,7 @@ func (u *Upload) Begin(b *Budget, namespace string, now time.Time, n int64) bool
 	return u.take(n)
 }
 
-// Take has u hold n bytes more, if they are free.
+// Take tries to take n more bytes without waiting.
 func (u *Upload) Take(n int64) bool {
 	u.budget.mu.Lock()
 	defer u.budget.mu.Unlock()
@@ -89,27 +87,26 @@ func (u *Upload) hold(n int64) {
 	u.of.held += n
 }
 
-// WaitForRoom waits for n bytes more. An error is the context's, and nothing was taken.
+// WaitForRoom waits for n more bytes. If ctx ends first, it takes nothing and returns the context's error.
 func (u *Upload) WaitForRoom(ctx context.Context, n int64) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	u.WaitsForClient(time.Time{}) // for others, and not for its client
+	u.WaitsForClient(time.Time{}) // waiting for memory does not count as a stall
 	u.budget.mu.Lock()
 	err := u.budget.queueUp(ctx, &u.of.queue, &waiter{n: n, upload: u, granted: make(chan struct{})})
 	u.WaitsForClient(time.Now())
 	return err
 }
 
-// beyondShare reports whether n bytes more are too many for the uploads of u's namespace. An upload
-// that is alone there may have all free memory.
+// beyondShare reports whether n more bytes would exceed the share of u's namespace. A namespace's only upload may take all free memory.
 func (u *Upload) beyondShare(n int64) bool {
 	b := u.budget
 	return u.of.held > u.held && u.of.held+n > share*(b.total-b.used-n)
 }
 
-// WaitsForClient tells the Budget since when u has waited for its client; zero means that it does not wait.
-// It returns false if u has given way and must not go on.
+// WaitsForClient records when u began waiting for its client; the zero time means that it is not waiting. It returns false if u
+// has been evicted and must stop.
 func (u *Upload) WaitsForClient(since time.Time) bool {
 	var at int64
 	if !since.IsZero() {
@@ -122,7 +119,7 @@ func (u *Upload) WaitsForClient(since time.Time) bool {
 	return false
 }
 
-// End gives back all of u's bytes.
+// End releases all of u's bytes.
 func (u *Upload) End() {
 	b := u.budget
 	b.mu.Lock()
@@ -160,7 +157,7 @@ func (s *uploads) leave(u *Upload) {
 // clock returns a monotonic time, which changes of the system's clock do not affect.
 func (b *Budget) clock(t time.Time) int64 { return max(1, int64(t.Sub(b.made))) }
 
-// uploadsOf returns the uploads of a namespace. It is mostly the same one as in the last call.
+// uploadsOf returns the uploads of a namespace. It caches the last result, as consecutive calls usually name the same one.
 func (b *Budget) uploadsOf(namespace string) *uploads {
 	if b.last != nil && b.last.namespace == namespace {
 		return b.last
@@ -175,9 +172,9 @@ func (b *Budget) uploadsOf(namespace string) *uploads {
 	return u
 }
 
-// forget lets go of namespaces without an upload, when there are many.
+// forget removes idle namespaces from b.uploads once the map has grown large.
 func (b *Budget) forget() {
-	if len(b.uploads) < b.crowd {
+	if len(b.uploads) < b.pruneAt {
 		return
 	}
 	for namespace, u := range b.uploads {
@@ -186,14 +183,14 @@ func (b *Budget) forget() {
 		}
 	}
 	b.last = nil
-	b.crowd = max(leastCrowd, 2*len(b.uploads))
+	b.pruneAt = max(minPruneAt, 2*len(b.uploads))
 }
 
-// leastCrowd is for how many namespaces nothing is removed.
-const leastCrowd = 64
+// minPruneAt is the number of namespaces below which idle ones are never removed.
+const minPruneAt = 64
 
-// makeRoom ends stalled uploads so that w gets memory: in its own namespace if w waits for its
-// share, else in the namespace that holds most.
+// makeRoom evicts stalled uploads to free memory for w. It evicts from w's own namespace if that has used up its share, and
+// otherwise from the namespace that holds the most.
 func (b *Budget) makeRoom(w *waiter) {
 	if w.done {
 		return
@@ -213,12 +210,12 @@ func (b *Budget) makeRoom(w *waiter) {
 	}
 }
 
-// giveWay ends stalled uploads until they have given back n bytes, as far as there are any.
+// giveWay evicts stalled uploads, oldest first, until they add up to n bytes or none are left.
 func (s *uploads) giveWay(n, now int64) {
-	if now < s.look {
+	if now < s.nextCheck {
 		return
 	}
-	next := now + int64(again)
+	next := now + int64(stallPollInterval)
 	for u := s.first; u != nil && n > 0; u = u.next {
 		since := u.clientSince.Load()
 		if since <= 0 {
@@ -234,6 +231,6 @@ func (s *uploads) giveWay(n, now int64) {
 		}
 	}
 	if n > 0 {
-		s.look = next
+		s.nextCheck = next
 	}
 }

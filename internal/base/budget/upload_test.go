@@ -18,14 +18,14 @@ type sender struct {
 
 func (s *sender) GiveWay() { s.told.Add(1) }
 
-// send begins an upload of n bytes, whose client has just been heard of.
+// send begins an upload of n bytes whose client has just sent data.
 func send(b *Budget, namespace string, n int64) (s *sender, began bool) {
 	s = &sender{}
 	s.Holder, s.Patience = s, 10*time.Second
 	return s, s.Begin(b, namespace, time.Now(), n)
 }
 
-// fill begins uploads until there is no room for another one of its namespace.
+// fill begins uploads until the namespace has used up its share.
 func fill(t *testing.T, b *Budget, namespace string, n int64) (all []*sender) {
 	t.Helper()
 	for range 10_000 {
@@ -75,11 +75,11 @@ func TestUploadThatIsAloneMayHaveAllThatIsFree(t *testing.T) {
 	wantUsed(t, b, 0)
 }
 
-// Those that wait for their namespace's share hold up neither deliveries nor others.
+// Uploads that wait for their namespace's share block neither deliveries nor other namespaces.
 func TestWhoWaitsForItsShareHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(1000)}
+		l := waitQueue{b: New(1000)}
 		all := fill(t, l.b, "noisy", 10)
 		var late []*sender
 		for range 3 {
@@ -125,7 +125,7 @@ func TestOnlyUploadsThatStandStillGiveWayAndOnlyToThoseWhoWait(t *testing.T) {
 		if told() != 0 {
 			t.Error("uploads gave way, and nobody waits")
 		}
-		// The first is alive, and the second is not waited for: its data is being stored.
+		// Neither is stalled: the first upload sent data recently enough, and the second is being stored.
 		all[0].WaitsForClient(time.Now().Add(-9 * time.Second))
 		all[1].WaitsForClient(time.Time{})
 		late, _ := send(b, "a", 100)
@@ -154,12 +154,11 @@ func TestOnlyUploadsThatStandStillGiveWayAndOnlyToThoseWhoWait(t *testing.T) {
 	})
 }
 
-// A delivery waits for as long as it takes: uploads that come to stand still meanwhile
-// give way to it.
+// A delivery waits for memory without a timeout. Uploads that stall during the wait are evicted for it.
 func TestUploadsGiveWayToADeliveryThatWaitsAlready(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := line{b: New(100)}
+		l := waitQueue{b: New(100)}
 		s, began := send(l.b, "a", 100)
 		if !began {
 			t.Fatal("there was no room")
@@ -170,7 +169,7 @@ func TestUploadsGiveWayToADeliveryThatWaitsAlready(t *testing.T) {
 		for s.told.Load() == 0 {
 			time.Sleep(100 * time.Millisecond)
 		}
-		if took := time.Since(start); took < s.Patience || took > s.Patience+2*again {
+		if took := time.Since(start); took < s.Patience || took > s.Patience+2*stallPollInterval {
 			t.Errorf("the upload gave way after %v, want %v", took, s.Patience)
 		}
 		s.End()
@@ -203,11 +202,11 @@ func TestNamespacesWithoutUploadsAreForgotten(t *testing.T) {
 	t.Parallel()
 	b := New(1 << 20)
 	stays, _ := send(b, "stays", 10)
-	for i := range 10 * leastCrowd {
+	for i := range 10 * minPruneAt {
 		s, _ := send(b, fmt.Sprint(i), 10)
 		s.End()
 	}
-	if n := len(b.uploads); n > 2*leastCrowd {
+	if n := len(b.uploads); n > 2*minPruneAt {
 		t.Errorf("%d namespaces are kept", n)
 	}
 	again, _ := send(b, "stays", 10)

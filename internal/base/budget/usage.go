@@ -2,41 +2,41 @@ package budget
 
 import "sync"
 
-// This file shares a limit among namespaces, where nothing can be taken back from the namespace that came first.
+// This file shares a limited resource among namespaces in cases where it cannot be reclaimed once granted.
 //
-// Up to the limit anyone is admitted, so a namespace that is alone has all of it. Beyond the limit lies a reserve of half its
-// size, in which a namespace is admitted while it has less than remains free. So the namespace that has used up the limit is
-// refused, a second one still gets a quarter of the limit, a third one an eighth, and so on.
+// Below the limit every request is admitted, so a lone namespace can use all of it. Above the limit is a reserve of another 50%,
+// which a namespace may draw on while it holds less than what remains free. The namespace that used up the limit is thus refused,
+// a second one still gets a quarter of the limit, a third an eighth, and so on.
 
-// Usage counts what each namespace has of one resource. The zero value is empty. Any goroutine may use it.
+// Usage tracks how much of a resource each namespace holds. The zero value is empty. It is safe for concurrent use.
 type Usage struct {
 	mu          sync.Mutex
 	total       int64
 	byNamespace map[string]int64
 }
 
-// Add counts n more for a namespace, or less if n is negative.
+// Add adds n, which may be negative, to a namespace's usage.
 func (u *Usage) Add(namespace string, n int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.add(namespace, n)
 }
 
-// Total returns what all namespaces have together.
+// Total returns the combined usage of all namespaces.
 func (u *Usage) Total() int64 {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.total
 }
 
-// Of returns what a namespace has.
+// Of returns the usage of one namespace.
 func (u *Usage) Of(namespace string) int64 {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.byNamespace[namespace]
 }
 
-// Largest returns the namespace that has the most. It is the one to evict, where something can be taken back.
+// Largest returns the namespace with the highest usage, which is the one to evict from if the resource can be reclaimed.
 func (u *Usage) Largest() (largest string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -48,14 +48,14 @@ func (u *Usage) Largest() (largest string) {
 	return largest
 }
 
-// Admits reports whether a namespace may have more.
+// Admits reports whether a namespace may use more of the resource.
 func (u *Usage) Admits(namespace string, limit int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.admits(namespace, limit)
 }
 
-// Take counts n more for a namespace if that is admitted, and reports whether it is.
+// Take adds n to a namespace's usage if Admits allows it, and reports whether it did.
 func (u *Usage) Take(namespace string, n, limit int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

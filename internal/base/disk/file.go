@@ -11,18 +11,18 @@ import (
 )
 
 var (
-	// ErrOverflow says that the room or the disk has run out half way. One Reader still gets all data: after the
-	// file it reads on from the source.
+	// ErrOverflow means that the spool or the disk filled up during Fill. A single SpoolReader can still get all the data,
+	// because it continues from the source when the file ends.
 	ErrOverflow = errors.New("the spool is full")
-	// ErrUnreadable says that a file was released, or that its disk fails.
+	// ErrUnreadable means that the file was released or the disk failed.
 	ErrUnreadable = errors.New("cannot read the spool")
 )
 
-// SpoolFile is written once, and may be read meanwhile.
+// SpoolFile is a temporary file that is written once, and can be read while it is being written.
 type SpoolFile struct {
 	spool    *Spool
 	file     *os.File
-	most     int64 // limits Spool.used
+	limit    int64 // the file may grow only while Spool.used stays within this limit
 	reserved int64
 	broken   atomic.Bool
 	released atomic.Bool
@@ -30,8 +30,8 @@ type SpoolFile struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	size    int64
-	after   io.Reader // follows the bytes in the file; nil until Fill has ended
-	users   int       // the owner, and each Reader
+	after   io.Reader // what readers continue with at the end of the file; nil until Fill returns
+	users   int       // reference count: the owner plus each open SpoolReader
 }
 
 // reserve reports whether the file may grow to size bytes.
@@ -40,10 +40,10 @@ func (f *SpoolFile) reserve(size int64) bool {
 	if more <= 0 {
 		return true
 	}
-	if more > f.most {
+	if more > f.limit {
 		return false
 	}
-	if f.spool.used.Add(more) > f.most {
+	if f.spool.used.Add(more) > f.limit {
 		f.spool.used.Add(-more)
 		return false
 	}
@@ -56,9 +56,9 @@ const PartSize = 256 << 10
 
 var parts = sync.Pool{New: func() any { return new([PartSize]byte) }}
 
-// Fill writes all of src. It returns ErrOverflow, or an error of src, which Readers get too.
+// Fill copies all of src to the file. It may return ErrOverflow or a read error from src. Readers also get the read error.
 func (f *SpoolFile) Fill(src io.Reader) error {
-	var after io.Reader = ending{io.ErrUnexpectedEOF} // after a panic
+	var after io.Reader = ending{io.ErrUnexpectedEOF} // what readers see if Fill panics
 	defer f.update(func() { f.after = after })
 	part, _ := parts.Get().(*[PartSize]byte)
 	defer parts.Put(part)
@@ -82,7 +82,7 @@ func (f *SpoolFile) Fill(src io.Reader) error {
 	}
 }
 
-// readPart fills p, as large, aligned writes cost the file system least. io.ReadFull would not tell an end from a break.
+// readPart fills p, because large, aligned writes are cheapest. With io.ReadFull, a clean EOF would look like a truncated source.
 func readPart(src io.Reader, p []byte) (n int, err error) {
 	for k := 0; n < len(p) && err == nil; n += k {
 		k, err = src.Read(p[n:])
@@ -108,7 +108,7 @@ func (f *SpoolFile) update(change func()) {
 	f.changed.Broadcast()
 }
 
-// ending is a reader that has only an error.
+// ending is a reader that always returns err.
 type ending struct{ err error }
 
 func (e ending) Read([]byte) (int, error) { return 0, e.err }
@@ -119,7 +119,7 @@ func (f *SpoolFile) Size() int64 { return f.size }
 // Unreadable reports whether Open fails.
 func (f *SpoolFile) Unreadable() bool { return f.broken.Load() || f.released.Load() }
 
-// Release frees the file once its Readers are closed. It may be called again, but not during Fill.
+// Release frees the file once its readers are closed. It may be called more than once, but not during Fill.
 func (f *SpoolFile) Release() {
 	if !f.released.Swap(true) {
 		f.leave()
@@ -131,11 +131,11 @@ func (f *SpoolFile) leave() {
 	defer f.mu.Unlock()
 	if f.users--; f.users == 0 {
 		f.spool.used.Add(-f.reserved)
-		go f.file.Close() // the next step need not wait until the pages are freed
+		go f.file.Close() // freeing the pages is slow, and should not delay the next step
 	}
 }
 
-// Open returns a Reader, which must be closed, or ErrUnreadable.
+// Open returns a reader, which must be closed, or ErrUnreadable.
 func (f *SpoolFile) Open() (*SpoolReader, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -146,7 +146,7 @@ func (f *SpoolFile) Open() (*SpoolReader, error) {
 	return &SpoolReader{of: f}, nil
 }
 
-// SpoolReader reads a File from its beginning, and waits for Fill.
+// SpoolReader reads a SpoolFile from the start. It blocks when it catches up with Fill.
 type SpoolReader struct {
 	of     *SpoolFile
 	at     int64
@@ -168,12 +168,12 @@ func (r *SpoolReader) Read(p []byte) (int, error) {
 	if r.at += int64(n); err != nil {
 		f.broken.Store(true)
 		f.spool.misses.Add(1)
-		return n, fmt.Errorf("%w: %v", ErrUnreadable, err) // not wrapped: io.EOF would pass for the end
+		return n, fmt.Errorf("%w: %v", ErrUnreadable, err) // do not wrap err: an io.EOF would look like a clean end
 	}
 	return n, nil
 }
 
-// Close may be called again.
+// Close may be called more than once.
 func (r *SpoolReader) Close() error {
 	if !r.closed.Swap(true) {
 		r.of.leave()

@@ -1,7 +1,7 @@
-// Package disk keeps data that is too large for memory on the process's own disk, for a moment.
+// Package disk reports disk usage, and provides a Spool that briefly holds data too large for memory on the local disk.
 //
-// Its files have no names and are never synced: the system frees them when the process dies, and most never leave the
-// page cache. So they must never be the only way to get the data.
+// Spool files are unlinked and never synced. The OS frees them when the process dies, and most never leave the page cache. They
+// must therefore never be the only way to get the data.
 package disk
 
 import (
@@ -11,61 +11,61 @@ import (
 	"sync/atomic"
 )
 
-// prefix begins the name that a file has between its creation and the next system call.
+// prefix is the name prefix of spool files, which are unlinked right after they are created.
 const prefix = ".spool-"
 
-// diskShare is the part of a disk's free space that a Spool may take. A store may need the same disk.
+// A Spool may take 1/diskShare of the free disk space, because a store may need the same disk.
 const diskShare = 4
 
-// Spool is a folder with a limited room. Its methods may be called from any goroutine.
+// Spool is a directory of temporary files with a limited total size. It is safe for concurrent use.
 type Spool struct {
-	dir        string
-	room, used atomic.Int64
-	misses     atomic.Uint64
+	dir            string
+	capacity, used atomic.Int64
+	misses         atomic.Uint64
 }
 
-// NewSpool returns a Spool without room. If dir is "", it never has any.
+// NewSpool returns a Spool with zero capacity; see SetRoom. If dir is "", the capacity always stays zero.
 func NewSpool(dir string) *Spool {
-	entries, _ := os.ReadDir(dir) // Create counts a missing folder
+	entries, _ := os.ReadDir(dir) // a missing directory shows up later in Misses
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), prefix) {
-			_ = os.Remove(dir + "/" + e.Name()) // it is empty
+			_ = os.Remove(dir + "/" + e.Name()) // best effort: leftover files are empty
 		}
 	}
 	return &Spool{dir: dir}
 }
 
-// SetRoom limits the bytes of all files. Existing files stay.
+// SetRoom sets the capacity in bytes. Existing files are not affected.
 func (s *Spool) SetRoom(bytes int64) {
-	if s.dir != "" && runtime.GOOS != "windows" { // there an open file keeps its name
-		s.room.Store(max(0, bytes))
+	if s.dir != "" && runtime.GOOS != "windows" { // Windows cannot unlink an open file
+		s.capacity.Store(max(0, bytes))
 	}
 }
 
-// Room returns the limit of Used, which is lower than that of SetRoom on a full disk.
+// Room returns the effective capacity: the value given to SetRoom, or less if the disk is nearly full.
 func (s *Spool) Room() int64 {
 	_, free, _ := Space(s.dir) // 0 if the folder is missing
-	return min(s.room.Load(), (free+s.Used())/diskShare)
+	return min(s.capacity.Load(), (free+s.Used())/diskShare)
 }
 
-// Used returns the bytes that files have, or have reserved.
+// Used returns the bytes that files occupy or have reserved.
 func (s *Spool) Used() int64 { return s.used.Load() }
 
-// Misses returns how often data has found no room, or a disk that fails.
+// Misses returns how often spooling failed for lack of space or because of a disk error.
 func (s *Spool) Misses() uint64 { return s.misses.Load() }
 
-// Create returns a file for length bytes, or nil if there is no room. An unknown length is negative. The file takes no
-// room while more than 1/share of the room would be used. It must be released.
+// Create returns a file for length bytes (negative if unknown), or nil if there is no space. The file can grow only while total
+// usage stays within 1/share of the capacity. It must be released.
 func (s *Spool) Create(length, share int64) *SpoolFile {
-	if s.room.Load() == 0 {
+	if s.capacity.Load() == 0 {
 		return nil
 	}
-	f := &SpoolFile{spool: s, most: s.Room() / share, users: 1}
+	f := &SpoolFile{spool: s, limit: s.Room() / share, users: 1}
 	f.changed.L = &f.mu
 	if f.reserve(max(length, 1)) {
 		var err error
 		if f.file, err = os.CreateTemp(s.dir, prefix); err == nil {
-			_ = os.Remove(f.file.Name()) // or else the next New does
+			_ = os.Remove(f.file.Name()) // if this fails, the next NewSpool removes the file
 			return f
 		}
 	}

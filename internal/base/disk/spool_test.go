@@ -30,8 +30,8 @@ func TestAReaderGetsAllDataWhateverHappensToTheFile(t *testing.T) {
 		want    error
 	}{
 		"nothing":                {func(*SpoolFile) {}, nil},
-		"the room ends half way": {func(f *SpoolFile) { f.most = PartSize }, ErrOverflow},
-		"the last byte has none": {func(f *SpoolFile) { f.most = int64(len(data)) - 1 }, ErrOverflow},
+		"the room ends half way": {func(f *SpoolFile) { f.limit = PartSize }, ErrOverflow},
+		"the last byte has none": {func(f *SpoolFile) { f.limit = int64(len(data)) - 1 }, ErrOverflow},
 		"writes fail":            {func(f *SpoolFile) { f.file.Close() }, ErrOverflow},
 	} {
 		f := newSpool(t, t.TempDir()).Create(-1, 1)

@@ -1,4 +1,4 @@
-// Package gunzip inflates data from outside, which can be a thousand times as large as it looks.
+// Package gunzip safely decompresses untrusted data, which can expand a thousandfold.
 package gunzip
 
 import (
@@ -21,20 +21,20 @@ func Is(coding string) bool {
 	return strings.EqualFold(coding, "gzip") || strings.EqualFold(coding, "x-gzip")
 }
 
-// Bytes inflates data to most bytes or fewer. It counts them first, so that reserve can refuse the memory before it is taken.
-func Bytes(data []byte, most int, reserve func(bytes int) error) ([]byte, error) {
+// Bytes decompresses data to at most limit bytes. A first pass measures the size, so that reserve can refuse the allocation.
+func Bytes(data []byte, limit int, reserve func(bytes int) error) ([]byte, error) {
 	if len(data) == 0 {
 		return data, nil
 	}
 	var size int64
 	z, err := gzip.NewReader(bytes.NewReader(data))
 	if err == nil {
-		size, err = io.Copy(io.Discard, io.LimitReader(z, int64(most)+1))
+		size, err = io.Copy(io.Discard, io.LimitReader(z, int64(limit)+1))
 	}
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
-	case size > int64(most):
+	case size > int64(limit):
 		return nil, ErrTooLarge
 	}
 	if err := errors.Join(reserve(int(size)), z.Reset(bytes.NewReader(data))); err != nil {

@@ -8,25 +8,25 @@ import (
 	"unicode/utf8"
 )
 
-// This file reads the choices that the link of a late answer takes.
+// This file parses the choices that a late-answer link accepts.
 
 const (
 	maxChoiceLength = 64
-	// maxChoicesBytes limits a list with its commas, in bytes. It is the length of a text in a join's part.
+	// maxChoicesBytes limits the comma-separated list, which must fit in one string field of a join part.
 	maxChoicesBytes = 256
 
-	// ChoiceRule says which choices are Valid.
+	// ChoiceRule describes valid choices in error messages.
 	ChoiceRule = "up to 64 letters, digits, spaces, and - _ ."
 )
 
-// IsChoice reports whether a text may be a choice. The empty one may.
+// IsChoice reports whether text is a valid choice. The empty string is valid.
 func IsChoice(text string) bool {
 	return utf8.RuneCountInString(text) <= maxChoiceLength && !strings.ContainsFunc(text, func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsMark(r) && !unicode.IsDigit(r) && !strings.ContainsRune(" -_.", r)
 	})
 }
 
-// ParseChoices reads a header with commas between its choices, which may be percent-encoded. It returns nil for "".
+// ParseChoices parses a comma-separated list of choices, which may be percent-encoded. It returns nil for "".
 func ParseChoices(header string) (all []string, _ error) {
 	if header == "" {
 		return nil, nil
@@ -44,5 +44,5 @@ func ParseChoices(header string) (all []string, _ error) {
 	return all, nil
 }
 
-// ChoiceAttribute has the choice that a person has made, on the event that then goes on.
+// ChoiceAttribute is the event attribute that passes a person's choice on to the next step.
 const ChoiceAttribute = "answer"

@@ -1,4 +1,4 @@
-// Package notation reads durations as people and Knative write them, in one way everywhere.
+// Package notation parses user-written durations, rates, patterns and choices, and suggests corrections for misspelt words.
 package notation
 
 import (
@@ -10,17 +10,16 @@ import (
 	"time"
 )
 
-// ErrISODuration is wrapped by every error of ParseISO.
+// ErrISODuration is wrapped by every error of ParseISODuration.
 var ErrISODuration = errors.New("not an ISO 8601 duration such as PT0.5S, PT2M or P1DT12H")
 
-// ErrGoDuration is the error of Parse for a text that does not begin with P.
+// ErrGoDuration is returned by ParseDuration for invalid input that does not begin with P.
 var ErrGoDuration = errors.New("want a duration such as 500ms, 30s or 2m")
 
-// long has weeks and days, which Go's own durations lack.
+// long matches leading weeks and days, which time.ParseDuration does not support.
 var long = regexp.MustCompile(`^(?:([0-9]{1,4})w)?(?:([0-9]{1,5})d)?(.*)$`)
 
-// ParseDuration reads a duration as people write it in settings: 500ms, 1m30s, 7d, and
-// PT1M, as in a delivery. It may be negative.
+// ParseDuration parses a duration such as 500ms, 1m30s, 7d or PT1M (ISO 8601). The result may be negative.
 func ParseDuration(s string) (time.Duration, error) {
 	if strings.HasPrefix(s, "P") {
 		return ParseISODuration(s)
@@ -46,9 +45,8 @@ func ParseDuration(s string) (time.Duration, error) {
 	return total + rest, nil
 }
 
-// The lengths that Knative gives to the units whose length depends on the
-// date: a year has the average length of a Gregorian one, a month a twelfth of
-// it, and a day 24 hours.
+// Calendar units have the same fixed lengths as in Knative: the average Gregorian year, a twelfth of that for a month, and 24
+// hours for a day.
 const (
 	day   = 24 * time.Hour
 	month = 2629746 * time.Second // 30.436875 days
@@ -60,16 +58,16 @@ type unit struct {
 	length time.Duration
 }
 
-// dateUnits and timeUnits are in the order in which a duration names them.
+// dateUnits and timeUnits list the units in the order in which they must appear.
 func dateUnits() []unit { return []unit{{'Y', year}, {'M', month}, {'W', 7 * day}, {'D', day}} }
 
 func timeUnits() []unit {
 	return []unit{{'H', time.Hour}, {'M', time.Minute}, {'S', time.Second}}
 }
 
-// ParseISODuration reads a duration of Knative's DeliverySpec: ISO 8601, not negative, with a decimal
-// fraction (of '.' or ',') in any of its fields. Knative accepts every string that ParseISO does.
-// Knative keeps one digit of a fraction, ParseISO as many as fit into nanoseconds.
+// ParseISODuration parses a non-negative ISO 8601 duration, as used in Knative's DeliverySpec. Any field may have a decimal
+// fraction, written with '.' or ','. Knative accepts every string that this function accepts, but keeps only one digit of a
+// fraction, whereas this function keeps nanoseconds.
 func ParseISODuration(s string) (time.Duration, error) {
 	fail := func(why string) (time.Duration, error) {
 		return 0, fmt.Errorf("%q is %w: %s", s, ErrISODuration, why)
@@ -78,7 +76,7 @@ func ParseISODuration(s string) (time.Duration, error) {
 	if !ok {
 		return fail("it does not begin with P")
 	}
-	if rest == "0" { // a form of zero that Knative takes
+	if rest == "0" { // Knative accepts "P0" for zero
 		return 0, nil
 	}
 	date, clock, timed := strings.Cut(rest, "T")
@@ -99,8 +97,8 @@ func ParseISODuration(s string) (time.Duration, error) {
 	return time.Duration(nanos.Int64()), nil
 }
 
-// addFields adds the fields of s in the given units, which come in that order and at most once
-// each. It returns the fault, or "".
+// addFields parses the fields in s and adds them to total. The units must appear in the given order, each at most once. It
+// returns a description of the error, or "".
 func addFields(total *big.Rat, s string, units []unit) string {
 	for s != "" {
 		n := strings.IndexFunc(s, func(r rune) bool { return (r < '0' || r > '9') && r != '.' && r != ',' })
@@ -131,6 +129,5 @@ func addFields(total *big.Rat, s string, units []unit) string {
 	return ""
 }
 
-// maxDigits of one field: more say nothing within 292 years and a nanosecond,
-// and 18 are as many as Knative reads without its own overflow.
+// maxDigits limits the digits in one field. More are of no use for a time.Duration, and would overflow Knative's parser.
 const maxDigits = 18

@@ -7,19 +7,19 @@ import (
 	"strings"
 )
 
-// This file reads a text that is either a value or a regular expression for whole values, as in the event filters
-// of a workflow. Nothing marks which it is: com.example.paid has only dots and is a value, and a+b matches "aab" and itself.
+// In a workflow's event filter, a string is either a literal or an anchored regular expression, with no syntax to say which.
+// "com.example.paid" is a literal, since its only special characters are dots. "a+b" matches both "aab" and itself.
 
 // These limits keep a match, which cannot be interrupted, to some milliseconds.
 const (
 	maxText  = 1 << 10
-	maxSize  = 1 << 10 // instructions
+	maxSize  = 1 << 10 // in regexp instructions
 	maxValue = 2 << 10
 )
 
-// Pattern is a compiled text. Any goroutine may use it.
+// Pattern is a compiled pattern. It is safe for concurrent use.
 type Pattern struct {
-	// Size is about how many instructions may be at work for each byte of a value.
+	// Size estimates the cost of matching, in regexp instructions per input byte.
 	Size int
 
 	text string
@@ -29,7 +29,7 @@ type Pattern struct {
 // IsLiteral reports whether a text has no special characters but dots, and so matches only itself.
 func IsLiteral(text string) bool { return !strings.ContainsAny(text, `\+*?()|[]{}^$`) }
 
-// CompilePattern returns nil for a text that matches only itself. Unless that text IsPlain, the error says why.
+// CompilePattern compiles text. It returns nil if text matches only itself, with an error explaining why unless IsLiteral(text).
 func CompilePattern(text string) (*Pattern, error) {
 	if IsLiteral(text) {
 		return nil, nil
@@ -45,7 +45,7 @@ func CompilePattern(text string) (*Pattern, error) {
 	if p.Size > maxSize {
 		return nil, fmt.Errorf("a regular expression has %d letters at most here, with its repetitions written out", maxSize)
 	}
-	if p.re, err = regexp.Compile("(?:)" + text); err != nil { // with a ^ in front, Go would make tables of megabytes
+	if p.re, err = regexp.Compile("(?:)" + text); err != nil { // a leading ^ would make Go build megabytes of tables
 		return nil, err
 	}
 	p.re.Longest()
@@ -63,7 +63,7 @@ func sizeOf(r *syntax.Regexp) int {
 	return 1 + size*max(r.Min, r.Max, 1)
 }
 
-// Matches reports whether the pattern is the value, or matches all of it. "" is no value, and neither is one of over 2 KiB.
+// Matches reports whether value equals the pattern's text or fully matches its regexp. The regexp never matches "" or over 2 KiB.
 func (p *Pattern) Matches(value string) bool {
 	return value == p.text || value != "" && len(value) <= maxValue && len(p.re.FindString(value)) == len(value)
 }

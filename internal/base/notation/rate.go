@@ -9,12 +9,12 @@ import (
 	"unicode/utf8"
 )
 
-// This file reads the numbers and keys of limits, in one way for steps and for the tasks of workflows.
+// This file parses the rates and keys of limits, for both steps and workflow tasks.
 
-// MaxInFlight is the most calls at a time that a limit can allow.
+// MaxInFlight is the highest concurrency that a limit can be set to.
 const MaxInFlight = 1024
 
-// Bounds of a rate, in events a second: one a day, and more than a dispatcher sends.
+// Bounds on a rate, in events per second. They range from one per day to more than a dispatcher can send.
 const (
 	minRate = 1.0 / 86400
 	maxRate = 1e6
@@ -22,7 +22,7 @@ const (
 
 var errRate = errors.New(`want how many events a second, such as "50", or "30/m" or "100/h"`)
 
-// ParseRate reads "50", "50/s", "30/m" or "100/h", and returns the number for a second.
+// ParseRate parses "50", "50/s", "30/m" or "100/h", and returns the rate per second.
 func ParseRate(s string) (float64, error) {
 	number, unit, found := strings.Cut(s, "/")
 	seconds := map[string]float64{"s": 1, "m": 60, "h": 3600}[unit]
@@ -36,10 +36,10 @@ func ParseRate(s string) (float64, error) {
 	return 0, fmt.Errorf("%w; got %q", errRate, s)
 }
 
-// LimitKey returns a text as the key of a limit. One that is long or no UTF-8 becomes its beginning and a hash, which can be stored and shown.
+// LimitKey converts text to a key that can be stored and displayed. Long or non-UTF-8 text is replaced by a prefix and a hash.
 func LimitKey(text string) string {
-	const most, kept = 80, 60
-	if len(text) <= most && utf8.ValidString(text) {
+	const limit, kept = 80, 60
+	if len(text) <= limit && utf8.ValidString(text) {
 		return text
 	}
 	sum := sha256.Sum256([]byte(text))

@@ -5,12 +5,11 @@ import (
 	"strings"
 )
 
-// This file finds the word that was most likely meant by a misspelt one.
+// This file suggests corrections for misspelt words.
 
-// Nearest returns the known word that differs from word in two letters at most, and in the fewest;
-// "" if there is none.
+// Nearest returns the known word closest to word, or "" if none is within two edits.
 func Nearest(word string, known iter.Seq[string]) (best string) {
-	nearest := 3 // edits, of which one more would be another word
+	nearest := 3 // edit distance to beat; at 3 edits it is a different word
 	singular, plural := strings.CutSuffix(word, "ies")
 	singular += "y"
 	for k := range known {
@@ -25,21 +24,21 @@ func Nearest(word string, known iter.Seq[string]) (best string) {
 	return best
 }
 
-// fewEdits is Edits if that is most or less, and else more than most. Its time is linear: words may be long, and from outside.
-func fewEdits(a, b string, most int) int {
+// fewEdits is like EditDistance, but exact only up to limit. It runs in linear time, because untrusted words may be long.
+func fewEdits(a, b string, limit int) int {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
 	}
 	switch {
 	case a == "" || b == "":
 		return len(a) + len(b)
-	case most == 0 || max(len(a)-len(b), len(b)-len(a)) > most:
-		return most + 1
+	case limit == 0 || max(len(a)-len(b), len(b)-len(a)) > limit:
+		return limit + 1
 	}
-	return 1 + min(fewEdits(a[1:], b[1:], most-1), fewEdits(a[1:], b, most-1), fewEdits(a, b[1:], most-1))
+	return 1 + min(fewEdits(a[1:], b[1:], limit-1), fewEdits(a[1:], b, limit-1), fewEdits(a, b[1:], limit-1))
 }
 
-// EditDistance returns how many letters have to be added, left out or exchanged to make b of a.
+// EditDistance returns the Levenshtein distance between a and b.
 func EditDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

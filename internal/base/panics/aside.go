@@ -2,9 +2,9 @@ package panics
 
 import "log/slog"
 
-// AsError stores ErrInternal in *err if its caller panics, and must be deferred. It is for code that has no logger, and
-// runs in a goroutine beside the request or record that it serves, such as the reader of a payload. The error reaches
-// that work as any other. The line goes to slog's default logger.
+// AsError recovers from a panic, logs it to slog's default logger, and stores ErrInternal in *err. It must be deferred. It is for
+// code that runs on a helper goroutine and has no logger, such as a payload reader. The request or record being served then sees
+// an ordinary error.
 func AsError(err *error) {
 	if v := recover(); v != nil {
 		*err = Caught(slog.Default(), v)

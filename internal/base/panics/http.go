@@ -6,8 +6,8 @@ import (
 	"net/http"
 )
 
-// Handler contains the panics of h, of which net/http alone would only log a line and close the connection. The client
-// gets a 500, or a response that breaks off if that has begun.
+// Handler recovers from panics in h. net/http alone would only log them and close the connection. The client gets a 500, or an
+// aborted response if writing has already begun.
 func Handler(log *slog.Logger, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		watched := &response{ResponseWriter: w}
@@ -17,7 +17,7 @@ func Handler(log *slog.Logger, h http.Handler) http.Handler {
 				return
 			}
 			if v != http.ErrAbortHandler {
-				_ = Caught(log, v, "method", r.Method, "route", r.Pattern) // not the path, which may have a token
+				_ = Caught(log, v, "method", r.Method, "route", r.Pattern) // log the route, as the path may contain a token
 			}
 			if v == http.ErrAbortHandler || watched.begun {
 				panic(http.ErrAbortHandler)
@@ -29,7 +29,7 @@ func Handler(log *slog.Logger, h http.Handler) http.Handler {
 	})
 }
 
-// response notes whether a response has begun.
+// response records whether the handler has started writing.
 type response struct {
 	http.ResponseWriter
 	begun bool
@@ -45,7 +45,7 @@ func (r *response) Write(p []byte) (int, error) {
 	return r.ResponseWriter.Write(p)
 }
 
-// ReadFrom lets the server copy a large body in its own way.
+// ReadFrom preserves the server's optimized copying of large bodies.
 func (r *response) ReadFrom(from io.Reader) (int64, error) {
 	r.begun = true
 	return io.Copy(r.ResponseWriter, from)

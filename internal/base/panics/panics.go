@@ -1,7 +1,7 @@
-// Package panics keeps a bug in the work on one record, request or object from ending the process.
+// Package panics keeps a panic in the handling of one record, request or object from crashing the process.
 //
-// Code that contains a panic gives back its budget and its locks in deferred calls, and tells its user ErrInternal. In a
-// test binary only Injected is contained: any other panic still fails the test.
+// Code that recovers from a panic must release its memory budget and locks in deferred calls, and reports ErrInternal. In a test
+// binary only Injected is recovered, so any other panic still fails the test.
 package panics
 
 import (
@@ -15,7 +15,7 @@ import (
 	"testing"
 )
 
-// ErrInternal is all that a sender or a dead letter says of a panic. The value of a panic may quote other users' data.
+// ErrInternal is all that senders and dead letters learn about a panic, because the panic value may contain other users' data.
 var ErrInternal = errors.New("internal error")
 
 // Injected is the value with which a test panics on purpose.
@@ -26,13 +26,13 @@ type site [8]uintptr
 
 var (
 	count  atomic.Uint64
-	logged sync.Map // the sites whose stack is in the log
+	logged sync.Map // set of sites whose stack has been logged
 )
 
-// Count returns how many panics this process has contained.
+// Count returns how many panics this process has recovered from.
 func Count() uint64 { return count.Load() }
 
-// Contain returns the error of work, or ErrInternal if work panics. attrs say in the log what the work was about.
+// Contain returns the error of work, or ErrInternal if work panics. attrs are added to the panic's log message.
 func Contain(log *slog.Logger, work func() error, attrs ...any) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -42,8 +42,8 @@ func Contain(log *slog.Logger, work func() error, attrs ...any) (err error) {
 	return work()
 }
 
-// Caught counts and logs a panic, and returns ErrInternal. It is for hot paths, where the attrs of Contain would be
-// allocated for each call: the deferred function that has recovered v calls it. Each site's stack is logged once.
+// Caught counts and logs the panic value v, and returns ErrInternal. Call it from the deferred function that recovered v. Hot
+// paths use it instead of Contain, which allocates attrs on every call. Each site's stack is logged once.
 func Caught(log *slog.Logger, v any, attrs ...any) error {
 	if _, onPurpose := v.(Injected); testing.Testing() && !onPurpose {
 		panic(v)
@@ -51,7 +51,7 @@ func Caught(log *slog.Logger, v any, attrs ...any) error {
 	count.Add(1)
 	attrs = append(attrs, "panic", fmt.Sprint(v))
 	var at site
-	runtime.Callers(3, at[:]) // from the panic on
+	runtime.Callers(3, at[:]) // skip Callers, Caught and the deferred function
 	if _, again := logged.LoadOrStore(at, true); !again {
 		attrs = append(attrs, "stack", string(debug.Stack()))
 	}

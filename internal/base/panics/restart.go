@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// restartPause keeps a loop that panics at once from taking a core.
+// restartPause keeps a loop that panics immediately from spinning.
 const restartPause = time.Second
 
 // Restart runs a background loop until it returns, and starts it again after each panic until ctx ends.

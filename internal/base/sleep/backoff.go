@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Backoff yields the pauses between the tries of an operation: First, then twice as long each time,
-// up to Max. It is for one goroutine.
+// Backoff produces exponential retry delays, starting at First and doubling up to Max. It is not safe for concurrent use.
 type Backoff struct {
 	First, Max time.Duration
 
@@ -19,17 +18,17 @@ func (b *Backoff) Next() time.Duration {
 	return Doubled(b.First, b.taken-1, b.Max)
 }
 
-// Wait waits for the next pause, and reports whether it did so to the end: false if ctx ended first.
+// Wait sleeps for the next pause. It returns false if ctx ends first.
 func (b *Backoff) Wait(ctx context.Context) bool { return For(ctx, b.Next()) }
 
 // Reset makes First the next pause again.
 func (b *Backoff) Reset() { b.taken = 0 }
 
-// Doubled returns first doubled n times, or most if that is less. It is Backoff for callers that count
-// their tries themselves. It does not overflow, and a negative n counts as 0.
-func Doubled(first time.Duration, n int, most time.Duration) time.Duration {
-	if n = max(n, 0); first > most>>n {
-		return most
+// Doubled returns first doubled n times, capped at limit. It is a stateless Backoff for callers that count their own attempts. It
+// does not overflow, and a negative n counts as 0.
+func Doubled(first time.Duration, n int, limit time.Duration) time.Duration {
+	if n = max(n, 0); first > limit>>n {
+		return limit
 	}
 	return first << n
 }

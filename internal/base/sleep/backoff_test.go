@@ -39,9 +39,9 @@ func TestBackoffWaitsUnlessItsContextEnds(t *testing.T) {
 
 func TestDoubledStaysWithinItsBounds(t *testing.T) {
 	for _, tt := range []struct {
-		first      time.Duration
-		n          int
-		most, want time.Duration
+		first       time.Duration
+		n           int
+		limit, want time.Duration
 	}{
 		{5, -1, 100, 5},
 		{5, 0, 100, 5},
@@ -51,8 +51,8 @@ func TestDoubledStaysWithinItsBounds(t *testing.T) {
 		{time.Second, 40, math.MaxInt64, math.MaxInt64},
 		{time.Second, math.MaxInt, time.Minute, time.Minute},
 	} {
-		if got := sleep.Doubled(tt.first, tt.n, tt.most); got != tt.want {
-			t.Errorf("Doubled(%v, %d, %v) is %v, want %v", tt.first, tt.n, tt.most, got, tt.want)
+		if got := sleep.Doubled(tt.first, tt.n, tt.limit); got != tt.want {
+			t.Errorf("Doubled(%v, %d, %v) is %v, want %v", tt.first, tt.n, tt.limit, got, tt.want)
 		}
 	}
 }

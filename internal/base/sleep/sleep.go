@@ -1,4 +1,4 @@
-// Package sleep waits for a time that can be cut short, and computes growing pauses between tries.
+// Package sleep provides a cancellable sleep and exponential backoff.
 package sleep
 
 import (
@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// For waits for d, and reports whether it did so to the end: false if ctx ended first.
+// For sleeps for d. It returns false if ctx ends first.
 func For(ctx context.Context, d time.Duration) bool {
-	if d <= 0 { // without a timer: Go's race detector may crash where several are due at once in a synctest bubble
+	if d <= 0 { // avoid a timer: the race detector may crash if several timers fire at once in a synctest bubble
 		return ctx.Err() == nil
 	}
 	t := time.NewTimer(d)

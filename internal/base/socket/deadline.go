@@ -2,28 +2,28 @@ package socket
 
 import "time"
 
-// This file saves most changes of a connection's deadline. Each one has the runtime move a
-// timer, which a busy connection would do several times for every request.
+// This file avoids most updates of a connection's deadline. Each update moves a runtime timer, which a busy connection would
+// otherwise do several times per request.
 
-// DeadlineSlack is by how much an operation may end later than was asked for.
+// DeadlineSlack is how much later than requested a deadline may expire.
 const DeadlineSlack = 250 * time.Millisecond
 
-// Deadline is the deadline that was set last. The zero value fits a new connection.
+// Deadline remembers the last deadline set on a connection. The zero value is correct for a new connection.
 type Deadline struct{ at time.Time }
 
-// Move returns the deadline to set for the wanted time, and false if the last deadline will do. A
-// zero time is no deadline.
+// Move returns the deadline to set in place of want. set is false if the current deadline is close enough. The zero time means no
+// deadline.
 func (l *Deadline) Move(want time.Time) (at time.Time, set bool) {
 	if late := l.at.Sub(want); !want.IsZero() && late >= 0 && late <= DeadlineSlack || want.IsZero() && l.at.IsZero() {
 		return l.at, false
 	}
 	l.at = want
 	if !want.IsZero() {
-		// Short ones are kept more exactly.
+		// Short deadlines get proportionally less slack.
 		l.at = want.Add(min(DeadlineSlack, max(0, time.Until(want)/16)))
 	}
 	return l.at, true
 }
 
-// Forget is for a deadline that somebody else has changed.
+// Forget invalidates the remembered deadline. Call it when setting the connection's deadline directly.
 func (l *Deadline) Forget() { l.at = time.Unix(1, 0) }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// what a connection has been told, and how often.
+// deadlineRecorder records the deadline set on a connection, and how often it was set.
 type deadlineRecorder struct {
 	Deadline
 	at    time.Time
@@ -44,9 +44,9 @@ func TestDeadlinesAreKept(t *testing.T) {
 		var c deadlineRecorder
 		for _, tt := range []struct{ in, late time.Duration }{
 			{time.Minute, DeadlineSlack},
-			{100 * time.Millisecond, 10 * time.Millisecond}, // sooner than the one before
+			{100 * time.Millisecond, 10 * time.Millisecond}, // earlier than the previous deadline
 			{time.Hour, DeadlineSlack},
-			{-time.Second, 0}, // whoever waits is to stop now
+			{-time.Second, 0}, // a deadline in the past gets no slack
 			{time.Second, DeadlineSlack},
 		} {
 			want := time.Now().Add(tt.in)

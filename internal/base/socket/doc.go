@@ -1,9 +1,8 @@
-// Package socket reads and writes TCP connections without telling Go's scheduler of each system call.
+// Package socket provides helpers for TCP connections: cheap reads, writes and deadlines, reading responses that arrive before
+// the request is complete, and waiting out a shortage of file descriptors.
 //
-// The scheduler treats every call as one that may block. If a call takes more than 20 µs, as a write to a peer on the
-// same machine does, a monitor thread hands the processor to another thread, and looks again every 20 µs. Sockets never
-// block, so all that is wasted.
-//
-// Elsewhere than on 64-bit Linux a TCP is its net.TCPConn. So it is with the race detector, which learns from the
-// standard calls that a read comes after its write.
+// TCP makes its system calls without notifying Go's scheduler, which assumes that every call may block. If one takes over 20 µs,
+// as a write to a local peer does, a monitor thread hands the processor to another thread and keeps polling every 20 µs. That is
+// wasted on non-blocking sockets. TCP falls back to net.TCPConn on systems other than 64-bit Linux, and under the race detector,
+// which relies on the standard calls to order a read after its write.
 package socket

@@ -19,11 +19,11 @@ import (
 type EarlyAnswerConn struct {
 	net.Conn
 
-	writing chan struct{} // has an element during a Write
+	writing chan struct{} // semaphore, held during a Write
 	reset   atomic.Pointer[error]
 }
 
-// WithEarlyAnswers returns c as a Conn.
+// WithEarlyAnswers wraps c in an EarlyAnswerConn.
 func WithEarlyAnswers(c net.Conn) *EarlyAnswerConn {
 	return &EarlyAnswerConn{Conn: c, writing: make(chan struct{}, 1)}
 }
@@ -43,11 +43,11 @@ func (c *EarlyAnswerConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// writeEnds is how long a Read waits for a Write to report a reset. A Write that takes longer has met none.
+// writeEnds is how long Read waits for a concurrent Write to report a reset. A Write that blocks longer has not hit one.
 const writeEnds = 250 * time.Millisecond
 
-// Read implements net.Conn. The system reports a reset only once. If a Write got it, a plain Read would see an orderly
-// end, and half of an answer without a length would pass for whole.
+// Read implements net.Conn. It repeats a reset that Write has seen, because the OS reports it only once. Otherwise Read would
+// return a clean EOF, and a truncated response without a length would look complete.
 func (c *EarlyAnswerConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if !errors.Is(err, io.EOF) {
@@ -64,5 +64,5 @@ func (c *EarlyAnswerConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// IsReset reports whether err says that the server has reset the connection without closing it in order first.
+// IsReset reports whether err is a connection reset by the peer.
 func IsReset(err error) bool { return errors.Is(err, syscall.ECONNRESET) }

@@ -12,17 +12,17 @@ import (
 	"unsafe"
 )
 
-// mostRaw limits the bytes of one call, as the garbage collector has to wait for its end.
-const mostRaw = 64 << 10
+// maxRaw limits the bytes per raw system call, because the garbage collector has to wait for the call to return.
+const maxRaw = 64 << 10
 
-// TCP behaves as its TCPConn does, and has the same errors.
+// TCP is a net.TCPConn that reads and writes with raw system calls. It returns the same errors.
 type TCP struct {
 	*net.TCPConn
 	raw     syscall.RawConn
 	in, out transfer
 }
 
-// transfer is the read or the write that is under way.
+// transfer holds the state of a read or write in progress.
 type transfer struct {
 	mu    sync.Mutex
 	bytes []byte
@@ -41,7 +41,7 @@ func Of(c *net.TCPConn) *TCP {
 
 // Read implements net.Conn.
 func (c *TCP) Read(p []byte) (int, error) {
-	if len(p) == 0 || len(p) > mostRaw {
+	if len(p) == 0 || len(p) > maxRaw {
 		return c.TCPConn.Read(p)
 	}
 	n, err := c.run(&c.in, "read", syscall.RawConn.Read, p)
@@ -53,7 +53,7 @@ func (c *TCP) Read(p []byte) (int, error) {
 
 // Write implements net.Conn.
 func (c *TCP) Write(p []byte) (int, error) {
-	if len(p) == 0 || len(p) > mostRaw {
+	if len(p) == 0 || len(p) > maxRaw {
 		return c.TCPConn.Write(p)
 	}
 	return c.run(&c.out, "write", syscall.RawConn.Write, p)
@@ -67,7 +67,7 @@ func (c *TCP) run(t *transfer, op string, whenReady func(syscall.RawConn, func(u
 	t.bytes = nil
 	switch {
 	case err != nil:
-		err = errors.Unwrap(err) // its OpError names another operation
+		err = errors.Unwrap(err) // drop RawConn's OpError, which has the wrong operation name
 	case t.errno != 0:
 		err = os.NewSyscallError(op, t.errno)
 	default:
@@ -87,7 +87,7 @@ func (t *transfer) send(fd uintptr) (over bool) {
 	return true
 }
 
-// call moves some of the bytes that are left. It returns false if the socket is not ready.
+// call makes one system call to transfer the remaining bytes. It returns false if the socket is not ready.
 func (t *transfer) call(trap, fd, flags uintptr) bool {
 	for rest := t.bytes[t.done:]; ; {
 		n, _, errno := syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(len(rest)), flags|syscall.MSG_DONTWAIT, 0, 0)

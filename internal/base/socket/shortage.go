@@ -14,17 +14,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file has a process that runs out of file descriptors, or of memory for its connections, wait
-// until there are some again.
+// This file makes Dial and Accept wait, rather than fail, when the process runs out of file descriptors or socket memory.
 
 // pause is the time between two attempts.
 const pause = 50 * time.Millisecond
 
-// IsShortage reports whether err says that the process, or the system, has no more descriptors or no memory for
-// another connection.
+// IsShortage reports whether err means that the process or system is out of file descriptors or socket memory.
 func IsShortage(err error) bool {
 	for _, e := range []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS} {
-		// Errors of the resolver have the text alone.
+		// DNS errors do not wrap the errno, so also compare the text.
 		if err != nil && (errors.Is(err, e) || strings.Contains(err.Error(), e.Error())) {
 			return true
 		}
@@ -32,7 +30,7 @@ func IsShortage(err error) bool {
 	return false
 }
 
-// Dial calls dial, again and again while there is a shortage.
+// Dial calls dial, and retries for as long as IsShortage is true of the error.
 func Dial(
 	ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), network, address string,
 ) (net.Conn, error) {
@@ -44,8 +42,7 @@ func Dial(
 	}
 }
 
-// Listener returns l with an Accept that waits while there is a shortage, and says so once in a while.
-// Clients wait in the system's queue meanwhile.
+// Listener wraps l so that Accept logs a resource shortage and waits it out. Meanwhile clients wait in the listen backlog.
 func Listener(l net.Listener, log *slog.Logger) net.Listener {
 	return &listener{Listener: l, log: log}
 }
@@ -62,45 +59,45 @@ func (l *listener) Accept() (net.Conn, error) {
 		if !IsShortage(err) {
 			return c, err
 		}
-		tell(l.log, "the process has run out of file descriptors or memory, and takes no connection until there are some: "+
+		logShortage(l.log, "the process has run out of file descriptors or memory, and takes no connection until there are some: "+
 			"allow it more (ulimit -n, LimitNOFILE), or have clients hold fewer connections", "address", l.Addr(), "error", err)
 		time.Sleep(pause)
 	}
 }
 
-// Clients is Listener for the clients that send events. They get most descriptors of the process, and leave
-// some for its files, its admin address and its connections to others.
+// Clients is like Listener, for clients that send events. It also caps their connections, to leave some descriptors for files,
+// the admin server and outgoing connections.
 func Clients(l net.Listener, log *slog.Logger) net.Listener {
-	return &clients{Listener: Listener(l, log), log: log, most: most(limit())}
+	return &clients{Listener: Listener(l, log), log: log, maxClients: maxClients(limit())}
 }
 
 type clients struct {
 	net.Listener
-	log    *slog.Logger
-	most   int64 // 0: any number
-	closed atomic.Bool
+	log        *slog.Logger
+	maxClients int64 // 0 means unlimited
+	closed     atomic.Bool
 }
 
 // taken counts the connections of all clients.
 var taken atomic.Int64
 
-// spareMost is the most descriptors that are left for all but clients.
-const spareMost = 512
+// maxSpare caps the number of descriptors reserved for uses other than client connections.
+const maxSpare = 512
 
-// most returns how many clients there may be with so many descriptors.
-func most(limit uint64) int64 {
+// maxClients returns how many client connections to allow under a descriptor limit, or 0 for unlimited.
+func maxClients(limit uint64) int64 {
 	if limit == 0 || limit > 1<<30 {
 		return 0
 	}
-	return int64(limit - min(limit/4, spareMost))
+	return int64(limit - min(limit/4, maxSpare))
 }
 
 // Accept implements net.Listener.
 func (l *clients) Accept() (net.Conn, error) {
-	for l.most > 0 && taken.Load() >= l.most && !l.closed.Load() {
-		tell(l.log, "clients hold as many connections as the process can have beside its own: more clients have to wait; "+
+	for l.maxClients > 0 && taken.Load() >= l.maxClients && !l.closed.Load() {
+		logShortage(l.log, "clients hold as many connections as the process can have beside its own: more clients have to wait; "+
 			"allow it more file descriptors (ulimit -n, LimitNOFILE), or have clients hold fewer connections",
-			"address", l.Addr(), "connections", l.most)
+			"address", l.Addr(), "connections", l.maxClients)
 		time.Sleep(pause)
 	}
 	c, err := l.Listener.Accept()
@@ -118,7 +115,7 @@ func (l *clients) Close() error {
 	return l.Listener.Close()
 }
 
-// client is a connection that counts until it is closed.
+// client is a connection that counts towards the cap on clients until it is closed.
 type client struct {
 	*TCP
 	closed atomic.Bool
@@ -132,21 +129,21 @@ func (c *client) Close() error {
 	return c.TCP.Close()
 }
 
-// toldFor is how long nothing is said of a shortage that goes on, or comes back.
-const toldFor = time.Minute
+// shortageGap is how long a shortage must have been over before a new one is logged.
+const shortageGap = time.Minute
 
-var told struct {
+var lastShortage struct {
 	mu sync.Mutex
-	at time.Time // when there was a shortage last
+	at time.Time
 }
 
-// tell logs the beginning of a shortage.
-func tell(log *slog.Logger, text string, args ...any) {
-	told.mu.Lock()
+// logShortage logs the beginning of a shortage.
+func logShortage(log *slog.Logger, text string, args ...any) {
+	lastShortage.mu.Lock()
 	now := time.Now()
-	first := now.Sub(told.at) > toldFor
-	told.at = now
-	told.mu.Unlock()
+	first := now.Sub(lastShortage.at) > shortageGap
+	lastShortage.at = now
+	lastShortage.mu.Unlock()
 	if first {
 		log.Error(text, args...)
 	}

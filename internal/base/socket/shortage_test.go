@@ -30,10 +30,10 @@ func (s *short) Accept() (net.Conn, error) {
 
 func (s *short) Addr() net.Addr { return &net.TCPAddr{} }
 
-// Accept fails with another error for each resource that the system is short of. None of them may end a server.
+// Accept returns a different errno for each kind of shortage. None of them may stop the server.
 func TestAListenerWaitsForWhateverThereIsNoneOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		told.at = time.Time{} // the clock begins anew
+		lastShortage.at = time.Time{} // each synctest bubble restarts the clock
 		var said testlog.Buffer
 		s := &short{errs: []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS}}
 		if _, err := Clients(s, said.Logger()).Accept(); !errors.Is(err, net.ErrClosed) || len(s.errs) > 0 {
@@ -49,10 +49,10 @@ func TestAListenerWaitsForWhateverThereIsNoneOf(t *testing.T) {
 	})
 }
 
-// A server that is full can still be closed, and goes on when a client leaves.
+// A server at its connection cap can still be closed, and resumes accepting when a client leaves.
 func TestClientsLeaveSomeDescriptors(t *testing.T) {
-	for limit, want := range map[uint64]int64{0: 0, 100: 75, 256: 192, 1024: 768, 1 << 20: 1<<20 - spareMost, 1 << 63: 0} {
-		if got := most(limit); got != want {
+	for limit, want := range map[uint64]int64{0: 0, 100: 75, 256: 192, 1024: 768, 1 << 20: 1<<20 - maxSpare, 1 << 63: 0} {
+		if got := maxClients(limit); got != want {
 			t.Errorf("of %d descriptors clients may have %d, want %d", limit, got, want)
 		}
 	}
@@ -61,7 +61,7 @@ func TestClientsLeaveSomeDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	var said testlog.Buffer
-	few := &clients{Listener: l, log: said.Logger(), most: taken.Load() + 1}
+	few := &clients{Listener: l, log: said.Logger(), maxClients: taken.Load() + 1}
 	accepted := make(chan net.Conn)
 	go func() {
 		defer close(accepted)
@@ -87,7 +87,7 @@ func TestClientsLeaveSomeDescriptors(t *testing.T) {
 	case <-time.After(3 * pause):
 	}
 	first.Close()
-	first.Close() // counts once
+	first.Close() // closing twice must free only one slot
 	defer (<-accepted).Close()
 	few.Close()
 	if _, open := <-accepted; open {

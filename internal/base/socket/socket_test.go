@@ -53,7 +53,7 @@ func TestWritesThatTheSystemTakesInPartsArriveWhole(t *testing.T) {
 	}
 }
 
-// Callers tell a reset from a timeout and from an end by these errors, and users read them.
+// Callers use these errors to distinguish resets, timeouts and EOF, and users see their text.
 func TestErrorsAreThoseOfTheStandardLibrary(t *testing.T) {
 	read := func(c net.Conn) error { _, err := c.Read(make([]byte, 1)); return err }
 	write := func(c net.Conn) (err error) {

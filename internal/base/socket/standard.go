@@ -4,7 +4,7 @@ package socket
 
 import "net"
 
-// TCP behaves as its TCPConn does.
+// TCP is a plain net.TCPConn in builds that cannot use raw system calls.
 type TCP struct{ *net.TCPConn }
 
 // Of returns c as a TCP.

@@ -1,4 +1,4 @@
-// Package version says which program this is, for --version and for traces.
+// Package version reports the build's version, for --version and for traces.
 package version
 
 import (
@@ -28,14 +28,14 @@ func Number() string {
 // String returns the version, the commit as far as it is known, and the compiler.
 func String() string {
 	parts := []string{"sidestep " + Number()}
-	if c := cmp.Or(commit, noted()); c != "" {
+	if c := cmp.Or(commit, vcsRevision()); c != "" {
 		parts = append(parts, "commit "+c)
 	}
 	return strings.Join(append(parts, runtime.Version()+" "+runtime.GOOS+"/"+runtime.GOARCH), ", ")
 }
 
-// noted returns the commit that Go has found in the folder where it built this.
-func noted() string {
+// vcsRevision returns the commit recorded in Go's build information, or "".
+func vcsRevision() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return ""

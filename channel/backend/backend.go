@@ -10,24 +10,21 @@ import (
 // The errors a program may act on. Implementations wrap them with the operation that failed;
 // callers test with errors.Is and never look at the text.
 var (
-	// ErrNotFound: the log or the group does not exist (any more).
+	// ErrNotFound means that the log or the group does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrLost: the broker has come back without the log or the group, though nobody has deleted it.
-	// Publish, Subscribe and Receive return it until EnsureLog of the same Backend has made the log
-	// anew. It wraps ErrNotFound.
+	// ErrLost means that the broker restarted without the log or the group, although nobody deleted it. Publish, Subscribe and
+	// Receive return ErrLost until EnsureLog on the same Backend has recreated the log. It wraps ErrNotFound.
 	ErrLost error = lostError{}
-	// ErrTooLarge: the record exceeds Limits.MaxRecordBytes. Trying again is
-	// of no use.
+	// ErrTooLarge means that the record exceeds Limits.MaxRecordBytes. Retrying does not help.
 	ErrTooLarge = errors.New("record too large")
-	// ErrSealed: the log takes no more records. Reading and acking go on.
+	// ErrSealed means that the log accepts no more records. Reading and acking still work.
 	ErrSealed = errors.New("log sealed")
-	// ErrClosed: the backend or the subscription was closed by its owner.
+	// ErrClosed means that the backend or the subscription was closed by its owner.
 	ErrClosed = errors.New("closed")
-	// ErrUnavailable: the broker did not confirm. The record may or may not
-	// have been stored. Trying again is right, with the same Dedup.
+	// ErrUnavailable means that the broker did not confirm the operation, so the record may or may not be stored. Callers should
+	// retry with the same Record.Dedup.
 	ErrUnavailable = errors.New("backend unavailable")
-	// ErrFull: no room for more records just now (a quota, or the disk).
-	// Nothing was stored. It wraps ErrUnavailable.
+	// ErrFull means that a quota or the disk is exhausted for now. Nothing was stored. It wraps ErrUnavailable.
 	ErrFull error = fullError{}
 )
 
@@ -39,7 +36,7 @@ func IgnoreNotFound(err error) error {
 	return err
 }
 
-// Transient reports whether trying again at once may help. A full backend does not get room within the time that a
+// Transient reports whether an immediate retry may succeed. ErrFull is not transient, because freeing space takes longer than a
 // client waits.
 func Transient(err error) bool { return errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrFull) }
 
@@ -53,19 +50,17 @@ type fullError struct{}
 func (fullError) Error() string { return "backend full" }
 func (fullError) Unwrap() error { return ErrUnavailable }
 
-// Backend is a broker that keeps logs. All methods may be called from any
-// number of goroutines at once.
+// Backend is a broker that stores logs. All methods are safe for concurrent use.
 type Backend interface {
 	Admin
 	Publisher
 	Subscriber
 
-	// Limits are fixed for the life of the Backend.
+	// Limits returns the size limits, which are fixed for the life of the Backend.
 	Limits() Limits
 
-	// Close stops every subscription (their unacked records go back) and
-	// frees all resources. A second Close returns nil. It does not delete
-	// anything that was stored.
+	// Close stops every subscription, returns unacked records to the broker, and frees all resources. It deletes no stored data.
+	// A second Close returns nil.
 	Close(ctx context.Context) error
 }
 
@@ -75,48 +70,44 @@ type Limits struct {
 	MaxRecordBytes int
 }
 
-// Incarnation identifies one life of a log: a random id given when the log is
-// made and never reused. A log that is deleted and made again under the same
-// name has another one, as has the log of the same name on another backend.
+// Incarnation is a random ID that a log gets when it is created. It is never reused, so it distinguishes a log from a recreated
+// log of the same name, and from a log of that name on another backend.
 type Incarnation string
 
-// Log describes a log to be made.
+// Log describes a log to create.
 type Log struct {
-	// Name is the channel's, "namespace/name". Any two distinct names are
-	// distinct logs, whatever bytes they hold.
+	// Name is the channel's "namespace/name". Distinct names always denote distinct logs, whatever bytes they contain.
 	Name string
-	// Ordered logs deliver the records of one Record.Key in log order to
-	// one member of a group at a time, also after that member died: its
-	// unacked records come first, in order. Fixed when the log is made.
+	// Ordered makes the log deliver records with the same Record.Key in log order, to one member of a group at a time. If that
+	// member dies, its unacked records are redelivered first, in order. The setting is fixed when the log is created.
 	Ordered bool
-	// Replicas and Retention override the backend's defaults, if the broker can set them for one log.
-	// Each record is stored on Replicas machines, and is deleted at the age of Retention, acked or
-	// not. 0: the default; see also Forever. The log's partitions and side logs use the same values.
+	// Replicas and Retention override the backend's defaults, if the broker can set them per log. Replicas is the number of
+	// copies of each record. Retention is the age at which a record is deleted, acked or not (see also Forever). Zero selects the
+	// default. The log's partitions and side logs use the same values.
 	Replicas  int
 	Retention time.Duration
-	// Quiet: expect few records or none. The backend may create the log's resources with the first record.
+	// Quiet hints that the log will get few records or none. The backend may defer creating it until the first record.
 	Quiet bool
-	// Groups are made with the log, or added to it: a new log takes no record before it has them.
-	// Other groups come later, by EnsureGroup.
+	// Groups lists the groups to create with the log, or to add if the log exists. A new log accepts no record until these groups
+	// exist. EnsureGroup can add more later.
 	Groups *Groups
 }
 
-// Forever is the Retention of a log whose records must outlive the backend's default. A service that keeps nothing
-// for ever gives the log the default.
+// Forever is the Retention of a log whose records must not expire. On a hosted service that forbids unlimited retention, the log
+// gets the default instead.
 const Forever time.Duration = -1
 
 // Group is a cursor in a log, shared by its members. Each record of the log
 // goes to each group, and within a group to one member at a time.
 type Group struct {
-	// Name is unique within the log; a Subscription's UID. ASCII letters,
-	// digits, '-', '_' and '.'.
+	// Name is unique within the log: it is the UID of a Subscription. It consists of ASCII letters, digits, '-', '_' and '.'.
 	Name string
 }
 
-// Groups is a list of groups. A Log points to its list, so that two Logs can be compared.
+// Groups is a list of groups. Log holds it by pointer, so that Log values stay comparable.
 type Groups []Group
 
-// All returns the groups, none for a nil list.
+// All returns the groups, or nil if g is nil.
 func (g *Groups) All() []Group {
 	if g == nil {
 		return nil
@@ -124,44 +115,41 @@ func (g *Groups) All() []Group {
 	return *g
 }
 
-// Admin makes and removes logs and groups. Every method is idempotent: an existing log or group is
-// left as it is, and deleting a missing one is no error.
+// Admin creates and deletes logs and groups. Every method is idempotent: an existing log or group is left as it is, and deleting
+// a missing one is not an error.
 type Admin interface {
-	// EnsureLog makes the log unless it exists and returns its incarnation.
-	// A sealed log stays sealed, but a fence is lifted: see Remover. An existing log gets l's Retention, and the
-	// Groups that it lacks.
+	// EnsureLog creates the log if necessary and returns its incarnation. If the log exists, EnsureLog applies l.Retention, adds
+	// missing groups and lifts any fence (see Remover). A sealed log stays sealed.
 	EnsureLog(ctx context.Context, l Log) (Incarnation, error)
-	// DeleteLog removes the log, its groups and its records. It never removes anything that EnsureLog
-	// did not make. Side logs go with it: see SideKeeper.
+	// DeleteLog deletes the log with its groups, records and side logs (see SideKeeper). It never deletes anything that EnsureLog
+	// did not create.
 	DeleteLog(ctx context.Context, log string) error
-	// EnsureGroup makes the group unless it exists, with an explicit start
-	// position: every record whose Publish began after EnsureGroup returned
-	// is delivered to it, even if the first Subscribe comes later. It gets
-	// none that were published before it was made. ErrNotFound: no such log.
+	// EnsureGroup creates the group if necessary, positioned at the end of the log. The group receives every record whose Publish
+	// began after EnsureGroup returned, even if the first Subscribe comes later. It receives no record published before its
+	// creation. EnsureGroup returns ErrNotFound if the log does not exist.
 	EnsureGroup(ctx context.Context, log string, g Group) error
 	// DeleteGroup removes the group and its position. Its subscriptions
 	// end: Receive returns ErrNotFound.
 	DeleteGroup(ctx context.Context, log, group string) error
-	// Seal makes every Publish that begins afterwards fail with ErrSealed.
-	// ErrNotFound: no such log.
+	// Seal makes every later Publish fail with ErrSealed. It returns ErrNotFound if the log does not exist.
 	Seal(ctx context.Context, log string) error
-	// Lag returns the group's backlog. ErrNotFound: no such log or group.
+	// Lag returns the group's backlog, or ErrNotFound if the log or the group does not exist.
 	Lag(ctx context.Context, log, group string) (Lag, error)
 }
 
-// OrderTeller is a Backend that tells whether a log was made Ordered, which EnsureLog does not change. It is
-// optional.
+// OrderTeller is an optional interface that reports whether a log was created as Ordered. EnsureLog does not change that setting
+// on an existing log.
 type OrderTeller interface {
 	Backend
-	// IsOrdered reports whether a log is Ordered. ErrNotFound: there is no such log.
+	// IsOrdered reports whether a log is Ordered. It returns ErrNotFound if the log does not exist.
 	IsOrdered(ctx context.Context, log string) (bool, error)
 }
 
-// Lag is a group's backlog: the records that it has not settled yet.
+// Lag is a group's backlog: the records that it has not acked yet.
 type Lag struct {
-	// Records not acked yet, delivered or not.
+	// Records counts the unacked records, whether delivered or not.
 	Records int64
-	// Oldest is when the oldest of them was stored; zero if there is none.
+	// Oldest is when the oldest unacked record was stored, or zero if there is none.
 	Oldest time.Time
 }
 
@@ -178,52 +166,45 @@ type Publisher interface {
 	// ErrClosed.
 	Publish(ctx context.Context, log string, r *Record) error
 
-	// Room returns an error that wraps ErrFull if a log should take no new records from outside now,
-	// or else nil. It never blocks, and does not look the log up: for an unknown log it answers for
-	// the broker as a whole. Publish may still succeed after an error: the remaining space is
-	// reserved for events already in a flow, so that their records can be settled.
+	// Room returns an error that wraps ErrFull if the log is too full to accept new events from outside. It never blocks and does
+	// not look the log up: for an unknown log it answers for the broker as a whole. Publish may still succeed after such an
+	// error, because the remaining space is reserved for events that are already in a flow and need it to finish.
 	Room(log string) error
 }
 
-// Subscriber opens cursors.
+// Subscriber opens subscriptions.
 type Subscriber interface {
-	// Subscribe joins a group as one more member. ErrNotFound: no such log
-	// or group. The subscription outlives ctx, which bounds only the call.
+	// Subscribe adds a member to a group. It returns ErrNotFound if the log or the group does not exist. ctx bounds only this
+	// call, not the life of the subscription.
 	Subscribe(ctx context.Context, log, group string, o Options) (Subscription, error)
 }
 
-// Options of one member of a group.
+// Options configures one member of a group.
 type Options struct {
-	// Window is the most unacked records that the member may hold, including records fetched but not
-	// yet received. At least 1; 0 means 64.
+	// Window is the maximum number of unacked records that the member may hold, including prefetched ones. 0 means 64.
 	Window int
-	// Buffer is the most bytes of records fetched but not yet received;
-	// one record may exceed it. 0 means 64 KiB.
+	// Buffer limits the bytes of records fetched but not yet received. A single record may exceed it. 0 means 64 KiB.
 	Buffer int
 }
 
-// Subscription is one member of a group. Its methods may be called from any
-// goroutine. Broken connections are mended for ever, with backoff, without the
-// caller noticing more than a pause.
+// Subscription is one member of a group. Its methods are safe for concurrent use. It reconnects indefinitely, with backoff, so
+// the caller sees a broken connection only as a pause.
 type Subscription interface {
 	// Receive waits for the next record. A call that ends with an error has
 	// consumed nothing. Errors: the context's, ErrClosed, ErrNotFound (the
 	// group or its log was deleted).
 	Receive(ctx context.Context) (*Delivery, error)
-	// Ack settles a delivery: it does not come back, on an orderly reopen at the latest. Deliveries
-	// are acked in any order; acking twice does no harm. It does not wait for the broker. An unacked
-	// record comes back, to this or another member, when the subscription is closed, its process
-	// dies, or its connection stays cut; never merely because the holder is slow.
+	// Ack marks a delivery as processed, without waiting for the broker. After an orderly close, an acked record is never
+	// redelivered. Deliveries may be acked in any order, and more than once. An unacked record is redelivered, to this or another
+	// member, when the subscription is closed, its process dies, or its connection stays down. A slow consumer alone never causes
+	// redelivery.
 	Ack(d *Delivery) error
-	// Close leaves the group. Unacked records go back at once. A second
-	// Close does nothing.
+	// Close leaves the group and returns unacked records to the broker at once. A second Close does nothing.
 	Close() error
 }
 
-// Rester is a Subscription that says when there is something to receive, so that
-// no goroutine has to wait for that in Receive. A process with thousands of
-// subscriptions, most of them idle, pays for a goroutine with its stack for each
-// otherwise. It is optional: without it a caller waits in Receive.
+// Rester is a Subscription that notifies the caller when a record is ready, so that no goroutine has to block in Receive. That
+// saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
 	// Rest returns true only if Receive would block now. wake is then called once, from any
@@ -233,35 +214,32 @@ type Rester interface {
 	Rest(wake func()) bool
 }
 
-// Leader is a Subscription to an Ordered log that reports whether its member is the leader, which
-// gets all records. The leader also looks after the waiting events in the side logs. It is
-// optional: without it, a waiting event with a key stays in the member's window.
+// Leader is a Subscription to an Ordered log that reports whether it is the group's leader, the member that receives all records.
+// The leader also handles the events that wait in side logs. The interface is optional: without it, a waiting event with a key
+// stays unacked and counts against Options.Window.
 type Leader interface {
 	Subscription
-	// Term is not 0 only while this member gets all records of the log, also while there are none. It
-	// changes to a number that no member has had before whenever other members may have got records
-	// meanwhile. It must not wait for the broker. known is false if the subscription wraps others
-	// that are no Leaders.
+	// Term returns a nonzero term only while this member is the leader, even if the log is empty. The term changes to a
+	// never-used number whenever other members may have received records in between. Term must not wait for the broker. known is
+	// false if the subscription wraps one that does not implement Leader.
 	//
-	// A member that holds records when its term is over may keep the next from getting any. It has
-	// to settle them, or to close its subscription.
+	// A member that still holds records when its term ends may block the next leader. It must ack them or close its subscription.
 	Term() (term uint64, known bool)
 }
 
-// Giver is a Subscription that can give a record to another member of its group: to the member that began
-// to work on the event before it was stored. It is optional: without it no chain gets a head start.
+// Giver is a Subscription that can hand a record over to another member of its group, namely the member that began to process the
+// event before it was stored (a "head start"). The interface is optional: without it there are no head starts.
 type Giver interface {
 	Subscription
-	// Address is where others can give records to this member, "" if they cannot just now. It is for
-	// this Subscription alone, and has no white space.
+	// Address returns the address that other members pass to Give, or "" if this member cannot be reached now. The address is
+	// unique to this Subscription and contains no white space.
 	Address() string
-	// Give has the member at an address receive d as if it had been delivered there, and reports
-	// whether that was sent. If so, d is no longer the caller's. If that member is gone, the record
-	// comes back to the group like any record of a dead member.
+	// Give forwards d to the member at address, which receives it like a normal delivery. It reports whether d was sent; if so,
+	// the caller no longer owns d. If that member is gone, the record is redelivered to the group.
 	Give(d *Delivery, address string) bool
 }
 
-// NewTerm makes a number for Leader.Term.
+// NewTerm returns a random nonzero number for Leader.Term.
 func NewTerm() uint64 { return rand.Uint64() | 1 }
 
 // Delivery is a record handed to one member. The member owns it until Ack or
@@ -269,13 +247,13 @@ func NewTerm() uint64 { return rand.Uint64() | 1 }
 type Delivery struct {
 	Record
 	Incarnation Incarnation
-	// Partition and Offset name the record within the incarnation, for ever.
+	// Partition and Offset permanently identify the record within the log's incarnation.
 	Partition int32
 	Offset    uint64
-	// Redelivered: some member may have held this record before.
+	// Redelivered is true if a member may have received this record before.
 	Redelivered bool
-	// Stored is when the broker took the record.
+	// Stored is when the broker stored the record.
 	Stored time.Time
-	// Token belongs to the implementation.
+	// Token is private data of the implementation.
 	Token any
 }

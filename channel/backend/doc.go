@@ -1,5 +1,5 @@
-// Package backend is the seam between the engine and the brokers: the contract of a durable log. It
-// imports the standard library only.
+// Package backend defines the interface between the engine and the brokers: a durable log with consumer groups. It imports only
+// the standard library.
 //
 //	         EnsureLog, EnsureGroup                    Lag
 //	                  |                                 ^
@@ -10,13 +10,12 @@
 //	                   |
 //	             Seal: no more
 //
-// A record stays until every group that existed when it was stored has acked it. There is no Nack:
-// retries belong to the caller, which keeps the delivery for as long as it wishes. Heartbeats that
-// keep a slow delivery from coming back (JetStream), and the commit of a contiguous prefix (Kafka),
-// live inside the implementations.
+// A record stays until every group that existed when it was stored has acked it. There is no Nack: the caller retries by itself,
+// and may hold a delivery for as long as it wishes. Implementations hide broker details, such as the heartbeats that prevent
+// redelivery to a slow consumer (JetStream) and committing only contiguous offsets (Kafka).
 //
-// Dedup only saves work; correctness never depends on it.
+// Deduplication by Record.Dedup is only an optimization; correctness never depends on it.
 //
-// Package backendtest proves an implementation against this contract; package membackend is its
-// executable form. docs/design/backends.md lists the other work that a new broker needs.
+// Package backendtest tests an implementation against this contract, and package membackend is the reference implementation.
+// docs/design/backends.md lists the other work that a new broker needs.
 package backend

@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 )
 
-// Two members of a group share the records of a log. What one of them has not acked goes to the
-// other when it leaves.
+// Two members of a group share the records of a log. When one leaves, its unacked records are redelivered to the other.
 func Example() {
 	ctx := context.Background()
 	var b backend.Backend = membackend.New(membackend.Options{})

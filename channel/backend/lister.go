@@ -2,10 +2,9 @@ package backend
 
 import "context"
 
-// Lister is a Backend that lists its logs and groups. It is optional: without it, a log whose name is forgotten is never found.
+// Lister is a Backend that can list its logs and groups. The interface is optional: without it, orphaned logs are never found.
 type Lister interface {
 	SideKeeper
-	// Groups returns the names of all groups by the names of their logs, without side logs. It may leave out groups that have
-	// never had a record. It is slow.
+	// Groups returns all group names, keyed by log name. It omits side logs, and may omit groups that never had a record. It is slow.
 	Groups(ctx context.Context) (map[string][]string, error)
 }

@@ -5,21 +5,20 @@ import (
 	"strconv"
 )
 
-// A log can have several partitions, so that several processes share its work also where records
-// have an order. Each partition is a log of its own, with groups, positions and a leader of its own.
-// The first one is the log itself; the others go with it, as side logs do:
+// A log can have several partitions, so that several processes can share its work even if it is ordered. Each partition is a
+// separate log with its own groups, positions and leader. Partition 0 is the log itself, and the others are deleted with it:
 //
 //	default/greet-0                   partition 0
 //	default/greet-0//partition/1      partition 1
 //	default/greet-0//partition/2      partition 2
 //
-// To brokers they are side logs that belong to no group. Package swapbackend presents them as one
-// log, except for reading: a reader subscribes to each partition.
+// Backends treat the extra partitions as side logs that belong to no group. Package swapbackend presents all partitions as one
+// log, except that a reader subscribes to each of them.
 
 // partitions takes the place of the group in the name of a partition's side log.
 const partitions = "partition"
 
-// Partition names a partition of a log, from 0 on.
+// Partition returns the name of partition n of a log, counting from 0.
 func Partition(log string, n int) string {
 	if n == 0 {
 		return log
@@ -27,7 +26,7 @@ func Partition(log string, n int) string {
 	return SideLog(log, partitions, strconv.Itoa(n))
 }
 
-// ParsePartition undoes Partition. ok is false for a side log that is no partition.
+// ParsePartition is the inverse of Partition. ok is false for a side log that is not a partition.
 func ParsePartition(name string) (log string, n int, ok bool) {
 	log, group, number, side := ParseSideLog(name)
 	if !side {
@@ -43,9 +42,8 @@ func IsPartition(name string) bool {
 	return ok && n > 0
 }
 
-// PartitionOf returns which of n partitions gets r. On an ordered log the records of one key share
-// a partition, whichever process or release asks. A record that is stored once more goes where it
-// went before, as only there its Dedup is known.
+// PartitionOf returns which of n partitions r belongs in. On an ordered log, a key maps to the same partition in every process
+// and release. A republished record maps to the same partition as before, because deduplication works per partition.
 func PartitionOf(r *Record, ordered bool, n int) int {
 	by := r.Dedup
 	if ordered && r.Key != "" {

@@ -24,7 +24,7 @@ func TestPartitionsAreNamedAfterTheirLog(t *testing.T) {
 
 func TestPartitionOfARecord(t *testing.T) {
 	t.Parallel()
-	// Other processes and releases have to agree.
+	// These values are fixed, because all processes and releases must map a key to the same partition.
 	for key, want := range map[string]int{"a": 4, "customer-17": 8, "č": 5} {
 		if got := backend.PartitionOf(&backend.Record{Key: key, Dedup: "1"}, true, 12); got != want {
 			t.Errorf("key %q is in partition %d of 12, want %d", key, got, want)

@@ -5,13 +5,11 @@ import (
 	"fmt"
 )
 
-// Quoter is a Backend that keeps the logs of one namespace from taking the room of all
-// others. It is optional.
+// Quoter is an optional interface for a Backend that limits how much storage each namespace may use.
 type Quoter interface {
 	Backend
-	// SetQuota says how many bytes the logs of each namespace may keep together, their side
-	// logs included. 0: as much as is still free, where the backend knows that; negative: any
-	// number. Room refuses a namespace that has more, and Publish goes on.
+	// SetQuota limits the total bytes of each namespace's logs, including side logs. With 0, the limit is the space that is still
+	// free, if the backend knows it. A negative value means no limit. Over the limit, Room fails but Publish still works.
 	SetQuota(bytes int64)
 	// Exceeded returns the namespaces that are over their quota now.
 	Exceeded() []*QuotaError
@@ -20,8 +18,7 @@ type Quoter interface {
 // StoreSizer is a Backend that knows the size of its store. It is optional.
 type StoreSizer interface {
 	Backend
-	// StoreSize returns how many bytes all logs in the namespace of a log may have together, including the
-	// bytes in use. 0: unknown.
+	// StoreSize returns the total capacity in bytes, used and free, for all logs in the namespace of log. 0 means unknown.
 	StoreSize(ctx context.Context, log string) (int64, error)
 }
 
@@ -29,7 +26,7 @@ type StoreSizer interface {
 // not affected.
 type QuotaError struct {
 	Namespace string
-	// Used is roughly how many bytes the namespace stores, and Quota how many it may.
+	// Used is roughly how many bytes the namespace stores, and Quota is its limit.
 	Used, Quota int64
 }
 

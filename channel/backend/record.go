@@ -3,12 +3,10 @@ package backend
 // Record is an event as a backend stores it: CloudEvents binary mode, with
 // attributes as headers and data as body.
 type Record struct {
-	// Key orders: on an Ordered log the records of one key are delivered in
-	// log order. Empty: the record has no order.
+	// Key is the ordering key: an Ordered log delivers records with the same key in log order. Empty means unordered.
 	Key string
-	// Dedup, unless empty, lets the backend drop this record when one with
-	// the same Dedup was stored in the same log within the publish retry
-	// horizon (10 s). It only saves work: nothing may depend on it.
+	// Dedup is an optional deduplication ID. The backend may drop this record if the log stored one with the same ID within the
+	// publish retry window (10 s). This is only an optimization: nothing may depend on it.
 	Dedup string
 	// Header is in the order in which it was given; names may repeat and
 	// keep their case. Names are RFC 9110 tokens; values hold no CR, LF or

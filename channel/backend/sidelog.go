@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// A side log keeps the events that one group of a log has set aside: waiting events and dead letters. In
-// the log itself they would hold up later records, and every other group would get them, too.
+// A side log is an extra log for one group's waiting events or dead letters. In the main log, these would hold up later records,
+// and every other group would receive them too.
 //
 //	default/greet-0                         the log of a channel
 //	default/greet-0//<group>/retry-1m       two side logs of it
@@ -15,90 +15,88 @@ import (
 //
 // To its users a side log is a log like any other, except that it is deleted with its log or group.
 
-// SideKeeper is a Backend that knows side logs. It is optional: without it, waiting events stay in
-// the member's window.
+// SideKeeper is a Backend that supports side logs. The interface is optional: without it, waiting events stay unacked and count
+// against Options.Window.
 //
-// DeleteLog then also removes the log's side logs, and DeleteGroup the group's. Making a side log
-// of a missing log fails with ErrNotFound.
+// DeleteLog and DeleteGroup also delete the associated side logs. Creating a side log of a missing log fails with ErrNotFound.
 //
-// The group that a side log is named for gets every record of the log, also a record that another process
-// publishes between EnsureLog and EnsureGroup.
+// The group in a side log's name receives every record of the side log, even one that another process publishes between EnsureLog
+// and EnsureGroup.
 type SideKeeper interface {
 	Backend
-	// SideLogs returns the names of all side logs, in any order, as the broker knows them when it is
-	// asked. errors.ErrUnsupported: the backend wraps others that have no side logs.
+	// SideLogs queries the broker for the names of all side logs, in any order. It returns errors.ErrUnsupported if the backend
+	// wraps one that does not support side logs.
 	SideLogs(ctx context.Context) ([]string, error)
 }
 
-// SideFinder is a SideKeeper that is made of others, some of which may be away.
+// SideFinder is a SideKeeper that combines several backends, some of which may be down.
 type SideFinder interface {
 	SideKeeper
-	// SideLogsOf returns the side logs of the given logs. It asks only the backends that may have
-	// them. With an error it returns the answers that it did get, or nil if no backend answered.
+	// SideLogsOf returns the side logs of the given logs, querying only the backends that may hold them. On error it also returns
+	// the partial result, which is nil if no backend answered.
 	SideLogsOf(ctx context.Context, logs []string) ([]string, error)
 }
 
-// Position is the place of a record in its log. The zero value is before all records.
+// Position locates a record in its log. The zero value precedes all records.
 type Position struct {
 	Incarnation Incarnation
 	Partition   int32
 	Offset      uint64
 }
 
-// Position returns the record's place in its log.
+// Position returns the record's position in its log.
 func (d *Delivery) Position() Position { return Position{d.Incarnation, d.Partition, d.Offset} }
 
-// Browser is a SideKeeper that shows the records of side logs without receiving them. It is optional: without
-// it, all records have to be received and given back.
+// Browser is a SideKeeper that can read side logs without consuming them. The interface is optional: without it, a reader has to
+// receive all records and then return them to the broker.
 type Browser interface {
 	SideKeeper
-	// Browse calls show with each unsettled record of a side log, in the order of the log, until show returns
-	// false. It begins behind a position; a position in another incarnation is before all records. Other
-	// members of the group may receive and settle these records meanwhile. ErrNotFound: there is no such log.
-	// errors.ErrUnsupported: a backend that is made of others found that one of them cannot.
+	// Browse calls show for each unacked record of a side log, in log order, until show returns false. It starts after the given
+	// position, or at the beginning if the position is from another incarnation. Members of the group may receive and ack these
+	// records concurrently. Browse returns ErrNotFound if the log does not exist, and errors.ErrUnsupported if a wrapped backend
+	// cannot browse.
 	Browse(ctx context.Context, log string, after Position, show func(*Delivery) bool) error
 }
 
-// GroupBrowser is a Browser that also shows the records of a channel's log. It is optional: without it, a run
-// cannot be found while it waits there.
+// GroupBrowser is a Browser that can also read a channel's main log. The interface is optional: without it, a run cannot be found
+// while its event waits in the main log.
 type GroupBrowser interface {
 	Browser
-	// BrowseGroup is Browse for one group of any log, or of one Partition of it. If the log has other groups, or the
-	// group has other members, it may also show records that the group has settled after an earlier record that it has not.
+	// BrowseGroup is like Browse, but for one group of any log or partition. If the log has other groups, or the group has other
+	// members, it may also show acked records that follow an unacked one.
 	BrowseGroup(ctx context.Context, log, group string, after Position, show func(*Delivery) bool) error
 }
 
-// OrderedSuffix ends the purposes of side logs that are Ordered. On Kafka they have one partition: so
-// all their records come in the order of the log.
+// OrderedSuffix at the end of a side log's name marks the log as Ordered. On Kafka such a log has a single partition, so all its
+// records arrive in log order.
 const OrderedSuffix = "-ordered"
 
-// RetainedPrefix begins the purposes of side logs that keep delivered events for a while. Nobody
-// settles their records, which count neither as backlog nor against a namespace's quota.
+// RetainedPrefix at the start of a side log's purpose (see SideLog) marks a log that retains delivered events for a while. Its
+// records are never acked, and count neither as backlog nor against the namespace's quota.
 const RetainedPrefix = "delivered-"
 
-// IsRetained reports whether a log is such a side log.
+// IsRetained reports whether name is a side log whose purpose starts with RetainedPrefix.
 func IsRetained(name string) bool {
 	_, _, purpose, _ := ParseSideLog(name)
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
-// CallLog is the purpose of the side log that has the results of a workflow's calls. With its prefix older releases leave it alone,
-// and a full quota keeps no run from ending.
+// CallLog is the purpose (see SideLog) of the side log that stores the results of a workflow's calls. It starts with
+// RetainedPrefix so that older releases ignore the log, and so that runs can finish when the quota is exhausted.
 const CallLog = RetainedPrefix + "calls" + OrderedSuffix
 
-// FlagPrefix begins the purposes of side logs that stay empty: that they exist is all they say.
+// FlagPrefix at the start of a side log's purpose marks an empty log whose existence serves as a boolean flag.
 const FlagPrefix = "flag-"
 
-// sideMark stands between a log's name and the rest. No channel's name has a slash.
-const sideMark = "//"
+// sideSeparator follows the main log's name in a side log's name. It is unambiguous, because channel names contain no slash.
+const sideSeparator = "//"
 
-// SideLog names the side log that a group of a log has for a purpose: letters, digits
-// and '-'.
-func SideLog(log, group, purpose string) string { return log + sideMark + group + "/" + purpose }
+// SideLog returns the name of a group's side log. purpose, such as "dead-letters", consists of letters, digits and '-'.
+func SideLog(log, group, purpose string) string { return log + sideSeparator + group + "/" + purpose }
 
-// ParseSideLog undoes SideLog. It is false for the name of any other log.
+// ParseSideLog is the inverse of SideLog. ok is false if name is not a side log.
 func ParseSideLog(name string) (log, group, purpose string, ok bool) {
-	log, rest, marked := strings.Cut(name, sideMark)
+	log, rest, marked := strings.Cut(name, sideSeparator)
 	group, purpose, parted := strings.Cut(rest, "/")
 	if !marked || !parted || log == "" || group == "" || purpose == "" || strings.Contains(purpose, "/") {
 		return "", "", "", false
@@ -106,8 +104,7 @@ func ParseSideLog(name string) (log, group, purpose string, ok bool) {
 	return log, group, purpose, true
 }
 
-// EnsureSideLog makes a side log and its only group, the group in its name. It returns the same
-// errors as Admin.
+// EnsureSideLog creates a side log and its only group, which is the one in its name. It returns the same errors as Admin.
 func EnsureSideLog(ctx context.Context, a Admin, name string) error {
 	_, group, purpose, ok := ParseSideLog(name)
 	if !ok {

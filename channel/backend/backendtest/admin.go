@@ -15,7 +15,7 @@ var adminProperties = []property{
 	{"other connections do not cling to a former log", otherConnections},
 	{"deleting what is missing does not fail", deleteMissing},
 	{"a group of a missing log cannot be made", groupOfMissingLog},
-	{"a log tells whether it was made with order", orderTold},
+	{"a log tells whether it was made with order", orderReported},
 	{"limits do not change", limitsFixed},
 	{"an empty broker has room for any log", roomForAny},
 }
@@ -51,7 +51,7 @@ func ensureLogAgain(f *fixture) {
 	}
 }
 
-func orderTold(f *fixture) {
+func orderReported(f *fixture) {
 	b, ok := f.connect().(backend.OrderTeller)
 	if !ok {
 		f.Skip("the backend does not tell")
@@ -182,8 +182,7 @@ func limitsFixed(f *fixture) {
 	}
 }
 
-// roomForAny checks that Room is only about space. If a log takes no records for another
-// reason, Publish says so.
+// roomForAny checks that Room reports only a lack of space. Only Publish reports a sealed or missing log.
 func roomForAny(f *fixture) {
 	b := f.connect()
 	log, sealed, deleted := f.log(b, false, "g"), f.log(b, false, "g"), f.log(b, false, "g")
@@ -198,7 +197,7 @@ func roomForAny(f *fixture) {
 		}
 	}
 	room("")
-	if f.h.Cut != nil && f.h.Mend != nil { // it never blocks
+	if f.h.Cut != nil && f.h.Mend != nil { // Room must not block while disconnected
 		mend := f.cut(b)
 		room(", cut off")
 		mend()

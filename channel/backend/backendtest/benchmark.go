@@ -36,7 +36,7 @@ func benchRecord() *backend.Record {
 	}}
 }
 
-// rounds calls run with a fresh log until b.N records went through. Only run is measured.
+// rounds calls prepare and run on fresh logs until b.N records have been processed. Only run is timed.
 func rounds(b *testing.B, f *fixture, c backend.Backend, prepare, run func(log string, n int)) {
 	b.ReportAllocs()
 	b.SetBytes(int64(benchRecord().Size()))
@@ -69,7 +69,7 @@ func publishAll(f *fixture, c backend.Backend, log string, n, goroutines int) {
 		wg.Go(func() {
 			r := benchRecord()
 			for i := left.Add(-1); i >= 0; i = left.Add(-1) {
-				r.Dedup = fmt.Sprint(log, i) // every ingress publish has one
+				r.Dedup = fmt.Sprint(log, i) // the ingress always sets Dedup
 				if err := c.Publish(f.Context(), log, r); err != nil {
 					f.Errorf("Publish: %v", err)
 					return
@@ -89,7 +89,7 @@ func benchConsume(b *testing.B, newHarness func(t testing.TB) Harness) {
 		for range n {
 			consumeOne(f, sub)
 		}
-		f.closeSub(sub) // the acks are with the broker then
+		f.closeSub(sub) // flushes the acks to the broker
 	})
 }
 

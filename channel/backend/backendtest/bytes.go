@@ -72,7 +72,7 @@ func noByteChanged(f *fixture) {
 		sub := f.subscribe(b, log, "g")
 		for name, r := range oddRecords() {
 			f.publishRecord(b, log, r)
-			d := f.receive(sub) // the only one, as all earlier ones are acked
+			d := f.receive(sub) // must be r, because all earlier records are acked
 			wantRecord(f, name, d, r)
 			f.ack(sub, d)
 		}
@@ -92,8 +92,7 @@ func wantRecord(t testing.TB, what string, d *backend.Delivery, want *backend.Re
 	}
 }
 
-// sized returns records of exactly n bytes, which are in the data, in headers, in the key, or
-// in all of these.
+// sized returns records of exactly n bytes. They differ in where the bytes are: in the data, the headers, the key, or all three.
 func sized(n int) map[string]*backend.Record {
 	small := header{}
 	for rest := n; rest > 0; {

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// errNotYet keeps eventually waiting.
+// errNotYet is returned by a check to make fixture.eventually poll again.
 var errNotYet = errors.New("not yet")
 
 func wantError(t testing.TB, what string, err, want error) {
@@ -69,8 +69,7 @@ func idsOf(ds []*backend.Delivery) []string {
 	return s
 }
 
-// wantLag waits until the group has n records to settle. Zero proves that
-// nothing of it can ever come back.
+// wantLag waits until the group has n unacked records. A lag of 0 proves that no record can be redelivered.
 func (f *fixture) wantLag(b backend.Backend, log, group string, n int64) backend.Lag {
 	f.Helper()
 	var lag backend.Lag

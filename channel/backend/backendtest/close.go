@@ -51,7 +51,7 @@ func backendClosedTwice(f *fixture) {
 	}
 	wg.Wait()
 	f.closeBackend(b)
-	_ = sub.Ack(d) // too late, and harmless
+	_ = sub.Ack(d) // an Ack after Close must have no effect
 	f.closeSub(sub)
 	if got := f.receive(f.subscribe(f.connect(), log, "g")); idOf(got) != "1" {
 		f.Errorf("received %s, want 1", idOf(got))
@@ -82,8 +82,7 @@ func closeKeepsAll(f *fixture) {
 	wantSet(f, "after reopening", idsOf(ds), []string{"1", "2", "3"})
 }
 
-// closeAmidPublishing checks that every Publish returns when the backend is closed, and that a
-// record is stored if it says so.
+// closeAmidPublishing checks that Close unblocks every Publish, and that each successful Publish stored its record.
 func closeAmidPublishing(f *fixture) {
 	const publishers = 16
 	b, short := f.connect(), f.connect()

@@ -12,7 +12,7 @@ import (
 type collector struct {
 	t    testing.TB
 	stop context.CancelFunc
-	done context.Context // ends when enough was received
+	done context.Context // cancelled once enough records have been received
 
 	mu   sync.Mutex
 	got  []string
@@ -27,7 +27,7 @@ func newCollector(f *fixture) *collector {
 	return c
 }
 
-// receiveAndAck receives and acks records of sub until enough were received.
+// receiveAndAck receives and acks records from sub until ctx ends or the collector stops.
 func (c *collector) receiveAndAck(ctx context.Context, sub backend.Subscription) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -73,7 +73,7 @@ func (c *collector) distinct() (int, <-chan struct{}) {
 	return len(c.seen), c.more
 }
 
-// wait returns when n different records were received.
+// wait blocks until n distinct records have been received. It fails the test if ctx ends first.
 func (c *collector) wait(ctx context.Context, n int) bool {
 	for {
 		have, more := c.distinct()
@@ -89,13 +89,13 @@ func (c *collector) wait(ctx context.Context, n int) bool {
 	}
 }
 
-// waitFor waits for n different records, and then ends the members.
+// waitFor waits for n distinct records, and then stops the receivers.
 func (c *collector) waitFor(ctx context.Context, n int) {
 	defer c.stop()
 	c.wait(ctx, n)
 }
 
-// collect receives and acks until n different records came, including the ids in seen.
+// collect receives and acks records until it has n distinct ids. The ids in seen count as already received.
 func (f *fixture) collect(sub backend.Subscription, n int, seen ...string) *collector {
 	f.Helper()
 	c := newCollector(f)

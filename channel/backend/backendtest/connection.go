@@ -28,20 +28,19 @@ func killedMember(f *fixture) {
 		f.publish(b, log, want...)
 		victim := f.connect()
 		sub := f.subscribe(victim, log, "g", backend.Options{Window: 15})
-		held := f.receiveN(sub, 10) // and 5 more may have been fetched
-		f.ack(sub, held[3])         // may be lost
+		held := f.receiveN(sub, 10) // up to 5 more may be prefetched
+		f.ack(sub, held[3])         // the kill may lose this ack
 		f.kill(victim)
 		c := newCollector(f)
 		c.add(idOf(held[3]))
-		defer c.join(f.subscribe(b, log, "g"))() // stays, as held[3] may come again last
+		defer c.join(f.subscribe(b, log, "g"))() // keep receiving: held[3] may be redelivered last
 		c.wait(f.ctx(), len(want))
 		wantSet(f, "after the kill", c.unique(), want)
 		f.wantLag(b, log, "g", 0)
 	}
 }
 
-// killedPublisher checks that records are stored if their Publish said so before the process
-// was killed, and that other connections go on.
+// killedPublisher checks that confirmed records survive the death of their publisher, and that other connections keep working.
 func killedPublisher(f *fixture) {
 	f.needKill()
 	b, victim := f.connect(), f.connect()
@@ -73,8 +72,7 @@ func cutPublish(f *fixture) {
 	wg.Wait()
 	mend()
 	f.eventually("Publish after mending", func() error { return b.Publish(f.ctx(), log, record("after")) })
-	// "after" may be there more than once, a "cut" one if only its
-	// confirmation was lost.
+	// The log may hold "after" more than once. It may also hold a "cut" record, if only the confirmation was lost.
 	sub := f.subscribe(watcher, log, "g")
 	missing := map[string]bool{"before": true, "after": true}
 	for len(missing) > 0 {
@@ -111,7 +109,7 @@ func cutMember(f *fixture) {
 	}
 }
 
-// mustArrive receives and acks records until the given one comes. Others may come before it.
+// mustArrive receives and acks records until the one with the given id arrives.
 func (f *fixture) mustArrive(s backend.Subscription, id string) {
 	f.Helper()
 	for {
@@ -143,7 +141,7 @@ func cutReceive(f *fixture) {
 	}
 }
 
-// ackAfterCut acks records on a mended connection after they went to another member.
+// ackAfterCut has a member reconnect and then ack records that were meanwhile redelivered to another member.
 func ackAfterCut(f *fixture) {
 	f.needCut()
 	b, cut := f.connect(), f.connect()
@@ -155,7 +153,7 @@ func ackAfterCut(f *fixture) {
 	other := f.subscribe(b, log, "g")
 	f.ack(other, f.receiveN(other, 3)...)
 	f.wantLag(b, log, "g", 0)
-	_ = sub.Ack(stale[0]) // while it is cut, and afterwards
+	_ = sub.Ack(stale[0]) // a stale ack while disconnected
 	mend()
 	for _, d := range stale {
 		_ = sub.Ack(d)

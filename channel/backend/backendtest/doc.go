@@ -1,5 +1,5 @@
-// Package backendtest is the conformance suite of package backend: the contract of every backend,
-// as tests that know nothing of the broker behind it.
+// Package backendtest is the conformance suite for implementations of backend.Backend. Its tests, called properties, are
+// independent of the broker.
 //
 //	Run --+-- together: one Harness, properties in parallel, each on logs of its own
 //	      |        property -- Connect -- backend A --\
@@ -9,13 +9,12 @@
 //	      |        property -- Connect ... Restart
 //	      +-- at the end: no goroutine is left
 //
-// A test of a backend is then
+// A backend runs the suite like this:
 //
 //	func TestConformance(t *testing.T) { backendtest.Run(t, newHarness) }
 //	func BenchmarkBackend(b *testing.B) { backendtest.Benchmark(b, newHarness) }
 //
-// The suite waits with deadlines (Facts.Patience), never for a fixed time. That something does not
-// happen it proves with a fence where it can: a marker is published, and must be the next record.
-// Only where nothing can serve as a fence does it watch for a short while; that may miss a fault
-// but never accuses a backend wrongly.
+// The suite waits with deadlines (Facts.Patience), never for a fixed time. To prove that a record is not delivered, it publishes
+// a marker and checks that the marker arrives next. Where that is impossible, it watches for a short time, which may miss a bug
+// but never fails a correct backend.
 package backendtest

@@ -24,8 +24,8 @@ func (f *fixture) needEmpty() {
 	}
 }
 
-// emptied has several processes find out at the same time that their logs are lost. Each process makes the
-// logs anew, and every group must get all records that any process stores.
+// emptied wipes the broker while several processes use it, so that they all recreate the logs at once. Every group must still
+// receive all records that any process stores.
 func emptied(f *fixture) {
 	f.needEmpty()
 	const each = 40
@@ -75,18 +75,18 @@ func emptied(f *fixture) {
 	}
 }
 
-// publishLost publishes until the record is stored. If the log is lost, it makes the log anew.
+// publishLost publishes until the record is stored. It recreates the log if the broker has lost it.
 func (f *fixture) publishLost(ctx context.Context, b backend.Backend, l backend.Log, id string) {
 	r := record(id, "k", id[:2])
 	r.Dedup = l.Name + id
-	f.makeLost(ctx, b, l, func() error { return b.Publish(ctx, l.Name, r) })
+	f.retryIfLost(ctx, b, l, func() error { return b.Publish(ctx, l.Name, r) })
 }
 
-// receiveLost receives until ctx ends. If the log is lost, it makes the log anew and goes on there.
+// receiveLost receives until ctx ends. If the broker has lost the log, it recreates the log and subscribes again.
 func (f *fixture) receiveLost(ctx context.Context, b backend.Backend, l backend.Log, group string, to *collector) {
 	for ctx.Err() == nil {
 		var sub backend.Subscription
-		f.makeLost(ctx, b, l, func() (err error) {
+		f.retryIfLost(ctx, b, l, func() (err error) {
 			sub, err = b.Subscribe(ctx, l.Name, group, backend.Options{})
 			return err
 		})
@@ -108,8 +108,8 @@ func (f *fixture) receiveLost(ctx context.Context, b backend.Backend, l backend.
 	}
 }
 
-// makeLost calls do until it succeeds. Whenever the log is lost, it makes the log anew.
-func (f *fixture) makeLost(ctx context.Context, b backend.Backend, l backend.Log, do func() error) {
+// retryIfLost calls do until it succeeds, and recreates the log after each ErrLost.
+func (f *fixture) retryIfLost(ctx context.Context, b backend.Backend, l backend.Log, do func() error) {
 	for ctx.Err() == nil {
 		err := do()
 		if errors.Is(err, backend.ErrLost) {
@@ -143,13 +143,13 @@ func emptiedAfterDelete(f *fixture) {
 	err := b.Publish(f.ctx(), deleted, record("x"))
 	wantError(f, "Publish to a deleted log", err, backend.ErrNotFound)
 	wantNotError(f, "Publish to a deleted log", err, backend.ErrLost)
-	fresh := f.connect() // has never seen the lost log
+	fresh := f.connect() // a connection that never saw the lost log
 	f.publish(fresh, kept.Name, "fresh")
 	c := f.collect(f.subscribe(fresh, kept.Name, "g"), 2)
 	wantSet(f, "from the log made anew", c.unique(), []string{"after", "fresh"})
 }
 
-// The process that only reads a side log never makes it anew.
+// emptiedSideLog checks that a process that only reads a side log sees it again after another process has recreated it.
 func emptiedSideLog(f *fixture) {
 	f.needEmpty()
 	reader, ok := f.sideKeeper().(backend.Browser)

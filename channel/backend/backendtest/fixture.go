@@ -13,8 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// watch is how long the suite waits to see that something does not happen, where there is no fence.
-// A sound backend passes with any value.
+// watch is how long the suite waits to confirm that something does not happen. A correct backend passes with any value.
 const watch = 200 * time.Millisecond
 
 // fixture holds the state and helpers of one property.
@@ -58,7 +57,7 @@ func (f *fixture) needDedup() {
 	}
 }
 
-// ctx returns a context with the deadline for something that must happen.
+// ctx returns a context that times out after Facts.Patience.
 func (f *fixture) ctx() context.Context {
 	ctx, cancel := context.WithTimeout(f.Context(), f.h.Facts.patience())
 	f.Cleanup(cancel)
@@ -106,7 +105,7 @@ func (f *fixture) cut(b backend.Backend) (mend func()) {
 // newName returns a log name that nothing else uses.
 func newName() string { return "test-" + strings.ToLower(rand.Text()[:10]) + "/log" }
 
-// log makes a log with the groups given.
+// log creates a log with the given groups and returns its name.
 func (f *fixture) log(b backend.Backend, ordered bool, groups ...string) string {
 	f.Helper()
 	name := newName()
@@ -254,8 +253,7 @@ func (f *fixture) closeBackend(b backend.Backend) {
 	}
 }
 
-// fence publishes a marker, checks that s receives it next, and acks it. That proves that nothing
-// else was to come.
+// fence proves that no record is pending for s: it publishes a marker, checks that s receives the marker next, and acks it.
 func (f *fixture) fence(b backend.Backend, log string, s backend.Subscription) {
 	f.Helper()
 	marker := "marker-" + rand.Text()
@@ -281,7 +279,7 @@ func (f *fixture) nothing(s backend.Subscription, why string) {
 	}
 }
 
-// eventually waits with the patience that the backend's facts ask for.
+// eventually polls check until it returns nil, for at most Facts.Patience.
 func (f *fixture) eventually(what string, check func() error) {
 	f.Helper()
 	await.Within(f, f.h.Facts.patience(), what, check)

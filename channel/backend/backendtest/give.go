@@ -15,10 +15,10 @@ var giveProperties = []property{
 	{"a record that was given is not lost with its member", givenAndBack},
 }
 
-// addressWithin is how long it may take until others can give records to a member.
+// addressWithin is how long a new subscription may take to get its Giver.Address.
 const addressWithin = 2 * time.Second
 
-// giver subscribes to a log, and waits until others can give records to the member.
+// giver subscribes to a log and waits until the subscription has an Address. It skips the test if Give is unsupported.
 func (f *fixture) giver(b backend.Backend, log string) backend.Giver {
 	f.Helper()
 	s, ok := f.subscribe(b, log, "g").(backend.Giver)
@@ -46,7 +46,7 @@ func givenIsTheOthers(f *fixture) {
 	if idOf(got) != id || !slices.Equal(got.Header, d.Header) || got.Offset != d.Offset || got.Incarnation != d.Incarnation || got.Redelivered {
 		f.Errorf("received %+v with %d bytes, want what was given", got.Header, len(got.Data))
 	}
-	f.closeSub(first) // it has nothing to give back
+	f.closeSub(first) // must not cause a redelivery, because the record was handed over
 	f.ack(other, got)
 	f.wantLag(b, log, "g", 0)
 	f.fence(b, log, other)

@@ -63,8 +63,7 @@ func membersShare(f *fixture) {
 	}
 }
 
-// fullMember checks that one member with a full window, which does not ack, does not keep
-// another member from getting the rest.
+// fullMember checks that a stalled member with a full window does not keep another member from receiving the remaining records.
 func fullMember(f *fixture) {
 	b := f.connect()
 	log := f.log(b, false, "g")
@@ -122,7 +121,7 @@ func cleanStart(f *fixture) {
 	all := ids("r", 100_000)
 	published := make(chan int64, 1)
 	f.Cleanup(func() {
-		for range published { // until the publisher has ended
+		for range published { // wait for the publisher to exit
 		}
 	})
 	go func() {
@@ -148,9 +147,9 @@ func cleanStart(f *fixture) {
 		}
 		return nil
 	})
-	before := ended.Load() // these must not be delivered
+	before := ended.Load() // all[:before] must not be delivered
 	f.ensureGroups(other, log, "g")
-	after := begun.Load() // the ones after these must
+	after := begun.Load() // all[after:] must be delivered
 	stop.Store(after)
 	last, ok := <-published
 	if !ok {

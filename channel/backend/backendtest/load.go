@@ -13,9 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Load publishes to a log, and receives from it, until it is told to stop: for tests
-// that do something to the connection meanwhile. Nothing that was accepted may be lost,
-// and the records of a key come in order if the log is ordered.
+// Load publishes to a log and receives from it in the background, while a test disrupts the connection. It checks that no
+// accepted record is lost and, on an ordered log, that each key's records arrive in order.
 type Load struct {
 	// Log is the name of the log.
 	Log     string
@@ -28,24 +27,24 @@ type Load struct {
 	mu       sync.Mutex
 	accepted int
 	seen     map[string]bool
-	last     map[string]int // of each key
+	last     map[string]int // number of the last record received, by key
 }
 
 const (
 	loadGroup = "g"
 	loadKeys  = 4
-	// loadPatience limits the wait for an expected event.
-	loadPatience = time.Minute
+	// loadTimeout limits each call to the backend.
+	loadTimeout = time.Minute
 )
 
-// StartLoad makes a log and starts the load on it. Its resources are freed when the test ends.
+// StartLoad creates a log and starts the load on it. Its resources are freed when the test ends.
 func StartLoad(t testing.TB, b backend.Backend, ordered bool) *Load {
 	t.Helper()
 	l := &Load{b: b, ordered: ordered, Log: "load/" + rand.Text(), seen: make(map[string]bool), last: make(map[string]int)}
 	for i := range loadKeys {
 		l.last[fmt.Sprint(i)] = i - loadKeys
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), loadPatience)
+	ctx, cancel := context.WithTimeout(t.Context(), loadTimeout)
 	defer cancel()
 	await.Through(t, backend.ErrUnavailable, "the log", func() error { // the nodes of a new cluster may still be finding each other
 		if _, err := b.EnsureLog(ctx, backend.Log{Name: l.Log, Ordered: ordered}); err != nil {
@@ -71,7 +70,7 @@ func StartLoad(t testing.TB, b backend.Backend, ordered bool) *Load {
 	return l
 }
 
-// Finish stops publishing, and waits until every accepted record was received and settled.
+// Finish stops publishing, and waits until every accepted record has been received and acked.
 func (l *Load) Finish(t testing.TB) {
 	t.Helper()
 	l.stop()
@@ -83,7 +82,7 @@ func (l *Load) Finish(t testing.TB) {
 		return nil
 	})
 	await.For(t, "records", func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), loadPatience)
+		ctx, cancel := context.WithTimeout(t.Context(), loadTimeout)
 		defer cancel()
 		lag, err := l.b.Lag(ctx, l.Log, loadGroup)
 		if err == nil && lag.Records != 0 {
@@ -95,7 +94,7 @@ func (l *Load) Finish(t testing.TB) {
 	l.receiving.Wait()
 }
 
-// GoesOn waits until more records were accepted and received: at least so many.
+// GoesOn waits until at least the given number of additional records have been accepted and received.
 func (l *Load) GoesOn(t testing.TB, more int) {
 	t.Helper()
 	accepted, seen := l.count()
@@ -116,7 +115,7 @@ func (l *Load) publish(t testing.TB, ctx context.Context) {
 		}
 		for {
 			// A publish that has begun is completed, so that the set of accepted records is known.
-			try, cancel := context.WithTimeout(context.Background(), loadPatience)
+			try, cancel := context.WithTimeout(context.Background(), loadTimeout)
 			err := l.b.Publish(try, l.Log, r)
 			cancel()
 			if err == nil {

@@ -17,7 +17,7 @@ var modelProperties = []property{
 	{"no history of calls loses a record or brings back a settled one", randomHistory},
 }
 
-// seedVariable repeats a random history: its calls, though not their timing.
+// seedVariable is the environment variable that sets the random seed. A seed reproduces the calls, but not their timing.
 const seedVariable = "BACKENDTEST_SEED"
 
 // model is the expected state of two logs, one unordered and one ordered, while random calls are
@@ -33,23 +33,23 @@ type model struct {
 	conns  []backend.Backend
 	groups []*modelGroup
 	logs   []string          // the second one is ordered
-	next   [2]map[string]int // each log's next number for a key
+	next   [2]map[string]int // per log, the next sequence number of each key
 
 	mu sync.Mutex // guards the fields of groups and members
 }
 
 type modelGroup struct {
 	log, name string
-	expected  map[string]bool         // accepted since it was made
+	expected  map[string]bool         // records published since the group was created
 	reached   map[string]bool         // received by some member
 	holder    map[string]*modelMember // received and not acked
-	settled   map[string]*modelMember // acked, and that member then left in order
-	checker   *orderChecker           // of an ordered log
+	settled   map[string]*modelMember // records acked by a member that then closed cleanly
+	checker   *orderChecker           // nil unless the log is ordered
 	members   []*modelMember
 }
 
 type modelMember struct {
-	order orderMember // name and the checker's state
+	order orderMember // the member's name and its state in the orderChecker
 	group *modelGroup
 	conn  backend.Backend
 	sub   backend.Subscription
@@ -126,14 +126,14 @@ func (m *model) addGroup(log string) {
 	m.groups = append(m.groups, g)
 }
 
-// nameOf tells the records of a log apart: key and number.
+// nameOf identifies a record within its log by key and sequence number.
 func nameOf(r *backend.Record) string { return r.Key + string(r.Data) }
 
 func (m *model) publish(log int) {
 	key := orderKeys[m.rnd.IntN(len(orderKeys))]
 	r := record(strconv.Itoa(m.next[log][key]), key)
 	m.next[log][key]++
-	m.mu.Lock() // it may be received before Publish returns
+	m.mu.Lock() // update the model first: the record may arrive before Publish returns
 	for _, g := range m.groups {
 		if g.log == m.logs[log] {
 			g.expected[nameOf(r)] = true
@@ -229,7 +229,7 @@ func (m *model) forget(s *modelMember) {
 	s.group.members = slices.DeleteFunc(s.group.members, func(o *modelMember) bool { return o == s })
 }
 
-// settle marks a member's acked records as settled for good.
+// settle records that the member's acks are final, so those records must never be redelivered.
 func (m *model) settle(s *modelMember) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -238,8 +238,8 @@ func (m *model) settle(s *modelMember) {
 	}
 }
 
-// unsettle allows the records acked on a connection to come again: closing a subscription does not wait for the
-// broker, so a kill may lose the acks of a member that has just left.
+// unsettle allows the records acked on conn to be redelivered. Closing a subscription does not wait for the broker, so a kill may
+// lose the acks of a member that has just left.
 func (m *model) unsettle(conn backend.Backend) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -254,7 +254,7 @@ func (m *model) leave(s *modelMember) {
 	m.settle(s)
 }
 
-// replace closes or kills a connection, and makes another.
+// replace closes or kills connection i, and opens a new one.
 func (m *model) replace(i int, kill bool) {
 	var ending []*modelMember
 	for _, g := range m.groups {
@@ -277,7 +277,7 @@ func (m *model) replace(i int, kill bool) {
 	m.conns[i] = m.f.connect()
 }
 
-// finish has a last member of each group receive all remaining records.
+// finish drains each group with one last member, and checks that no record was lost.
 func (m *model) finish() {
 	for _, g := range m.groups {
 		for len(g.members) > 0 {

@@ -15,10 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 )
 
-// recorder stands in for the test that a property runs in, and remembers
-// whether it failed.
+// recorder is a fake testing.TB that records a property's failures instead of failing the test.
 type recorder struct {
-	testing.TB // for what is not below
+	testing.TB // provides the methods that recorder does not override
 	ctx        context.Context
 	cancel     context.CancelFunc
 
@@ -61,7 +60,7 @@ func (r *recorder) Cleanup(f func()) {
 	r.cleanups = append(r.cleanups, f)
 }
 
-// try runs a property against a harness, and returns how it failed.
+// try runs a property against a harness, and returns its failure messages.
 func try(t *testing.T, p property, h Harness) (failures []string, skipped bool) {
 	r := &recorder{TB: t}
 	r.ctx, r.cancel = context.WithCancel(t.Context())
@@ -76,14 +75,14 @@ func try(t *testing.T, p property, h Harness) (failures []string, skipped bool) 
 	return r.failures, r.skipped
 }
 
-// inGoroutine lets f end by runtime.Goexit.
+// inGoroutine runs f in its own goroutine and waits for it, so that f may call runtime.Goexit.
 func inGoroutine(f func()) {
 	var wg sync.WaitGroup
 	wg.Go(f)
 	wg.Wait()
 }
 
-// mutantHarness is of a broker whose every connection is spoilt.
+// mutantHarness returns a harness that wraps every connection with spoil.
 func mutantHarness(spoil func(backend.Backend) backend.Backend) Harness {
 	store := membackend.NewStore(membackend.Options{MaxRecordBytes: 64 << 10})
 	var mu sync.Mutex
@@ -120,8 +119,7 @@ func mutantHarness(spoil func(backend.Backend) backend.Backend) Harness {
 	}
 }
 
-// Each mutant breaks one promise. At least the properties named must notice:
-// what proves something fails without it.
+// Each mutant is a backend that breaks one guarantee. The properties listed for it must fail, which proves that they test something.
 func TestNoMutantPasses(t *testing.T) {
 	t.Parallel()
 	for name, m := range mutants {
@@ -138,11 +136,11 @@ func TestNoMutantPasses(t *testing.T) {
 	}
 }
 
-// mutantTries: with several members what is broken is not met in every run. One that
-// waits while the others take all records loses none of them, for one.
+// mutantTries is how many runs a property gets to catch a mutant. With several members, not every run hits the bug: the faulty
+// member may receive no record at all.
 const mutantTries = 5
 
-// notice returns how a property failed on a mutant.
+// notice runs a property against a mutant, and returns its failure messages.
 func notice(t *testing.T, p property, spoil func(backend.Backend) backend.Backend) []string {
 	t.Helper()
 	for range mutantTries {
@@ -161,8 +159,7 @@ func notice(t *testing.T, p property, spoil func(backend.Backend) backend.Backen
 
 func allProperties() []property { return slices.Concat(together(), restartProperties, emptyProperties) }
 
-// A harness that can do nothing but connect has the properties that need more
-// skipped, and fails none.
+// With a harness that has only Connect, the properties that need more must be skipped, not fail.
 func TestMissingCapabilityDoesNotFail(t *testing.T) {
 	t.Parallel()
 	for _, p := range allProperties() {
@@ -187,7 +184,7 @@ func faults(rules ...faultbackend.Rule) func(backend.Backend) backend.Backend {
 	return func(b backend.Backend) backend.Backend { return faultbackend.New(b, faultbackend.Script(rules...)) }
 }
 
-// every is a rule for all calls of an operation from the nth on.
+// every returns a rule for the nth and all later calls of an operation.
 func every(op faultbackend.Op, n int, f faultbackend.Fault) faultbackend.Rule {
 	return faultbackend.Rule{Op: op, First: n, Last: -1, Fault: f}
 }

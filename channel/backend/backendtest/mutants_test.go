@@ -143,7 +143,7 @@ var mutants = map[string]mutant{
 	},
 }
 
-// plainErrors hides the sentinels.
+// plainErrors returns errors that do not wrap the sentinel errors of package backend.
 type plainErrors struct{ backend.Backend }
 
 func (m *plainErrors) Publish(ctx context.Context, log string, r *backend.Record) error {
@@ -163,7 +163,7 @@ func (m *bareContext) Publish(ctx context.Context, log string, r *backend.Record
 	return ctx.Err()
 }
 
-// lazyGroups makes a group only when it is first subscribed to.
+// lazyGroups creates a group only at its first Subscribe.
 type lazyGroups struct{ backend.Backend }
 
 func (m *lazyGroups) EnsureGroup(context.Context, string, backend.Group) error { return nil }
@@ -177,7 +177,7 @@ func (m *lazyGroups) Subscribe(
 	return m.Backend.Subscribe(ctx, log, group, o)
 }
 
-// groupsLast makes a side log without its group.
+// groupsLast creates a side log without its group.
 type groupsLast struct{ backend.SideKeeper }
 
 func (m *groupsLast) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
@@ -193,7 +193,7 @@ type subMutant interface {
 	wrap(backend.Subscription)
 }
 
-// spoiltSubs spoils subscriptions.
+// spoiltSubs wraps each subscription in a faulty one.
 type spoiltSubs struct {
 	backend.Backend
 	spoil func() subMutant
@@ -211,7 +211,7 @@ func (m *spoiltSubs) Subscribe(
 	return spoilt, nil
 }
 
-// prefixAck is Kafka's commit taken for an ack.
+// prefixAck treats an ack like a Kafka commit: it also acks all earlier records.
 type prefixAck struct {
 	backend.Subscription
 	mu   sync.Mutex
@@ -253,7 +253,7 @@ func (m *forgetfulReceive) Receive(ctx context.Context) (*backend.Delivery, erro
 	return d, err
 }
 
-// soundSleeper wakes nobody.
+// soundSleeper never calls the wake function passed to Rest.
 type soundSleeper struct{ backend.Subscription }
 
 func (m *soundSleeper) wrap(s backend.Subscription) { m.Subscription = s }
@@ -262,7 +262,7 @@ func (m *soundSleeper) Rest(func()) bool {
 	return m.Subscription.(backend.Rester).Rest(func() {})
 }
 
-// falseGiver keeps what it gives.
+// falseGiver reports success from Give, but keeps the record.
 type falseGiver struct{ backend.Subscription }
 
 func (m *falseGiver) wrap(s backend.Subscription) { m.Subscription = s }
@@ -293,7 +293,7 @@ func (m *unordered) EnsureLog(ctx context.Context, l backend.Log) (backend.Incar
 	return m.Backend.EnsureLog(ctx, l)
 }
 
-// foldedNames takes '.' for '/', as a subject made of a log's name might.
+// foldedNames confuses '.' and '/' in log names, as a naive mapping to NATS subjects might.
 type foldedNames struct{ backend.Backend }
 
 func (m *foldedNames) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
@@ -336,7 +336,7 @@ func (m *globalDedup) Publish(ctx context.Context, log string, r *backend.Record
 	return m.Backend.Publish(ctx, log, r)
 }
 
-// groupsLate makes the groups of a log after it takes records.
+// groupsLate creates a log's groups only after the log has begun to accept records.
 type groupsLate struct{ backend.Backend }
 
 func (g *groupsLate) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {

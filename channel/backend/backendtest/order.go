@@ -63,8 +63,8 @@ func orderOfOneMember(f *fixture) {
 	}
 }
 
-// takeover tests a change of leaders: a member holds records of several keys when it ends; more are
-// published before and after, and another member takes over.
+// takeover tests a change of leader. The first member stops while it holds records of several keys, and a second member takes
+// over. Records are published before and after the change.
 func takeover(f *fixture, end func(backend.Backend, backend.Subscription)) {
 	o := newOrdering(f)
 	o.publish(5)
@@ -75,14 +75,14 @@ func takeover(f *fixture, end func(backend.Backend, backend.Subscription)) {
 	o.publish(5)
 	o.join(f.connect(), "the second member", false)
 	o.publish(5)
-	<-time.After(watch) // in which the second member could wrongly receive records that belong to the first
+	<-time.After(watch) // give the second member time to wrongly receive the first member's records
 	o.leave(first)
 	end(ending, first.sub)
 	o.publish(5)
 	o.finish()
 }
 
-// comeAndGo has members join and leave while records are published.
+// comeAndGo checks ordering while members join and leave during publishing.
 func comeAndGo(f *fixture) {
 	o := newOrdering(f)
 	bs := []backend.Backend{f.connect(), f.connect()}
@@ -103,7 +103,7 @@ func comeAndGo(f *fixture) {
 
 var orderKeys = []string{"a", "b", "c"}
 
-// ordering is a group of an Ordered log at work, checked by an orderChecker.
+// ordering runs the members of one group on an Ordered log, and checks their deliveries with an orderChecker.
 type ordering struct {
 	f       *fixture
 	ctx     context.Context
@@ -118,7 +118,7 @@ type ordering struct {
 type orderMember struct {
 	name   string
 	sub    backend.Subscription
-	frozen bool // acks nothing by itself
+	frozen bool // the member acks only when the test tells it to
 
 	// The checker's lock guards these.
 	gone bool
@@ -166,7 +166,7 @@ func (o *ordering) join(b backend.Backend, name string, frozen bool) *orderMembe
 			}
 			if !m.frozen {
 				o.wg.Go(func() {
-					time.Sleep(rand.N(2 * time.Millisecond)) // its work
+					time.Sleep(rand.N(2 * time.Millisecond)) // simulate work
 					o.settle(m, d)
 				})
 			}
@@ -195,7 +195,7 @@ func (o *ordering) awaitHeld(m *orderMember, n int) {
 	})
 }
 
-// settleSome acks the nth and every further nth record that m holds.
+// settleSome acks every nth record that m holds.
 func (o *ordering) settleSome(m *orderMember, nth int) {
 	for i, d := range o.checker.heldBy(m) {
 		if i%nth == nth-1 {
@@ -207,7 +207,7 @@ func (o *ordering) settleSome(m *orderMember, nth int) {
 // leave tells the checker that m is about to end.
 func (o *ordering) leave(m *orderMember) { o.checker.leaving(m) }
 
-// finish waits until all is settled.
+// finish waits until all records are acked, and checks that each was received.
 func (o *ordering) finish() {
 	o.f.Helper()
 	o.f.wantLag(o.admin, o.log, "g", 0)

@@ -11,7 +11,7 @@ import (
 // orderChecker checks that the records of one key are delivered in log order to one
 // member at a time.
 type orderChecker struct {
-	start map[string]int // each key's first record, if not 0
+	start map[string]int // first expected sequence number of each key; 0 if absent
 
 	mu   sync.Mutex
 	keys map[string]*keyState
@@ -41,7 +41,7 @@ func (k *orderChecker) delivered(m *orderMember, d *backend.Delivery) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if m.gone {
-		return nil // it died with it
+		return nil // ignore deliveries to a member that has left
 	}
 	var n int
 	if _, err := fmt.Sscan(idOf(d), &n); err != nil {

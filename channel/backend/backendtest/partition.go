@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Partitions makes harnesses on which the suite runs with a partition for each log (see
-// backend.Partition): to a broker that is a log like any other.
+// Partitions wraps newHarness so that the suite uses a partition (see backend.Partition) in place of each log. A partition must
+// behave like any other log.
 func Partitions(newHarness func(t testing.TB) Harness) func(t testing.TB) Harness {
 	return func(t testing.TB) Harness {
 		h := newHarness(t)
@@ -25,7 +25,7 @@ func Partitions(newHarness func(t testing.TB) Harness) func(t testing.TB) Harnes
 	}
 }
 
-// partition has the calls for a log go to a partition of it.
+// partition redirects the calls for a log to one of its partitions.
 type partition struct{ backend.Backend }
 
 func partitionOf(log string) string { return backend.Partition(log, 3) }
@@ -39,7 +39,7 @@ func (p *partition) EnsureLog(ctx context.Context, l backend.Log) (backend.Incar
 }
 
 func (p *partition) DeleteLog(ctx context.Context, log string) error {
-	return p.Backend.DeleteLog(ctx, log) // and its partitions with it
+	return p.Backend.DeleteLog(ctx, log) // also deletes the log's partitions
 }
 
 func (p *partition) EnsureGroup(ctx context.Context, log string, g backend.Group) error {
@@ -70,6 +70,6 @@ func (p *partition) Subscribe(ctx context.Context, log, group string, o backend.
 	return s, err
 }
 
-// withoutTerm hides the leader's term: a backend may give a partition to another member though
-// nobody has left, so that all processes have some.
+// withoutTerm hides the Leader interface. The tests of Leader expect a stable leader, but a backend may move a partition to
+// another member at any time to balance the load.
 type withoutTerm struct{ backend.Rester }

@@ -113,8 +113,7 @@ func publishMissing(f *fixture) {
 	wantError(f, "Publish to a deleted log", b.Publish(f.ctx(), log, record("1")), backend.ErrNotFound)
 }
 
-// partialFailure publishes good and bad records at once, so that a backend
-// which sends them together has to tell them apart.
+// partialFailure publishes good and bad records concurrently. A backend that batches them must fail only the bad ones.
 func partialFailure(f *fixture) {
 	b := f.connect()
 	log, sealed := f.log(b, false, "g"), f.log(b, false, "g")
@@ -146,8 +145,7 @@ func partialFailure(f *fixture) {
 	f.wantLag(b, sealed, "g", 0)
 }
 
-// concurrentPublishers has publishers and members of two groups at work at the
-// same time, on two connections.
+// concurrentPublishers runs publishers and the members of two groups concurrently, on two connections.
 func concurrentPublishers(f *fixture) {
 	const publishers, each = 8, 25
 	bs := []backend.Backend{f.connect(), f.connect()}

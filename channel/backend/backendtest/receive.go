@@ -46,7 +46,7 @@ func cancelledReceive(f *fixture) {
 	for i := range n / 2 {
 		short, cancel := context.WithCancel(ctx)
 		if i%5 == 0 {
-			cancel() // before, and otherwise during
+			cancel() // cancel before Receive; the other branch cancels during it
 		} else {
 			publishing.Go(cancel)
 		}
@@ -68,7 +68,7 @@ func cancelledReceive(f *fixture) {
 	f.wantLag(b, log, "g", 0)
 }
 
-// windowHolds checks that records beyond one member's window go to another.
+// windowHolds checks that records that do not fit in one member's window go to another member.
 func windowHolds(f *fixture) {
 	const n, window = 10, 3
 	b := f.connect()
@@ -113,7 +113,7 @@ func receiveAfterClose(f *fixture) {
 	b, short := f.connect(), f.connect()
 	log := f.log(b, false, "g")
 	closed, orphan := f.subscribe(b, log, "g"), f.subscribe(short, log, "g")
-	f.publish(b, log, "1", "2") // there would be something to receive
+	f.publish(b, log, "1", "2") // Receive must fail even though records are available
 	waiting := make(chan error, 2)
 	for _, sub := range []backend.Subscription{closed, orphan} {
 		ctx := f.ctx()
@@ -159,7 +159,7 @@ func doubleClose(f *fixture) {
 	if got := f.receive(next); idOf(got) != idOf(d) {
 		f.Errorf("received %s, want %s", idOf(got), idOf(d))
 	}
-	f.closeSub(sub) // it must not take away the next member's records
+	f.closeSub(sub) // closing again must not release the next member's records
 	f.nothing(f.subscribe(b, log, "g"), "another member holds it")
 }
 
@@ -206,7 +206,7 @@ func deletedLogEnds(f *fixture) {
 	})
 }
 
-// deletedEnds checks that waiting Receives and later ones say ErrNotFound.
+// deletedEnds checks that both blocked and later calls of Receive return ErrNotFound after deleteIt.
 func (f *fixture) deletedEnds(subs []backend.Subscription, deleteIt func() error) {
 	f.Helper()
 	errs := make(chan error, len(subs))

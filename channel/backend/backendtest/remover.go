@@ -26,7 +26,7 @@ func (f *fixture) remover() backend.Remover {
 	b, ok := f.sideKeeper().(backend.Remover)
 	if ok {
 		_, err := b.DeleteIf(f.ctx(), newName(), func([]string) (bool, error) { return false, errors.ErrUnsupported })
-		ok = !errors.Is(err, errors.ErrUnsupported) // a wrapper of another backend asks, even about a missing log
+		ok = !errors.Is(err, errors.ErrUnsupported) // only the fallback without fences calls drained for a missing log
 	}
 	if !ok {
 		f.Skip("the backend knows no fences")
@@ -34,7 +34,7 @@ func (f *fixture) remover() backend.Remover {
 	return b
 }
 
-// deleteIf calls meanwhile while the log is fenced, and then answers whether it is drained.
+// deleteIf runs DeleteIf with a callback that calls meanwhile and returns drained. It checks the result against wantGone.
 func (f *fixture) deleteIf(b backend.Remover, log string, drained, wantGone bool, meanwhile func(groups []string)) {
 	f.Helper()
 	gone, err := b.DeleteIf(f.ctx(), log, func(groups []string) (bool, error) {
@@ -47,7 +47,7 @@ func (f *fixture) deleteIf(b backend.Remover, log string, drained, wantGone bool
 	}
 }
 
-// publishToNewSideLog is what the engine does with the first record of a side log.
+// publishToNewSideLog creates a side log and publishes its first record, as the engine does.
 func (f *fixture) publishToNewSideLog(b backend.Backend, name string) error {
 	if err := backend.EnsureSideLog(f.ctx(), b, name); err != nil {
 		return err
@@ -55,7 +55,7 @@ func (f *fixture) publishToNewSideLog(b backend.Backend, name string) error {
 	return b.Publish(f.ctx(), name, record("first"))
 }
 
-// publishAgain publishes to a log whose fence was just lifted, which not every broker may know yet.
+// publishAgain publishes to a log whose fence was just lifted. It retries, because some brokers may still see the fence.
 func (f *fixture) publishAgain(b backend.Backend, log, id string) {
 	f.Helper()
 	f.eventually("Publish", func() error {
@@ -116,7 +116,7 @@ func fenceIsLifted(f *fixture) {
 	f.sideLog(other, log, "g", "new")
 }
 
-// fenceIsLiftedByOthers is also what follows the death of a remover: to others it is merely slow.
+// fenceIsLiftedByOthers also covers a process that dies during DeleteIf, which to other processes looks merely slow.
 func fenceIsLiftedByOthers(f *fixture) {
 	b, other := f.remover(), f.connect()
 	log := f.log(b, false, "g")
@@ -153,9 +153,9 @@ func fenceOnASeal(f *fixture) {
 	}
 }
 
-// fenceAmidPublishing checks that the count behind a fence has every record that was accepted.
+// fenceAmidPublishing checks that the backlog counted while a log is fenced includes every accepted record.
 func fenceAmidPublishing(f *fixture) {
-	const publishers, most = 4, 200
+	const publishers, limit = 4, 200
 	b := f.remover()
 	log := f.log(b, false, "g")
 	side := backend.SideLog(log, "g", "retry")
@@ -169,7 +169,7 @@ func fenceAmidPublishing(f *fixture) {
 		ended.Go(func() {
 			began := sync.OnceFunc(begun.Done)
 			defer began()
-			for accepted[p] < most && mine.Publish(ctx, to, record("r")) == nil {
+			for accepted[p] < limit && mine.Publish(ctx, to, record("r")) == nil {
 				accepted[p]++
 				began()
 			}
@@ -182,7 +182,7 @@ func fenceAmidPublishing(f *fixture) {
 		for _, name := range []string{log, side} {
 			lag, err := b.Lag(ctx, name, "g")
 			f.must("Lag", err)
-			if lag.Records > 0 { // JetStream counts a record a moment after it has stored it, but never says 0 meanwhile
+			if lag.Records > 0 { // JetStream's count may briefly be too low, but is never wrongly 0
 				counted += max(lag.Records, f.storedBefore(b, name, fenced))
 			}
 		}
@@ -196,7 +196,7 @@ func fenceAmidPublishing(f *fixture) {
 	}
 }
 
-// storedBefore counts the records of group g that are older than t; 0 if the backend cannot show them.
+// storedBefore counts the records of group g that were stored before t. It returns 0 if the backend cannot browse.
 func (f *fixture) storedBefore(b backend.Backend, log string, t time.Time) (n int64) {
 	f.Helper()
 	for d, err := range records.OfGroup(f.ctx(), b, log, "g", backend.Position{}) {

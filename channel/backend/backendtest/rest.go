@@ -14,7 +14,7 @@ var restProperties = []property{
 	{"a member at rest is woken when its subscription ends", restingEnds},
 }
 
-// rester returns s as a backend.Rester, or skips the property if it is none.
+// rester returns s as a backend.Rester, or skips the test if s does not implement it.
 func (f *fixture) rester(s backend.Subscription) backend.Rester {
 	f.Helper()
 	r, ok := s.(backend.Rester)
@@ -24,8 +24,7 @@ func (f *fixture) rester(s backend.Subscription) backend.Rester {
 	return r
 }
 
-// rest calls Rest, and returns a channel that is closed when s is woken, or nil if s does not
-// rest now.
+// rest calls s.Rest and returns a channel that the wake callback closes. It returns nil if Rest returns false.
 func (f *fixture) rest(s backend.Rester) <-chan struct{} {
 	woken := make(chan struct{})
 	if !s.Rest(func() { close(woken) }) {
@@ -34,7 +33,7 @@ func (f *fixture) rest(s backend.Rester) <-chan struct{} {
 	return woken
 }
 
-// mustRest is rest, but skips the property if s does not rest, which it is allowed to refuse.
+// mustRest is like rest, but skips the test if Rest returns false, which the contract always allows.
 func (f *fixture) mustRest(s backend.Rester) <-chan struct{} {
 	f.Helper()
 	woken := f.rest(s)
@@ -53,7 +52,7 @@ func (f *fixture) wantWoken(woken <-chan struct{}) {
 	}
 }
 
-// restUntil returns when s has something to receive, without a call of Receive.
+// restUntil blocks until s has something to receive, without calling Receive.
 func (f *fixture) restUntil(s backend.Rester) {
 	f.Helper()
 	for woken := f.rest(s); woken != nil; woken = f.rest(s) {

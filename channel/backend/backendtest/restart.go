@@ -40,13 +40,13 @@ func restartMidStream(f *fixture) {
 		want = append(want, mine...)
 		publishing.Go(func() {
 			for _, id := range mine {
-				f.publishStubborn(ctx, b, log, id)
-				f.publishStubborn(ctx, other, ordered, id)
+				f.publishWithRetry(ctx, b, log, id)
+				f.publishWithRetry(ctx, other, ordered, id)
 			}
 		})
 	}
 	for i := range restarts {
-		// Every group is at work when the broker dies.
+		// Restart the broker only while every group is receiving.
 		for _, c := range collectors {
 			c.wait(ctx, publishers*each*(i+1)/(restarts+2))
 		}
@@ -57,14 +57,14 @@ func restartMidStream(f *fixture) {
 		c.wait(ctx, len(want))
 		wantSet(f, what, c.unique(), want)
 	}
-	// The members are still at work: a record whose ack was lost may come again after all have come once.
+	// The members must still be running here: a record whose ack was lost may be redelivered after all others.
 	f.wantLag(b, log, "g1", 0)
 	f.wantLag(b, log, "g2", 0)
 	f.wantLag(other, ordered, "g1", 0)
 }
 
-// publishStubborn tries until the record is accepted, as an ingress's client does.
-func (f *fixture) publishStubborn(ctx context.Context, b backend.Backend, log, id string) {
+// publishWithRetry retries until the record is accepted, as a client of the ingress does.
+func (f *fixture) publishWithRetry(ctx context.Context, b backend.Backend, log, id string) {
 	r := record(id, "k", id[:2])
 	r.Dedup = log + id
 	for ctx.Err() == nil {
@@ -109,7 +109,7 @@ func restartKeepsAll(f *fixture) {
 		}
 		return err
 	})
-	// A publish may be refused for a moment while the connection mends.
+	// Publish may fail briefly while the backend reconnects.
 	publish := func(log string) (err error) {
 		f.eventually("Publish", func() error {
 			if err = b.Publish(f.ctx(), log, record("4")); errors.Is(err, backend.ErrUnavailable) {
@@ -129,8 +129,7 @@ func restartKeepsAll(f *fixture) {
 		}
 		return fmt.Errorf("of a deleted group: %w", err)
 	})
-	// Records that were held can still be acked, or are delivered again; all others are
-	// delivered.
+	// Records received before the restart can still be acked, or are redelivered. All other records must arrive too.
 	f.ack(sub, held...)
 	c := f.collect(sub, 4, idsOf(held)...)
 	wantSet(f, "after the restart", c.unique(), []string{"1", "2", "3", "4"})
@@ -153,8 +152,8 @@ func restartKeepsAcks(f *fixture) {
 	sub := f.subscribe(b, log, "g")
 	ds := f.receiveN(sub, 10)
 	f.ack(sub, ds[:9]...)
-	f.wantLag(b, log, "g", 1) // so that the broker has the acks
-	time.Sleep(flush)         // the promise is about a time
+	f.wantLag(b, log, "g", 1) // wait until the acks have reached the broker
+	time.Sleep(flush)         // acks are durable only after Facts.AckFlush
 	f.h.Restart(f.TB)
 	f.closeSub(sub)
 	b = f.connect()
@@ -168,9 +167,8 @@ func restartKeepsAcks(f *fixture) {
 	f.fence(b, log, sub)
 }
 
-// restartKeepsOldest checks the oldest unsettled record after a restart, by which it is decided
-// which payloads may be deleted. Where acks were lost, Lag may name an older record, but never
-// a younger one.
+// restartKeepsOldest checks Lag.Oldest after a restart, because it decides which payloads may be deleted. If acks were lost, Lag
+// may report an older record, but never a younger one.
 func restartKeepsOldest(f *fixture) {
 	f.needRestart()
 	b := f.connect()
@@ -181,7 +179,7 @@ func restartKeepsOldest(f *fixture) {
 	}
 	sub := f.subscribe(b, log, "g")
 	ds := f.receiveN(sub, 8)
-	f.ack(sub, ds[1], ds[0], ds[5], ds[7], ds[3]) // left are 2, 4, 6
+	f.ack(sub, ds[1], ds[0], ds[5], ds[7], ds[3]) // leaves 2, 4 and 6 unacked
 	f.wantLag(b, log, "g", 3)
 	if flush := f.h.Facts.AckFlush; flush > 0 {
 		time.Sleep(flush)

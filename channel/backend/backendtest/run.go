@@ -7,13 +7,13 @@ import (
 	"go.uber.org/goleak"
 )
 
-// property is one thing that a backend must or must not do; name says which.
+// property is one test of the suite. Its name states the behavior that it checks.
 type property struct {
 	name string
 	run  func(*fixture)
 }
 
-// together lists the properties that leave the broker unharmed.
+// together lists the properties that do not restart the broker, and can therefore share one.
 func together() []property {
 	return slices.Concat(
 		byteProperties, dedupProperties, publishProperties, groupProperties, settleProperties,
@@ -22,9 +22,8 @@ func together() []property {
 	)
 }
 
-// Run tests a backend against the contract. newHarness is called several
-// times, with the test that the broker is to live as long as. Run must not be
-// called while other tests run: in the end it looks for goroutines left.
+// Run tests a backend against the contract. It calls newHarness several times; each broker must live as long as the test passed
+// in. Run must not run in parallel with other tests, because it checks for leaked goroutines at the end.
 func Run(t *testing.T, newHarness func(t testing.TB) Harness) {
 	t.Helper()
 	before := goleak.IgnoreCurrent()

@@ -36,7 +36,7 @@ func sealRefuses(f *fixture) {
 	f.ack(sub, first)
 	f.ack(sub, f.receive(sub))
 	f.wantLag(b, log, "g", 0)
-	f.ensureGroups(b, log, "later") // for a swap that starts again
+	f.ensureGroups(b, log, "later") // a resumed backend swap creates groups on a sealed log
 	f.wantLag(b, log, "later", 0)
 	f.must("DeleteLog", b.DeleteLog(f.ctx(), log))
 	f.ensureLog(b, backend.Log{Name: log})
@@ -44,9 +44,9 @@ func sealRefuses(f *fixture) {
 	f.publish(other, log, "not sealed any more")
 }
 
-// sealAmidPublishing checks that Publish tells the truth while the log is being sealed.
+// sealAmidPublishing checks that the results of Publish match what is stored while the log is being sealed.
 func sealAmidPublishing(f *fixture) {
-	const publishers, most = 8, 200
+	const publishers, limit = 8, 200
 	b := f.connect()
 	log := f.log(b, false, "g")
 	ctx := f.ctx()
@@ -58,7 +58,7 @@ func sealAmidPublishing(f *fixture) {
 		mine := f.connect()
 		go func() {
 			var ok []string
-			for _, id := range ids(p, most) {
+			for _, id := range ids(p, limit) {
 				r := record(id)
 				r.Dedup = id
 				err := mine.Publish(ctx, log, r)
@@ -76,7 +76,7 @@ func sealAmidPublishing(f *fixture) {
 				}
 				ok = append(ok, id)
 			}
-			<-sealed // it was too quick
+			<-sealed // this publisher finished before Seal, so wait for it
 			wantError(f, "Publish after Seal", mine.Publish(ctx, log, record("late")), backend.ErrSealed)
 			accepted <- ok
 		}()
@@ -102,7 +102,7 @@ func sealAmidPublishing(f *fixture) {
 		}
 	}
 	wantSet(f, "of a sealed log", got, want)
-	f.eventually("Lag", func() error { // of the records that were stored all the same
+	f.eventually("Lag", func() error { // drain the records that were stored without confirmation
 		lag, err := b.Lag(f.ctx(), log, "g")
 		if err != nil || lag.Records == 0 {
 			return err

@@ -30,7 +30,7 @@ func unackedAfterClose(f *fixture) {
 		log := f.log(b, ordered, "g")
 		want := ids("r", 10)
 		f.publish(b, log, want...)
-		// One never receives, but may have fetched; one received some.
+		// The first member receives nothing, but may prefetch. The others receive some records.
 		for n := range 3 {
 			sub := f.subscribe(b, log, "g")
 			f.receiveN(sub, 4*n)
@@ -240,12 +240,12 @@ func lagCounts(f *fixture) {
 	}
 	f.publish(b, log, ids("r", 4)...)
 	sub := f.subscribe(b, log, "g1")
-	ds := f.receiveN(sub, 4) // delivered or not makes no difference
+	ds := f.receiveN(sub, 4) // delivered but unacked records still count as lag
 	slices.SortStableFunc(ds, func(a, b *backend.Delivery) int { return a.Stored.Compare(b.Stored) })
 	wantOldest := func(n int64, want time.Time) {
 		f.Helper()
 		f.wantLag(other, log, "g1", n)
-		// In a cluster, brokers may learn of the two at different times.
+		// In a cluster, Lag.Records and Lag.Oldest may be updated at different times.
 		f.eventually("Lag", func() error {
 			lag, err := other.Lag(f.ctx(), log, "g1")
 			if got := lag.Oldest; err == nil && !got.Truncate(time.Millisecond).Equal(want.Truncate(time.Millisecond)) {
@@ -272,8 +272,8 @@ func lagCounts(f *fixture) {
 	}
 }
 
-// lagNamesTheOldest checks that Lag names the oldest unsettled record, for any order of acks, and
-// with redelivered records and other groups' records in between.
+// lagNamesTheOldest checks that Lag reports the oldest unacked record for any order of acks, even with redeliveries and with
+// other groups' records in between.
 func lagNamesTheOldest(f *fixture) {
 	const n = 16
 	b, other := f.connect(), f.connect()
@@ -292,7 +292,7 @@ func lagNamesTheOldest(f *fixture) {
 	first := left[0].Stored
 	random := rand.New(rand.NewPCG(1, 2))
 	for len(left) > 0 {
-		if len(left) == n/2 { // the rest comes again
+		if len(left) == n/2 { // halfway through, force a redelivery of the remaining records
 			f.closeSub(sub)
 			sub = f.subscribe(other, log, "g1")
 			left = f.receiveN(sub, n/2)
@@ -307,7 +307,7 @@ func lagNamesTheOldest(f *fixture) {
 		if len(left) > 0 {
 			want = stored[idOf(left[0])].Truncate(time.Millisecond)
 		}
-		// A cluster counts an ack before it has replicated it, and names an older record until then.
+		// A cluster counts an ack before replicating it, and reports an older record until replication is done.
 		f.eventually("the oldest record", func() error {
 			got := f.wantLag(other, log, "g1", int64(len(left))).Oldest.Truncate(time.Millisecond)
 			if got.Before(want) && !got.IsZero() {

@@ -39,7 +39,7 @@ func (f *fixture) sideKeeper() backend.SideKeeper {
 	return b
 }
 
-// sideLog makes one with a record that its group has yet to get.
+// sideLog creates a side log with one unread record, and returns its name.
 func (f *fixture) sideLog(b backend.Backend, log, group, purpose string) string {
 	f.Helper()
 	name := backend.SideLog(log, group, purpose)
@@ -75,7 +75,7 @@ func sideLogsListed(f *fixture) {
 	for _, b := range []backend.SideKeeper{b, other, f.sideKeeper()} {
 		f.wantSideLogs(b, log, retry, dead)
 	}
-	// It is a log like any other, and its records go to no other log.
+	// A side log can be read like any log, and its records do not appear in the main log.
 	if d := f.receive(f.subscribe(other, retry, "g")); idOf(d) != "retry" {
 		f.Errorf("received %s, want retry", idOf(d))
 	}
@@ -114,7 +114,7 @@ func sideLogWithoutLog(f *fixture) {
 	f.wantSideLogs(b, log)
 }
 
-// sideLogBeforeGroup has another process publish after the log is made, and before its group is.
+// sideLogBeforeGroup publishes from another process between EnsureLog and EnsureGroup. The group must get that record.
 func sideLogBeforeGroup(f *fixture) {
 	b, other := f.sideKeeper(), f.sideKeeper()
 	log := f.log(b, false, "g")
@@ -133,8 +133,8 @@ func sideLogBeforeGroup(f *fixture) {
 	}
 }
 
-// sideLogWithoutGroup tests a side log for which nobody calls EnsureGroup, as the other processes
-// see only that the log exists.
+// sideLogWithoutGroup checks that a side log works if its creator dies before EnsureGroup. Other processes see that the log
+// exists, so they never call EnsureGroup either.
 func sideLogWithoutGroup(f *fixture) {
 	b, other := f.sideKeeper(), f.sideKeeper()
 	name := backend.SideLog(f.log(b, false, "g"), "g", "retry")
@@ -146,8 +146,8 @@ func sideLogWithoutGroup(f *fixture) {
 	}
 }
 
-// sideLogOrder checks that a reader that receives a record which it has stored itself knows that it
-// has received all records before it.
+// sideLogOrder checks that an ordered side log keeps one order across all keys. A reader that receives its own record can then be
+// sure that it has received all earlier ones.
 func sideLogOrder(f *fixture) {
 	b := f.sideKeeper()
 	name := backend.SideLog(f.log(b, true, "g"), "g", "retry"+backend.OrderedSuffix)
@@ -182,14 +182,14 @@ func sideLogsBrowsed(f *fixture) {
 			f.publish(b, other, fmt.Sprint(i))
 		}
 	}
-	browse := func(after backend.Position, most int) (texts []string, last backend.Position) {
+	browse := func(after backend.Position, limit int) (texts []string, last backend.Position) {
 		f.Helper()
 		err := b.Browse(f.ctx(), name, after, func(d *backend.Delivery) bool {
 			if d.Stored.IsZero() {
 				f.Errorf("record %s was stored at no time", d.Data)
 			}
 			texts, last = append(texts, string(d.Data)), d.Position()
-			return len(texts) < most
+			return len(texts) < limit
 		})
 		if errors.Is(err, errors.ErrUnsupported) {
 			f.Skip("the backend cannot show records without receiving them")
@@ -216,7 +216,7 @@ func sideLogsBrowsed(f *fixture) {
 	if anew, _ := browse(backend.Position{Incarnation: "another", Offset: at.Offset}, 1); !slices.Equal(anew, want[:1]) {
 		f.Errorf("from a position in another log the first record is %q", anew)
 	}
-	// Browse shows records that a member holds, but no settled records.
+	// Browse includes delivered records, but not acked ones.
 	sub := f.subscribe(b, name, "g")
 	settled := f.receive(sub)
 	f.ack(sub, settled)
@@ -231,7 +231,7 @@ func sideLogsBrowsed(f *fixture) {
 	wantError(f, "Browse where there is no log", err, backend.ErrNotFound)
 }
 
-// sideLogBrowsedWhileItGrows has a reader go on behind the last record that it saw, as a join reads its journal.
+// sideLogBrowsedWhileItGrows resumes Browse from the last record seen while writers append. Joins read their journals this way.
 func sideLogBrowsedWhileItGrows(f *fixture) {
 	b, ok := f.sideKeeper().(backend.Browser)
 	if !ok {
@@ -265,7 +265,7 @@ func sideLogBrowsedWhileItGrows(f *fixture) {
 		f.must("Browse", readOn())
 	}
 	f.eventually("each record is shown once", func() error {
-		if err := readOn(); err != nil || shown == 1+writers*each { // the log began with one
+		if err := readOn(); err != nil || shown == 1+writers*each { // f.sideLog published one more
 			return err
 		}
 		return fmt.Errorf("%d of %d are shown", shown, 1+writers*each)
@@ -284,11 +284,11 @@ func groupBrowsed(f *fixture) {
 		f.publish(b, log, want[i])
 	}
 	slices.Sort(want)
-	browse := func(group string, after backend.Position, most int) (texts []string, last backend.Position) {
+	browse := func(group string, after backend.Position, limit int) (texts []string, last backend.Position) {
 		f.Helper()
 		err := b.BrowseGroup(f.ctx(), log, group, after, func(d *backend.Delivery) bool {
 			texts, last = append(texts, string(d.Data)), d.Position()
-			return len(texts) < most
+			return len(texts) < limit
 		})
 		if errors.Is(err, errors.ErrUnsupported) {
 			f.Skip("the backend cannot show a group's records")

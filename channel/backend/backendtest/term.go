@@ -28,8 +28,7 @@ func (f *fixture) leader(b backend.Backend, log string) backend.Leader {
 	return s
 }
 
-// awaitTerm waits until one of several members has a term, and has had it for a while. It returns
-// which.
+// awaitTerm waits until exactly one member has held the same term for a while. It returns that member's index and term.
 func (f *fixture) awaitTerm(members ...backend.Leader) (leads int, term uint64) {
 	f.Helper()
 	since := time.Now()
@@ -103,7 +102,7 @@ func termAfterKill(f *fixture) {
 	}
 }
 
-// termAfterClose has a member hold a record while others join. When it has left, one of them gets all.
+// termAfterClose closes a leader that holds an unacked record. The next leader must receive all records, in order.
 func termAfterClose(f *fixture) {
 	b := f.connect()
 	log := f.log(b, true, "g")

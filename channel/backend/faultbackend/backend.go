@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Backend is a backend whose calls meet the faults of a plan.
+// Backend wraps a backend and injects the faults of a Plan into its calls.
 type Backend struct {
 	inner backend.Backend
 
@@ -22,14 +22,13 @@ type Backend struct {
 
 var _ backend.Browser = (*Backend)(nil)
 
-// New wraps inner, which it closes when it is closed itself.
+// New wraps inner. Closing the result also closes inner.
 func New(inner backend.Backend, plan Plan) *Backend { return &Backend{inner: inner, plan: plan} }
 
-// Unwrap returns the backend beneath.
+// Unwrap returns the wrapped backend.
 func (b *Backend) Unwrap() backend.Backend { return b.inner }
 
-// SideLogs implements backend.SideKeeper, as far as the backend beneath does. It meets no
-// faults.
+// SideLogs implements backend.SideKeeper if the wrapped backend does. No faults are injected.
 func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	if k, ok := b.inner.(backend.SideKeeper); ok {
 		return k.SideLogs(ctx)
@@ -37,7 +36,7 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// Browse implements backend.Browser, as far as the backend beneath does. It meets no faults.
+// Browse implements backend.Browser if the wrapped backend does. No faults are injected.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	if k, ok := b.inner.(backend.Browser); ok {
 		return k.Browse(ctx, log, after, show)
@@ -45,7 +44,7 @@ func (b *Backend) Browse(ctx context.Context, log string, after backend.Position
 	return errors.ErrUnsupported
 }
 
-// BrowseGroup implements backend.GroupBrowser, like Browse.
+// BrowseGroup implements backend.GroupBrowser if the wrapped backend does. No faults are injected.
 func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after backend.Position, show func(*backend.Delivery) bool) error {
 	if k, ok := b.inner.(backend.GroupBrowser); ok {
 		return k.BrowseGroup(ctx, log, group, after, show)
@@ -53,7 +52,7 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	return errors.ErrUnsupported
 }
 
-// DeleteIf implements backend.Remover, as far as the backend beneath does. It meets the faults of DeleteLog.
+// DeleteIf implements backend.Remover if the wrapped backend does. The plan sees it as a DeleteLog call.
 func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drained) (gone bool, err error) {
 	err = b.call(ctx, DeleteLog, log, "", func() (err error) {
 		gone, err = backend.DeleteIf(ctx, b.inner, log, drained)
@@ -62,21 +61,21 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return gone && err == nil, err
 }
 
-// SetPlan replaces the plan. Counting goes on.
+// SetPlan replaces the plan. It does not reset the call counters.
 func (b *Backend) SetPlan(plan Plan) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.plan = plan
 }
 
-// Calls returns how many calls of an operation there were.
+// Calls returns how often op has been called.
 func (b *Backend) Calls(op Op) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.calls[op]
 }
 
-// Faults returns how many calls of an operation met a fault.
+// Faults returns how many faults have been injected into calls of op.
 func (b *Backend) Faults(op Op) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -89,7 +88,7 @@ func (b *Backend) isClosed() bool {
 	return b.closed
 }
 
-// next counts a call and asks the plan about it.
+// next counts a call and returns the fault that the plan chooses for it.
 func (b *Backend) next(op Op, log, group string) (Call, Fault) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -114,7 +113,7 @@ func (b *Backend) call(ctx context.Context, op Op, log, group string, do, again 
 	return f.apply(c, do, again)
 }
 
-// apply calls do as often as the fault says. again is called the second time; nil means do.
+// apply runs do zero, one or two times, depending on the fault. If again is not nil, it replaces do in the second run.
 func (f Fault) apply(c Call, do, again func() error) error {
 	switch f.Do {
 	case Fail:

@@ -11,8 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 )
 
-// A wrapper with nothing to do must not be noticed, and neither must one that
-// only takes its time or says what the contract calls harmless twice.
+// The wrapper must pass the suite with no faults, and also with harmless ones: delays, and repeats of idempotent calls.
 func TestConformance(t *testing.T) {
 	slow := faultbackend.Fault{Delay: 300 * time.Microsecond}
 	twice := faultbackend.Fault{Do: faultbackend.Duplicate}

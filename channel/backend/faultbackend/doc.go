@@ -1,7 +1,6 @@
-// Package faultbackend wraps a backend and has its calls go wrong, as a plan
-// says: the nth publish fails, or is stored and not confirmed; an ack is lost;
-// a record comes twice. It is how the engine is tested against brokers at
-// their worst, and how backendtest is tested for noticing.
+// Package faultbackend wraps a backend and injects faults according to a plan. For example, the nth publish fails or is stored
+// without confirmation, an ack is lost, or a record arrives twice. Tests use it to run the engine against misbehaving brokers,
+// and to check that backendtest detects such faults.
 //
 //	caller --> Backend -- Plan(Call{Publish, n: 7, ...}) = Fault --> inner backend
 //	               |         Fail              nothing reaches the inner one; an error

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 )
 
-// The confirmation of the second record gets lost: nobody can tell whether it was stored.
+// The confirmation of the second record is lost, so the caller cannot know whether it was stored.
 func Example() {
 	ctx := context.Background()
 	b := faultbackend.New(membackend.New(membackend.Options{}), faultbackend.Script(faultbackend.Rule{

@@ -19,7 +19,7 @@ const (
 	group = "g"
 )
 
-// world is a faulty connection to a store, and a sound one to look with.
+// world holds two connections to one store: a faulty one under test, and a healthy one for checking results.
 type world struct {
 	faulty *faultbackend.Backend
 	sound  *membackend.Backend
@@ -73,7 +73,7 @@ func TestPublishFaultsDoNotDiffer(t *testing.T) {
 	for name, c := range map[string]struct {
 		do     faultbackend.Action
 		failed bool
-		stored int64 // of three, the second being faulty
+		stored int64 // records stored by three publishes, of which the second is faulty
 	}{
 		"pass":              {faultbackend.Pass, false, 3},
 		"fail":              {faultbackend.Fail, true, 2},
@@ -108,8 +108,8 @@ func TestReceiveFaultsDoNotConsumeForGood(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		do    faultbackend.Action
-		first string   // "": an error
-		rest  []string // what comes next
+		first string   // result of the first Receive; "" for an error
+		rest  []string // records that the following Receives return
 	}{
 		"fail":              {faultbackend.Fail, "", []string{"1", "2"}},
 		"lose confirmation": {faultbackend.LoseConfirmation, "", []string{"2"}},
@@ -136,7 +136,7 @@ func TestReceiveFaultsDoNotConsumeForGood(t *testing.T) {
 				}
 			}
 			must(t, s.Close())
-			s = w.subscribe(t) // whatever was withheld comes back
+			s = w.subscribe(t) // a new subscription receives the withheld records
 			if got := []string{receive(t, s), receive(t, s)}; !slices.Equal(got, []string{"1", "2"}) {
 				t.Errorf("after reopening: %s", got)
 			}
@@ -173,8 +173,7 @@ func TestAckFaultsDoNotSettle(t *testing.T) {
 	}
 }
 
-// Every operation that has a context and can fail, fails as the script says,
-// before or after its effect.
+// Every operation with a context can be scripted to fail, either before or after it takes effect.
 func TestFailuresDoNotHideTheirEffect(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -182,7 +181,7 @@ func TestFailuresDoNotHideTheirEffect(t *testing.T) {
 	for _, c := range []struct {
 		op   faultbackend.Op
 		call func(backend.Backend) error
-		done func(backend.Backend) bool // has it had its effect?
+		done func(backend.Backend) bool // reports whether the call took effect
 	}{
 		{
 			faultbackend.EnsureLog,
@@ -216,7 +215,7 @@ func TestFailuresDoNotHideTheirEffect(t *testing.T) {
 			if done := c.done(w.sound); done != effect {
 				t.Errorf("%s, action %d: has had its effect: %v, want %v", c.op, do, done, effect)
 			}
-			must(t, c.call(w.faulty)) // the second call is sound
+			must(t, c.call(w.faulty)) // the second call has no fault
 			if !c.done(w.sound) {
 				t.Errorf("%s: no effect of the second call", c.op)
 			}
@@ -248,7 +247,7 @@ func TestFailuresDoNotReturnResults(t *testing.T) {
 		t.Errorf("Room: %v", err)
 	}
 	must(t, w.faulty.Room(log))
-	if got := receive(t, w.subscribe(t)); got != "1" { // no member is left over
+	if got := receive(t, w.subscribe(t)); got != "1" { // the failed Subscribe must not leave a member behind
 		t.Errorf("received %s, want 1", got)
 	}
 }

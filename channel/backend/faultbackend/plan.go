@@ -26,7 +26,7 @@ const (
 	Ack
 	CloseSubscription
 	Close
-	ops // how many there are
+	ops // the number of operations
 )
 
 func (o Op) String() string {
@@ -57,27 +57,23 @@ const (
 	Pass Action = iota
 	// Fail does nothing and reports Fault.Err.
 	Fail
-	// LoseConfirmation performs the call and reports Fault.Err, unless it fails by itself. A record
-	// received so is withheld: the inner subscription holds it until it is closed.
+	// LoseConfirmation performs the call, but returns Fault.Err if it succeeds. For Receive, the record is withheld from the
+	// caller and stays unacked until the subscription is closed.
 	LoseConfirmation
-	// Drop does nothing and reports success, with zero results. A record
-	// received so is withheld, and Receive waits for the next. Of
-	// Subscribe it is the same as Fail.
+	// Drop skips the call and reports success, with zero results. For Receive, it withholds one record and waits for the next.
+	// For Subscribe, it acts like Fail.
 	Drop
-	// Duplicate does it twice. The second record published has no Dedup,
-	// or it might be dropped; one received is handed out again, as
-	// redelivered, by the next Receive. Of Subscribe it is the same as Pass.
+	// Duplicate performs the call twice. For Publish, the second copy has no Dedup, so that the broker keeps it. For Receive, the
+	// next call returns the record again, marked as redelivered. For Subscribe, it acts like Pass.
 	Duplicate
 )
 
 // Fault is the fault injected into one call. The zero value lets the call through.
 type Fault struct {
-	// Delay comes before everything else. If the call's context ends
-	// meanwhile, the call ends with its error and without effect.
+	// Delay is the time to wait before the call. If the context ends first, the call has no effect and returns the context's error.
 	Delay time.Duration
 	Do    Action
-	// Err is the error that Fail and LoseConfirmation report, wrapped. nil: backend.ErrUnavailable,
-	// or backend.ErrFull for Room.
+	// Err is the error that Fail and LoseConfirmation wrap. It defaults to backend.ErrUnavailable, or backend.ErrFull for Room.
 	Err error
 }
 
@@ -85,11 +81,11 @@ type Fault struct {
 // nil Plan lets everything through.
 type Plan func(Call) Fault
 
-// Rule is a line of a script.
+// Rule injects a fault into a range of calls of one operation. See Script.
 type Rule struct {
 	Op Op
-	// First and Last are the calls it is about, counted from 1. A Last of
-	// 0 means First alone, a negative one means all from First on.
+	// First and Last are the range of calls that the rule covers, counted from 1. If Last is 0, only call First is covered. If
+	// Last is negative, the range has no end.
 	First, Last int
 	Fault       Fault
 }
@@ -113,15 +109,15 @@ func Script(rules ...Rule) Plan {
 	}
 }
 
-// Chance is the probability, from 0 to 1, that a call of Op meets a fault.
+// Chance gives the probability, from 0 to 1, of injecting Fault into a call of Op.
 type Chance struct {
 	Op          Op
 	Probability float64
 	Fault       Fault
 }
 
-// Random returns a plan of random faults. The nth call of an operation always meets the same fault
-// under the same seed, however the calls interleave. The first chance that comes up counts.
+// Random returns a plan of random faults. With the same seed, the nth call of an operation always gets the same fault, however
+// the calls interleave. Chances are tried in order, and the first hit applies.
 func Random(seed uint64, chances ...Chance) Plan {
 	return func(c Call) Fault {
 		dice := rand.New(rand.NewPCG(seed, uint64(c.Op)<<48|uint64(c.N)))
@@ -147,7 +143,7 @@ func (f Fault) error(c Call) error {
 	return fmt.Errorf("%s %d: fault injected: %w", c.Op, c.N, err)
 }
 
-// wait waits for the delay. It returns false if done ended it.
+// wait sleeps for f.Delay. It returns false if done is closed first.
 func (f Fault) wait(done <-chan struct{}) bool {
 	if f.Delay <= 0 {
 		return true

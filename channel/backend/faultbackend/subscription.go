@@ -8,14 +8,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// subscription is a member whose calls meet the faults of its backend's plan.
+// subscription wraps a subscription and injects the faults of its backend's plan.
 type subscription struct {
 	b          *Backend
 	inner      backend.Subscription
 	log, group string
 
 	mu    sync.Mutex
-	again []*backend.Delivery // to be handed out a second time
+	again []*backend.Delivery // duplicates that Receive has yet to return
 }
 
 var (
@@ -74,8 +74,7 @@ func (s *subscription) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester, as far as the inner subscription does. It meets no faults: the
-// Receive that follows does.
+// Rest implements backend.Rester if the inner subscription does. Faults are injected only into the Receive that follows.
 func (s *subscription) Rest(wake func()) bool {
 	inner, ok := s.inner.(backend.Rester)
 	if !ok {
@@ -87,7 +86,7 @@ func (s *subscription) Rest(wake func()) bool {
 	return !again && inner.Rest(wake)
 }
 
-// Term implements backend.Leader, as far as the inner subscription does.
+// Term implements backend.Leader if the inner subscription does.
 func (s *subscription) Term() (term uint64, known bool) {
 	if inner, ok := s.inner.(backend.Leader); ok {
 		return inner.Term()
@@ -95,7 +94,7 @@ func (s *subscription) Term() (term uint64, known bool) {
 	return 0, false
 }
 
-// Address implements backend.Giver, as far as the inner subscription does.
+// Address implements backend.Giver if the inner subscription does.
 func (s *subscription) Address() string {
 	if inner, ok := s.inner.(backend.Giver); ok {
 		return inner.Address()
@@ -103,8 +102,7 @@ func (s *subscription) Address() string {
 	return ""
 }
 
-// Give implements backend.Giver. It meets no faults: a record given to a member that died meanwhile
-// comes back, which is the worst that can happen.
+// Give implements backend.Giver. No faults are injected: at worst the recipient has died, and the record is redelivered.
 func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	inner, ok := s.inner.(backend.Giver)
 	return ok && inner.Give(d, address)
@@ -121,7 +119,7 @@ func (s *subscription) takeAgain() *backend.Delivery {
 	return d
 }
 
-// putAgain keeps a copy to be delivered again. It shares nothing that a holder may write to.
+// putAgain queues a duplicate of d for the next Receive. It copies header and data, because receivers may modify them.
 func (s *subscription) putAgain(d *backend.Delivery) {
 	twin := *d
 	twin.Redelivered = true
@@ -147,7 +145,7 @@ func (s *subscription) Close() error {
 	})
 }
 
-// call is Backend.call for operations without a context, whose delay nothing ends.
+// call is like Backend.call, for operations without a context. Their delay cannot be interrupted.
 func (s *subscription) call(op Op, do func() error) error {
 	c, f := s.b.next(op, s.log, s.group)
 	f.wait(nil)

@@ -53,10 +53,10 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 			return nil, err
 		}
 	}
-	var sides []*logEntry // side logs of a log whose topic somebody has deleted
+	var sides []*logEntry // side logs to adopt if the log's topic was deleted externally
 	if err == nil && e.Made {
-		// Somebody may have deleted its topic. The cached metadata is enough here: a publisher or
-		// reader notices a deletion, and drops the cache.
+		// Check whether the topic was deleted externally. Cached metadata is enough, because publishers and readers invalidate
+		// the cache when they notice a deletion.
 		if _, err := b.cluster.Leaders(ctx, e.Topic); err == nil || !errors.Is(err, backend.ErrNotFound) {
 			return e, err
 		}
@@ -69,7 +69,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 		if _, err := b.catalog.sameLog(e); err != nil {
 			return nil, err
 		}
-		sides = b.catalog.sidesHeld(e.Incarnation)
+		sides = b.catalog.allSides(e.Incarnation)
 		if err := b.deleteLog(ctx, e); err != nil {
 			return nil, err
 		}
@@ -92,7 +92,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 	if e.Made {
 		return e, nil
 	}
-	for _, g := range l.Groups.All() { // before anybody can publish
+	for _, g := range l.Groups.All() { // create the groups before the topic, so that they miss no record
 		if err := b.claimGroup(ctx, e, g.Name, nil); err != nil {
 			return nil, err
 		}
@@ -100,7 +100,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 	return b.makeLog(ctx, e)
 }
 
-// claimLog writes a claim into the catalog, and returns the valid one: ours or an earlier one.
+// claimLog writes a catalog entry (a claim) for a new log. It returns the winning claim: ours, or an earlier one.
 func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error) {
 	of, err := b.ownerOf(l.Name)
 	if err != nil {
@@ -113,7 +113,7 @@ func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error
 		Remove: b.config.Settled != SettledKeep,
 	}
 	if of != nil {
-		ours.Partitions = 1 // there are many of them, with little in each
+		ours.Partitions = 1 // side logs are numerous and small
 	}
 	written, err := b.catalog.claim(ctx, ours.key(), ours, func() bool {
 		_, taken := b.catalog.lookup(l.Name)
@@ -127,22 +127,21 @@ func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error
 		return nil, b.catalog.deletedMeanwhile(l.Name)
 	}
 	if written && e.Incarnation != id {
-		// An earlier claim is valid, so ours is removed.
+		// An earlier claim won, so remove ours.
 		return e, b.catalog.write(ctx, ours.key(), nil)
 	}
 	return e, nil
 }
 
-// makeLog makes the topic of a valid claim, unless the process that wrote the claim is doing
-// so.
+// makeLog creates the topic for a winning claim, or waits while the process that wrote the claim creates it.
 func (b *Backend) makeLog(ctx context.Context, e *logEntry) (*logEntry, error) {
 	e, err := b.awaitMaker(ctx, e)
 	if err != nil {
 		return nil, err
 	}
 	if e.Made {
-		// The process that made the topic could use it, but the broker that we ask may hear of it
-		// later. A topic that stays unknown is created once more, which does no harm if it exists.
+		// Another process has created the topic, but our broker may learn of it later. If the topic stays unknown, create it
+		// again, which is harmless if it exists.
 		if !b.topicGone(ctx, e) {
 			return e, b.check(ctx)
 		}
@@ -181,7 +180,7 @@ func (b *Backend) DeleteLog(ctx context.Context, log string) error {
 		err = b.deleteLog(ctx, e)
 	}
 	if err == nil {
-		err = b.removeOrphans(ctx, incarnation) // its side logs
+		err = b.removeOrphans(ctx, incarnation) // deletes the log's side logs
 	}
 	return failure(what, err)
 }
@@ -194,7 +193,7 @@ func (b *Backend) deleteLog(ctx context.Context, e *logEntry) error {
 	return b.finishDeletion(ctx, string(e.Name))
 }
 
-// markerOf returns the deletion of a log.
+// markerOf returns the catalog record that marks e as deleted.
 func (b *Backend) markerOf(e *logEntry) *marker {
 	m := &marker{Deleted: time.Now().UTC(), Topics: []string{e.Topic}, Keys: [][]byte{e.key()}}
 	if b.catalog.hasOwn(e.Incarnation) {
@@ -207,9 +206,8 @@ func (b *Backend) markerOf(e *logEntry) *marker {
 	return m
 }
 
-// finishDeletion deletes the topics and groups of a deleted log, also when the process that
-// began to do so has died. The marker in the catalog stays as it is, since a new one would also
-// end claims made meanwhile.
+// finishDeletion deletes the topics and groups of a log that is marked as deleted, even if another process began the deletion and
+// died. It does not rewrite the marker, because a new marker would also invalidate newer claims for the same name.
 func (b *Backend) finishDeletion(ctx context.Context, name string) error {
 	m := b.catalog.deletion(name)
 	if m == nil || m.finished.Load() {
@@ -228,8 +226,7 @@ func (b *Backend) finishDeletion(ctx context.Context, name string) error {
 	return nil
 }
 
-// deleteGroups makes the brokers forget positions. A failure does no harm, as they forget them by
-// themselves in time.
+// deleteGroups deletes Kafka consumer groups. Failures are only logged, because brokers expire unused offsets by themselves.
 func (b *Backend) deleteGroups(ctx context.Context, groups []string) {
 	for _, g := range groups {
 		at, err := b.cluster.Coordinator(ctx, g)
@@ -243,7 +240,7 @@ func (b *Backend) deleteGroups(ctx context.Context, groups []string) {
 	}
 }
 
-// deleteGroupAt has the broker that coordinates a group forget its positions.
+// deleteGroupAt deletes a consumer group and its offsets on its coordinator.
 func deleteGroupAt(ctx context.Context, at *transport.Broker, group string) error {
 	answer, err := at.Call(ctx, &deletegroups.Request{GroupIDs: []string{group}})
 	if err != nil {
@@ -281,7 +278,7 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 			return err
 		}
 	}
-	var starts []int64 // a side log's group begins with the first record: see backend.SideKeeper
+	var starts []int64 // stays nil for a side log's own group, which starts at the first record (see backend.SideKeeper)
 	if l.ownGroup() != name {
 		if starts, err = b.ends(ctx, l); err != nil {
 			return err
@@ -290,11 +287,11 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 	return b.claimGroup(ctx, l, name, starts)
 }
 
-// findGroup finds a log and a group of it as they are now. It makes the group that a side log is named
-// for: the process that made the log may have died before that, and others have published since.
+// findGroup looks up a log and one of its groups in the up-to-date catalog. If a side log lacks its own group, findGroup creates
+// it: the log's creator may have died before doing so, and others may have published since.
 func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	l, g, err := b.catalog.findGroup(ctx, log, name)
-	if l != nil && !l.Made && l.ownGroup() == name { // it has no topic: its first record makes one
+	if l != nil && !l.Made && l.ownGroup() == name { // the side log has no topic yet; its first Publish creates one
 		return nil, nil, b.catalog.missing(log)
 	}
 	if l == nil || g != nil || l.ownGroup() != name {
@@ -306,11 +303,11 @@ func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *
 	return b.catalog.findGroup(ctx, log, name)
 }
 
-// claimGroup writes a claim of a group that begins at the given offsets, or at the first records, unless
-// there is one.
+// claimGroup adds a group to the catalog unless it exists. The group starts at the given offsets, or at the first record if
+// starts is nil.
 func (b *Backend) claimGroup(ctx context.Context, l *logEntry, name string, starts []int64) error {
 	ours := &groupEntry{Incarnation: l.Incarnation, Group: name, ID: b.newGroupID(string(l.Name), name), Starts: starts, By: b.id}
-	// Nothing is committed yet: a partition without a position is at the group's start.
+	// No offsets need committing: a partition without a commit is read from Starts.
 	written, err := b.catalog.claim(ctx, ours.key(), ours, func() bool {
 		_, taken := b.catalog.lookupGroup(l.Incarnation, name)
 		return taken
@@ -337,7 +334,7 @@ func (b *Backend) ends(ctx context.Context, l *logEntry) ([]int64, error) {
 	return b.cluster.Offsets(ctx, transport.Latest, all...)
 }
 
-// partitionsOf returns a log's partitions. A topic that is new may not be known everywhere.
+// partitionsOf returns a log's partitions. It retries for an unknown topic, because brokers may learn of a new topic late.
 func (b *Backend) partitionsOf(ctx context.Context, l *logEntry) ([]transport.Partition, error) {
 	leaders, err := b.cluster.Leaders(ctx, l.Topic)
 	if errors.Is(err, backend.ErrNotFound) && !b.topicGone(ctx, l) {

@@ -19,38 +19,38 @@ import (
 //	                                     ^    |           \    \--> remote member: offsets, sent
 //	                                acks-/    \--> commits             through the fleet topic
 //
-// Members of this process come first, as their records cost no message. All records of an Ordered log go
-// to one member until that one leaves, or another process leads. The group's lock guards all of it.
+// Local members are preferred, because delivering to them needs no message. All records of an Ordered log go to one member, until
+// that member leaves or another process becomes the leader. localGroup.mu guards all fields.
 type assigner struct {
 	group *localGroup
 	stage stage
 	owner recipient // the one member that gets the records of an Ordered log
-	term  uint64    // another one for each owner
+	term  uint64    // changes whenever owner does
 
-	reports []report   // hellos that came before the positions were loaded
-	early   []recordID // acks that came before then
+	reports []report   // hello messages received before the positions were loaded
+	early   []recordID // acks received before the positions were loaded
 
 	cursors    []*cursor
 	remotes    map[remoteID]*remote
 	buffered   int // bytes in the cursors' buffers
-	nextCursor int // the cursor whose turn it is, so that none starves
+	nextCursor int // round-robin index into cursors
 
-	leaving           bool // this process is about to leave the group
-	dirty, committing bool
-	committed         chan struct{} // closed when a commit under way ends
-	waiters           []chan error  // answered when all acks known now are committed
-	heard, confirmed  int64         // up to which offset of the fleet topic acks were read, and confirmed
-	last              time.Time     // the last commit
+	leaving             bool // this process is about to leave the group
+	dirty, committing   bool
+	committed           chan struct{} // closed when the commit in flight ends
+	waiters             []chan error  // notified once all acks received so far are committed
+	acksRead, confirmed int64         // fleet topic offsets of the last acks read and the last acks confirmed
+	last                time.Time     // time of the last commit
 
-	settledBefore map[int32]int64 // how much was settled when savePositions last looked, by partition
+	settledBefore map[int32]int64 // ack progress per partition at the last savePositions
 	saved         time.Time
 }
 
 type stage int
 
 const (
-	expecting stage = iota // waits for the hellos of the other members
-	loading                // reads the committed positions
+	expecting stage = iota // waiting for the other members' hello messages
+	loading                // reading the committed positions
 	active
 	retired
 )
@@ -72,16 +72,16 @@ type remote struct {
 	held   map[recordID]bool
 }
 
-// recipient is given records: it is a member or a remote.
-type recipient interface{ room() int }
+// recipient is a member that records can be assigned to: a local *member or a *remote.
+type recipient interface{ capacity() int }
 
-func (r *remote) room() int { return r.window - len(r.held) }
+func (r *remote) capacity() int { return r.window - len(r.held) }
 
 func newAssigner(g *localGroup) *assigner {
 	return &assigner{group: g, remotes: make(map[remoteID]*remote)}
 }
 
-// load reads the committed positions, retrying until it succeeds, and then begins.
+// load reads the committed positions, retrying until it succeeds, and then starts assigning records.
 func (a *assigner) load() {
 	g := a.group
 	b := g.b
@@ -97,7 +97,7 @@ func (a *assigner) load() {
 				defer g.mu.Unlock()
 				if a.stage == loading {
 					a.begin(at)
-					g.act(0) // with the early acks committed, there may be no reason left to stay in the group
+					g.act(0) // leave the group if we stayed only to commit the early acks
 				}
 				return
 			}
@@ -125,8 +125,8 @@ func (a *assigner) begin(at []position) {
 		a.addCursor(int32(i), p)
 	}
 	a.stage = active
-	// Acks come first: a report may list a record that its member has acked since, and no second ack would end
-	// that hold.
+	// Apply the acks before the reports. A report may list a record that was acked since, and that record would otherwise count
+	// as held forever.
 	for _, p := range a.early {
 		a.settle(p)
 	}
@@ -143,7 +143,7 @@ func (a *assigner) begin(at []position) {
 	a.dispatch()
 	a.update()
 	if !a.dirty {
-		a.confirm(a.heard)
+		a.confirm(a.acksRead)
 		a.answer(a.takeWaiters(), nil)
 	}
 }
@@ -177,8 +177,8 @@ func (a *assigner) cursor(p recordID) *cursor {
 	return a.cursors[p.partition]
 }
 
-// hold notes that a member already had the record when this assigner began. It returns false for a record that is
-// settled, or beyond what the tracker covers.
+// hold marks a record as delivered to a member by a previous leader. It returns false if the record is already acked, or beyond
+// the tracker's range.
 func (a *assigner) hold(p recordID) bool {
 	c := a.cursor(p)
 	if c == nil || p.offset >= c.tracker.base+spanLimit || c.tracker.of(p.offset) == settled {
@@ -207,7 +207,7 @@ func (a *assigner) admit(r report) {
 			to = &remote{id: id, held: make(map[recordID]bool)}
 			a.remotes[id] = to
 		}
-		to.window = windowAway(a.group.entry.ID, m.Window)
+		to.window = remoteWindow(a.group.entry.ID, m.Window)
 		for p, offsets := range m.Held {
 			for _, o := range offsets {
 				if at := (recordID{p, o}); a.hold(at) {
@@ -218,7 +218,7 @@ func (a *assigner) admit(r report) {
 	}
 }
 
-// localJoined is called when this process has one more member.
+// localJoined is called when a member of this process has joined the group.
 func (a *assigner) localJoined(*member) {
 	if a.stage == active {
 		a.dispatch()
@@ -235,7 +235,7 @@ func (a *assigner) localLeft(m *member) {
 	for p := range m.held {
 		back = append(back, p)
 	}
-	m.void() // frees its place in the budget for buffered bytes
+	m.dropRecords() // releases the member's buffered bytes
 	a.redeliver(m, back)
 }
 
@@ -269,8 +269,8 @@ func (a *assigner) peerGone(peer string) {
 	}
 }
 
-// redeliver makes the cursors read again from the first of the given records on. Records behind it
-// that are settled or held are skipped.
+// redeliver rewinds the cursors to the earliest of the given records. When reading again, they skip records that are acked or
+// held by a member.
 func (a *assigner) redeliver(from recipient, records []recordID) {
 	for _, p := range records {
 		if c := a.cursor(p); c != nil && c.tracker.set(p.offset, again) {
@@ -300,10 +300,9 @@ func (a *assigner) ackLocal(p recordID) {
 	a.update()
 }
 
-// ackRemote records the acks of a member in another process. at is where they are in the fleet
-// topic.
+// ackRemote records the acks of a member in another process. at is the offset of the ack message in the fleet topic.
 func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
-	a.heard = at
+	a.acksRead = at
 	r := a.remotes[id]
 	for index, all := range offsets {
 		for _, o := range all {
@@ -322,12 +321,12 @@ func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
 		a.dispatch()
 		a.update()
 		if !a.dirty && !a.committing {
-			a.confirm(at) // these acks were all known, and are committed
+			a.confirm(at) // all these acks were duplicates of committed ones
 		}
 	}
 }
 
-// confirm tells the others that their acks up to an offset are committed.
+// confirm notifies the other processes that their acks are committed, up to the given offset of the fleet topic.
 func (a *assigner) confirm(upto int64) {
 	if upto > a.confirmed && a.stage == active {
 		a.confirmed = upto
@@ -356,20 +355,19 @@ func (a *assigner) dispatch() {
 		c := a.cursors[a.nextCursor%n]
 		if c.assignNext() {
 			idle = 0
-			continue // keep to one partition while that works
+			continue // stay on this partition until it has nothing to assign
 		}
 		a.nextCursor++
 		idle++
 	}
 }
 
-// pickRecipient returns the member with the most room: one of this process if any has room,
-// else one of another. nil means that all are full.
+// pickRecipient returns the member with the most free capacity, preferring local members. It returns nil if all are full.
 func (a *assigner) pickRecipient() recipient {
 	var best *member
 	most := 0
 	for _, m := range a.group.members {
-		if n := m.room(); n > most {
+		if n := m.capacity(); n > most {
 			best, most = m, n
 		}
 	}
@@ -378,7 +376,7 @@ func (a *assigner) pickRecipient() recipient {
 	}
 	var other *remote
 	for _, r := range a.remotes {
-		if n := r.room(); n > most {
+		if n := r.capacity(); n > most {
 			other, most = r, n
 		}
 	}
@@ -388,8 +386,8 @@ func (a *assigner) pickRecipient() recipient {
 	return nil
 }
 
-// pickOwner returns the member that gets the records of an Ordered log now: one of this process if
-// there is any. nil means that others still hold some that they got from an earlier leader.
+// pickOwner returns the one member that receives the records of an Ordered log, preferring a local member. It returns nil while
+// other members still hold records from an earlier leader.
 func (a *assigner) pickOwner() recipient {
 	members := a.group.members
 	if _, away := a.owner.(*remote); a.owner != nil && !(away && len(members) > 0) {
@@ -418,7 +416,7 @@ func (a *assigner) pickOwner() recipient {
 	return next
 }
 
-// termOf returns the current term if all records go to m, and else 0.
+// termOf returns the current term if m is the member that receives all records, and 0 otherwise.
 func (a *assigner) termOf(m *member) uint64 {
 	if a.stage != active || a.leaving || a.pickOwner() != recipient(m) {
 		return 0
@@ -450,8 +448,7 @@ func (a *assigner) retire() {
 	a.buffered = 0
 }
 
-// abandon is retire without a last commit, for when the group is gone or this process was
-// expelled.
+// abandon stops the assigner without a final commit. It is used when the group is deleted or this process is expelled.
 func (a *assigner) abandon() {
 	a.retire()
 	a.dirty = false
@@ -461,7 +458,7 @@ func (a *assigner) abandon() {
 	a.answer(a.takeWaiters(), nil)
 }
 
-// grow adds partitions that the topic got later. They begin at their first record.
+// grow adds cursors for partitions that were added to the topic. They start at the first record.
 func (a *assigner) grow(partitions int) {
 	if a.stage != active {
 		return
@@ -472,7 +469,7 @@ func (a *assigner) grow(partitions int) {
 	a.update()
 }
 
-// grant gives a record to a member of another process, which flush tells.
+// grant assigns a record to a member of another process. localGroup.flush sends the message.
 func (a *assigner) grant(r *remote, p recordID, redelivered bool) {
 	r.held[p] = true
 	g := a.group

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// awaitMember waits for a condition, which it checks with the group's lock.
+// awaitMember polls ok, with the group's lock held, until it returns true.
 func awaitMember(t *testing.T, sub backend.Subscription, what string, ok func(*member) bool) {
 	t.Helper()
 	m := sub.(*member)
@@ -26,7 +26,7 @@ func awaitMember(t *testing.T, sub backend.Subscription, what string, ok func(*m
 	})
 }
 
-// asLeader waits until a member's process leads its group, ends its assigner, and calls f with the group's lock.
+// asLeader waits until a member's process leads its group, stops its assigner, and calls f with the group's lock held.
 func asLeader(t *testing.T, sub backend.Subscription, f func(*member)) {
 	t.Helper()
 	awaitMember(t, sub, "this process to lead", func(m *member) bool {
@@ -40,8 +40,8 @@ func asLeader(t *testing.T, sub backend.Subscription, f func(*member)) {
 	})
 }
 
-// A member of the former leader reports records as held, and acks them while the new leader still loads the positions.
-// If one still counted as held there, the new leader would wait for it, and an ordered log would stand still.
+// A member reports its unacked records to a new leader, and acks them while that leader still loads the positions. If the leader
+// went on counting one as unacked, it would wait for it forever, and an ordered log would stall.
 func TestAnAckBeforeTheLeaderBeginsEndsTheHold(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})
@@ -60,7 +60,7 @@ func TestAnAckBeforeTheLeaderBeginsEndsTheHold(t *testing.T) {
 	}
 }
 
-// Kafka does not say where a partition begins when it refuses an offset. The fake does, so this needs a real broker.
+// This needs a real broker: unlike the fake, Kafka omits the partition's start offset from an out-of-range error.
 func TestAGrantedRecordThatWasRemovedHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address

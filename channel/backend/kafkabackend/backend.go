@@ -34,7 +34,7 @@ type Backend struct {
 	expired     atomic.Int64
 	growing     atomic.Int64
 	ids         atomic.Uint64
-	orphansSeen map[string]bool // side logs that had no owner when refresh last looked; only refresh uses it
+	orphansSeen map[string]bool // side logs that had no owner at the last refresh; used only by the refresh goroutine
 
 	closing sync.Once
 	closed  chan struct{}
@@ -43,16 +43,14 @@ type Backend struct {
 
 var _ backend.Backend = (*Backend)(nil)
 
-// closeWait bounds how long Close waits while the broker can be reached. If another process has
-// died without committing our members' acks, it is expelled within that time, and the next leader
-// commits them.
+// closeWait is the longest that Close waits for acks to be committed. It is long enough for a dead group leader to be expelled,
+// and for its successor to commit the acks.
 func (b *Backend) closeWait() time.Duration { return 2*b.config.AckWait + time.Second }
 
-// commitLanes is how many commits are under way at once.
+// commitLanes is the maximum number of concurrent commits.
 const commitLanes = 3
 
-// Connect opens a connection, and makes Sidestep's own topics if they are
-// missing. ctx bounds that.
+// Connect connects to the cluster, and creates Sidestep's own topics if they are missing. ctx bounds only this call.
 func Connect(ctx context.Context, c Config) (*Backend, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -70,8 +68,8 @@ func Connect(ctx context.Context, c Config) (*Backend, error) {
 	}
 	b.catalog = newCatalog(b.life, b.cluster, b.goroutines)
 	b.catalog.reader = transport.NewTopicReader(b.cluster, c.Prefix+".catalog", c.Logger, b.catalog.apply)
-	b.catalog.reader.BatchApplied = b.catalog.tell
-	b.catalog.reader.Missing, b.catalog.reader.Replaced, b.catalog.reader.Truncated = b.remakeOwnTopics, b.catalogReplaced, b.catalog.keepAll
+	b.catalog.reader.BatchApplied = b.catalog.wakeWaiters
+	b.catalog.reader.Missing, b.catalog.reader.Replaced, b.catalog.reader.Truncated = b.remakeOwnTopics, b.catalogReplaced, b.catalog.forgetDeletions
 	b.catalog.gone = func(ids []string) { b.endGroups(ids, errDeleted) }
 	b.peers = newPeers(b, b.cluster, c.AckWait, c.Logger)
 	b.peers.reader = transport.NewTopicReader(b.cluster, c.Prefix+".fleet", c.Logger, b.peers.apply)
@@ -99,7 +97,7 @@ func (b *Backend) open(ctx context.Context) error {
 	if err := b.catalog.reader.Sync(ctx); err != nil {
 		return err
 	}
-	b.catalog.attend()
+	b.catalog.trackMakers()
 	b.goroutines.Go(b.retention.run)
 	if b.config.Settled != SettledKeep {
 		b.goroutines.Go(newRemover(b).run)
@@ -112,21 +110,19 @@ func (b *Backend) shut() {
 	b.end(fmt.Errorf("kafka: %w", backend.ErrClosed))
 	b.cluster.Close()
 	b.goroutines.Close()
-	b.cluster.Close() // connections that were given back meanwhile
+	b.cluster.Close() // again, for connections returned to the pool meanwhile
 }
 
 // Limits implements backend.Backend.
 func (b *Backend) Limits() backend.Limits { return b.limits }
 
-// Room implements backend.Publisher. A broker's free disk cannot be asked for.
+// Room implements backend.Publisher. It always returns nil, because a broker's free disk space is unknown here.
 func (b *Backend) Room(string) error { return nil }
 
-// Expired returns how many records the broker removed before they were acked, as far as this
-// process has seen: by Config.Retention, or by hand.
+// Expired returns how many unacked records this process has found deleted, whether by Config.Retention or manually.
 func (b *Backend) Expired() int64 { return b.expired.Load() }
 
-// Close implements backend.Backend. It waits until all acks are committed, at most until ctx ends
-// or the brokers are away.
+// Close implements backend.Backend. It waits until all acks are committed, unless ctx ends or the brokers are unreachable.
 func (b *Backend) Close(ctx context.Context) error {
 	b.closing.Do(func() {
 		defer close(b.closed)
@@ -138,8 +134,7 @@ func (b *Backend) Close(ctx context.Context) error {
 	return nil
 }
 
-// leave ends all subscriptions, has the last positions committed, and tells the
-// other processes.
+// leave ends all subscriptions, waits for the final commits, and notifies the other processes.
 func (b *Backend) leave(ctx context.Context) {
 	ps := b.peers
 	ps.mu.Lock()
@@ -150,19 +145,19 @@ func (b *Backend) leave(ctx context.Context) {
 		g.mu.Unlock()
 	}
 	ps.mu.Unlock()
-	var told []chan error
+	var pending []chan error
 	for _, m := range members {
 		m.closing.Do(func() {
 			defer close(m.closed)
 			m.group.mu.Lock()
 			m.fail(backend.ErrClosed)
 			m.group.mu.Unlock()
-			told = append(told, m.group.withdraw(m)...)
+			pending = append(pending, m.group.withdraw(m)...)
 		})
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.closeWait())
 	defer cancel()
-	b.awaitStored(ctx, told...)
+	b.awaitStored(ctx, pending...)
 	for !ps.inNoGroup() && ps.holdsLease() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
@@ -171,9 +166,9 @@ func (b *Backend) leave(ctx context.Context) {
 	}
 }
 
-// awaitStored waits until messages are stored, but not while the broker is away.
-func (b *Backend) awaitStored(ctx context.Context, told ...chan error) {
-	for _, t := range told {
+// awaitStored waits for a result on each channel. It gives up when ctx ends or the broker is unreachable.
+func (b *Backend) awaitStored(ctx context.Context, pending ...chan error) {
+	for _, t := range pending {
 		for answered := false; !answered; {
 			check := time.NewTimer(50 * time.Millisecond)
 			select {
@@ -246,7 +241,7 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 	if err := g.enroll(m); err != nil {
 		return nil, failure(what, err)
 	}
-	// It may have been deleted between our look at the catalog and now.
+	// The group may have been deleted since the catalog lookup above.
 	if now, ok := b.catalog.lookupGroup(l.Incarnation, group); !ok || now.ID != entry.ID {
 		b.goroutines.Go(func() { g.end(errDeleted) })
 	}
@@ -265,13 +260,12 @@ func (b *Backend) endGroups(ids []string, why error) {
 	}
 }
 
-// goneAfter is how long a topic must be unknown before it counts as deleted: first to brokers
-// that know the catalog's topic, and then to every broker. Brokers that start or lag know fewer
-// topics.
+// goneAfter is how long a topic must stay unknown before it counts as deleted, because starting or lagging brokers miss topics.
+// The time counts only while brokers know the catalog topic, and at its end every broker must confirm the deletion.
 const goneAfter = 3 * time.Second
 
-// locate finds the broker that leads a partition, however long that takes, or until over
-// returns true. nil means that nobody wants to know any more, or that the topic is gone.
+// locate returns the broker that leads a partition, retrying indefinitely. It returns nil if over returns true, the backend is
+// closed, or the topic is deleted.
 func (b *Backend) locate(p transport.Partition, over func() bool) *transport.Broker {
 	var since time.Time
 	backoff := sleep.Backoff{First: 5 * time.Millisecond, Max: 500 * time.Millisecond}
@@ -297,28 +291,26 @@ func (b *Backend) locate(p transport.Partition, over func() bool) *transport.Bro
 	return nil
 }
 
-// topicGone reports whether somebody has deleted the log's topic. That takes goneAfter to find
-// out.
+// topicGone reports whether the log's topic has been deleted. Confirming a deletion blocks for at least goneAfter.
 func (b *Backend) topicGone(ctx context.Context, l *logEntry) bool {
 	over := func() bool { return ctx.Err() != nil }
 	return b.locate(transport.Partition{Topic: l.Topic, Index: 0}, over) == nil && ctx.Err() == nil && b.life.Err() == nil
 }
 
-// confirmed returns the error of a request about a log's topic. ErrNotFound stands only if the topic is gone, and
-// not if one broker lags: callers take it to mean that no record is left.
-func (b *Backend) confirmed(ctx context.Context, l *logEntry, err error) error {
+// confirmNotFound returns err, but turns ErrNotFound into ErrUnavailable unless the log's topic is really deleted. A lagging
+// broker also reports a topic as unknown, and callers would conclude that no record is left.
+func (b *Backend) confirmNotFound(ctx context.Context, l *logEntry, err error) error {
 	if !errors.Is(err, backend.ErrNotFound) {
 		return err
 	}
-	b.cluster.Forget(l.Topic) // or its last known leader would pass for a sign of life
+	b.cluster.Forget(l.Topic) // otherwise topicGone would trust the cached leader
 	if b.topicGone(ctx, l) {
 		return err
 	}
 	return fmt.Errorf("a broker does not know topic %s yet: %w", l.Topic, backend.ErrUnavailable)
 }
 
-// refresh looks for partitions that were added. It also commits idle positions again, as
-// brokers forget positions after a week.
+// refresh periodically checks for new partitions. It also recommits idle positions, because brokers expire them after a week.
 func (b *Backend) refresh() {
 	tick := time.NewTicker(b.config.Refresh)
 	defer tick.Stop()
@@ -376,8 +368,8 @@ func (b *Backend) refreshOnce(recommit bool) {
 	}
 }
 
-// Topic returns the Kafka topic with a log's records. Other programs may read it, and write to it,
-// as the CloudEvents Kafka protocol binding says.
+// Topic returns the Kafka topic that holds a log's records. Other programs may read and write it using the CloudEvents Kafka
+// protocol binding.
 func (b *Backend) Topic(ctx context.Context, log string) (string, error) {
 	e, err := b.catalog.find(ctx, log)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
 )
 
-// BenchmarkBroker has no proxy between the backend and the broker.
+// BenchmarkBroker connects to the broker directly, without the tests' proxy.
 func BenchmarkBroker(b *testing.B) {
 	backendtest.Benchmark(b, func(t testing.TB) backendtest.Harness {
 		address := sharedBroker(t).Address

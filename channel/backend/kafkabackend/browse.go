@@ -16,7 +16,7 @@ var _ backend.GroupBrowser = (*Backend)(nil)
 // browseBytes is about how many bytes of records Browse reads at a time.
 const browseBytes = 1 << 20
 
-// Browse implements backend.Browser. Which records are settled is as of the last commit before it began.
+// Browse implements backend.Browser. It skips only records whose acks were committed before the call.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	_, group, _, _ := backend.ParseSideLog(log)
 	return b.BrowseGroup(ctx, log, group, after, show)
@@ -35,11 +35,11 @@ func (b *Backend) browse(ctx context.Context, log, group string, after backend.P
 	if err != nil {
 		return err
 	}
-	return b.confirmed(ctx, l, b.showRecords(ctx, l, g, after, show))
+	return b.confirmNotFound(ctx, l, b.showRecords(ctx, l, g, after, show))
 }
 
 func (b *Backend) showRecords(ctx context.Context, l *logEntry, g *groupEntry, after backend.Position, show func(*backend.Delivery) bool) error {
-	all := []transport.Partition{{Topic: l.Topic}} // a side log has one
+	all := []transport.Partition{{Topic: l.Topic}} // a side log has a single partition
 	if name := string(l.Name); backend.MainLog(name) == name || backend.IsPartition(name) {
 		var err error
 		if all, err = b.partitionsOf(ctx, l); err != nil {
@@ -90,7 +90,7 @@ func (b *Backend) showRange(ctx context.Context, p transport.Partition, from, en
 			continue
 		}
 		if level == transport.ReadCommitted && len(f.Records) == 0 && from >= f.Stable {
-			level = transport.ReadUncommitted // accepted events that wait behind an open transaction have to be found too
+			level = transport.ReadUncommitted // an open transaction must not hide the events stored after it
 			continue
 		}
 		next := from

@@ -20,38 +20,37 @@ import (
 //	                            X/A came first: it is log X for all, until
 //	                            "delete X"; X/B never is.
 //
-// Kafka has no compare-and-set, and none is needed. A process that makes a log appends a claim
-// under a key of its own, so that compaction cannot remove the first claim and leave a later one.
-// The claim with the lowest offset is the valid one, and a deletion ends all claims before it. When
-// a claim changes, as when the log is sealed, it is written again with the offset of its birth.
-// Groups are kept in the same way, within a log.
+// Kafka has no compare-and-set, and none is needed. To create a log, a process appends an entry called a claim. The claim with
+// the lowest offset wins, and a deletion invalidates all claims before it. Each claim has its own key, so that compaction cannot
+// remove the winner and leave a later one. An updated claim, as for a sealed log, carries the offset of the original (Birth). The
+// groups of a log work the same way.
 type catalog struct {
 	c      *transport.Cluster
 	life   context.Context // ends with the backend
 	reader *transport.TopicReader
-	// gone is called when groups have ended. k.mu is not held then.
+	// gone is called with the IDs of deleted groups, without k.mu held.
 	gone   func(ids []string)
 	writes transport.Batcher[*catalogWrite]
 
 	truncations atomic.Int64 // how often the topic has lost its last records
-	restored    int64        // the truncations that restoreCatalog has dealt with
+	restored    int64        // value of truncations at the last successful restoreCatalog
 
 	mu     sync.Mutex
 	logs   map[string]*claims[*logEntry]              // by name
 	groups map[string]map[string]*claims[*groupEntry] // by incarnation and name
-	sides  map[string]map[string]*logEntry            // side logs, by the incarnations of their log and of themselves
+	sides  map[string]map[string]*logEntry            // side logs, keyed by the main log's incarnation and then by their own
 	saved  map[string][]savedPosition                 // positions that leaders saved, by the group's id
-	own    map[string]ownSettings                     // of logs that have some, by incarnation
+	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated: the topic has lost records, and claims can be older than its first one.
+	// truncated is set once the topic has lost its last records. A claim's Birth may then exceed its offset.
 	truncated bool
 	makers    makers
 }
 
-// claims are all claims of one name, by their ids.
+// claims holds the competing catalog entries for one log or group name, keyed by their IDs.
 type claims[E entry] struct {
 	live    map[string]E
-	deleted int64 // the offset of the last deletion, -1: none
+	deleted int64 // offset of the last deletion, or -1
 	marker  *marker
 }
 
@@ -68,39 +67,39 @@ func (c *claims[E]) current() (holds E, found bool) {
 
 func newClaims[E entry]() *claims[E] { return &claims[E]{live: make(map[string]E), deleted: -1} }
 
-// logEntry is a claim of a log. An entry is never changed, but replaced.
+// logEntry is a log's entry (claim) in the catalog. Entries are immutable: an update replaces them.
 type logEntry struct {
 	Name        []byte `json:"log"`
 	Incarnation string `json:"incarnation"`
 	Topic       string `json:"topic"`
 	Partitions  int    `json:"partitions"`
 	Ordered     bool   `json:"ordered,omitempty"`
-	Made        bool   `json:"made,omitempty"` // the topic was made
+	Made        bool   `json:"made,omitempty"` // the topic has been created
 	Sealed      bool   `json:"sealed,omitempty"`
-	Birth       *int64 `json:"birth,omitempty"`  // the offset of the first claim, where this one repeats it
-	By          string `json:"by,omitempty"`     // the process that wrote this
-	Owner       *owner `json:"owner,omitempty"`  // of a side log
-	Remove      bool   `json:"remove,omitempty"` // remove records that all groups have settled
+	Birth       *int64 `json:"birth,omitempty"`  // offset of the original entry, if this is an update
+	By          string `json:"by,omitempty"`     // ID of the writing process
+	Owner       *owner `json:"owner,omitempty"`  // set only for side logs
+	Remove      bool   `json:"remove,omitempty"` // delete records that all groups have acked
 
-	// Fence is the id of the fence that has the log Sealed; "": it has none. StaysSealed: Seal was called, too.
+	// Fence is the ID of DeleteIf's temporary seal, or "". StaysSealed keeps the log sealed after that fence is lifted.
 	Fence       string `json:"fence,omitempty"`
 	StaysSealed bool   `json:"staysSealed,omitempty"`
 	// Reopened is when a fence was last lifted.
 	Reopened time.Time `json:"reopened,omitzero"`
 
 	birth  int64
-	offset int64 // of the record that has this claim
+	offset int64 // offset of this entry in the catalog topic
 }
 
 func (e *logEntry) born() int64 { return e.birth }
 
-// groupEntry is a claim of a group.
+// groupEntry is a group's entry (claim) in the catalog.
 type groupEntry struct {
 	Incarnation string  `json:"of"`
 	Group       string  `json:"group"`
 	ID          string  `json:"id"`
-	Starts      []int64 `json:"starts"`       // by partition; 0 for partitions added later
-	By          string  `json:"by,omitempty"` // the process that wrote this
+	Starts      []int64 `json:"starts"`       // start offset per partition; partitions added later start at 0
+	By          string  `json:"by,omitempty"` // ID of the writing process
 
 	birth int64
 }
@@ -114,13 +113,13 @@ func (e *groupEntry) start(partition int32) int64 {
 	return 0
 }
 
-// marker is the deletion of a log or group. It lists the topics, groups and claims to delete, so
+// marker is the catalog record that deletes a log or group. It lists the topics, consumer groups and catalog keys to clean up, so
 // that another process can finish if the writer dies.
 type marker struct {
 	Deleted time.Time `json:"deleted"`
 	Topics  []string  `json:"topics,omitempty"`
 	Groups  []string  `json:"groups,omitempty"`
-	Keys    [][]byte  `json:"keys,omitempty"` // of the claims that it ended
+	Keys    [][]byte  `json:"keys,omitempty"` // catalog keys to remove
 
 	finished atomic.Bool // this process knows that nothing is left to delete
 }
@@ -215,7 +214,7 @@ func (k *catalog) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// alive returns the ids of the existing groups that a change of a key could end.
+// alive returns the IDs of the existing groups that a catalog record with the given key could delete.
 func (k *catalog) alive(kind string, parts [][]byte) map[string]bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -225,7 +224,7 @@ func (k *catalog) alive(kind string, parts [][]byte) map[string]bool {
 	}
 	switch kind {
 	case kindLog, kindLogDeleted:
-		if e, ok := k.holds(string(parts[0])); ok {
+		if e, ok := k.lookupLocked(string(parts[0])); ok {
 			k.groupIDs(ids, e)
 			for _, side := range k.sidesOf(e.Incarnation, "") {
 				k.groupIDs(ids, side)
@@ -246,7 +245,7 @@ func (k *catalog) alive(kind string, parts [][]byte) map[string]bool {
 	return ids
 }
 
-// groupIDs adds the ids of a log's groups.
+// groupIDs adds the IDs of a log's groups to ids.
 func (k *catalog) groupIDs(ids map[string]bool, of *logEntry) {
 	for _, g := range k.groups[of.Incarnation] {
 		if e, ok := g.current(); ok {
@@ -293,11 +292,11 @@ func (k *catalog) applyLog(offset int64, name, incarnation string, w *transport.
 	}
 	if e.birth > offset {
 		if !k.truncated {
-			return // it was meant for a catalog that was lost
+			return // the entry refers to an earlier catalog topic that was lost
 		}
 		e.birth = offset
 	}
-	k.makers.hear(e.By)
+	k.makers.markAlive(e.By)
 	if e.birth > c.deleted {
 		k.noteSide(c.live[incarnation], false)
 		c.live[incarnation] = &e
@@ -315,13 +314,13 @@ func (k *catalog) applyGroup(offset int64, incarnation, name, id string, w *tran
 		}
 		return
 	}
-	k.makers.hear(e.By)
+	k.makers.markAlive(e.By)
 	if e.birth = offset; e.birth > c.deleted {
 		c.live[id] = &e
 	}
 }
 
-// applyDeletion returns the claims that it ended.
+// applyDeletion applies a deletion marker, and returns the claims that it invalidates.
 func applyDeletion[E entry](c *claims[E], offset int64, w *transport.Record) (ended []E) {
 	if w.Null {
 		c.marker = nil
@@ -346,15 +345,14 @@ func (k *catalog) tidy(name string) {
 	}
 }
 
-// lookup finds a log as far as is known here, which may be out of date.
+// lookup finds a log in the local copy of the catalog, which may be stale.
 func (k *catalog) lookup(name string) (*logEntry, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.holds(name)
+	return k.lookupLocked(name)
 }
 
-// sameLog returns the present entry of a log that existed before, or an error if that was
-// deleted, also if there is a new log of the same name.
+// sameLog returns the current version of e. It fails if the log was deleted, even if a new log has the same name.
 func (k *catalog) sameLog(e *logEntry) (*logEntry, error) {
 	now, ok := k.lookup(string(e.Name))
 	if !ok || now.Incarnation != e.Incarnation {
@@ -363,8 +361,8 @@ func (k *catalog) sameLog(e *logEntry) (*logEntry, error) {
 	return now, nil
 }
 
-// holds is lookup for callers that hold k.mu.
-func (k *catalog) holds(name string) (*logEntry, bool) {
+// lookupLocked is like lookup, but the caller must hold k.mu.
+func (k *catalog) lookupLocked(name string) (*logEntry, bool) {
 	c := k.logs[name]
 	if c == nil {
 		return nil, false
@@ -372,18 +370,18 @@ func (k *catalog) holds(name string) (*logEntry, bool) {
 	if e, ok := c.current(); !ok || k.owned(e) {
 		return e, ok
 	}
-	return k.holdsSide(c)
+	return k.lookupSide(c)
 }
 
-// open returns a log that takes records, as far as is known here.
+// open returns a log and whether it accepts records, according to the local copy of the catalog.
 func (k *catalog) open(name string) (*logEntry, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	e, ok := k.holds(name)
+	e, ok := k.lookupLocked(name)
 	return e, ok && e.Made && !e.Sealed && !k.isFenced(e) && !k.lost[name]
 }
 
-// find finds a log as it is now.
+// find catches up with the catalog topic, and then looks up a log.
 func (k *catalog) find(ctx context.Context, name string) (*logEntry, error) {
 	if err := k.reader.Sync(ctx); err != nil {
 		return nil, err
@@ -394,8 +392,7 @@ func (k *catalog) find(ctx context.Context, name string) (*logEntry, error) {
 	return nil, k.missing(name)
 }
 
-// findGroup finds a log and a group of it as they are now. It also returns a log without the group, with the
-// error.
+// findGroup is like find, and also looks up a group. If only the group is missing, it returns the log along with the error.
 func (k *catalog) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	e, err := k.find(ctx, log)
 	if err != nil {
@@ -433,7 +430,7 @@ func (k *catalog) made() (all []*logEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name := range k.logs {
-		if e, ok := k.holds(name); ok && e.Made {
+		if e, ok := k.lookupLocked(name); ok && e.Made {
 			all = append(all, e)
 		}
 	}

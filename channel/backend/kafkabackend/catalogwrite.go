@@ -12,27 +12,24 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// A broker takes one batch for a partition at a time, so changes that wait for the catalog are
-// written together.
+// A broker handles one batch per partition at a time, so pending catalog changes are written together.
 const (
-	// maxBatchChanges and maxBatchBytes bound one batch. Brokers take 1 MiB unless they are
-	// configured otherwise.
+	// maxBatchChanges and maxBatchBytes bound one batch. By default, brokers accept up to 1 MiB.
 	maxBatchChanges = 500
 	maxBatchBytes   = 512 << 10
 )
 
-// catalogWrite is a change on its way to the catalog: the keys get the value, or are removed if
-// it is nil.
+// catalogWrite is a pending catalog change. It sets all keys to value, or removes them if value is nil.
 type catalogWrite struct {
 	keys  [][]byte
 	value []byte
-	// settled, if not nil, reports that the change is no longer needed. Then it is left out.
-	settled func() bool
+	// obsolete, if set, is called just before writing. If it returns true, the change is skipped.
+	obsolete func() bool
 
-	left bool  // it was left out
-	end  int64 // the offset after it
-	err  error
-	done chan struct{}
+	skipped bool  // obsolete returned true
+	end     int64 // offset after the change's last record
+	err     error
+	done    chan struct{}
 }
 
 func (w *catalogWrite) size() (n int) {
@@ -55,17 +52,16 @@ func (k *catalog) write(ctx context.Context, key []byte, value any) error {
 	return k.append(ctx, &catalogWrite{keys: [][]byte{key}, value: b})
 }
 
-// claim is write, unless taken reports that somebody else's claim has arrived by the time at
-// which ours would be stored: processes that start together want the same logs. written reports
-// whether ours was stored.
+// claim is like write, but skips the write if taken reports at the last moment that another process was faster. That is common,
+// because processes that start together create the same logs. written reports whether the value was stored.
 func (k *catalog) claim(ctx context.Context, key []byte, value any, taken func() bool) (written bool, err error) {
 	b, err := json.Marshal(value)
 	if err != nil {
 		return false, err
 	}
-	w := &catalogWrite{keys: [][]byte{key}, value: b, settled: taken}
+	w := &catalogWrite{keys: [][]byte{key}, value: b, obsolete: taken}
 	err = k.append(ctx, w)
-	return err == nil && !w.left, err
+	return err == nil && !w.skipped, err
 }
 
 // forget removes keys from the catalog.
@@ -97,10 +93,10 @@ func (k *catalog) append(ctx context.Context, w *catalogWrite) error {
 // put stores changes in order, in as few batches as possible.
 func (k *catalog) put(all []*catalogWrite) {
 	all = slices.DeleteFunc(all, func(w *catalogWrite) bool {
-		if w.settled == nil || !w.settled() {
+		if w.obsolete == nil || !w.obsolete() {
 			return false
 		}
-		w.left = true
+		w.skipped = true
 		close(w.done)
 		return true
 	})
@@ -111,7 +107,7 @@ func (k *catalog) put(all []*catalogWrite) {
 	}
 }
 
-// fitting returns how many of the changes, from the first on, go into one batch: at least one.
+// fitting returns how many of the leading changes fit in one batch. The result is at least 1.
 func fitting(all []*catalogWrite) int {
 	size := 0
 	for i, w := range all {

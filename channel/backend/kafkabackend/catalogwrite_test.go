@@ -33,8 +33,7 @@ func TestChangesOfTheCatalogShareBatchesOfBoundedSize(t *testing.T) {
 	}
 }
 
-// Processes that start together want the same logs: all get the same ones, and few
-// claims are written for nothing.
+// Processes that create the same logs concurrently must all end up with the same ones, and write few redundant catalog entries.
 func TestProcessesThatStartTogetherMakeTheSameLogs(t *testing.T) {
 	t.Parallel()
 	const processes, logs = 3, 100

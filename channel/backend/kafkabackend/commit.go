@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// commitGap is how long after a commit the next one waits, if it is not the last.
+// commitGap is the minimum time between two commits. An assigner's final commit does not wait for it.
 const commitGap = 20 * time.Millisecond
 
 // markDirty schedules a commit.
@@ -25,13 +25,13 @@ func (a *assigner) markDirty() {
 	a.group.b.commits.Add(a)
 }
 
-// commit makes one commit. Backend.commits calls it.
+// commit commits the positions that have changed. It runs in the Backend.commits batcher.
 func (a *assigner) commit() {
 	g := a.group
 	g.mu.Lock()
 	at := a.changed()
 	live := a.stage == active || a.stage == retired
-	waiters, heard := a.takeWaiters(), a.heard
+	waiters, acksRead := a.takeWaiters(), a.acksRead
 	g.mu.Unlock()
 	var err error
 	if len(at) > 0 && live {
@@ -52,9 +52,9 @@ func (a *assigner) commit() {
 	} else {
 		a.answer(waiters, nil)
 		if !a.dirty {
-			heard = a.heard // all acks that came meanwhile are committed, too
+			acksRead = a.acksRead // acks received during the commit changed nothing, so confirm them too
 		}
-		a.confirm(heard)
+		a.confirm(acksRead)
 	}
 	if a.dirty && a.stage == active && g.b.life.Err() == nil {
 		a.markDirty()
@@ -81,8 +81,7 @@ func (a *assigner) restore(at map[int32]position) {
 	a.dirty = a.dirty || len(at) > 0
 }
 
-// commitLast makes the last commit of an assigner that has retired. It retries until that has
-// succeeded, or until this process was expelled and another one leads.
+// commitLast makes the final commit of a retired assigner. It retries until the commit succeeds or this process is expelled.
 func (a *assigner) commitLast(me string) {
 	g := a.group
 	defer func() {

@@ -12,81 +12,67 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// Config of a connection. Brokers is required. For every other field the zero value is a sound
-// default.
+// Config configures a Backend. Only Brokers is required; all other fields have sensible defaults.
 type Config struct {
-	// Brokers are some of the cluster's, "host:port"; the others are found.
+	// Brokers lists the bootstrap brokers as "host:port". The rest of the cluster is discovered.
 	Brokers []string
 
-	// TLS encrypts the connections. CAFile holds trusted authorities, instead
-	// of the system's; CertFile and KeyFile a client's certificate (PEM).
-	// The files are read again for each connection, so that they may be changed.
+	// TLS encrypts the connections. CAFile replaces the system's trusted CAs. CertFile and KeyFile hold a client certificate
+	// (PEM). The files are reread for each connection, so they can be rotated.
 	TLS                       bool
 	CAFile, CertFile, KeyFile string
-	// Mechanism of SASL is one of Mechanisms; "" means none. The files are read again for each
-	// connection, so that they may be changed. White space around their content is ignored.
+	// Mechanism is the SASL mechanism, one of Mechanisms, or "" for none. The credential files below are reread for each
+	// connection, so they can be rotated. White space around their content is ignored.
 	Mechanism string
-	// UserFile and PasswordFile hold the name and the password. With a TokenURL: the client's
-	// id and secret.
+	// UserFile and PasswordFile hold the user name and password or, with TokenURL, the OAuth client ID and secret.
 	UserFile, PasswordFile string
-	// TokenFile holds a token that something else keeps fresh. Or TokenURL gives one to a
-	// client with an id and a secret (OAuth 2.0 client credentials), for Scopes. One of the two
-	// is for OAUTHBEARER.
+	// OAUTHBEARER needs either TokenFile or TokenURL. TokenFile holds a token that another program refreshes. TokenURL is an
+	// OAuth 2.0 client credentials endpoint, from which a token for Scopes is requested.
 	TokenFile, TokenURL string
 	Scopes              []string
-	// Region is the cluster's, and CredentialsFile a file as the AWS tools have it. Both are
-	// for AWS_MSK_IAM, and optional: the broker's name tells the region, and credentials are
-	// found as the AWS tools find them.
+	// Region and CredentialsFile (an AWS shared credentials file) are optional settings for AWS_MSK_IAM. By default, the region
+	// is taken from the broker's host name, and credentials are looked up as the AWS tools do.
 	Region, CredentialsFile string
 
-	// Prefix begins the names of Sidestep's own topics and of its groups:
-	// letters, digits and '-'. Processes with the same prefix share their
-	// logs. "" means "sidestep".
+	// Prefix starts the names of Sidestep's own topics and consumer groups. It consists of letters, digits and '-'. Processes
+	// with the same prefix share their logs. "" means "sidestep".
 	Prefix string
-	// TopicTemplate is the name of a log's topic. {namespace} and {name} are
-	// the parts of the log's name, as far as a topic's name can hold them;
-	// {id} is the log's incarnation, which makes the name unique and is
-	// required. "" means "{prefix}.{namespace}.{name}.{id}".
+	// TopicTemplate is the pattern for topic names. {namespace} and {name} are the parts of the log's name, shortened and
+	// sanitized as needed. {id} is the log's incarnation; it is required, because it makes the name unique. "" means
+	// "{prefix}.{namespace}.{name}.{id}".
 	TopicTemplate string
-	// Partitions of a new log. 0 means 1. An Ordered log uses only the partitions that it was made
-	// with, even if its topic gets more.
+	// Partitions is the number of Kafka partitions of a new log. 0 means 1. An Ordered log never publishes to partitions that are
+	// added to its topic later.
 	Partitions int
-	// Replicas of every topic. 0 means as many as the cluster makes by default
-	// (default.replication.factor). With 3 and more, one less must be in sync
-	// (min.insync.replicas).
+	// Replicas is the replication factor of every topic. 0 means the cluster's default.replication.factor. With 3 or more,
+	// min.insync.replicas is set to one less.
 	Replicas int
-	// Retention is for how long a record is kept, whether acked or not. 0: for ever. Records removed
-	// before they were acked are counted; see Expired.
+	// Retention is how long a record is kept, acked or not. 0 means forever. Backend.Expired counts records that expire unacked.
 	Retention time.Duration
-	// Settled is SettledRemove or SettledKeep. It applies to records that have been settled by every
-	// group of the log, and by every other consumer group with a position in its topic. "" removes
-	// them only from logs made from now on.
+	// Settled is SettledRemove or SettledKeep. It decides what happens to a record once every group of the log, and every other
+	// consumer group with an offset in its topic, has acked it. "" removes such records only from logs created from now on.
 	Settled string
-	// MaxRecordBytes is backend.Limits.MaxRecordBytes. 0 means 1 MiB.
+	// MaxRecordBytes is the maximum size of a record (see backend.Limits). 0 means 1 MiB.
 	MaxRecordBytes int
-	// MaxRequestBytes is the largest request that the brokers take, if that is smaller than a record
-	// may be. MaxRecordBytes is then lowered to fit. 0: no such limit.
+	// MaxRequestBytes is the largest request that the brokers accept. MaxRecordBytes is lowered to fit. 0 means no limit.
 	MaxRequestBytes int
-	// Compression of published records: gzip, snappy, lz4 or zstd; "" for none. Compressed records of
-	// other producers are read in any case.
+	// Compression is the codec for published records: gzip, snappy, lz4, zstd, or "" for none. It does not affect reading.
 	Compression string
 
-	// AckWait is how long the other processes wait for a sign of life before they take over this
-	// process's records. 0 means 6 s. It must be the same in all processes.
+	// AckWait is how long the other processes wait for a heartbeat before they take over this process's records. 0 means 6 s. It
+	// must be the same in all processes.
 	AckWait time.Duration
-	// Instance names this process among the processes with the same prefix. It stays the same across
-	// restarts, so that a new process takes over from its dead predecessor at once. With "" that
-	// takes AckWait.
+	// Instance identifies this process among those with the same Prefix. It stays the same across restarts, so that a new process
+	// takes over from its dead predecessor at once. If it is empty, the takeover waits for AckWait.
 	Instance string
 	// RequestTimeout bounds one exchange with a broker. 0 means 10 s.
 	RequestTimeout time.Duration
-	// Refresh is how often partitions that were added are looked for. 0
-	// means 30 s.
+	// Refresh is the interval between checks for new partitions. 0 means 30 s.
 	Refresh time.Duration
 
-	// Dial makes connections. nil: as net.Dialer does.
+	// Dial opens connections. If it is nil, a net.Dialer is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Logger gets connection events. nil: nothing is logged.
+	// Logger logs connection events. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -126,8 +112,8 @@ func (c *Config) Validate() error {
 	if c.AckWait != 0 && (c.AckWait < time.Second || c.AckWait > 10*time.Minute) {
 		return fmt.Errorf("kafka: ack wait %v: 1s to 10m", c.AckWait)
 	}
-	if c.MaxRequestBytes != 0 && c.MaxRequestBytes < leastRequest {
-		return fmt.Errorf("kafka: requests of %d bytes: at least %d are needed", c.MaxRequestBytes, leastRequest)
+	if c.MaxRequestBytes != 0 && c.MaxRequestBytes < minRequestBytes {
+		return fmt.Errorf("kafka: requests of %d bytes: at least %d are needed", c.MaxRequestBytes, minRequestBytes)
 	}
 	if _, err := transport.CodecOf(c.Compression); err != nil {
 		return err
@@ -135,8 +121,8 @@ func (c *Config) Validate() error {
 	return c.validateSecurity()
 }
 
-// leastRequest is the smallest MaxRequestBytes with which the catalog's batches fit.
-const leastRequest = 600_000
+// minRequestBytes is the smallest MaxRequestBytes that still fits a batch of catalog changes.
+const minRequestBytes = 600_000
 
 func (c *Config) validateSecurity() error {
 	if (c.CertFile == "") != (c.KeyFile == "") {

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// cursor reads one partition for a group, and tracks which records are settled.
+// cursor reads one partition for a group, and tracks which records are acked.
 type cursor struct {
 	assigner *assigner
 	reader   *transport.PartitionReader
@@ -19,7 +19,7 @@ type cursor struct {
 
 	tracker    tracker
 	next       int64 // the next offset to be fetched
-	endAtStart int64 // the partition's end when we began: earlier records may have been delivered before; -1: not known
+	endAtStart int64 // end offset at the first fetch, or -1 until then; records before it may be redeliveries
 	buf        []bufferedRecord
 	dirty      bool
 }
@@ -27,7 +27,7 @@ type cursor struct {
 // sizeOverhead is the memory that a buffered record needs besides its own bytes.
 const sizeOverhead = 64
 
-// bufferedRecord is a record that was read and waits for a member with room.
+// bufferedRecord is a fetched record that waits for a member with free capacity.
 type bufferedRecord struct {
 	offset   int64
 	size     int
@@ -42,7 +42,7 @@ func (c *cursor) assignNext() bool {
 	}
 	e := c.buf[0]
 	if st := c.tracker.of(e.offset); st == held || st == settled {
-		c.drop() // an ack came for it meanwhile
+		c.drop() // the record was acked or assigned after it was fetched
 		return true
 	}
 	if e.offset >= c.tracker.base+spanLimit {
@@ -50,7 +50,7 @@ func (c *cursor) assignNext() bool {
 	}
 	var t recipient
 	if c.assigner.group.log.Ordered {
-		if t = c.assigner.pickOwner(); t == nil || t.room() <= 0 {
+		if t = c.assigner.pickOwner(); t == nil || t.capacity() <= 0 {
 			return false
 		}
 	} else if t = c.assigner.pickRecipient(); t == nil {
@@ -75,7 +75,7 @@ func (c *cursor) drop() {
 	c.buf = c.buf[1:]
 }
 
-// rewind makes the cursor read again from an offset on.
+// rewind makes the cursor fetch again, starting at the given offset.
 func (c *cursor) rewind(to int64) {
 	if to >= c.next {
 		return
@@ -97,7 +97,7 @@ func (c *cursor) update(waiting, limit int) {
 	}
 	w := fetchDemand{offset: c.next, max: clampMax(limit)}
 	if w.wants = waiting < limit && c.next < c.tracker.base+spanLimit; w.wants && !c.demand.wants && waiting > limit/2 {
-		w.wants = false // wait for more room than a single record needs
+		w.wants = false // resume fetching only once the buffer is half empty
 	}
 	if w != c.demand {
 		c.demand = w
@@ -113,7 +113,7 @@ func (c *cursor) close() {
 	}
 }
 
-// findLeader looks for the broker that leads the partition, and reads from it then.
+// findLeader looks up the partition's leader in the background, and then fetches from that broker.
 func (c *cursor) findLeader() {
 	if c.looking {
 		return
@@ -146,7 +146,7 @@ func (c *cursor) findLeader() {
 	})
 }
 
-// take processes the records fetched from an offset on.
+// take handles the response to a fetch that started at offset.
 func (c *cursor) take(f *transport.Fetched, offset int64) {
 	g := c.assigner.group
 	g.mu.Lock()
@@ -159,7 +159,7 @@ func (c *cursor) take(f *transport.Fetched, offset int64) {
 		return
 	}
 	if offset != c.next {
-		return // it was asked for before a rewind, or came twice
+		return // a duplicate response, or one requested before a rewind
 	}
 	if c.endAtStart < 0 {
 		c.endAtStart = f.End
@@ -183,8 +183,7 @@ func (c *cursor) fetchFailed(f *transport.Fetched) {
 	c.findLeader()
 }
 
-// outOfRange is called when the broker no longer has the record to be read next: it was
-// removed, or lost.
+// outOfRange repositions the cursor when the broker has deleted or lost the next record to read.
 func (c *cursor) outOfRange(p transport.Partition) {
 	g := c.assigner.group
 	ctx, cancel := context.WithTimeout(g.b.life, g.b.config.RequestTimeout)
@@ -213,7 +212,7 @@ func (c *cursor) outOfRange(p transport.Partition) {
 	c.findLeader()
 }
 
-// expire settles the records that the broker removed before they were acked.
+// expire skips the records before start, which the broker has deleted, and reports the unacked ones as lost.
 func (c *cursor) expire(start int64) {
 	if start <= c.tracker.base {
 		return
@@ -271,7 +270,7 @@ func (c *cursor) add(w *transport.Record, redelivered bool) {
 	c.assigner.buffered += e.size
 }
 
-// settleGap settles offsets at which there is no record.
+// settleGap marks the offsets in [from, to), which hold no deliverable record, as acked.
 func (c *cursor) settleGap(from, to int64) {
 	for o := from; o < to; o++ {
 		if c.tracker.set(o, settled) {

@@ -1,5 +1,5 @@
-// Package kafkabackend keeps logs on Kafka. docs/design/kafka.md gives the reasons for its
-// design. Package transport, in internal, talks to the brokers, and says why it does so itself.
+// Package kafkabackend stores logs in Kafka. docs/design/kafka.md explains the design. Package internal/transport is the Kafka
+// client, and its doc explains why no existing client is used.
 //
 //	            catalog topic (compacted)          which logs and groups there are; sealed or not
 //	            fleet topic                        messages between the processes that share groups
@@ -31,7 +31,7 @@
 //   - which logs and groups exist: catalog.go, admin.go; how a log is sealed: seal.go; fences: remover.go
 //   - how long topics keep records: topicrules.go, retention.go, removal.go
 //
-// Goroutines, all of which end with the Backend, besides the transport's:
+// Besides those of the transport, these goroutines run, at most until the Backend is closed:
 //
 //	TopicReader.Run       reads the catalog and, once this process has joined, the fleet topic
 //	remover.run           removes records that all groups have settled
@@ -46,23 +46,22 @@
 //
 // # Decisions
 //
-//   - Topic names have the log's incarnation, because older brokers have no topic ids. A broker that has lost its
-//     data is recognised by the catalog topic's new id (Kafka 3.1 and later).
-//   - Changes of the catalog are written in batches: a broker takes one batch for a partition at a time, and 5,000
-//     logs need 15,000 changes.
-//   - A side log's claim names its log and group, so their deletion ends it in the same record, also if an older
-//     release writes that record.
-//   - A log's own retention and replicas are in a catalog record beside its claim, which older releases pass over.
-//     Other settings are corrected only if they keep too little: correcting the rest would delete records.
-//   - Logs from before Config.Settled existed keep their settled records unless the setting is given.
-//   - A plain commit has no generation, so the committing process is fenced instead. A commit counts before a
-//     position that is saved in the catalog: it is newer, or was set back on purpose.
-//   - The partitions of a channel are logs of their own, and not Kafka partitions with a leader
-//     each: such leaders would need new messages between processes, which older releases could not
-//     read during an upgrade.
-//   - Requests have up to 1,000,000 bytes, as Event Hubs closes connections beyond 1,046,528. A connection is
-//     replaced after four fifths of its login's lifetime.
-//   - The catalog has no compare-and-set, so a remover checks its fence just before it writes the deletion. If it is
-//     suspended in between, for as long as another process takes to lift the fence and publish, that record is lost.
-//   - A topic counts as deleted only after 3 s of being unknown: a broker that starts knows nothing for a while.
+//   - Topic names include the log's incarnation, because older brokers have no topic IDs. A new ID of the catalog topic shows
+//     that a broker has lost its data (Kafka 3.1 and later).
+//   - Catalog changes are batched, because a broker handles one batch per partition at a time, and 5,000 logs need 15,000
+//     changes.
+//   - A side log's catalog entry (its claim) names its log and group. The record that deletes either one therefore deletes the
+//     side log too, even if an older release writes that record.
+//   - Per-log retention and replicas are in a separate catalog record, which older releases ignore. Other topic settings are
+//     corrected only if they retain too little, because lowering them would delete records.
+//   - Logs created before Config.Settled existed keep their acked records unless that setting is given.
+//   - A plain offset commit has no generation, so the committing process is fenced instead. A commit takes precedence over a
+//     position saved in the catalog, because it is newer or was rewound on purpose.
+//   - A channel's partitions are separate logs, not Kafka partitions with one leader each. Such leaders would need new messages
+//     between processes, which older releases could not read during an upgrade.
+//   - Requests are limited to 1,000,000 bytes, because Event Hubs closes the connection above 1,046,528. A connection is replaced
+//     after four fifths of its login's lifetime.
+//   - The catalog has no compare-and-set, so DeleteIf checks its fence just before it writes the deletion. If the process stalls
+//     in between, while another one lifts the fence and publishes a record, that record is lost.
+//   - A topic counts as deleted only after it has been unknown for 3 s, because a starting broker knows no topics for a while.
 package kafkabackend

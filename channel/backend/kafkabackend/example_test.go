@@ -10,8 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 )
 
-// A broker for tests, and a connection to it. Some of the addresses of a cluster do: the others
-// are found.
+// This example connects to a test broker. Listing some of a cluster's brokers is enough; the others are discovered.
 func Example() {
 	ctx := context.Background()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))

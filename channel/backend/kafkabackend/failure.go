@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// failure adds the name of the operation to the error of a call, and returns nil if there is none.
-// An error that is none of package backend's means that a broker cannot be reached.
+// failure prefixes err with the operation's name, or returns nil if err is nil. Unless err already wraps an error of package
+// backend, the result also wraps ErrUnavailable.
 func failure(what string, err error) error {
 	if err == nil {
 		return nil

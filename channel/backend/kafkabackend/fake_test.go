@@ -31,10 +31,10 @@ func startFake(t testing.TB, brokers int, o ...kfake.Opt) *kfake.Cluster {
 	return c
 }
 
-// startEmptiable starts a broker. empty replaces it by an empty one at the same address.
+// startEmptiable starts a broker. Calling empty replaces it with an empty broker at the same address.
 func startEmptiable(t testing.TB, o ...kfake.Opt) (address string, empty func(testing.TB)) {
 	t.Helper()
-	address, err := freeport.Address() // nobody else takes it in between
+	address, err := freeport.Address() // a port that stays free while the broker restarts
 	must(t, err)
 	o = append(o, kfake.Ports(int(netip.MustParseAddrPort(address).Port())))
 	fake := startFake(t, 1, o...)
@@ -45,7 +45,7 @@ func startEmptiable(t testing.TB, o ...kfake.Opt) (address string, empty func(te
 	}
 }
 
-// TestFake runs the suite on kfake: faster than a real broker, and a fake.
+// TestFake runs the suite on kfake, which is faster than a real broker but less faithful.
 func TestFake(t *testing.T) {
 	backendtest.Run(t, func(t testing.TB) backendtest.Harness {
 		address, empty := startEmptiable(t)
@@ -55,7 +55,7 @@ func TestFake(t *testing.T) {
 	})
 }
 
-// TestThreeFakes has partitions, positions and our own topics with different brokers.
+// TestThreeFakes runs the suite with partitions, group coordinators and our own topics spread over three brokers.
 func TestThreeFakes(t *testing.T) {
 	backendtest.Run(t, func(t testing.TB) backendtest.Harness {
 		addresses := startFake(t, 3).ListenAddrs()
@@ -73,7 +73,7 @@ func TestThreeFakes(t *testing.T) {
 	})
 }
 
-// A partition gets another leader while it is written and read.
+// A partition's leader changes while records are published and received.
 func TestPartitionsThatMoveLoseNothing(t *testing.T) {
 	t.Parallel()
 	const n = 400
@@ -115,7 +115,7 @@ func TestPartitionsThatMoveLoseNothing(t *testing.T) {
 	await.For(t, "lag", settledAll(t, b, log, "g"))
 }
 
-// A topic is new to brokers that lag: it is gone when no broker knows it.
+// Lagging brokers may not know a new topic, so a topic counts as deleted only when no broker knows it.
 func TestATopicThatOneBrokerKnowsIsNotGone(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 3)
@@ -142,7 +142,7 @@ func TestATopicThatOneBrokerKnowsIsNotGone(t *testing.T) {
 	}
 }
 
-// ErrNotFound means that nothing is left: a move then deletes the log. One broker that lags must not cause that.
+// One lagging broker must not cause ErrNotFound: a move would conclude that no record is left, and delete the log.
 func TestALogIsNotMissingBecauseOneAnswerDoesNotKnowItsTopic(t *testing.T) {
 	t.Parallel()
 	fake := startFake(t, 1)
@@ -171,7 +171,7 @@ func TestALogIsNotMissingBecauseOneAnswerDoesNotKnowItsTopic(t *testing.T) {
 	}
 }
 
-// A move that another process makes deletes a side log while a paced replay reads it.
+// This happens when another process moves and deletes a side log while a rate-limited replay reads it.
 func TestALogThatIsDeletedWhileItIsBrowsedIsMissing(t *testing.T) {
 	t.Parallel()
 	c := Config{Brokers: startFake(t, 1).ListenAddrs(), Prefix: newPrefix(), Refresh: time.Hour}

@@ -66,7 +66,7 @@ func TestPartitionsThatAreAddedAreReadFromTheirFirstRecord(t *testing.T) {
 	more.Topic, more.Count = topic, 4
 	r.Topics = append(r.Topics, more)
 	admin := client(t, address)
-	await.For(t, "add partitions", func() error { // on a busy machine the broker counts as away for moments
+	await.For(t, "add partitions", func() error { // retry: on a busy machine the broker is briefly unavailable
 		answer, err := r.RequestWith(ctxOf(t), admin)
 		if err != nil {
 			return err
@@ -107,7 +107,7 @@ func TestTheBrokerRefusesRecordsForASealedLog(t *testing.T) {
 	await.For(t, "lag", settledAll(t, b, log, "g"))
 }
 
-// One record is held while a thousand behind it come and go, in a window of four.
+// One record stays unacked while a thousand later ones are delivered and acked, with a window of four.
 func TestARecordThatIsHeldDoesNotStopItsPartition(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: []string{sharedBroker(t).Address}})
@@ -212,7 +212,7 @@ func TestConnectionsDoNotGrowWithTheLogs(t *testing.T) {
 	}
 	working.Wait()
 	const (
-		short   = 2 * 4 // to the configured address, and to the same broker once it is known
+		short   = 2 * 4 // pools for the bootstrap address and for the same broker's discovered address
 		produce = 2
 		fetch   = 6
 		own     = 2 // the catalog and the fleet topic
@@ -223,8 +223,8 @@ func TestConnectionsDoNotGrowWithTheLogs(t *testing.T) {
 	}
 }
 
-// A process that is started again under the same name takes over from the killed one at once.
-// If it waited for AckWait, which is an hour here, the test would fail.
+// A process that restarts under the same Instance name takes over from its killed predecessor at once. If it waited for AckWait,
+// five minutes here, the test would fail.
 func TestTheNextLifeOfAnInstanceTakesOverAtOnce(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address
@@ -243,11 +243,10 @@ func TestTheNextLifeOfAnInstanceTakesOverAtOnce(t *testing.T) {
 	if d := receive(t, sub); string(d.Data) != "1" || !d.Redelivered {
 		t.Errorf("received %q, redelivered %v", d.Data, d.Redelivered)
 	}
-	p.Mend() // or closing the first one would wait for the broker
+	p.Mend() // otherwise closing the first backend would wait for the broker
 }
 
-// Two processes share a group under load; one is cut off for good. Nothing is
-// lost, and nothing that it had acked in time is lost either.
+// Two processes share a group under load, and one is disconnected for good. No record may be lost, nor any ack sent in time.
 func TestAKilledProcessUnderLoadLosesNothing(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address
@@ -396,8 +395,7 @@ func TestABrokerKilledUnderLoadLosesNothingItAccepted(t *testing.T) {
 	receiving.Wait()
 }
 
-// Without committed positions a group begins where it was made, and not at the present end of
-// the log.
+// Without committed positions, a group must start at the offsets where it was created, not at the current end of the log.
 func TestForgottenPositionsDoNotSkipRecords(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address

@@ -15,12 +15,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// patience bounds what must happen.
-const patience = time.Minute
+// testTimeout is how long a test waits for something that must happen.
+const testTimeout = time.Minute
 
 func ctxOf(t testing.TB) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -33,7 +33,7 @@ func sharedBroker(t testing.TB) *kafkabroker.TestBroker {
 
 func newPrefix() string { return "t-" + strings.ToLower(rand.Text()[:12]) }
 
-// connectTo is a connection that is closed with the test.
+// connectTo opens a Backend that is closed when the test ends.
 func connectTo(t testing.TB, c Config) *Backend {
 	t.Helper()
 	if c.AckWait == 0 {
@@ -105,12 +105,12 @@ func receive(t testing.TB, s backend.Subscription) *backend.Delivery {
 	return d
 }
 
-// settledAll returns an error for as long as the group has records to settle.
+// settledAll returns a check that fails while the group has unacked records.
 func settledAll(t testing.TB, b *Backend, log, group string) func() error {
 	return unsettled(t, b, log, group, 0)
 }
 
-// unsettled returns an error unless the group has so many records to settle.
+// unsettled returns a check that fails unless the group has exactly want unacked records.
 func unsettled(t testing.TB, b *Backend, log, group string, want int) func() error {
 	return func() error {
 		lag, err := b.Lag(ctxOf(t), log, group)
@@ -121,7 +121,7 @@ func unsettled(t testing.TB, b *Backend, log, group string, want int) func() err
 	}
 }
 
-// topicNamed is the topic of a log.
+// topicNamed returns the name of a log's topic.
 func topicNamed(t testing.TB, b *Backend, log string) string {
 	t.Helper()
 	e, err := b.catalog.find(ctxOf(t), log)
@@ -129,7 +129,7 @@ func topicNamed(t testing.TB, b *Backend, log string) string {
 	return e.Topic
 }
 
-// client returns a client of another library, as other programs use.
+// client returns a franz-go client, which plays the part of another program.
 func client(t testing.TB, address string, o ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	c, err := kgo.NewClient(append(o, kgo.SeedBrokers(address))...)

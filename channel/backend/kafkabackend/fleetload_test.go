@@ -14,85 +14,81 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capacity"
 )
 
-// seedOfLoad repeats one history of the tests in this file.
+// seedOfLoad is the environment variable that sets the random seed of the tests in this file.
 const seedOfLoad = "LOAD_SEED"
 
-// fleet is a whole installation in simulated time: dispatchers and brokers in zones, and flows that get
-// events all the time.
+// fleet simulates a whole installation in virtual time: dispatchers and brokers in zones, and flows under constant load.
 //
-// Real are who leads which log (rank), how processes find out who is gone and hand over (membership and
-// role, for some groups that stand for all), and the number of dispatchers (capacity.Plan, scaling).
-// Modelled are events, as a stream that takes processor time by what was measured, and brokers: one that
-// dies takes its partitions away until another leads them. Processes talk once in each beat, so that what
-// takes them milliseconds takes seconds here.
+// It runs the real code for leader choice (rank), for failure detection and handover (membership and role, on a sample of the
+// groups), and for scaling (capacity.Plan). Events are modelled as a stream with a measured CPU cost. A dead broker's partitions
+// are unavailable until another broker leads them. Messages are exchanged once per heartbeat, so steps that really take
+// milliseconds take seconds here.
 type fleet struct {
 	t    *testing.T
 	rnd  *rand.Rand
 	plan *capacity.Plan
-	// micros of processor time are what an event takes, and resting the cores that a dispatcher uses while
-	// nothing comes.
+	// micros is the CPU time per event, in microseconds. resting is the number of cores that an idle dispatcher uses.
 	micros, resting float64
 
-	// The fleet topic, as one process that has read all of it sees it: all that have agree with it.
+	// topic is the membership state after reading the whole fleet topic. It is the same in every up-to-date process.
 	topic  *membership
 	offset int64
-	beat   int // since the beginning
+	beat   int // heartbeats since the start of the simulation
 	says   []message
 	seq    uint64
-	all    []*dispatcher // also those that are gone
+	all    []*dispatcher // includes dispatchers that have stopped
 	roles  map[string]map[string]*role
-	due    []func() // of the next beat
+	due    []func() // actions to run at the next heartbeat
 
 	flows  []flow
 	nodes  []node
 	moving []int // flows that wait for their next leader to begin
 	ended  float64
-	worst  time.Duration // that nothing of a flow was delivered
+	worst  time.Duration // longest time that any flow delivered nothing
 }
 
-// dispatcher is a process.
+// dispatcher is a simulated dispatcher process.
 type dispatcher struct {
 	id      string
 	zone    int
-	up      bool // it runs
-	cutOff  int  // until this beat it does not reach the brokers
-	entered bool // it may lead, as all know
+	up      bool // the process is running
+	cutOff  int  // heartbeat number until which the brokers are unreachable
+	entered bool // the process has entered the groups and may lead them
 	leaving bool
 	seq     uint64
 	says    []message
 	used    float64 // core seconds, since the last sample
-	ended   float64 // events
+	ended   float64 // events processed
 }
 
-// flow is the channel that its events enter.
+// flow is a simulated flow, reduced to its entry channel.
 type flow struct {
 	name    string
-	rate    float64 // events a second
+	rate    float64 // events per second
 	waiting float64
-	leader  *dispatcher // nil: nobody
-	rank    uint64      // the leader's
-	begins  bool        // the leader has yet to hear of the others
-	last    int         // the beat in which events were delivered last
-	at      int         // the broker that leads its partition
-	back    int         // from this beat on it does
+	leader  *dispatcher // nil while there is no leader
+	rank    uint64      // the leader's rank
+	begins  bool        // the new leader is still waiting for the other members
+	last    int         // heartbeat number of the last delivery
+	at      int         // index of the broker that leads the flow's partition
+	back    int         // heartbeat number at which the partition is available again
 }
 
-// node is a broker.
+// node is a simulated broker.
 type node struct {
 	zone int
 	up   bool
 }
 
 const (
-	beatOfFleet = 6 * time.Second / beatsPerAckWait // AckWait as it comes
-	// electionTakes is after how long another broker leads the partitions of one that died:
-	// broker.session.timeout.ms as it comes.
+	beatOfFleet = 6 * time.Second / beatsPerAckWait // the heartbeat interval at the default AckWait
+	// electionTakes is how long a dead broker's partitions have no leader. It is the default of broker.session.timeout.ms.
 	electionTakes = 9 * time.Second
 	// failOver is how long a flow may stand still when a dispatcher or a broker dies.
 	failOver = 15 * time.Second
 )
 
-// sampledGroups stand for those of all flows.
+// sampledGroups are the few groups whose handover is simulated in full, on behalf of all flows.
 var sampledGroups = func() (all []string) {
 	for i := range 16 {
 		all = append(all, fmt.Sprint("sampled-", i))
@@ -102,14 +98,14 @@ var sampledGroups = func() (all []string) {
 
 func beats(d time.Duration) int { return int(math.Ceil(float64(d) / float64(beatOfFleet))) }
 
-// newFleet has the dispatchers and brokers of a plan, or another number of dispatchers.
+// newFleet builds the fleet that the capacity plan proposes for l. number can override the count of dispatchers.
 func newFleet(t *testing.T, seed uint64, l capacity.Load, number int) *fleet {
 	t.Helper()
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	f := &fleet{t: t, rnd: rnd, roles: make(map[string]map[string]*role), flows: make([]flow, l.Channels/l.Steps)}
 	var sum float64
 	for i := range f.flows {
-		// Some get ten times as much as most do. Hotter ones would need partitions.
+		// The busiest flows get ten times the typical rate. Anything busier would need partitions.
 		f.flows[i] = flow{name: fmt.Sprint("flow-", i), rate: min(10, math.Exp(rnd.NormFloat64()))}
 		sum += f.flows[i].rate
 	}
@@ -144,7 +140,7 @@ func newFleet(t *testing.T, seed uint64, l capacity.Load, number int) *fleet {
 	for range number {
 		f.start()
 	}
-	for range 10 { // until they share the work
+	for range 10 { // let the dispatchers divide the work
 		f.step()
 	}
 	for i := range f.flows {
@@ -154,7 +150,7 @@ func newFleet(t *testing.T, seed uint64, l capacity.Load, number int) *fleet {
 	return f
 }
 
-// start has a new dispatcher, in the zone that has the fewest.
+// start adds a dispatcher to the zone that has the fewest.
 func (f *fleet) start() {
 	there := make([]int, f.plan.Load.Zones)
 	for _, d := range f.all {
@@ -167,7 +163,7 @@ func (f *fleet) start() {
 	f.join(d)
 }
 
-// join has it take part under a new identity.
+// join makes d join the fleet under a new identity.
 func (f *fleet) join(d *dispatcher) {
 	d.id = fmt.Sprint("dispatcher-", f.rnd.Uint64())
 	d.seq, d.entered = 0, false
@@ -179,13 +175,13 @@ func (f *fleet) join(d *dispatcher) {
 			f.act(g, d, r, r.enterOrExit(true))
 		}
 	}
-	f.due = append(f.due, func() { f.due = append(f.due, enter) }) // when all have announced their groups
+	f.due = append(f.due, func() { f.due = append(f.due, enter) }) // enter two heartbeats later, once all peers have announced their groups
 }
 
-// act does what localGroup.act does. What is said is heard with the next beat.
+// act mirrors localGroup.act. Messages arrive at the next heartbeat.
 func (f *fleet) act(g string, d *dispatcher, r *role, do duties) {
 	if do&doRetire != 0 {
-		f.due = append(f.due, func() { f.act(g, d, r, r.finished()) }) // the last commit
+		f.due = append(f.due, func() { f.act(g, d, r, r.finished()) }) // simulates the assigner's final commit
 	}
 	if do&doGreet != 0 {
 		f.due = append(f.due, func() {
@@ -217,12 +213,12 @@ func (f *fleet) find(id string) *dispatcher {
 	return f.all[i]
 }
 
-// left reports whether a dispatcher that is to end has handed over all that it had.
+// left reports whether a leaving dispatcher has handed over all its groups.
 func (f *fleet) left(d *dispatcher) bool {
 	return d.leaving && !slices.ContainsFunc(sampledGroups, func(g string) bool { return f.roles[g][d.id] != nil })
 }
 
-// leave has a dispatcher end in order, as when it is scaled away.
+// leave shuts a dispatcher down gracefully, as in a scale-down.
 func (f *fleet) leave(d *dispatcher) {
 	d.leaving = true
 	for _, g := range sampledGroups {
@@ -232,7 +228,7 @@ func (f *fleet) leave(d *dispatcher) {
 	}
 }
 
-// listener is told what the fleet topic says.
+// listener is the simulation's membershipListener.
 type listener struct{ f *fleet }
 
 func (l listener) sendLocked(m ...message) { l.f.says = append(l.f.says, m...) }
@@ -284,7 +280,7 @@ func (l listener) changed(g string, c change) {
 	}
 }
 
-// lead has a dispatcher lead a flow once it has heard of all others.
+// lead makes d the leader of flow i. Delivery resumes once the handover is complete.
 func (f *fleet) lead(i int, d *dispatcher, r uint64) {
 	w := &f.flows[i]
 	w.leader, w.rank = d, r
@@ -294,7 +290,7 @@ func (f *fleet) lead(i int, d *dispatcher, r uint64) {
 	}
 }
 
-// step is the time between two heartbeats.
+// step advances the simulation by one heartbeat interval.
 func (f *fleet) step() {
 	f.beat++
 	f.topic.clock += beatOfFleet.Milliseconds()
@@ -305,7 +301,7 @@ func (f *fleet) step() {
 	}
 	for _, d := range f.all {
 		if d.up && d.cutOff == f.beat {
-			f.join(d) // it reads that it was expelled
+			f.join(d) // the dispatcher learns of its expulsion and rejoins
 		}
 		if d.up && f.beat >= d.cutOff {
 			d.seq++
@@ -326,7 +322,7 @@ func (f *fleet) store(from string, seq uint64, m []message) {
 	f.topic.apply(f.offset, f.topic.clock, &envelope{From: from, Seq: seq, Messages: m})
 }
 
-// begin has flows go on under new leaders once the sampled groups do.
+// begin resumes the flows that changed leader, once all sampled groups have completed their handover.
 func (f *fleet) begin() {
 	for _, roles := range f.roles {
 		for _, r := range roles {
@@ -346,8 +342,8 @@ func (f *fleet) works(w *flow) bool {
 	return w.leader != nil && !w.begins && w.leader.up && f.beat >= w.leader.cutOff && f.beat >= w.back
 }
 
-// deliver has events come, and dispatchers work for the time of a beat. A leader hands on what it has no
-// time for.
+// deliver simulates the arrival and processing of events for one heartbeat interval. An overloaded leader passes its excess to
+// other dispatchers.
 func (f *fleet) deliver() {
 	seconds := beatOfFleet.Seconds()
 	most := (float64(f.plan.Load.Cores) - f.resting) * 1e6 / f.micros * seconds
@@ -369,7 +365,7 @@ func (f *fleet) deliver() {
 			total += min(most, wanted[d])
 		}
 	}
-	given := 0.0 // the part of what is too much that others take
+	given := 0.0 // fraction of the excess load that other dispatchers take over
 	if over > 0 {
 		given = min(1, spare/over)
 	}
@@ -404,7 +400,7 @@ func (f *fleet) deliver() {
 	}
 }
 
-// behind is how much work waits, in time.
+// behind returns the backlog, expressed as the time in which that many events arrive.
 func (f *fleet) behind() time.Duration {
 	var waiting float64
 	for i := range f.flows {
@@ -413,7 +409,7 @@ func (f *fleet) behind() time.Duration {
 	return time.Duration(waiting / f.plan.Load.Events * float64(time.Second))
 }
 
-// run lets time pass.
+// run advances the simulation by d.
 func (f *fleet) run(d time.Duration) {
 	for range beats(d) {
 		f.step()
@@ -425,7 +421,7 @@ func (f *fleet) any() *dispatcher {
 	return up[f.rnd.IntN(len(up))]
 }
 
-// kill ends brokers, or has them come back.
+// kill stops the selected brokers, or restarts them if up is true.
 func (f *fleet) kill(up bool, which func(i int, n node) bool) {
 	for i := range f.nodes {
 		if which(i, f.nodes[i]) {
@@ -442,7 +438,7 @@ func (f *fleet) kill(up bool, which func(i int, n node) bool) {
 	}
 }
 
-// trouble is something that happens to a fleet, and how it ends.
+// troubles lists the failures to inject into a fleet, each with its recovery.
 var troubles = []struct {
 	name string
 	do   func(f *fleet) (end func())
@@ -483,7 +479,7 @@ var troubles = []struct {
 	}},
 }
 
-// largeLoad is that of the largest fleet that is simulated; a part of it is quick.
+// largeLoad returns the largest simulated load, divided by part to make tests faster.
 func largeLoad(part int) capacity.Load {
 	return capacity.Load{
 		Events: 1_000_000 / float64(part), Channels: 100_000 / part, Size: 1 << 10, Steps: 5, Mode: capacity.Always, Broker: capacity.Kafka,
@@ -509,8 +505,7 @@ func seedsOfLoad(t *testing.T) []uint64 {
 	return seeds
 }
 
-// The fleet that "sidestep capacity" proposes carries its load, whatever happens to it; one that is a
-// third as large does not.
+// The fleet that "sidestep capacity" proposes must keep up with its load through every failure. A third of it must not.
 func TestAFleetOfTheCalculatedSizeCarriesItsLoad(t *testing.T) {
 	t.Parallel()
 	part := 10
@@ -546,13 +541,12 @@ func TestAFleetOfTheCalculatedSizeCarriesItsLoad(t *testing.T) {
 	}
 }
 
-// A fleet that begins with two dispatchers gets as many as the calculator says that it needs, and those
-// leave again at night.
+// A fleet of two dispatchers must scale up to the calculated size, and back down when the load drops.
 func TestAFleetScalesToTheCalculatedSize(t *testing.T) {
 	t.Parallel()
 	for _, seed := range seedsOfLoad(t) {
 		l := largeLoad(20)
-		l.Cores = 1 // of which the policy uses as much as the plan
+		l.Cores = 1 // with one core, the scaling policy and the plan target the same CPU use
 		f := newFleet(t, seed, l, 2)
 		need := int(math.Ceil(f.plan.Dispatchers.Busy / capacity.Busy))
 		limits := capacity.Limits{Min: 2, Max: 10 * need}

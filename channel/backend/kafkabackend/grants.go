@@ -8,12 +8,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// grantReader reads the records that a leader in another process has given to a member.
+// grantReader fetches the records that a group leader in another process has assigned (granted) to a local member.
 type grantReader struct {
 	m       *member
 	reader  *transport.PartitionReader
 	fetcher *transport.Fetcher
-	waiting []int64 // offsets, in order
+	waiting []int64 // sorted offsets still to fetch
 	again   map[int64]bool
 	looking bool
 	stopped bool
@@ -27,7 +27,7 @@ type fetchDemand struct {
 	max    int32
 }
 
-// grant adds records for the member to read and hold.
+// grant starts fetching the records that the group's leader has assigned to this member.
 func (m *member) grant(p int32, offsets []int64, again bool) {
 	r := m.readers[p]
 	if r == nil {
@@ -68,7 +68,7 @@ func (r *grantReader) update() {
 	}
 }
 
-// findLeader finds the partition's leader.
+// findLeader looks up the partition's leader in the background, and then fetches from that broker.
 func (r *grantReader) findLeader() {
 	if r.looking {
 		return
@@ -142,8 +142,8 @@ func (r *grantReader) take(f *transport.Fetched, offset int64) {
 	r.update()
 }
 
-// outOfRange gives up the granted records that the broker has removed, and reads on. It asks where the partition
-// begins, as a refusal does not say that.
+// outOfRange skips the granted records that the broker has deleted, and resumes fetching. It queries the partition's start
+// offset, because the fetch error does not include it.
 func (r *grantReader) outOfRange() {
 	r.looking = true
 	g, p := r.m.group, r.reader.Partition
@@ -163,7 +163,7 @@ func (r *grantReader) outOfRange() {
 	})
 }
 
-// expire acks granted records before an offset, which the broker has removed.
+// expire acks the granted records below the given offset and reports them as lost, because the broker has deleted them.
 func (r *grantReader) expire(before int64) {
 	for len(r.waiting) > 0 && r.waiting[0] < before {
 		p := recordID{r.reader.Index, r.waiting[0]}

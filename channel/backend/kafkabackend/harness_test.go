@@ -22,7 +22,7 @@ const testAckWait = 2 * time.Second
 // own, as a broker takes longer to restart the more topics it has.
 func TestBroker(t *testing.T) { backendtest.Run(t, newBroker) }
 
-// TestPartitions is that for partitions of logs.
+// TestPartitions is like TestBroker, but runs the suite on partitions of logs.
 func TestPartitions(t *testing.T) {
 	if !long() {
 		t.Skip("SIDESTEP_LONG=1 runs the suite for them, too")
@@ -45,8 +45,7 @@ func newBroker(t testing.TB) backendtest.Harness {
 	return h
 }
 
-// newHarness connects to a broker through proxies. Each test is an installation
-// of its own, with a prefix of its own: the broker is as good as empty.
+// newHarness connects to a broker through proxies. Each test has its own topic prefix, so the broker looks empty to it.
 func newHarness(address string) backendtest.Harness {
 	var proxies sync.Map // backend.Backend -> *brokertest.Proxy
 	var prefixes sync.Map
@@ -79,13 +78,12 @@ func newHarness(address string) backendtest.Harness {
 // long reports whether tests that take minutes should run.
 func long() bool { return os.Getenv("SIDESTEP_LONG") == "1" }
 
-// through has connections made to the proxy, whatever address the brokers say
-// that they have.
+// through returns a dial function that always connects to the proxy, whatever address the brokers advertise.
 func through(p *brokertest.Proxy) func(context.Context, string, string) (net.Conn, error) {
 	return to(p.Address())
 }
 
-// to has connections made to one address.
+// to returns a dial function that always connects to address.
 func to(address string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {
 		var d net.Dialer

@@ -14,8 +14,8 @@ type recordID struct {
 	offset    int64
 }
 
-// localGroup is this process's part of a group: its members, and the assigner if it leads. Its lock
-// is taken after peers' lock and before a fetcher's.
+// localGroup is this process's state for one group: its local members and, if it leads the group, the assigner. The lock order is
+// peers.mu, localGroup.mu, then the fetcher's lock.
 type localGroup struct {
 	b     *Backend
 	log   *logEntry
@@ -26,8 +26,8 @@ type localGroup struct {
 	members  []*member
 	assigner *assigner    // nil unless this process leads the group
 	err      error        // why the group has ended
-	exited   chan error   // answered when our exit is stored
-	leaving  []chan error // answered when all our former assigners have made their last commit
+	exited   chan error   // notified when our exit message is stored
+	leaving  []chan error // notified when all retired assigners have made their final commit
 
 	// The messages that flush will send.
 	acks    map[uint64]map[int32][]int64
@@ -35,22 +35,21 @@ type localGroup struct {
 	confirm int64 // acks up to this offset of the fleet topic are committed
 	queued  bool
 
-	// Acks that were sent to a leader in another process, until it confirms that it has
-	// committed them. They are sent again to the next leader, as the former one may have died
-	// before it had.
+	// unconfirmed holds acks sent to a leader in another process, until that leader confirms their commit. They are resent to a
+	// new leader, because the old one may have died before committing them.
 	unconfirmed []unconfirmed
-	said        uint64       // how many acks were sent
-	waiting     []chan error // answered when no acks are unconfirmed
+	acksSent    uint64       // number of ack messages sent
+	waiting     []chan error // notified when all acks are confirmed
 }
 
 type unconfirmed struct {
 	nr      uint64 // a new number each time the ack is sent
 	member  uint64
 	offsets map[int32][]int64
-	at      int64 // its offset in the fleet topic; -1 while it is not read back
+	at      int64 // the ack's offset in the fleet topic, or -1 until we have read it back
 }
 
-// enroll adds a member. The lock of peers is held.
+// enroll adds a member. The caller must hold peers.mu.
 func (g *localGroup) enroll(m *member) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -68,8 +67,7 @@ func (g *localGroup) enroll(m *member) error {
 	return nil
 }
 
-// act carries out duties, and then enters or exits the group if that is due. Both locks are
-// held.
+// act performs the given duties, and then enters or exits the group if necessary. The caller must hold peers.mu and g.mu.
 func (g *localGroup) act(do duties) {
 	ps := g.b.peers
 	if do&doRetire != 0 {
@@ -105,8 +103,7 @@ func (g *localGroup) act(do duties) {
 	}
 }
 
-// wanted reports whether this process has a reason to be a member of the group: a subscription,
-// or acks that still have to reach the committed position.
+// wanted reports whether this process needs to be in the group, because it has a subscription or uncommitted acks.
 func (g *localGroup) wanted() bool {
 	switch {
 	case g.err != nil:
@@ -116,47 +113,46 @@ func (g *localGroup) wanted() bool {
 	case g.role.status == out:
 		return false
 	}
-	if g.assigner != nil { // an assigner that has begun commits its acks, regardless of the next leader
+	if g.assigner != nil { // an active assigner commits its acks itself, even after a change of leader
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
 	return len(g.unconfirmed) > 0 || len(g.acks) > 0
 }
 
-// removeIfIdle removes the group from peers when nothing is left to do. Both locks are held.
+// removeIfIdle removes the group from peers when nothing is left to do. The caller must hold peers.mu and g.mu.
 func (g *localGroup) removeIfIdle() {
 	if g.role.status == out && g.role.uncommitted == 0 && (len(g.members) == 0 || g.err != nil) && g.b.peers.groups[g.entry.ID] == g {
 		delete(g.b.peers.groups, g.entry.ID)
 	}
 }
 
-// review acts on changes that do not come from the fleet topic. The lock of peers is held.
+// review enters or exits the group after a local state change. The caller must hold peers.mu.
 func (g *localGroup) review() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.act(0)
 }
 
-// declared is role.declared. The lock of peers is held.
+// declared calls role.declared under g.mu. The caller must hold peers.mu.
 func (g *localGroup) declared() (member, mayLead bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.role.declared()
 }
 
-// countBeat is role.countBeat. The lock of peers is held.
+// countBeat calls role.countBeat under g.mu. The caller must hold peers.mu.
 func (g *localGroup) countBeat() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.role.countBeat()
 }
 
-// hello returns the message that tells the leader of the given members, or of all if none is given,
-// and of the records that they hold.
+// hello builds the message that reports members and their unacked records to the leader. By default it reports all members.
 func (g *localGroup) hello(members ...*member) message {
 	h := message{Kind: msgHello, Group: g.entry.ID}
 	if len(members) == 0 {
 		members = g.members
-		h.Again = true // these are all members, as the leader waits for
+		h.Again = true // marks the complete list, which a new leader waits for
 	}
 	for _, m := range members {
 		h.Members = append(h.Members, memberReport{ID: m.id, Window: m.window, Held: m.report()})
@@ -164,7 +160,7 @@ func (g *localGroup) hello(members ...*member) message {
 	return h
 }
 
-// reset is called when this process was expelled. The lock of peers is held.
+// reset discards the group's state after this process was expelled. The caller must hold peers.mu.
 func (g *localGroup) reset() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -172,21 +168,21 @@ func (g *localGroup) reset() {
 		g.assigner.abandon()
 		g.assigner = nil
 	}
-	if g.exited != nil && g.role.status != exiting { // else the exit that is under way answers it
+	if g.exited != nil && g.role.status != exiting { // when exiting, the exit message in flight notifies g.exited
 		g.exited <- backend.ErrUnavailable
 	}
 	g.exited = nil
 	g.role.reset(g.b.peers.membership.me)
 	g.acks, g.grants, g.unconfirmed = nil, nil, nil
-	g.settled()
+	g.wakeAckWaiters()
 	for _, m := range g.members {
-		m.void()
+		m.dropRecords()
 	}
 	g.removeIfIdle()
 }
 
-// settled answers the callers that wait for acks to be committed, once all are.
-func (g *localGroup) settled() {
+// wakeAckWaiters notifies the channels in g.waiting if all acks are committed.
+func (g *localGroup) wakeAckWaiters() {
 	if len(g.unconfirmed) > 0 || len(g.acks) > 0 {
 		return
 	}
@@ -201,12 +197,12 @@ func (g *localGroup) retire() {
 	a := g.assigner
 	g.assigner, g.grants = nil, nil
 	if a.stage == expecting || a.stage == loading {
-		// It never began, so the next leader has to be told of the acks that came early.
+		// The assigner never became active, so pass the acks that it collected on to the next leader.
 		if len(a.early) > 0 {
 			g.acks = map[uint64]map[int32][]int64{0: byPartition(a.early)}
 		}
 		g.waiting = append(g.waiting, a.takeWaiters()...)
-		g.settled()
+		g.wakeAckWaiters()
 	}
 	a.retire()
 	me := g.role.me
@@ -217,7 +213,7 @@ func (g *localGroup) retire() {
 	})
 }
 
-// finished is called after the last commit of one of our former assigners.
+// finished is called when a retired assigner has made its final commit.
 func (g *localGroup) finished() {
 	g.b.peers.mu.Lock()
 	defer g.b.peers.mu.Unlock()
@@ -234,7 +230,7 @@ func (g *localGroup) finished() {
 	g.removeIfIdle()
 }
 
-// change is called when a peer has entered, resigned or exited. The lock of peers is held.
+// change is called when a peer has entered, resigned or exited. The caller must hold peers.mu.
 func (g *localGroup) change(c *change) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -242,15 +238,15 @@ func (g *localGroup) change(c *change) {
 		g.assigner.peerGone(c.exited)
 	}
 	do := g.role.change(c)
-	if g.role.status == out { // the rest concerned other leaders' grants, which ended with our exit
+	if g.role.status == out { // any remaining acks are for grants that our exit has cancelled
 		g.acks, g.unconfirmed, g.exited = nil, nil, nil
-		g.settled()
+		g.wakeAckWaiters()
 	}
 	g.act(do)
 	g.removeIfIdle()
 }
 
-// receive processes a message about the group. The lock of peers is held.
+// receive processes a message about the group. The caller must hold peers.mu.
 func (g *localGroup) receive(from string, m *message) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -271,7 +267,7 @@ func (g *localGroup) receive(from string, m *message) {
 	case m.Kind == msgConfirm:
 		if from == g.role.leader && from != me {
 			g.unconfirmed = slices.DeleteFunc(g.unconfirmed, func(u unconfirmed) bool { return u.at >= 0 && u.at <= m.Upto })
-			g.settled()
+			g.wakeAckWaiters()
 			g.act(0)
 		}
 	case a == nil || from == me:
@@ -287,7 +283,7 @@ func (g *localGroup) receive(from string, m *message) {
 	}
 }
 
-// granted passes on records that a leader in another process gives to one of our members.
+// granted passes a remote leader's grant message to the local member that it addresses.
 func (g *localGroup) granted(m *message) {
 	for _, to := range g.members {
 		if to.id == m.Member {
@@ -299,7 +295,7 @@ func (g *localGroup) granted(m *message) {
 	}
 }
 
-// ack settles a record that one of our members held. g.mu is held.
+// ack passes a local member's ack to the group's leader. The caller must hold g.mu.
 func (g *localGroup) ack(m *member, p recordID) {
 	if g.assigner != nil {
 		g.assigner.ackLocal(p)
@@ -315,7 +311,7 @@ func (g *localGroup) ack(m *member, p recordID) {
 	g.queueFlush()
 }
 
-// queueFlush runs flush soon.
+// queueFlush schedules a call of flush, unless one is pending.
 func (g *localGroup) queueFlush() {
 	if !g.queued {
 		g.queued = true
@@ -342,18 +338,18 @@ func (g *localGroup) flush() {
 	g.confirm = 0
 }
 
-// flushAcks must come before any other message to a leader, so that no ack follows a hello that
-// no longer lists its record. Both locks are held.
+// flushAcks sends the collected acks. It must precede any other message to a leader, so that an ack never follows a hello that no
+// longer lists its record. The caller must hold peers.mu and g.mu.
 func (g *localGroup) flushAcks() {
 	for id, offsets := range g.acks {
-		g.sayAck(unconfirmed{member: id, offsets: offsets})
+		g.sendAck(unconfirmed{member: id, offsets: offsets})
 	}
 	g.acks = nil
 }
 
-func (g *localGroup) sayAck(u unconfirmed) {
-	g.said++
-	u.nr, u.at = g.said, -1
+func (g *localGroup) sendAck(u unconfirmed) {
+	g.acksSent++
+	u.nr, u.at = g.acksSent, -1
 	g.b.peers.sendLocked(message{Kind: msgAck, Group: g.entry.ID, Nr: u.nr, Member: u.member, Offsets: u.offsets})
 	g.unconfirmed = append(g.unconfirmed, u)
 }
@@ -364,15 +360,15 @@ func (g *localGroup) repeatAcks() {
 	all := g.unconfirmed
 	g.unconfirmed = nil
 	for _, u := range all {
-		if u.at < 0 { // still on its way: the new leader will read it
+		if u.at < 0 { // the ack is still in flight, so the new leader will read it
 			g.unconfirmed = append(g.unconfirmed, u)
 		} else {
-			g.sayAck(u)
+			g.sendAck(u)
 		}
 	}
 }
 
-// keepAcks takes over unconfirmed acks when this process itself has become the leader.
+// keepAcks moves the unconfirmed acks to the local assigner when this process becomes the leader.
 func (g *localGroup) keepAcks() {
 	for _, u := range g.unconfirmed {
 		g.assigner.early = appendRecordIDs(g.assigner.early, u.offsets)
@@ -402,9 +398,9 @@ func appendRecordIDs(to []recordID, offsets map[int32][]int64) []recordID {
 	return to
 }
 
-// withdraw removes a member, and leaves the group if it was the last one. The channels that it
-// returns are answered when the other processes know, and when the member's acks are committed.
-func (g *localGroup) withdraw(m *member) (told []chan error) {
+// withdraw removes a member, and leaves the group if it was the last one. The returned channels signal when the other processes
+// have been notified and the member's acks are committed.
+func (g *localGroup) withdraw(m *member) (pending []chan error) {
 	ps := g.b.peers
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -417,7 +413,7 @@ func (g *localGroup) withdraw(m *member) (told []chan error) {
 	g.members = slices.Delete(g.members, i, i+1)
 	wait := func() chan error {
 		w := make(chan error, 1)
-		told = append(told, w)
+		pending = append(pending, w)
 		return w
 	}
 	if a := g.assigner; a != nil {
@@ -437,16 +433,16 @@ func (g *localGroup) withdraw(m *member) (told []chan error) {
 	if g.role.uncommitted > 0 { // a former assigner may have yet to commit the member's acks
 		g.leaving = append(g.leaving, wait())
 	}
-	m.void()
+	m.dropRecords()
 	before := g.role.status
 	if g.act(0); g.exited != nil && g.role.status != before {
-		told = append(told, g.exited)
+		pending = append(pending, g.exited)
 	}
 	g.removeIfIdle()
-	return told
+	return pending
 }
 
-// end ends the group's subscriptions, because it does not exist any more.
+// end fails all subscriptions of a group that no longer exists.
 func (g *localGroup) end(why error) {
 	ps := g.b.peers
 	ps.mu.Lock()
@@ -462,11 +458,11 @@ func (g *localGroup) end(why error) {
 		a.abandon()
 	}
 	for _, m := range members {
-		m.void()
+		m.dropRecords()
 		m.fail(g.err)
 	}
 	g.acks, g.unconfirmed = nil, nil
-	g.settled()
+	g.wakeAckWaiters()
 	g.act(0)
 	g.removeIfIdle()
 }

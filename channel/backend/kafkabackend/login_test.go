@@ -26,7 +26,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// unsigned returns a token that the test broker accepts for a time.
+// unsigned returns an unsigned token with the given lifetime, which the test broker accepts.
 func unsigned(lifetime time.Duration) string {
 	part := func(v any) string {
 		b, _ := json.Marshal(v)
@@ -50,15 +50,14 @@ func tokenServer(t *testing.T, lifetime time.Duration) (address string, given *a
 			return
 		}
 		given.Add(1)
-		const spare = 6 * time.Second // a token's end is cut to whole seconds, and a busy machine is late
+		const spare = 6 * time.Second // margin for expiry times rounded down to seconds, and for a slow machine
 		fmt.Fprintf(w, `{"access_token":%q,"expires_in":%d}`, unsigned(lifetime+spare), int(lifetime.Seconds()))
 	}))
 	t.Cleanup(s.Close)
 	return s.URL, given
 }
 
-// The broker closes a connection when its token expires. A new one must have taken its place by
-// then.
+// The broker closes a connection when its token expires, so the client must reconnect with a new token before then.
 func TestTokensAreRenewedWhileEventsFlow(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts a broker of its own")
@@ -107,7 +106,7 @@ func TestTokensAreRenewedWhileEventsFlow(t *testing.T) {
 	}
 }
 
-// A token that is revoked before its time is replaced at once.
+// A token that is revoked before it expires is replaced at once.
 func TestARevokedTokenIsReplaced(t *testing.T) {
 	t.Parallel()
 	var given, revoked atomic.Int64
@@ -154,10 +153,10 @@ func TestARevokedTokenIsReplaced(t *testing.T) {
 	}
 }
 
-// saslGate has clients log in by the rule of a service, and passes all else on to a broker.
+// saslGate is a proxy that handles SASL logins as a hosted service would, and forwards all other requests to a broker.
 type saslGate struct {
 	mechanism string
-	// check answers what a client sends; an error refuses it.
+	// check returns the response to a client's SASL message, or an error to reject the login.
 	check func(said []byte) (answer []byte, err error)
 	to    string
 }
@@ -209,7 +208,7 @@ func (g *saslGate) serve(c net.Conn) {
 		case int16(kmsg.SASLHandshake), int16(kmsg.SASLAuthenticate):
 			answer, in = g.answer(key, frame)
 		default:
-			return // not before it has logged in
+			return // other requests are not allowed before the login
 		}
 		said := answer.AppendTo(append([]byte{0, 0, 0, 0}, frame[4:8]...))
 		binary.BigEndian.PutUint32(said, uint32(len(said)-4))
@@ -279,7 +278,7 @@ func mskSigned(said []byte, key, secret, region string) error {
 }
 
 func TestLoginsToAmazonMSKAreSigned(t *testing.T) {
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true") // and nothing of this machine's
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true") // ignore any AWS credentials of this machine
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_CONFIG_FILE", file(t, ""))
 	gate := &saslGate{mechanism: "AWS_MSK_IAM", to: startFake(t, 1).ListenAddrs()[0], check: func(said []byte) ([]byte, error) {

@@ -9,10 +9,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A broker can come back without its files, or somebody can delete topics. Then Sidestep's own topics
-// are made anew at once, and a log when EnsureLog is called for it:
+// A broker can restart without its data, or somebody can delete topics. Sidestep's own topics are then recreated at once, and
+// each log at its next EnsureLog:
 //
-//	catalog is missing       any process that reads it makes it anew
+//	catalog is missing       any process that reads it recreates it
 //	catalog was replaced     all known logs are forgotten, and all groups end
 //	log is not in catalog    ErrLost, until EnsureLog has made the log
 //	catalog lost records     all known logs are kept, and written back: see purged.go
@@ -21,7 +21,7 @@ import (
 
 var errLost = fmt.Errorf("the broker has lost it: %w", backend.ErrLost)
 
-// remakeOwnTopics makes Sidestep's own topics where they are missing.
+// remakeOwnTopics recreates the catalog and fleet topics if they are missing.
 func (b *Backend) remakeOwnTopics() {
 	ctx, cancel := context.WithTimeout(b.life, b.config.RequestTimeout)
 	defer cancel()
@@ -30,22 +30,21 @@ func (b *Backend) remakeOwnTopics() {
 	}
 }
 
-// catalogReplaced is called when another topic has taken the place of the catalog that was read.
+// catalogReplaced is called when the catalog topic was deleted and recreated.
 func (b *Backend) catalogReplaced() {
 	logs, groups := b.catalog.forgetAll()
-	b.catalog.tell()
+	b.catalog.wakeWaiters()
 	b.config.Logger.Error("kafka: the broker has lost the logs, with all events in them that were not delivered; they are made anew", "logs", logs)
 	b.endGroups(groups, errLost)
 }
 
-// forgetAll forgets all logs of the catalog, and notes their names as lost. It returns how many logs there
-// were, and the ids of their groups.
+// forgetAll clears the local copy of the catalog and marks all logs as lost. It returns their number and their groups' IDs.
 func (k *catalog) forgetAll() (logs int, groups []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	ids := make(map[string]bool)
 	for name := range k.logs {
-		if e, ok := k.holds(name); ok {
+		if e, ok := k.lookupLocked(name); ok {
 			logs++
 			k.lost[name] = true
 			k.groupIDs(ids, e)
@@ -63,9 +62,9 @@ func (k *catalog) forgetAll() (logs int, groups []string) {
 	return logs, slices.Collect(maps.Keys(ids))
 }
 
-// keepAll forgets at which offsets logs and groups were deleted. After the catalog has lost records, new
-// claims have lower offsets, and would be taken for deleted.
-func (k *catalog) keepAll() {
+// forgetDeletions forgets the offsets at which logs and groups were deleted. A truncated catalog topic reuses offsets, so new
+// claims would otherwise seem to precede those deletions.
+func (k *catalog) forgetDeletions() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.truncated = true
@@ -98,14 +97,14 @@ func (k *catalog) deletedMeanwhile(log string) error {
 	return errDeleted
 }
 
-// isLost reports whether a log was lost, and this process has not yet made it anew.
+// isLost reports whether the broker has lost a log that this process has not recreated yet.
 func (k *catalog) isLost(name string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.lost[name]
 }
 
-// unlessLost returns the error of do, or ErrLost if the log has to be made anew before or after it.
+// unlessLost calls do and returns its error. It returns ErrLost instead if the log is marked as lost before or after the call.
 func (k *catalog) unlessLost(name string, do func() error) error {
 	if k.isLost(name) {
 		return lostLog(name)
@@ -117,16 +116,16 @@ func (k *catalog) unlessLost(name string, do func() error) error {
 	return err
 }
 
-// found notes that a lost log exists again, unless it was lost once more.
+// found clears the lost flag of a recreated log, unless the log has been lost again.
 func (k *catalog) found(e *logEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if now, ok := k.holds(string(e.Name)); ok && now.Incarnation == e.Incarnation {
+	if now, ok := k.lookupLocked(string(e.Name)); ok && now.Incarnation == e.Incarnation {
 		delete(k.lost, string(e.Name))
 	}
 }
 
-// deleted notes that a log was deleted, so that it is not made anew if it was lost.
+// deleted clears the lost flag of a deleted log, so that callers do not recreate it.
 func (k *catalog) deleted(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

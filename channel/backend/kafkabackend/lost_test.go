@@ -14,8 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Topics have no ids before Kafka 3.1, and with other programs that speak its protocol. backendtest has the
-// same test for topics with ids.
+// Kafka before 3.1 and some Kafka-compatible brokers have no topic IDs. backendtest covers the same case for brokers with IDs.
 func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 	t.Parallel()
 	address, empty := startEmptiable(t, kfake.MaxVersions(kversion.V2_7_0()))
@@ -46,7 +45,7 @@ func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 	}
 }
 
-// The logs may still have their records, so nothing that is known of the logs is forgotten.
+// When the catalog loses records, the logs' topics may be intact, so the process must keep what it knows about them.
 func TestACatalogThatLosesRecordsEndsNoSubscription(t *testing.T) {
 	t.Parallel()
 	fake := startFake(t, 1)
@@ -71,7 +70,7 @@ func TestACatalogThatLosesRecordsEndsNoSubscription(t *testing.T) {
 		close(said)
 		return answer, nil, true
 	})
-	_, _ = b.EnsureLog(ctxOf(t), backend.Log{Name: "test/other"}) // has the reader ask again
+	_, _ = b.EnsureLog(ctxOf(t), backend.Log{Name: "test/other"}) // makes the catalog's reader fetch again
 	<-said
 	await.For(t, "make another log", func() error {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: "test/other"})

@@ -17,17 +17,17 @@ type member struct {
 	buffer int
 
 	held    map[recordID]*hold
-	queue   []*hold // to be returned by Receive
-	bytes   int     // in queue
+	queue   []*hold // records that Receive has yet to return
+	bytes   int     // total size of the records in queue
 	readers map[int32]*grantReader
 	err     error
-	wake    chan struct{} // holds one signal: the queue is not empty, or err is set
-	resting func()        // the function that Rest was given, if it is to be called
+	wake    chan struct{} // signals that queue is not empty or err is set; capacity 1
+	resting func()        // pending wake callback from Rest, or nil
 	closing sync.Once
 	closed  chan struct{}
 }
 
-// hold is a record that a member has and has not acked. It is the Token of its delivery.
+// hold is an unacked record that is assigned to a member. It serves as Delivery.Token.
 type hold struct {
 	m *member
 	recordID
@@ -40,8 +40,8 @@ var (
 	_ backend.Leader = (*member)(nil)
 )
 
-// room returns how many more records the member may hold now.
-func (m *member) room() int {
+// capacity returns how many more records the member can accept now.
+func (m *member) capacity() int {
 	if m.bytes > 0 && m.bytes >= m.buffer {
 		return 0
 	}
@@ -73,8 +73,8 @@ func (m *member) signal() {
 	}
 }
 
-// void forgets all records that the member holds, because others get them now.
-func (m *member) void() {
+// dropRecords forgets the member's unacked records, which will be redelivered to other members.
+func (m *member) dropRecords() {
 	clear(m.held)
 	m.queue, m.bytes = nil, 0
 	for _, r := range m.readers {
@@ -128,8 +128,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester. It refuses while this process may have been expelled: Receive
-// knows how to wait for the end of that.
+// Rest implements backend.Rester. It returns false while this process's lease has expired, because only Receive can wait for the
+// renewal.
 func (m *member) Rest(wake func()) bool {
 	g := m.group
 	g.mu.Lock()
@@ -141,7 +141,7 @@ func (m *member) Rest(wake func()) bool {
 	return true
 }
 
-// Term implements backend.Leader. Only members of the process that leads the group have one.
+// Term implements backend.Leader. Only a member in the group's leading process can have a nonzero term.
 func (m *member) Term() (term uint64, known bool) {
 	g := m.group
 	g.mu.Lock()
@@ -175,10 +175,10 @@ func (m *member) next() (*backend.Delivery, error) {
 	d := h.delivery
 	h.delivery = nil
 	if g.assigner != nil {
-		g.assigner.dispatch() // there is room in the buffer
+		g.assigner.dispatch() // taking a record freed buffer space
 		g.assigner.update()
 	}
-	for _, r := range m.readers { // they share the buffer
+	for _, r := range m.readers { // all readers share the member's buffer
 		r.update()
 	}
 	return d, nil
@@ -193,7 +193,7 @@ func (m *member) Ack(d *backend.Delivery) error {
 	m.group.mu.Lock()
 	defer m.group.mu.Unlock()
 	if m.held[h.recordID] != h {
-		return nil // it was acked before, or was given to another member since
+		return nil // the record is already acked, or was reassigned to another member
 	}
 	delete(m.held, h.recordID)
 	m.group.ack(m, h.recordID)
@@ -210,8 +210,7 @@ func (m *member) Close() error {
 	return nil
 }
 
-// stop ends the subscription, and waits until the other processes know, unless the broker is
-// away.
+// stop ends the subscription. It waits until the other processes are notified, unless the broker is unreachable.
 func (m *member) stop(why error) {
 	g := m.group
 	g.mu.Lock()

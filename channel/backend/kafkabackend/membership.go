@@ -9,22 +9,19 @@ import (
 	"time"
 )
 
-// membership is the state machine that says which processes are alive, and which of them take
-// part in which group. Its only input is the fleet topic. It has no clock and sends nothing by
-// itself, so all processes that have read the same messages agree at every offset.
+// membership is the state machine that tracks which processes (peers) are alive, and which groups they are in. Its only input is
+// the fleet topic. It has no clock and does no I/O, so all processes that have read the same messages agree at every offset.
 //
 //	join J  enter J {g1}  enter P {g1}  beat P  beat J  ...  expel J   exit P {g1}
 //	        J leads g1    the members of g1 are J, P; one of them        nobody does
-//	                      leads: the highest hash(peer, group); for partitions see turn
+//	                      leads: the highest hash(peer, group); see also partitions.go
 //
-// A process that joins cannot read the messages that were removed before. So every peer that reads
-// a join announces which groups it is in. That answer is complete and true at its own offset, and
-// nothing earlier needs to be known. A group's previous leader is not recorded here: a new leader
-// asks the members instead (see role).
+// A joining process cannot read messages that have expired, so every peer answers a join by announcing its groups. An
+// announcement is a complete snapshot at its offset, and needs no earlier history. A group's previous leader is not recorded
+// here: a new leader asks the members instead (see role).
 //
-// A peer can owe the others three things: heartbeats, an announcement to a peer that joins, and
-// a hello to a new leader. Each debt ends when it is paid, when the debtor leaves, or when the
-// peer that waits for it expels the debtor.
+// A peer must send heartbeats, an announcement to each joining peer, and a hello to each new leader. A peer that expects one of
+// these waits until it arrives or the sender leaves, and expels the sender if that takes too long.
 type membership struct {
 	to      membershipListener
 	ackWait time.Duration
@@ -33,10 +30,10 @@ type membership struct {
 	me         string
 	admitted   bool             // all peers have announced their groups to us
 	applied    int64            // the offset of the last message that was read, or is being read
-	clock      int64            // the broker's time at that offset, in milliseconds
-	first      int64            // everything from this offset on was read
+	clock      int64            // the broker's timestamp of that last message, in milliseconds
+	first      int64            // offset at which we started reading
 	joined     int64            // the offset of our join
-	incomplete bool             // messages before first would be needed to know all peers
+	incomplete bool             // there may be peers whose messages we have not read
 	ended      map[string]int64 // when peers left or were expelled
 	peers      map[string]*peer
 	members    map[string]map[string]bool // peers by group; the value is whether the peer may lead
@@ -45,7 +42,7 @@ type membership struct {
 // membershipListener receives the events of the fleet topic.
 type membershipListener interface {
 	sendLocked(m ...message)
-	// announcement returns the groups that this process has said it is in.
+	// announcement returns a message that lists this process's groups.
 	announcement() message
 	// changed is called when a group's members have changed.
 	changed(g string, c change)
@@ -55,17 +52,17 @@ type membershipListener interface {
 	ownBeatRead()
 	// admitted is called when this process has joined.
 	admitted()
-	// expelled is called when the other processes take this one for dead.
+	// expelled is called when the other processes consider this one dead.
 	expelled()
 }
 
 type peer struct {
 	id, instance string
 	announced    bool
-	heard        int64 // broker's time of its last message
-	last         int64 // and its offset
-	missed       int   // how many heartbeats of our own we have read since then
-	waited       int   // how many of our heartbeats passed while we wait for its announcement
+	heard        int64 // the broker's timestamp of the peer's last message
+	last         int64 // offset of the peer's last message
+	missed       int   // our own heartbeats read since the peer's last message
+	waited       int   // our own heartbeats read while waiting for the peer's announcement
 	seq          uint64
 	groups       map[string]bool
 }
@@ -74,24 +71,21 @@ type peer struct {
 type change struct {
 	entered, resigned, exited string
 	leader                    string
-	members                   map[string]bool // not to be kept
+	members                   map[string]bool // owned by membership; listeners must not retain it
 	at                        int64
 }
 
 const (
 	// beatsPerAckWait is how many heartbeats a peer sends in AckWait.
 	beatsPerAckWait = 5
-	// maxMissedBeats is how many of our own heartbeats we may read without hearing of a peer
-	// before we expel it.
+	// maxMissedBeats is how long a peer may stay silent before we expel it, counted in our own heartbeats.
 	maxMissedBeats = beatsPerAckWait + 1
-	// maxOwedBeats is how many of our own heartbeats may pass before a peer that is alive must have
-	// sent the message that we wait for.
+	// maxOwedBeats is how long we wait for a live peer's announcement or hello, counted in our own heartbeats.
 	maxOwedBeats = 3 * maxMissedBeats
-	// maxJoinAge is how old a join may be when it is stored, in AckWaits. A later one is
-	// ignored, as it may be a late duplicate: its readers may have forgotten, or never learned,
-	// that the peer has gone since.
+	// maxJoinAge is how old a join message may be when it is stored, in multiples of AckWait. An older one is ignored, because it
+	// may be a delayed duplicate from a peer whose departure readers have forgotten or never seen.
 	maxJoinAge = 2
-	// expelAnyway, as message.Upto, expels a peer although it was heard of.
+	// expelAnyway is a value of message.Upto that expels a peer even if it has sent messages recently.
 	expelAnyway = math.MaxInt64
 )
 
@@ -102,8 +96,7 @@ func newMembership(to membershipListener, ackWait time.Duration, log *slog.Logge
 	}
 }
 
-// skip is called when messages before an offset will not be read. Their content is unknown, so this
-// process has to join again.
+// skip jumps to the given offset. The content of the skipped messages is unknown, so this process has to join again.
 func (r *membership) skip(to int64) {
 	r.applied, r.first, r.incomplete = to-1, to, true
 	for _, p := range r.peers {
@@ -114,8 +107,7 @@ func (r *membership) skip(to int64) {
 	if r.me == "" {
 		return
 	}
-	// Our join may be among them. Our former identity remains a peer until all have read
-	// otherwise.
+	// Our own join may be among the skipped messages. Our old identity remains a peer until the others read its expulsion.
 	r.admitted = false
 	r.to.expelled()
 }
@@ -123,14 +115,14 @@ func (r *membership) skip(to int64) {
 // apply processes one record of the fleet topic.
 func (r *membership) apply(offset, at int64, e *envelope) {
 	r.applied, r.clock = offset, at
-	_, over := r.ended[e.From] // the sender does not know yet, or this is a late duplicate
+	_, over := r.ended[e.From] // the sender was removed but has not noticed, or this is a late duplicate
 	if m := e.join(); m != nil && r.peers[e.From] == nil && !over {
 		if at-m.Clock <= (maxJoinAge * r.ackWait).Milliseconds() {
 			r.join(e.From, m.Instance)
 		} else if e.From == r.me {
 			r.ended[r.me] = at
 			r.expulsions(e)
-			r.to.expelled() // so that we try again
+			r.to.expelled() // our join was too old, so join again
 			return
 		}
 	}
@@ -144,19 +136,19 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	}
 	p.heard, p.last, p.missed = at, offset, 0
 	if e.Seq <= p.seq {
-		return // stored twice
+		return // a duplicate record
 	}
 	p.seq = e.Seq
 	for i := range e.Messages {
 		if r.peers[e.From] != p {
-			return // its own message removed it
+			return // one of the sender's own messages has removed the sender
 		}
 		r.handle(p, &e.Messages[i])
 	}
 }
 
-// expulsions processes the expulsions in a record, even if their sender is gone: a process that is
-// still reading up to its join cannot know that the sender is gone.
+// expulsions applies the expel messages in e, even if their sender has been removed. All readers must agree, and a process that
+// is still joining cannot know about that removal.
 func (r *membership) expulsions(e *envelope) {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgExpel {
@@ -165,10 +157,9 @@ func (r *membership) expulsions(e *envelope) {
 	}
 }
 
-// expel removes a peer, unless it was heard of after the offset up to which the sender of the
-// expulsion had read: then it is alive.
+// expel removes m.Peer, unless that peer has proved to be alive by sending a message after offset m.Upto.
 func (r *membership) expel(m *message) {
-	last := r.first - 1 // it may have been heard of before first, which we have not read
+	last := r.first - 1 // the peer may have sent messages before r.first, which we have not read
 	if p := r.peers[m.Peer]; p != nil {
 		last = max(last, p.last)
 	}
@@ -183,11 +174,9 @@ func (r *membership) add(id, instance string) *peer {
 	return p
 }
 
-// join adds a peer. Peers that have been silent for too long at that offset are removed by all
-// readers, because the new peer cannot have heard of them.
+// join adds a peer. All readers also remove peers that have been silent for too long, because the new peer cannot know them.
 //
-// Before we have read our own join, we cannot tell a join from a late duplicate of one. Then we
-// only note that the peer exists.
+// Until we have read our own join, we cannot distinguish a join from a late duplicate, so we only record that the peer exists.
 func (r *membership) join(id, instance string) {
 	if r.incomplete && id != r.me {
 		r.add(id, instance)
@@ -203,7 +192,7 @@ func (r *membership) join(id, instance string) {
 	p := r.add(id, instance)
 	p.announced, p.heard, p.last = true, r.clock, r.applied
 	if id == r.me {
-		// Every peer that is alive has been heard of on the way here.
+		// By now we have read at least one message from every live peer.
 		r.joined, r.incomplete = r.applied, false
 		r.admitIfComplete()
 	} else if r.peers[r.me] != nil {
@@ -253,7 +242,7 @@ func (r *membership) handle(p *peer, m *message) {
 // announced processes a peer's announcement of its groups.
 func (r *membership) announced(p *peer, m *message) {
 	if p.announced || r.incomplete || m.At < r.joined {
-		return // it does not answer our join, and may be a late duplicate
+		return // not an answer to our join; possibly a late duplicate
 	}
 	for g := range p.groups {
 		r.exit(p, g)
@@ -268,8 +257,8 @@ func (r *membership) announced(p *peer, m *message) {
 	r.admitIfComplete()
 }
 
-// countMissedBeats is called for each heartbeat of our own. It expels peers that were silent
-// for too many of them, or that owe us an announcement for too long.
+// countMissedBeats is called for each of our own heartbeats. It expels peers that have been silent for too long, or whose
+// announcement is overdue.
 func (r *membership) countMissedBeats() {
 	for id, p := range r.peers {
 		if id == r.me {
@@ -349,7 +338,7 @@ func (r *membership) changed(g string, c change) {
 }
 
 func (r *membership) leader(g string) (leader string) {
-	if first, partition := turn(g); partition > 0 {
+	if first, partition := parsePartitionGroupID(g); partition > 0 {
 		return leaderByTurn(r.members[g], first, partition)
 	}
 	var highest uint64
@@ -367,7 +356,7 @@ func rank(id, g string) uint64 {
 	_, _ = h.Write([]byte(id))
 	_, _ = h.Write([]byte(g))
 	v := h.Sum64()
-	v ^= v >> 33 // FNV alone orders such names badly
+	v ^= v >> 33 // mix the bits: FNV alone distributes similar names poorly
 	v *= 0xff51afd7ed558ccd
 	return v ^ v>>33
 }

@@ -17,7 +17,7 @@ type envelope struct {
 	Messages []message `json:"messages"`
 }
 
-// join returns the message that makes the sender a peer, or nil.
+// join returns the envelope's join message, or nil.
 func (e *envelope) join() *message {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgJoin {
@@ -42,10 +42,10 @@ type message struct {
 	Upto     int64             `json:"upto,omitempty"`  // an offset in the fleet topic
 	Nr       uint64            `json:"nr,omitempty"`    // number of an ack, by which its sender recognizes it
 	Clock    int64             `json:"clock,omitempty"` // the broker's time of the last record that the sender had read
-	At       int64             `json:"at"`              // up to which offset the sender had read
+	At       int64             `json:"at"`              // last offset of the fleet topic that the sender had read
 
-	from string     // the sender's identity; the message is dropped if that has changed
-	done chan error // if set, answered when the message is stored
+	from string     // our identity when the message was queued; it is dropped if the identity changes
+	done chan error // if set, receives the result of storing the message
 }
 
 type memberReport struct {
@@ -58,19 +58,19 @@ const (
 	msgJoin     = "join"
 	msgBeat     = "beat"
 	msgLeave    = "leave"
-	msgExpel    = "expel"    // remove Peer, unless it was heard of after Upto
+	msgExpel    = "expel"    // remove Peer, unless it sent a message after offset Upto
 	msgAnnounce = "announce" // all groups of the sender; the answer to a join
 	msgEnter    = "enter"    // the sender has members of these groups
 	msgResign   = "resign"   // the sender remains a member, but must not lead any more
-	msgExit     = "exit"     // the sender has no members any more, and has committed
-	msgHello    = "hello"    // to a group's leader: members and their held records
+	msgExit     = "exit"     // the sender has no members left, and has committed its positions
+	msgHello    = "hello"    // to a group's leader: the sender's members and their unacked records
 	msgGrant    = "grant"    // from the leader: records for a member
-	msgAck      = "ack"      // to the leader
+	msgAck      = "ack"      // to the leader: a member has acked records
 	msgConfirm  = "confirm"  // from the leader: acks are committed
 	msgDrop     = "drop"     // to the leader: a member is gone
 )
 
-// sendLocked sends messages, in order, under the current identity. The lock is held.
+// sendLocked queues messages for sending, in order, under the current identity. The caller must hold ps.mu.
 func (ps *peers) sendLocked(m ...message) {
 	for i := range m {
 		m[i].from, m[i].At = ps.membership.me, ps.membership.applied
@@ -78,16 +78,15 @@ func (ps *peers) sendLocked(m ...message) {
 	ps.out.Add(m...)
 }
 
-// send is sendLocked for callers that do not hold the lock.
+// send is like sendLocked, but acquires ps.mu.
 func (ps *peers) send(m ...message) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.sendLocked(m...)
 }
 
-// transmit stores messages. It retries until that has succeeded, or until this process has
-// another identity. A message that is stored twice does no harm, as its sequence number is the
-// same.
+// transmit writes messages to the fleet topic. It retries until the write succeeds or this process's identity changes. Duplicates
+// are harmless, because readers detect them by their sequence number.
 func (ps *peers) transmit(all []message) {
 	for len(all) > 0 {
 		n := 1
@@ -111,7 +110,7 @@ func (ps *peers) transmitAs(me string, m []message) error {
 	ps.mu.Lock()
 	if ps.membership.me != me {
 		ps.mu.Unlock()
-		return backend.ErrUnavailable // sent under a former identity
+		return backend.ErrUnavailable // the messages were queued under a former identity
 	}
 	ps.seq++
 	seq := ps.seq
@@ -142,8 +141,7 @@ func (ps *peers) transmitAs(me string, m []message) error {
 	}
 }
 
-// maxEnvelopeBytes is roughly the most that goes into one record, unless a single message is
-// larger.
+// maxEnvelopeBytes is the approximate size limit of a fleet topic record. A single message may exceed it.
 const maxEnvelopeBytes = 256 << 10
 
 // messagesSize returns the approximate size of messages in bytes.

@@ -8,11 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Kafka's topics are named with letters, digits, '.', '_' and '-', at most 249
-// of them; and two must not differ in '.' and '_' only.
+// A Kafka topic name has at most 249 letters, digits, '.', '_' and '-'. Two names must not differ only in '.' versus '_'.
 
-// mostOfName limits the length of a log's namespace or name within a topic's name.
-const mostOfName = 63
+// maxNameLength limits the length of a log's namespace or name within a topic's name.
+const maxNameLength = 63
 
 func checkTemplate(t string) error {
 	if t == "" {
@@ -25,7 +24,7 @@ func checkTemplate(t string) error {
 	if !strings.Contains(t, "{id}") {
 		return fmt.Errorf("kafka: topic template %q: {id} is missing, so that a log made again would be given the records of the former one", t)
 	}
-	if len(render(t, strings.Repeat("n", mostOfName+1), strings.Repeat("n", mostOfName+1), newID())) > 249 {
+	if len(render(t, strings.Repeat("n", maxNameLength+1), strings.Repeat("n", maxNameLength+1), newID())) > 249 {
 		return fmt.Errorf("kafka: topic template %q: names would exceed 249 characters", t)
 	}
 	return nil
@@ -46,7 +45,7 @@ func topicOf(template, log, id string) string {
 		if !parted {
 			namespace, name = "", of
 		}
-		return render(template, namespace, name[:min(len(name), mostOfName-len(rest))]+rest, id)
+		return render(template, namespace, name[:min(len(name), maxNameLength-len(rest))]+rest, id)
 	}
 	namespace, name, ok := strings.Cut(log, "/")
 	if !ok {
@@ -57,7 +56,7 @@ func topicOf(template, log, id string) string {
 
 // fit shortens s and replaces characters that a topic's name cannot have.
 func fit(s string) string {
-	b := []byte(s[:min(len(s), mostOfName)])
+	b := []byte(s[:min(len(s), maxNameLength)])
 	for i, c := range b {
 		if !strings.ContainsRune(letters, rune(c)) || c >= 0x80 {
 			b[i] = '-'
@@ -69,8 +68,7 @@ func fit(s string) string {
 // newID returns a new id for an incarnation or a group: 26 random letters and digits.
 func newID() string { return strings.ToLower(rand.Text()) }
 
-// groupOf returns the name of the Kafka consumer group with a group's positions: it begins with the
-// subscription's UID.
+// groupOf returns the name of the Kafka consumer group that stores g's positions. The name includes the subscription's UID.
 func (b *Backend) groupOf(g *groupEntry) string {
 	return b.config.Prefix + "." + g.Group + "." + g.ID
 }

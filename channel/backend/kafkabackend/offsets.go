@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// atCoordinator asks the broker that keeps a consumer group's offsets.
+// atCoordinator calls do with the broker that coordinates a consumer group, and retries on transient errors.
 func (b *Backend) atCoordinator(ctx context.Context, group string, do func(*transport.Broker) error) error {
 	return b.cluster.Retry(ctx, "", func() error {
 		at, err := b.cluster.Coordinator(ctx, group)
@@ -26,9 +26,9 @@ func (b *Backend) atCoordinator(ctx context.Context, group string, do func(*tran
 	})
 }
 
-// commitPositions stores positions. Kafka takes a commit for a consumer group without members from
-// anyone, so it is up to the peers that only a group's leader commits. A commit that comes late can
-// only have records delivered again, since every record that it marks as settled was acked.
+// commitPositions commits a group's positions. Kafka accepts commits for a memberless consumer group from any client, so our own
+// protocol must ensure that only the leader commits. A stale commit can cause redeliveries but no loss, because it covers only
+// acked records.
 func (b *Backend) commitPositions(ctx context.Context, l *logEntry, g *groupEntry, at map[int32]position) error {
 	t := offsetcommit.RequestTopic{Name: l.Topic}
 	for i, p := range at {
@@ -99,7 +99,7 @@ func (b *Backend) positions(ctx context.Context, l *logEntry, g *groupEntry, n i
 	return at, err
 }
 
-// takePosition reports whether a position is committed, and puts it into at.
+// takePosition copies p's committed position into at. It returns false if p has none.
 func (b *Backend) takePosition(at []position, p *offsetfetch.ResponsePartition, group string) bool {
 	i := int(p.PartitionIndex)
 	if p.CommittedOffset < 0 || i < 0 || i >= len(at) {
@@ -113,7 +113,7 @@ func (b *Backend) takePosition(at []position, p *offsetfetch.ResponsePartition, 
 	return true
 }
 
-// Lag implements backend.Admin. It is as of the last commit.
+// Lag implements backend.Admin. It counts only acks that have been committed.
 func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
 	what := fmt.Sprintf("lag of group %s of log %q", group, log)
 	if err := b.check(ctx); err != nil {
@@ -133,7 +133,7 @@ func (b *Backend) lag(ctx context.Context, l *logEntry, g *groupEntry) (lag back
 		return lag, err
 	}
 	lag, err = b.lagIn(ctx, l, g, all)
-	return lag, b.confirmed(ctx, l, err)
+	return lag, b.confirmNotFound(ctx, l, err)
 }
 
 func (b *Backend) lagIn(ctx context.Context, l *logEntry, g *groupEntry, all []transport.Partition) (lag backend.Lag, err error) {

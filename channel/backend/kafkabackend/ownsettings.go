@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// A log can have replicas and a retention of its own, and its partitions and side logs with it. They
-// are in the catalog, so that every process makes and checks topics by them. They have a record beside
-// the log's claim, as claims are written anew by others, also by releases that know no such settings.
+// A log can override the replicas and retention for itself, its partitions and its side logs. The overrides are stored in the
+// catalog, so that every process creates and checks topics accordingly. They are separate from the log's entry, because older
+// releases would drop unknown fields when they rewrite that entry.
 
 const kindOwnSettings = "own settings"
 
@@ -24,7 +24,7 @@ type ownSettings struct {
 
 func (e *logEntry) ownKey() []byte { return key(kindOwnSettings, []byte(e.Incarnation)) }
 
-// applyOwn is called with k.mu held.
+// applyOwn applies a catalog record with a log's own settings. The caller must hold k.mu.
 func (k *catalog) applyOwn(incarnation string, w *transport.Record) {
 	var s ownSettings
 	if w.Null || json.Unmarshal(w.Value, &s) != nil {
@@ -41,7 +41,7 @@ func (k *catalog) ownOf(log string) ownSettings {
 	if len(k.own) == 0 {
 		return ownSettings{}
 	}
-	e, ok := k.holds(backend.MainLog(log))
+	e, ok := k.lookupLocked(backend.MainLog(log))
 	if !ok {
 		return ownSettings{}
 	}
@@ -56,8 +56,8 @@ func (k *catalog) hasOwn(incarnation string) bool {
 	return has
 }
 
-// Adjusted reports whether a log has the replicas and the retention that l says, as far as is known
-// here. Otherwise EnsureLog changes them. It does not wait for a broker.
+// Adjusted reports whether a log already has l's Replicas and Retention; if not, EnsureLog would change them. It uses the local
+// copy of the catalog and does not wait for a broker.
 func (b *Backend) Adjusted(l backend.Log) bool {
 	_, found := b.catalog.lookup(l.Name)
 	return !found || b.adjusted(l)
@@ -87,14 +87,13 @@ func (b *Backend) adjust(ctx context.Context, e *logEntry, l backend.Log) error 
 	return nil
 }
 
-// replicasOf returns how many replicas a new topic of a log gets, 0 for as many as the cluster makes
-// by default.
+// replicasOf returns the replication factor for a log's new topic, or 0 for the cluster's default.
 func (b *Backend) replicasOf(log string) int {
 	return cmp.Or(b.catalog.ownOf(log).Replicas, b.config.Replicas)
 }
 
-// rulesOf returns the rules for the topic of a log. A retention of its own was asked for, so that the
-// topic does not keep its records for longer either.
+// rulesOf returns the required settings of a log's topic. A per-log retention is enforced exactly, not just as a minimum, because
+// the user asked for it.
 func (b *Backend) rulesOf(log string) []rule {
 	own := b.catalog.ownOf(log).Retention
 	if own == 0 {
@@ -106,7 +105,7 @@ func (b *Backend) rulesOf(log string) []rule {
 			continue
 		}
 		rules[i].exact = true
-		if own == backend.Forever { // it is asked for, but no risk to events if the service refuses it
+		if own == backend.Forever { // request unlimited retention, but accept Config.Retention if the service refuses
 			rules[i].enough = atLeast(keepFor(b.config.Retention))
 		}
 	}

@@ -17,7 +17,7 @@ func ensure(t *testing.T, b *Backend, l backend.Log) {
 	must(t, err)
 }
 
-// keepsFor waits until a topic keeps its records for so long.
+// keepsFor waits until a topic's retention.ms equals want.
 func keepsFor(t *testing.T, address, topic, want string) {
 	t.Helper()
 	await.For(t, "retention of "+topic, func() error {
@@ -30,7 +30,7 @@ func keepsFor(t *testing.T, address, topic, want string) {
 
 const hour, day, week = "3600000", "86400000", "604800000"
 
-// What belongs to a log has the settings of the log, and other logs have those of the installation.
+// A log's partitions and side logs inherit its settings. Other logs use the values in Config.
 func TestALogHasReplicasAndRetentionOfItsOwn(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 3)
@@ -40,7 +40,7 @@ func TestALogHasReplicasAndRetentionOfItsOwn(t *testing.T) {
 	ensure(t, b, l)
 	must(t, b.EnsureGroup(ctxOf(t), l.Name, backend.Group{Name: "g"}))
 	partition := backend.Partition(l.Name, 1)
-	ensure(t, b, backend.Log{Name: partition, Replicas: 1, Retention: time.Minute}) // which means nothing there
+	ensure(t, b, backend.Log{Name: partition, Replicas: 1, Retention: time.Minute}) // a partition's own settings are ignored
 	for _, tt := range []struct {
 		log, keeps, inSync string
 		replicas           int
@@ -61,7 +61,7 @@ func TestALogHasReplicasAndRetentionOfItsOwn(t *testing.T) {
 	}
 }
 
-// Any process sees to a retention that has changed, also one that comes later and was told nothing.
+// Every process enforces a changed retention, even one that starts later and never calls EnsureLog.
 func TestTopicsFollowTheRetentionOfTheirLog(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 3)
@@ -82,7 +82,7 @@ func TestTopicsFollowTheRetentionOfTheirLog(t *testing.T) {
 		{time.Hour, hour},
 		{0, day},
 		{7 * 24 * time.Hour, week},
-		{0, week}, // to correct that would remove events that nobody asked to be removed
+		{0, week}, // lowering to the default would delete events without the user asking for it
 	} {
 		l.Retention, l.Replicas = tt.own, 3
 		ensure(t, b, l)
@@ -101,12 +101,12 @@ func TestTopicsFollowTheRetentionOfTheirLog(t *testing.T) {
 	ensure(t, b, l)
 	keepsFor(t, address, topics[0], hour)
 	must(t, other.Close(ctxOf(t)))
-	setTopic(t, address, topics[0], map[string]*string{retentionTime: value("-1")}) // as an older release does
+	setTopic(t, address, topics[0], map[string]*string{retentionTime: value("-1")}) // an older release would reset the retention like this
 	connectTo(t, c)
 	keepsFor(t, address, topics[0], hour)
 }
 
-// The settings go with the log, and the next one of its name has others.
+// A log's settings are deleted with it, so a new log of the same name does not inherit them.
 func TestSettingsOfALogEndWithIt(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})
@@ -125,7 +125,7 @@ func TestSettingsOfALogEndWithIt(t *testing.T) {
 	}
 }
 
-// A number of replicas that the cluster cannot have can be corrected.
+// After asking for more replicas than the cluster has brokers, a retry with fewer must work.
 func TestTooManyReplicasCanBeCorrected(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 2)
@@ -141,19 +141,19 @@ func TestTooManyReplicasCanBeCorrected(t *testing.T) {
 	}
 }
 
-// A retention that is shorter than what waits is reported, and where to change it.
+// If waiting events are about to outlive the log's retention, the error says so, and says where to raise the retention.
 func TestEventsThatWaitForLongerThanTheirLogKeepsThemAreToldOf(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)
 	b := connectTo(t, Config{Brokers: fakes.ListenAddrs(), Refresh: time.Hour})
-	lookedOnce(t, b)
+	awaitFirstCheck(t, b)
 	l := backend.Log{Name: "test/own", Retention: time.Minute}
 	ensure(t, b, l)
 	must(t, b.EnsureGroup(ctxOf(t), l.Name, backend.Group{Name: "g"}))
 	sub := subscribe(t, b, l.Name, "g", backend.Options{Window: 1})
 	publish(t, b, l.Name, "1")
 	receive(t, sub)
-	lookAgain(t, b)
+	checkAgain(t, b)
 	must(t, b.Kept(l.Name))
 	b.retention.mu.Lock()
 	if keeps := b.retention.finite[l.Name]; keeps != time.Minute {
@@ -161,24 +161,24 @@ func TestEventsThatWaitForLongerThanTheirLogKeepsThemAreToldOf(t *testing.T) {
 	}
 	b.retention.finite[l.Name] = time.Millisecond // as if a minute had passed
 	b.retention.mu.Unlock()
-	b.retention.lookAtAge(ctxOf(t))
+	b.retention.checkAge(ctxOf(t))
 	if err := b.Kept(l.Name); !errors.Is(err, ErrExpiring) || !strings.Contains(err.Error(), "set a longer retention for the channel") {
 		t.Errorf("Kept: %v", err)
 	}
 }
 
-// That a topic keeps more than it should is no risk for its events.
+// A topic whose retention is too long puts no events at risk.
 func TestATopicThatCannotBeMadeToKeepLessIsNoRisk(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)
 	b := connectTo(t, Config{Brokers: fakes.ListenAddrs(), Refresh: time.Hour})
-	lookedOnce(t, b)
+	awaitFirstCheck(t, b)
 	l := backend.Log{Name: "test/own", Retention: 24 * time.Hour}
 	ensure(t, b, l)
 	refuseChanges(fakes)
 	l.Retention = time.Hour
 	ensure(t, b, l)
-	lookAgain(t, b)
+	checkAgain(t, b)
 	if err := b.Kept(l.Name); err != nil || b.Expiring() != 0 {
 		t.Errorf("Kept: %v, %d topics could lose records", err, b.Expiring())
 	}

@@ -9,19 +9,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The groups of a log's partitions (see backend.Partition) are to be led by all processes alike,
-// which hashes do not achieve with a dozen of them. So the id of such a group contains the id of
-// the first partition's group and its own partition number, and the members lead by turns, in the
-// order of their ranks in the first:
+// Leadership of a log's partitions (see backend.Partition) should be spread evenly over the processes, which hashing does not
+// achieve for only a dozen partitions. So the group ID of a partition contains the group ID of partition 0 and the partition
+// number. The processes lead the partitions round-robin, in the order of their ranks in partition 0:
 //
 //	k7q…                 partition 0   led by a, whose rank is the highest, as in any group
 //	k7q…-1-m2x…          partition 1   led by b
 //	k7q…-2-p9d…          partition 2   led by c
 //	k7q…-3-a4r…          partition 3   led by a
 //
-// Older releases have no such groups, so all processes that must agree on this rule know it.
+// Older releases never join such groups, so they need not know this rule.
 
-// newGroupID returns the id of a group that is to be made for a log.
+// newGroupID returns the ID for a new group of a log.
 func (b *Backend) newGroupID(log, group string) string {
 	main, partition, ok := backend.ParsePartition(log)
 	if !ok || partition == 0 {
@@ -42,27 +41,27 @@ func partitionGroupID(first string, partition int) string {
 	return first + "-" + strconv.Itoa(partition) + "-" + newID()
 }
 
-// turn undoes partitionGroupID. partition is 0 for any other group.
-func turn(g string) (first string, partition int) {
+// parsePartitionGroupID is the inverse of partitionGroupID. partition is 0 for any other group ID.
+func parsePartitionGroupID(g string) (first string, partition int) {
 	first, rest, _ := strings.Cut(g, "-")
 	number, _, _ := strings.Cut(rest, "-")
-	partition, _ = strconv.Atoi(number) // 0 if there is none
+	partition, _ = strconv.Atoi(number) // 0 if the ID has no partition number
 	return first, partition
 }
 
-// A member gets 1/awayShare of its window from a partition that another process leads. Each process has
-// enough to do with the partitions that it leads, and every grant and ack is read by all processes.
-const awayShare = 16
+// remoteShare divides a member's window for partitions that another process leads. Each process is busy enough with its own
+// partitions, and remote delivery is expensive, because all processes read every grant and ack.
+const remoteShare = 16
 
-// windowAway returns how many records of a group a member of another process may hold.
-func windowAway(g string, window int) int {
-	if _, partition := turn(g); partition > 0 {
-		return max(window/awayShare, 1)
+// remoteWindow returns how many records of group g a member in another process may hold.
+func remoteWindow(g string, window int) int {
+	if _, partition := parsePartitionGroupID(g); partition > 0 {
+		return max(window/remoteShare, 1)
 	}
 	return window
 }
 
-// leaderByTurn returns the member that leads a partition. members tells for each member whether it may lead.
+// leaderByTurn picks a partition's leader round-robin. members maps each process to whether it may lead.
 func leaderByTurn(members map[string]bool, first string, partition int) string {
 	var able []string
 	for id, mayLead := range members {

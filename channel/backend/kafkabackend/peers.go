@@ -19,14 +19,12 @@ import (
 // topic, which has one partition: all read the same messages in the same order, and so agree on the live
 // peers and each group's leader (see membership). A localGroup handles this process's part in one group.
 //
-// The leader of a group reads the log and hands out its records, to members of its own process
-// first and to members of other processes when its own have no room (see assigner). A leader that
-// is replaced commits the group's positions a last time. Then all members tell the next leader
-// which records they hold (hello), and only then does that one begin (see role).
+// A group's leader reads the log and assigns its records, first to local members and, when these are full, to members in other
+// processes (see assigner). An outgoing leader commits the group's positions one last time. The new leader starts only after all
+// members have reported their unacked records in a hello message (see role).
 //
-// A peer sends five heartbeats in AckWait. A peer that has read six of its own heartbeats, and
-// nothing of another peer meanwhile, expels that peer, whose records then go to others. A peer that
-// cannot read its own heartbeats stops working before that can happen.
+// A peer sends five heartbeats per AckWait. If it reads six of its own without any message from another peer, it expels that
+// peer, whose records are then redelivered. A peer that cannot read its own heartbeats stops working before it can be expelled.
 type peers struct {
 	b       *Backend
 	c       *transport.Cluster
@@ -45,7 +43,7 @@ type peers struct {
 	leaseChanged chan struct{}          // closed and replaced when leaseEnd advances
 	beating      bool
 
-	leaseEnd atomic.Int64 // from when on we may have been expelled, in nanoseconds since epoch
+	leaseEnd atomic.Int64 // earliest time at which we could be expelled, in nanoseconds since the variable epoch
 }
 
 type joinState int
@@ -74,7 +72,7 @@ func (ps *peers) skipped(to int64) {
 	ps.membership.skip(to)
 }
 
-// join returns when this process has joined the others.
+// join blocks until this process has joined its peers.
 func (ps *peers) join(ctx context.Context) error {
 	ps.mu.Lock()
 	if ps.state == departed {
@@ -97,13 +95,13 @@ func (ps *peers) join(ctx context.Context) error {
 	}
 }
 
-// newIdentity gives this process a new identity, and has it join. The lock is held.
+// newIdentity gives this process a new peer ID and sends a join message. The caller must hold ps.mu.
 func (ps *peers) newIdentity() {
 	before := ps.membership.me
 	ps.state, ps.membership.me, ps.seq = joining, rand.Text(), 0
 	clear(ps.sent)
 	ps.sendLocked(message{Kind: msgJoin, Instance: ps.b.config.Instance, Clock: ps.membership.clock})
-	if before != "" { // the others may take the former identity for alive
+	if before != "" { // the other peers may still consider our old identity alive
 		ps.sendLocked(message{Kind: msgExpel, Peer: before, Upto: expelAnyway})
 	}
 	if !ps.beating {
@@ -112,8 +110,8 @@ func (ps *peers) newIdentity() {
 	}
 }
 
-// joinAndRead joins, and reads the fleet topic until the backend's life ends. It starts far
-// enough back that every peer that is alive has been heard of since.
+// joinAndRead joins, and reads the fleet topic until the backend is closed. It starts far enough back to see a message from every
+// live peer.
 func (ps *peers) joinAndRead() {
 	backoff := sleep.Backoff{First: 5 * time.Millisecond, Max: time.Second}
 	for ps.b.life.Err() == nil {
@@ -123,7 +121,7 @@ func (ps *peers) joinAndRead() {
 			ps.membership.clock = clock
 			ps.membership.skip(from)
 			if ps.state == joining {
-				ps.newIdentity() // not earlier, or our join could be stored before from
+				ps.newIdentity() // join only now, so that the join message is stored at or after offset from
 			}
 			ps.mu.Unlock()
 			ps.reader.Advance(from)
@@ -138,8 +136,7 @@ func (ps *peers) joinAndRead() {
 	}
 }
 
-// whereToBegin returns the offset 3 AckWaits before the time of the last record, by the
-// broker's clock.
+// whereToBegin returns the offset of the fleet topic that lies 3*AckWait before its last record, and that record's timestamp.
 func (ps *peers) whereToBegin() (from, clock int64, err error) {
 	ctx, cancel := context.WithTimeout(ps.b.life, ps.b.config.RequestTimeout)
 	defer cancel()
@@ -147,7 +144,7 @@ func (ps *peers) whereToBegin() (from, clock int64, err error) {
 	if err != nil || end[0] == 0 {
 		return 0, 0, err
 	}
-	// Go by the broker's clock: the time of the last record.
+	// Use the last record's timestamp, so that only the broker's clock matters.
 	at, err := ps.c.StoredAt(ctx, ps.reader.Partition, end[0]-1, func(int64) bool { return false })
 	if err != nil || at.IsZero() {
 		return 0, 0, err
@@ -162,14 +159,14 @@ func (ps *peers) whereToBegin() (from, clock int64, err error) {
 	return first[0], at.UnixMilli(), nil
 }
 
-// heartbeat tells the others that this process is alive, until the backend's life ends.
+// heartbeat sends heartbeats to the other processes until the backend is closed.
 func (ps *peers) heartbeat() {
 	tick := time.NewTicker(ps.ackWait / beatsPerAckWait)
 	defer tick.Stop()
 	for {
 		done := make(chan error, 1)
 		ps.send(message{Kind: msgBeat, Instance: ps.b.config.Instance, done: done})
-		select { // one at a time: an outage must not have them pile up
+		select { // wait for each heartbeat, so that they do not pile up during an outage
 		case <-done:
 		case <-ps.b.life.Done():
 			return
@@ -183,7 +180,7 @@ func (ps *peers) heartbeat() {
 	}
 }
 
-// epoch is the start of the monotonic time in peers.leaseEnd.
+// epoch is the monotonic reference time for peers.leaseEnd.
 var epoch = time.Now()
 
 // holdsLease reports whether this process can be sure that it has not been expelled. Only then
@@ -214,8 +211,8 @@ func (ps *peers) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// renewLease is called when this process has read a record of its own: all others can read it,
-// too, and will not expel us for AckWait from when it was sent.
+// renewLease extends the lease after this process has read back one of its own records. All peers can read that record too, so
+// none will expel us within AckWait of its sending.
 func (ps *peers) renewLease(seq uint64) {
 	if at, ok := ps.sent[seq]; ok {
 		ps.leaseEnd.Store(int64(at.Sub(epoch) + ps.ackWait*3/4))
@@ -257,8 +254,7 @@ func (ps *peers) heard(from string, m *message) {
 	}
 }
 
-// ownBeatRead implements membershipListener. How long others have owed a hello is counted in
-// heartbeats of our own.
+// ownBeatRead implements membershipListener. It expels peers whose hello is overdue, using our own heartbeats as the clock.
 func (ps *peers) ownBeatRead() {
 	debtors := make(map[string]string)
 	for id, g := range ps.groups {
@@ -279,7 +275,7 @@ func (ps *peers) admitted() {
 	}
 	ps.state = joined
 	close(ps.ready)
-	for _, g := range ps.groups { // there are some if we had been expelled
+	for _, g := range ps.groups { // re-enter our groups after an expulsion
 		g.review()
 	}
 }
@@ -301,7 +297,7 @@ func (ps *peers) expelled() {
 	}
 }
 
-// isStill reports whether this process still has an identity that it had.
+// isStill reports whether me is this process's current peer ID.
 func (ps *peers) isStill(me string) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -316,7 +312,7 @@ func (ps *peers) inNoGroup() bool {
 	return ps.state != joined || me == nil || len(me.groups) == 0
 }
 
-// leave tells the others that this process is gone for good.
+// leave notifies the other processes that this one is shutting down.
 func (ps *peers) leave() chan error {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

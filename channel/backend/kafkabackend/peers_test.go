@@ -14,15 +14,14 @@ import (
 func TestAcksThatADeadLeaderDidNotCommitAreNotLost(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
-	for round := range 4 { // who leads is a matter of chance
+	for round := range 4 { // repeat, because the leader is chosen at random
 		c := Config{Brokers: []string{address}, Prefix: newPrefix(), AckWait: testAckWait}
 		p := brokertest.StartProxy(t, address)
 		cut := c
 		cut.Dial = through(p)
 		a, b := connectTo(t, cut), connectTo(t, c)
 		log := makeLog(t, a, false, "g")
-		// The first member has no room for a second record, so its process grants records to
-		// the other.
+		// The first member's window holds only one record, so the leader assigns further records to the second member.
 		first := subscribe(t, a, log, "g", backend.Options{Window: 1})
 		publish(t, b, log, "held")
 		held := receive(t, first)
@@ -33,7 +32,7 @@ func TestAcksThatADeadLeaderDidNotCommitAreNotLost(t *testing.T) {
 		for range 20 {
 			must(t, second.Ack(receive(t, second)))
 		}
-		p.Cut() // whatever a has committed by now
+		p.Cut() // a may or may not have committed the acks yet
 		must(t, second.Close())
 		third := subscribe(t, b, log, "g", backend.Options{})
 		if d := receive(t, third); string(d.Data) != string(held.Data) {
@@ -45,8 +44,7 @@ func TestAcksThatADeadLeaderDidNotCommitAreNotLost(t *testing.T) {
 	}
 }
 
-// A process that was expelled although it lives joins again under another name. The records
-// that it held belong to others by then.
+// A live process that was expelled rejoins under a new identity. By then its unacked records belong to other members.
 func TestAProcessThatWasExpelledTakesPartAgain(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
@@ -67,7 +65,7 @@ func TestAProcessThatWasExpelledTakesPartAgain(t *testing.T) {
 		}
 		return nil
 	})
-	// One of the two gets it now, and the stale ack does nothing.
+	// Either process may get the record now, and the stale ack has no effect.
 	must(t, sub.Ack(stale))
 	must(t, sub.Close())
 	d := receive(t, other)
@@ -86,7 +84,7 @@ func TestAProcessThatWasExpelledTakesPartAgain(t *testing.T) {
 	}
 }
 
-// Two processes make the same logs at the same time.
+// Two processes create the same logs at the same time.
 func TestALogMadeTwiceAtOnceHasOneTopic(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
@@ -108,7 +106,7 @@ func TestALogMadeTwiceAtOnceHasOneTopic(t *testing.T) {
 			t.Errorf("incarnations %s and %s of one log", one, two)
 		}
 	}
-	// Who comes later reads the catalog from its start, and agrees.
+	// A process that connects later reads the catalog from the start, and must see the same logs.
 	late := connectTo(t, c)
 	for i := range 10 {
 		log := fmt.Sprint("test/", i)

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// script has one process read a fleet topic that the test writes.
+// script feeds scripted fleet topic messages to one process.
 type script struct {
 	t      *testing.T
 	b      *Backend
@@ -25,7 +25,7 @@ type script struct {
 func newScript(t *testing.T) *script {
 	t.Helper()
 	life, end := context.WithCancelCause(context.Background())
-	end(backend.ErrClosed) // nothing is sent or loaded
+	end(backend.ErrClosed) // a cancelled context prevents all network I/O
 	s := &script{t: t, seq: make(map[string]uint64)}
 	s.b = &Backend{config: Config{Brokers: []string{"localhost:0"}}.withDefaults(), goroutines: &transport.Goroutines{}, life: life, end: end}
 	var err error
@@ -39,7 +39,7 @@ func newScript(t *testing.T) *script {
 	return s
 }
 
-// reads appends messages of a process to the topic, and has ours read them.
+// reads delivers messages from the given peer to the process under test.
 func (s *script) reads(from string, m ...message) {
 	s.t.Helper()
 	s.seq[from]++
@@ -49,7 +49,7 @@ func (s *script) reads(from string, m ...message) {
 	s.b.peers.apply(s.offset, &transport.Record{Offset: s.offset, Timestamp: 1000 + s.offset, Value: value})
 }
 
-// A process that was killed and started again does not wait for itself.
+// A restarted process does not wait for its killed predecessor to time out.
 func TestAProcessThatIsStartedAgainEndsItsPredecessor(t *testing.T) {
 	t.Parallel()
 	s := newScript(t)
@@ -68,7 +68,7 @@ func TestAProcessThatIsStartedAgainEndsItsPredecessor(t *testing.T) {
 	}
 }
 
-// ranked finds a group that each of the processes would rather lead than those after it.
+// ranked returns a group ID for which the peers rank in the given order, highest first.
 func ranked(peers ...string) string {
 	for i := 0; ; i++ {
 		g := fmt.Sprint("g", i)
@@ -78,8 +78,8 @@ func ranked(peers ...string) string {
 	}
 }
 
-// Who joins knows some of a group's members before the others, and sees who leads
-// among those change. That tells nothing of who really led.
+// A joining process learns of a group's members one at a time, so it computes interim leaders that never really led. It must not
+// wait for them.
 func TestAJoinerDoesNotWaitForLeadersThereNeverWere(t *testing.T) {
 	t.Parallel()
 	s := newScript(t)
@@ -115,8 +115,8 @@ func TestAJoinerDoesNotWaitForLeadersThereNeverWere(t *testing.T) {
 	}
 }
 
-// An ack that is on its way to one leader, and is said again to a later one, is
-// not confirmed by what that one says of acks before the second time.
+// An ack that is resent to a new leader stays unconfirmed until that leader confirms the resent copy. A confirmation of earlier
+// offsets does not count.
 func TestAnAckThatIsSaidAgainWaitsForItsOwnConfirmation(t *testing.T) {
 	t.Parallel()
 	s := newScript(t)
@@ -145,10 +145,10 @@ func TestAnAckThatIsSaidAgainWaitsForItsOwnConfirmation(t *testing.T) {
 	sh.mu.Lock()
 	sh.ack(m, recordID{0, 5})
 	sh.mu.Unlock()
-	sh.flush() // and it takes its time
+	sh.flush() // the ack is sent, but stays in flight for now
 	once := s.numberOf(sh)
 
-	s.reads("first", message{Kind: msgLeave}) // so that it is up to us, until the last one comes
+	s.reads("first", message{Kind: msgLeave}) // this process leads until the peer "last" enters
 	s.reads("last", enter)
 	await.For(t, "the assigner that never began to be over", sh.openAssigners)
 	s.reads(me, message{Kind: msgAck, Group: g, Member: 7, Nr: once, Offsets: map[int32][]int64{0: {5}}})
@@ -164,7 +164,7 @@ func TestAnAckThatIsSaidAgainWaitsForItsOwnConfirmation(t *testing.T) {
 	}
 }
 
-// numberOf is that of the ack that is not confirmed, 0 if there is none.
+// numberOf returns the number of the unconfirmed ack, or 0 if there is none.
 func (s *script) numberOf(sh *localGroup) uint64 {
 	s.t.Helper()
 	sh.mu.Lock()
@@ -188,8 +188,7 @@ func (g *localGroup) openAssigners() error {
 	return nil
 }
 
-// What a member acked may be with a former assigner, which has not committed it yet: Close
-// waits for that.
+// A retired assigner may still hold uncommitted acks of a member. Close must wait for its final commit.
 func TestAMemberLeavesWhenFormerAssignersHaveCommitted(t *testing.T) {
 	t.Parallel()
 	s := newScript(t)

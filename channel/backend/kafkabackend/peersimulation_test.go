@@ -12,13 +12,12 @@ import (
 	"testing"
 )
 
-// seedOfFleet repeats one history of TestTheFleetAgreesAfterAnyHistory.
+// seedOfFleet is the environment variable that sets the random seed of TestTheFleetAgreesAfterAnyHistory.
 const seedOfFleet = "FLEET_SEED"
 
-// TestTheFleetAgreesAfterAnyHistory simulates processes that take part in groups. They send and
-// read in any order, die, are expelled though they live, lose messages and store some twice.
-// Two assigners of a group never work at once, and when all is quiet each group has what it
-// wants.
+// TestTheFleetAgreesAfterAnyHistory simulates processes that share groups. They send and read in any order, die, are expelled
+// while alive, and lose or duplicate messages. A group must never have two active assigners, and all groups must recover once the
+// faults stop.
 func TestTheFleetAgreesAfterAnyHistory(t *testing.T) {
 	t.Parallel()
 	if s := os.Getenv(seedOfFleet); s != "" {
@@ -63,7 +62,7 @@ func simulate(t *testing.T, seed uint64) {
 		w.step()
 	}
 	for n := range 3 * maxOwedBeats {
-		w.peace = n > 2*maxMissedBeats // the dead are expelled by then
+		w.peace = n > 2*maxMissedBeats // by then all dead processes have been expelled
 		w.round()
 	}
 	w.check()
@@ -72,13 +71,13 @@ func simulate(t *testing.T, seed uint64) {
 // world is a fleet topic and the processes that read it.
 type world struct {
 	rnd    *rand.Rand
-	clock  int64 // the broker's, in ms
+	clock  int64 // the broker's time, in ms
 	topic  []stored
-	judge  *membership // has read all
-	late   []envelope  // to be stored once more
+	judge  *membership // reference state that has read every message
+	late   []envelope  // records to store again later, as duplicates
 	procs  []*simulated
 	ids    int
-	peace  bool // all pay what they owe
+	peace  bool // faults have stopped, so any further expulsion is a bug
 	faults []string
 }
 
@@ -98,14 +97,13 @@ func (nobody) ownBeatRead()           {}
 func (nobody) admitted()              {}
 func (nobody) expelled()              {}
 
-// simulated is a process: its membership and roles are real, and of everything else it has only
-// what the protocol needs.
+// simulated is a simulated process. It uses the real membership and role code, and minimal stubs for everything else.
 type simulated struct {
 	w      *world
 	r      *membership
 	seq    uint64
 	joined bool
-	next   int // to be read
+	next   int // next offset of the fleet topic to read
 	outbox []message
 	parts  map[string]*simulatedRole
 }
@@ -113,8 +111,8 @@ type simulated struct {
 type simulatedRole struct {
 	role
 	members  int
-	assigner bool   // with records of the group, not committed
-	retired  []bool // former assigners; true: with records of the group, not committed
+	assigner bool   // an assigner is active and has uncommitted state
+	retired  []bool // one per retired assigner; true if it has uncommitted state
 }
 
 var simulatedGroups = []string{"g1", "g2", "g3"}
@@ -140,7 +138,7 @@ func (w *world) start() {
 	p.begin()
 }
 
-// recent is where who begins now must read from.
+// recent returns the offset from which a process that starts now must read.
 func (w *world) recent() int {
 	n := len(w.topic)
 	if n == 0 {
@@ -157,7 +155,7 @@ func (w *world) store(e envelope) {
 	w.judge.apply(offset, w.clock, &e)
 }
 
-// step has one thing happen.
+// step performs one random action.
 func (w *world) step() {
 	w.clock += w.rnd.Int64N(60)
 	p := w.procs[w.rnd.IntN(len(w.procs))]
@@ -183,12 +181,12 @@ func (w *world) step() {
 	case n < 980:
 		w.clock += testAckWait.Milliseconds()
 	case n < 985:
-		if to := w.recent(); to > p.next { // what was before is not kept
+		if to := w.recent(); to > p.next { // simulate the expiry of older messages
 			p.next = to
 			p.r.skip(int64(to))
 		}
 	case n < 992:
-		if len(w.procs) > 1 { // killed
+		if len(w.procs) > 1 { // kill the process
 			w.procs = slices.DeleteFunc(w.procs, func(o *simulated) bool { return o == p })
 		}
 	default:
@@ -198,7 +196,7 @@ func (w *world) step() {
 	}
 }
 
-// round has all that live do what they must, for as long as a beat lasts.
+// round simulates one heartbeat interval, in which every live process does its pending work.
 func (w *world) round() {
 	w.clock += testAckWait.Milliseconds() / beatsPerAckWait
 	for _, p := range w.procs {
@@ -280,7 +278,7 @@ func (p *simulated) sendLocked(m ...message) {
 	p.outbox = append(p.outbox, m...)
 }
 
-// send stores what is said, in one record.
+// send writes queued messages to the fleet topic as one record.
 func (p *simulated) send(most int) bool {
 	p.outbox = slices.DeleteFunc(p.outbox, func(m message) bool { return m.from != p.r.me })
 	n := min(most, len(p.outbox))
@@ -307,7 +305,7 @@ func (p *simulated) read() bool {
 	return true
 }
 
-// toggle has the process have a member more or none in the group.
+// toggle subscribes the process to the group, or unsubscribes it if it is subscribed.
 func (p *simulated) toggle(g string) {
 	if !p.joined {
 		return
@@ -325,7 +323,7 @@ func (p *simulated) toggle(g string) {
 	p.act(g, 0)
 }
 
-// finish has a former assigner make its last commit.
+// finish simulates the final commit of a retired assigner.
 func (p *simulated) finish(g string) bool {
 	s := p.parts[g]
 	if s == nil || len(s.retired) == 0 {
@@ -336,7 +334,7 @@ func (p *simulated) finish(g string) bool {
 	return true
 }
 
-// act does what localGroup.act does.
+// act mirrors localGroup.act.
 func (p *simulated) act(g string, do duties) {
 	s := p.parts[g]
 	if do&doRetire != 0 {
@@ -366,8 +364,8 @@ func (p *simulated) act(g string, do duties) {
 	}
 }
 
-// alone checks that no other process works on the group. Expelled processes do not count,
-// whether they know of it or not: they notice by the time, which is not simulated.
+// alone checks that no other process works on the group. It ignores expelled processes: real ones stop when their lease expires,
+// which is not simulated.
 func (p *simulated) alone(g string) {
 	if p.w.judge.peers[p.r.me] == nil {
 		return
@@ -439,7 +437,7 @@ func (p *simulated) expelled() {
 		s.reset(p.r.me)
 		s.assigner = false
 		for i := range s.retired {
-			s.retired[i] = false // not its business any more
+			s.retired[i] = false // an expelled process no longer commits
 		}
 	}
 }

@@ -8,27 +8,24 @@ import (
 	"math/bits"
 )
 
-// position says which records of a partition a group has settled: all before prefix, and the
-// records at the offsets in acked, which are above it and in order.
+// position records which offsets of a partition a group has acked: all below prefix, and those in the sorted list acked.
 type position struct {
 	prefix int64
 	acked  []int64
 }
 
-// It is committed as an ordinary Kafka offset, which is the prefix; acks above the prefix go into
-// the commit's metadata, as text:
+// A position is committed with its prefix as the Kafka offset. Acks above the prefix are encoded in the commit's metadata:
 //
 //	"s1" base64( kind, ... )
-//	kind 'b': a bit for each offset from prefix on
-//	kind 'r': varints, in turn how many are not acked and how many are
+//	kind 'b': a bitmap with one bit per offset, starting at prefix
+//	kind 'r': run lengths as varints, alternating between unacked and acked
 //
-// whichever is shorter.
+// The shorter encoding is used.
 const (
-	positionMark = "s1"
+	positionTag = "s1"
 	// metadataBytes is a broker's default limit on a commit's metadata (offset.metadata.max.bytes).
 	metadataBytes = 4096
-	// spanLimit bounds how far above the prefix a record may be that is with a
-	// member: bits for so many offsets fit into the metadata.
+	// spanLimit is how far delivery may run ahead of the oldest unacked record. A bitmap of that many offsets fits in the metadata.
 	spanLimit = (metadataBytes-2)/4*3*8 - 64
 )
 
@@ -66,10 +63,10 @@ func (p *position) encode() string {
 	if bitmap != nil && len(bitmap) < len(runs) {
 		b = bitmap
 	}
-	if base64.StdEncoding.EncodedLen(len(b))+len(positionMark) > metadataBytes {
-		return "" // not reached within spanLimit; records whose acks are lost are delivered again
+	if base64.StdEncoding.EncodedLen(len(b))+len(positionTag) > metadataBytes {
+		return "" // cannot happen within spanLimit; dropping the acks only causes redeliveries
 	}
-	return positionMark + base64.StdEncoding.EncodeToString(b)
+	return positionTag + base64.StdEncoding.EncodeToString(b)
 }
 
 // decodePosition decodes a commit. For another program's metadata it returns an error, together
@@ -79,10 +76,10 @@ func decodePosition(prefix int64, metadata string) (position, error) {
 	if metadata == "" {
 		return p, nil
 	}
-	if len(metadata) < len(positionMark) || metadata[:len(positionMark)] != positionMark {
+	if len(metadata) < len(positionTag) || metadata[:len(positionTag)] != positionTag {
 		return p, fmt.Errorf("mark: %w", errPosition)
 	}
-	b, err := base64.StdEncoding.DecodeString(metadata[len(positionMark):])
+	b, err := base64.StdEncoding.DecodeString(metadata[len(positionTag):])
 	if err != nil || len(b) == 0 || len(b) > metadataBytes || prefix < 0 {
 		return p, fmt.Errorf("text: %w", errPosition)
 	}

@@ -23,14 +23,14 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 		if err == nil || !(errors.Is(err, backend.ErrNotFound) || errors.Is(err, backend.ErrTooLarge)) {
 			return failure("publish", err)
 		}
-		// Deleted or sealed, perhaps by another process.
+		// The log may have been deleted or sealed by another process.
 	}
-	return failure("publish", b.publishAnew(ctx, log, r))
+	return failure("publish", b.publishAfterSync(ctx, log, r))
 }
 
-// publishAnew publishes after asking the catalog, for when the log seems to take no records. It
-// returns the reason if that is so.
-func (b *Backend) publishAnew(ctx context.Context, log string, r *backend.Record) error {
+// publishAfterSync is the slow path of Publish, for a log that seems to be missing or sealed. It catches up with the catalog, and
+// then publishes the record or returns why the log refuses it.
+func (b *Backend) publishAfterSync(ctx context.Context, log string, r *backend.Record) error {
 	var refused error
 	for by := ""; ; {
 		e, err := b.openLog(ctx, log)
@@ -41,24 +41,24 @@ func (b *Backend) publishAnew(ctx context.Context, log string, r *backend.Record
 			return fmt.Errorf("log %q does not take records again yet: %w", log, backend.ErrUnavailable)
 		}
 		if e.Incarnation == by {
-			return refused // the record is too large indeed
+			return refused // the record really is too large
 		}
 		if err = b.publishTo(ctx, e, r); !errors.Is(err, backend.ErrTooLarge) {
 			return err
 		}
-		// Brokers call any record for a sealed log too large, and the log may have been sealed since.
+		// A sealed topic rejects every record as too large, so check whether the log was sealed meanwhile.
 		refused, by = err, e.Incarnation
 	}
 }
 
-// openLog returns a log that takes records, as far as the catalog says now.
+// openLog looks up a log in the up-to-date catalog. It fails if the log accepts no records.
 func (b *Backend) openLog(ctx context.Context, log string) (*logEntry, error) {
 	var e *logEntry
 	err := b.catalog.unlessLost(log, func() (err error) {
 		e, err = b.catalog.find(ctx, log)
 		return err
 	})
-	if err == nil && !e.Made { // the process that began to make it died, or is still at it
+	if err == nil && !e.Made { // the log's creator died, or has not created the topic yet
 		e, err = b.makeLog(ctx, e)
 	}
 	if err == nil && b.catalog.isSealed(e) {
@@ -67,7 +67,7 @@ func (b *Backend) openLog(ctx context.Context, log string) (*logEntry, error) {
 	return e, err
 }
 
-// publishTo is publish for a topic that may be new to its broker, or deleted by somebody.
+// publishTo is like publish, but handles an unknown topic: it retries if the topic is merely new, and fails if it was deleted.
 func (b *Backend) publishTo(ctx context.Context, e *logEntry, r *backend.Record) error {
 	err := b.publish(ctx, e, r)
 	if !errors.Is(err, backend.ErrNotFound) {
@@ -79,8 +79,7 @@ func (b *Backend) publishTo(ctx context.Context, e *logEntry, r *backend.Record)
 	return b.publish(ctx, e, r)
 }
 
-// publish stores a record in its partition. If a connection breaks it is not known whether the
-// record was stored, which is ErrUnavailable.
+// publish stores a record in its partition. If the connection breaks, the outcome is unknown and it returns ErrUnavailable.
 func (b *Backend) publish(ctx context.Context, l *logEntry, r *backend.Record) error {
 	return b.cluster.Retry(ctx, l.Topic, func() error {
 		leaders, err := b.cluster.Leaders(ctx, l.Topic)
@@ -92,8 +91,8 @@ func (b *Backend) publish(ctx context.Context, l *logEntry, r *backend.Record) e
 	})
 }
 
-// choose returns a record's partition: by its key, as Kafka's own clients choose it, or any if
-// there is no key. An Ordered log keeps to the partitions that it was made with.
+// choose returns a record's partition. It hashes the key as Kafka's own clients do, and picks any partition if there is no key.
+// An Ordered log uses only the partitions that it was created with.
 func (b *Backend) choose(l *logEntry, key string, partitions int) int32 {
 	n := partitions
 	if l.Ordered {
@@ -105,11 +104,11 @@ func (b *Backend) choose(l *logEntry, key string, partitions int) int32 {
 	if key != "" {
 		return int32((murmur2(key) & 0x7fffffff) % uint32(n))
 	}
-	// The same partition for a while, so that records which are sent together share a batch.
+	// Stick to one partition for a while, so that concurrent records share a batch.
 	return int32(uint32(time.Now().UnixMilli()/stickyMillis+int64(len(l.Topic))) % uint32(n))
 }
 
-// stickyMillis is for how many milliseconds records without a key go to one partition.
+// stickyMillis is how long records without a key stick to one partition.
 const stickyMillis = 20
 
 // murmur2 computes the hash by which Kafka's clients choose a partition.

@@ -28,7 +28,7 @@ func TestALogThatIsSealedDuringAPublishIsNotTakenForALargeRecord(t *testing.T) {
 			return nil, nil, false
 		}
 		switch writes.Add(1) {
-		case 1: // the topic is new to this broker, so that the catalog is asked
+		case 1: // report the topic as unknown, which makes Publish consult the catalog
 			answer := r.ResponseKind().(*kmsg.ProduceResponse)
 			of, part := kmsg.NewProduceResponseTopic(), kmsg.NewProduceResponseTopicPartition()
 			of.Topic, part.Partition, part.ErrorCode = topic, asked.Topics[0].Partitions[0].Partition, kerr.UnknownTopicOrPartition.Code

@@ -10,11 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// The catalog can lose claims while the logs keep their topics: somebody deletes its records, or a broker loses its
-// last writes. Running processes go on storing records there, which the next process would not find. So each
-// process writes the lost claims again.
+// The catalog can lose entries while the logs' topics survive: somebody deletes its records, or a broker loses its last writes.
+// Running processes would keep publishing to topics that a new process cannot find. So each process writes the lost entries back.
 
-// restoreCatalog writes the claims that the catalog has lost. Only refresh calls it.
+// restoreCatalog writes back the entries that the catalog topic has lost. Only the refresh goroutine calls it.
 func (b *Backend) restoreCatalog(ctx context.Context) error {
 	k := b.catalog
 	starts, err := b.cluster.Offsets(ctx, transport.Earliest, k.reader.Partition)
@@ -33,7 +32,7 @@ func (b *Backend) restoreCatalog(ctx context.Context) error {
 		return err
 	}
 	logs := 0
-	for _, side := range []bool{false, true} { // a side log without its owner would be removed
+	for _, side := range []bool{false, true} { // main logs first: a side log without its main log would be deleted as an orphan
 		var writing errgroup.Group
 		writing.SetLimit(maxBatchChanges)
 		for _, e := range k.made() {
@@ -54,14 +53,13 @@ func (b *Backend) restoreCatalog(ctx context.Context) error {
 	return nil
 }
 
-// rewrite writes the claims of a log and its groups again, with its settings and saved positions. A change that
-// arrives meanwhile counts instead.
+// rewrite writes a log's catalog entries again, including its groups, settings and saved positions. Concurrent changes win.
 func (k *catalog) rewrite(ctx context.Context, e *logEntry, lostBefore int64) error {
 	put := func(key []byte, value any, changed func() bool) error {
 		_, err := k.claim(ctx, key, value, changed)
 		return err
 	}
-	for _, g := range k.groupsOf(e.Incarnation) { // first, so that the log never lacks them
+	for _, g := range k.groupsOf(e.Incarnation) { // groups first, so that readers never see the log without them
 		changed := func() bool {
 			now, _ := k.lookupGroup(e.Incarnation, g.Group)
 			return now == nil || now.ID != g.ID
@@ -86,7 +84,7 @@ func (k *catalog) rewrite(ctx context.Context, e *logEntry, lostBefore int64) er
 	}
 	again := *e
 	if again.Birth = &e.birth; lostBefore == math.MaxInt64 {
-		again.Birth = nil // it may lie beyond the end of the topic, and readers would pass over the claim
+		again.Birth = nil // Birth may exceed the truncated topic's end, and readers would then ignore the entry
 	}
 	return put(e.key(), &again, changed)
 }

@@ -68,7 +68,7 @@ func TestRecordsOutliveAPurgeOfTheCatalog(t *testing.T) {
 	}
 }
 
-// A broker that loses the end of the catalog gives later records the lost offsets.
+// A broker that loses the catalog's last records reuses their offsets for new ones.
 func TestClaimsThatAreWrittenBackAfterATruncationCountForANewProcess(t *testing.T) {
 	t.Parallel()
 	brokers := startFake(t, 1).ListenAddrs()
@@ -81,7 +81,7 @@ func TestClaimsThatAreWrittenBackAfterATruncationCountForANewProcess(t *testing.
 	b.catalog.mu.Lock()
 	b.catalog.logs[log].live[e.Incarnation] = &beyondTheEnd
 	b.catalog.mu.Unlock()
-	b.catalog.keepAll()
+	b.catalog.forgetDeletions()
 	must(t, b.restoreCatalog(ctxOf(t)))
 	end := b.catalog.reader.Position()
 	if now, _ := b.catalog.lookup(log); now.offset != end-1 || now.Birth != nil {

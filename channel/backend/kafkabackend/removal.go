@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// Kafka keeps a record for as long as the topic's settings say, whether it was read or not.
-// Records that every group has settled are of no more use, and are removed:
+// Kafka keeps a record for as long as the topic's retention says, whether it was read or not. This file deletes the records that
+// every group has acked:
 //
 //	first record                                             last record
 //	 |-- removed --|--------- kept ---------------------------|
@@ -20,41 +20,41 @@ import (
 //	               |          group a       where the topic ended when it was last looked at
 //	               group b, or the consumer group of another program
 //
-// One process does this for each log, so that the brokers are asked once.
+// Only one process does this for each log, to avoid duplicate requests.
 
-// Config.Settled.
+// Values of Config.Settled.
 const (
-	// SettledRemove: records that all groups have settled are removed.
+	// SettledRemove deletes records once all groups have acked them.
 	SettledRemove = "remove"
-	// SettledKeep: they stay until Config.Retention is over.
+	// SettledKeep keeps acked records until Config.Retention expires.
 	SettledKeep = "keep"
 )
 
-// removeEvery is how often settled records are removed, in Config.Refresh.
-const removeEvery = 10
+// removeInterval is how often acked records are deleted, in multiples of Config.Refresh.
+const removeInterval = 10
 
-// segmentBytes bounds how much of a partition stays on disk though all is settled, as a broker
-// removes whole files. Confluent Cloud takes no less than 50 MiB.
+// segmentBytes is the topics' segment size. Brokers delete only whole segments, so this much acked data per partition may stay on
+// disk. Confluent Cloud requires at least 50 MiB.
 const segmentBytes = 64 << 20
 
-// remover removes settled records.
+// remover periodically deletes the records that all groups have acked.
 type remover struct {
 	b *Backend
-	// ends are the partitions' ends when run last looked. Nothing beyond is removed, as a group
-	// that has just begun may have committed no position yet.
-	ends map[transport.Partition]int64
-	said map[string]bool // errors that were logged already
+	// ends holds the partitions' end offsets from the previous pass. Newer records are not deleted, because a group that has just
+	// started may not have committed a position yet.
+	ends   map[transport.Partition]int64
+	logged map[string]bool // errors that were logged already
 }
 
 func newRemover(b *Backend) *remover {
-	return &remover{b: b, ends: make(map[transport.Partition]int64), said: make(map[string]bool)}
+	return &remover{b: b, ends: make(map[transport.Partition]int64), logged: make(map[string]bool)}
 }
 
 func (r *remover) run() {
-	tick := time.NewTicker(removeEvery * r.b.config.Refresh)
+	tick := time.NewTicker(removeInterval * r.b.config.Refresh)
 	defer tick.Stop()
 	for {
-		if err := r.look(r.b.life); err != nil && r.b.life.Err() == nil {
+		if err := r.runOnce(r.b.life); err != nil && r.b.life.Err() == nil {
 			r.complain(err)
 		}
 		select {
@@ -66,22 +66,21 @@ func (r *remover) run() {
 }
 
 func (r *remover) complain(err error) {
-	if !r.said[err.Error()] {
-		r.said[err.Error()] = true
+	if !r.logged[err.Error()] {
+		r.logged[err.Error()] = true
 		r.b.config.Logger.Warn("kafka: settled records are not removed", "error", err)
 	}
 }
 
-// look removes the records that can be removed now, and notes how many logs keep settled ones.
-func (r *remover) look(ctx context.Context) error {
+// runOnce deletes the records that can be deleted now, and updates the count that Backend.Growing returns.
+func (r *remover) runOnce(ctx context.Context) error {
 	logs := r.b.removable()
 	growing, err := r.remove(ctx, logs)
 	r.b.growing.Store(int64(growing))
 	return err
 }
 
-// remove removes the settled records of logs. It returns how many of the logs keep theirs though
-// all of our groups have settled them, with a reason.
+// remove deletes the records of logs that all our groups have acked. It returns for how many logs that was impossible, and why.
 func (r *remover) remove(ctx context.Context, logs []*logEntry) (growing int, err error) {
 	if len(logs) == 0 {
 		return 0, nil
@@ -110,11 +109,11 @@ func (r *remover) remove(ctx context.Context, logs []*logEntry) (growing int, er
 	return len(keeps), doubt
 }
 
-// Growing returns how many logs keep settled records that this process has to remove and cannot:
-// they fill the brokers' disks.
+// Growing returns the number of logs from which this process should delete acked records, but cannot. Such logs fill the brokers'
+// disks.
 func (b *Backend) Growing() int { return int(b.growing.Load()) }
 
-// removable returns the logs whose settled records this process has to remove.
+// removable returns the logs whose acked records this process is responsible for deleting.
 func (b *Backend) removable() (all []*logEntry) {
 	peers := b.peers.present()
 	if len(peers) == 0 {
@@ -138,8 +137,7 @@ func (ps *peers) present() (ids []string) {
 	return slices.Collect(maps.Keys(ps.membership.peers))
 }
 
-// highestRanked returns the process that is responsible for a topic. It is chosen as the leader
-// of a group is.
+// highestRanked returns the process that is responsible for a topic. It uses the same ranking as the choice of a group's leader.
 func highestRanked(peers []string, of string) (first string) {
 	for _, id := range peers {
 		if first == "" || rank(id, of) > rank(first, of) {
@@ -152,7 +150,7 @@ func highestRanked(peers []string, of string) (first string) {
 // span is the range of offsets that a partition has.
 type span struct{ start, end int64 }
 
-// removable returns the partitions that still have records from before the last look.
+// removable returns the partitions that still hold records from before the previous pass.
 func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transport.Partition]span, error) {
 	var all []transport.Partition
 	for _, l := range logs {
@@ -177,7 +175,7 @@ func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transpor
 	return left, nil
 }
 
-// settledByAll adds to upto the position of the slowest of a log's groups.
+// settledByAll sets upto, for each of the log's partitions, to the position of the slowest group.
 func (b *Backend) settledByAll(ctx context.Context, l *logEntry, left map[transport.Partition]span, upto map[transport.Partition]int64) error {
 	of := make(map[transport.Partition]int64)
 	most := int32(0)
@@ -192,7 +190,7 @@ func (b *Backend) settledByAll(ctx context.Context, l *logEntry, left map[transp
 	}
 	if own := l.ownGroup(); own != "" {
 		if _, made := b.catalog.lookupGroup(l.Incarnation, own); !made {
-			return nil // it will begin with the first record
+			return nil // the side log's group does not exist yet, and will need all records
 		}
 	}
 	for _, g := range b.catalog.groupsOf(l.Incarnation) {

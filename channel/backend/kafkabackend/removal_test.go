@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// firstOf is the first record that a topic of one partition has.
+// firstOf returns the start offset of a log with one partition.
 func firstOf(t *testing.T, b *Backend, log string) int64 {
 	t.Helper()
 	start, err := b.cluster.Offsets(ctxOf(t), transport.Earliest, transport.Partition{Topic: topicNamed(t, b, log), Index: 0})
@@ -24,7 +24,7 @@ func firstOf(t *testing.T, b *Backend, log string) int64 {
 	return start[0]
 }
 
-// settleTen publishes ten records, and has the group settle the first ones: so many.
+// settleTen publishes ten records. The group acks the leading ones; first says how many.
 func settleTen(t *testing.T, b *Backend, log, group string, first int) {
 	t.Helper()
 	sub := subscribe(t, b, log, group, backend.Options{})
@@ -40,13 +40,13 @@ func settleTen(t *testing.T, b *Backend, log, group string, first int) {
 	await.For(t, "commit", unsettled(t, b, log, group, 10-first)) // Close does not wait for a broker that stalls
 }
 
-// removeTwice looks twice: what was not there at the first look stays at the second.
+// removeTwice runs two passes of the remover, because a pass deletes only records that existed at the previous one.
 func removeTwice(t *testing.T, b *Backend) {
 	t.Helper()
 	must(t, b.peers.join(ctxOf(t)))
 	r := newRemover(b)
 	for range 2 {
-		if err := r.look(ctxOf(t)); !errors.Is(err, errNoPosition) {
+		if err := r.runOnce(ctxOf(t)); !errors.Is(err, errNoPosition) {
 			must(t, err)
 		}
 	}
@@ -86,7 +86,7 @@ func TestWhatAllHaveSettledIsRemoved(t *testing.T) {
 			settleTen(t, b, log, "g", 8)
 			must(t, b.DeleteGroup(ctxOf(t), log, "h"))
 			must(t, b.EnsureGroup(ctxOf(t), log, backend.Group{Name: "late"}))
-			settleTen(t, b, makeLog(t, b, false, "g"), "g", 10) // nobody else's business
+			settleTen(t, b, makeLog(t, b, false, "g"), "g", 10) // a second log, which no other program reads
 			l, g, err := b.catalog.findGroup(ctxOf(t), log, "g")
 			must(t, err)
 			must(t, b.commitPositions(ctxOf(t), l, g, map[int32]position{0: {prefix: 6, acked: []int64{7}}}))
@@ -111,7 +111,7 @@ func TestWhatAllHaveSettledIsRemoved(t *testing.T) {
 	}
 }
 
-// commitAs has another program's group be at an offset.
+// commitAs commits an offset for another program's consumer group.
 func commitAs(t *testing.T, address, group, topic string, offset int64) {
 	t.Helper()
 	r := kmsg.NewOffsetCommitRequest()
@@ -119,7 +119,7 @@ func commitAs(t *testing.T, address, group, topic string, offset int64) {
 	p := kmsg.NewOffsetCommitRequestTopicPartition()
 	p.Offset = offset
 	r.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{p}}}
-	c := client(t, address, kgo.MaxVersions(kversion.V3_0_0())) // later ones name topics by their ids
+	c := client(t, address, kgo.MaxVersions(kversion.V3_0_0())) // later protocol versions identify topics by ID
 	await.For(t, "commit", func() error {
 		answer, err := r.RequestWith(ctxOf(t), c)
 		if err == nil && answer.Topics[0].Partitions[0].ErrorCode != 0 {
@@ -129,7 +129,7 @@ func commitAs(t *testing.T, address, group, topic string, offset int64) {
 	})
 }
 
-// memberOf has another program read the topic, and commit nothing.
+// memberOf starts another program's consumer, which reads the topic but never commits.
 func memberOf(t *testing.T, address, group, topic string, newer bool) {
 	t.Helper()
 	o := []kgo.Opt{
@@ -144,8 +144,8 @@ func memberOf(t *testing.T, address, group, topic string, newer bool) {
 	}
 }
 
-// While a group rebalances, nobody is told what its members read. The test runs alone on its broker,
-// as that concerns all topics.
+// The broker does not reveal which topics a rebalancing group reads. That blocks removal in all topics, so this test must not run
+// in parallel with others.
 func TestARebalancingGroupMayReadAll(t *testing.T) {
 	address := sharedBroker(t).Address
 	b := connectTo(t, Config{Brokers: []string{address}})
@@ -154,20 +154,19 @@ func TestARebalancingGroupMayReadAll(t *testing.T) {
 	leave := joinOnly(t, address, "busy-"+newID(), topicNamed(t, b, log))
 	must(t, b.peers.join(ctxOf(t)))
 	r := newRemover(b)
-	must(t, r.look(ctxOf(t)))
-	wantError(t, "while the group rebalances", r.look(ctxOf(t)), errRebalancing)
+	must(t, r.runOnce(ctxOf(t)))
+	wantError(t, "while the group rebalances", r.runOnce(ctxOf(t)), errRebalancing)
 	if n := firstOf(t, b, log); n != 0 || b.Growing() != 1 {
 		t.Errorf("the first record is %d, and %d logs count as growing", n, b.Growing())
 	}
 	leave()
-	must(t, r.look(ctxOf(t)))
+	must(t, r.runOnce(ctxOf(t)))
 	if n := firstOf(t, b, log); n != 10 || b.Growing() != 0 {
 		t.Errorf("without the group the first record is %d, and %d logs count as growing", n, b.Growing())
 	}
 }
 
-// joinOnly has another program join a group and never say that it is ready, so that the group goes on
-// rebalancing until it leaves.
+// joinOnly joins a group as another program and never completes the rebalance, which therefore lasts until leave is called.
 func joinOnly(t *testing.T, address, group, topic string) (leave func()) {
 	t.Helper()
 	of := kmsg.NewConsumerMemberMetadata()
@@ -181,7 +180,7 @@ func joinOnly(t *testing.T, address, group, topic string) (leave func()) {
 	await.For(t, "join the group", func() error {
 		answer, err := r.RequestWith(ctxOf(t), c)
 		if err == nil {
-			r.MemberID = answer.MemberID // the broker wants it back
+			r.MemberID = answer.MemberID // the broker requires a second join with this member ID
 			err = kerr.ErrorForCode(answer.ErrorCode)
 		}
 		return err
@@ -213,8 +212,8 @@ func TestWhatAShareGroupHasYetToReadStays(t *testing.T) {
 			}
 			must(t, b.peers.join(ctxOf(t)))
 			r := newRemover(b)
-			must(t, r.look(ctxOf(t)))
-			if err := r.look(ctxOf(t)); stopped != errors.Is(err, errUnused) || !stopped && err != nil || b.Growing() != want {
+			must(t, r.runOnce(ctxOf(t)))
+			if err := r.runOnce(ctxOf(t)); stopped != errors.Is(err, errUnused) || !stopped && err != nil || b.Growing() != want {
 				t.Errorf("the removal says %v, and %d logs count as growing, want %d", err, b.Growing(), want)
 			}
 			if n := firstOf(t, b, log); n != at {
@@ -224,8 +223,8 @@ func TestWhatAShareGroupHasYetToReadStays(t *testing.T) {
 	}
 }
 
-// shareGroupOf has another program's share group settle two records and then two more, and returns the
-// position that the broker has stored. That may be the one before the last change.
+// shareGroupOf acks two records and then two more in another program's share group. It returns the position that the broker has
+// stored, which may not include the last acks yet.
 func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64) {
 	t.Helper()
 	group, plain := "share-"+newID(), client(t, address)
@@ -267,8 +266,7 @@ func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64)
 	return c, at
 }
 
-// Logs made by earlier releases keep settled records unless the configuration says otherwise,
-// and new logs lose them unless it does.
+// By default, logs created by earlier releases keep acked records, and new logs delete them. Config.Settled overrides both.
 func TestSettledRecordsAreRemovedAsConfigured(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
@@ -294,7 +292,7 @@ func TestSettledRecordsAreRemovedAsConfigured(t *testing.T) {
 	}
 }
 
-// Of several processes one removes, and it does so by itself.
+// Exactly one of several processes deletes a log's acked records, and does so automatically.
 func TestOneProcessRemovesWhatIsSettled(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]

@@ -14,22 +14,22 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A fence seals a log and each of its side logs as Seal does, and puts an id into their claims. A side log that is
-// claimed later takes no record either: whoever reads that claim has read the fence before it.
+// A fence is a temporary seal on a log and its side logs, with an ID that is stored in their catalog entries. It also covers side
+// logs created later, because any process that reads their entries has read the fence first.
 //
-// Whoever lifts a fence first gives it a new id, so that its maker no longer deletes the log. The claim is opened last,
-// so a lift that breaks off is begun again by the next EnsureLog.
+// Lifting a fence first changes its ID, so that the DeleteIf that set it no longer deletes the log. The main log's entry is
+// unsealed last, so that the next EnsureLog repeats an interrupted lift.
 
 var _ backend.Remover = (*Backend)(nil)
 
 const (
-	// refusalLimit is how long the brokers may take to refuse the records of a fenced log.
+	// refusalLimit is how long to wait for the brokers to start rejecting the records of a fenced log.
 	refusalLimit = 10 * time.Second
-	// catalogLag is how long publishers get to read a fence where the brokers do not enforce it.
+	// catalogLag is how long to wait for publishers to see a fence in the catalog, if the brokers cannot enforce it.
 	catalogLag = 2 * time.Second
-	// reopenLag is how long brokers may go on refusing records after a lift.
+	// reopenLag is how long brokers may keep rejecting records after a fence is lifted.
 	reopenLag = time.Minute
-	// liftLimit bounds a lift after the caller's context has ended.
+	// liftLimit is the timeout for lifting a fence, which continues even if the caller's context has ended.
 	liftLimit = 10 * time.Second
 )
 
@@ -89,28 +89,28 @@ func (k *catalog) hasFence(e *logEntry, fence string) bool {
 	return err == nil && now.Fence == fence
 }
 
-// isFenced reports whether a log, or the log that it belongs to, has a fence. k.mu is held.
+// isFenced reports whether e, or its main log if e is a side log, is fenced. The caller must hold k.mu.
 func (k *catalog) isFenced(e *logEntry) bool {
 	if e.Owner == nil {
 		return e.Fence != ""
 	}
-	main, ok := k.holds(backend.MainLog(string(e.Name)))
+	main, ok := k.lookupLocked(backend.MainLog(string(e.Name)))
 	return ok && main.Fence != ""
 }
 
-// isSealed reports whether a log takes no records, by a seal or a fence.
+// isSealed reports whether a log rejects records because it is sealed or fenced.
 func (k *catalog) isSealed(e *logEntry) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return e.Sealed || k.isFenced(e)
 }
 
-// rewrite changes the claim of a log, unless the log is gone or change returns false.
+// rewrite applies change to a log's catalog entry, unless the log is deleted or change returns false.
 func (b *Backend) rewrite(ctx context.Context, e *logEntry, change func(*logEntry) bool) error {
 	for {
 		now, err := b.catalog.sameLog(e)
 		if err != nil {
-			return nil // it is gone
+			return nil // the log was deleted
 		}
 		next := *now
 		if next.Birth, next.By = &now.birth, b.id; !change(&next) {
@@ -136,21 +136,21 @@ func (b *Backend) setFence(ctx context.Context, e *logEntry, fence string) error
 	})
 }
 
-// eachOf calls f for a log and each of its side logs, all at once.
+// eachOf calls f concurrently for a log and each of its side logs.
 func (b *Backend) eachOf(e *logEntry, f func(*logEntry) error) error {
 	now, err := b.catalog.sameLog(e)
 	if err != nil {
-		return nil // it is gone
+		return nil // the log was deleted
 	}
 	var all errgroup.Group
-	for _, l := range append(b.catalog.sidesHeld(e.Incarnation), now) {
+	for _, l := range append(b.catalog.allSides(e.Incarnation), now) {
 		all.Go(func() error { return f(l) })
 	}
 	return all.Wait()
 }
 
-// refuseRecords has the brokers refuse the records of a fenced log and its side logs. Some services, and logins
-// without the right, cannot change a topic: there the catalog alone stops the publishers.
+// refuseRecords makes the brokers reject records for a fenced log and its side logs. If the service or missing permissions forbid
+// changing a topic, it relies on publishers seeing the fence in the catalog.
 func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) error {
 	return b.eachOf(e, func(l *logEntry) error {
 		if l.Owner != nil {
@@ -159,7 +159,7 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 			}
 		}
 		if !l.Made {
-			return nil // whoever reads that it is made has read the fence
+			return nil // no topic yet; a publisher that learns of one will have read the fence first
 		}
 		limited, cancel := context.WithTimeout(ctx, refusalLimit)
 		defer cancel()
@@ -178,7 +178,7 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 	})
 }
 
-// lift ends the fence of a log, unless another process puts up a new one meanwhile.
+// lift removes a log's fence, unless another process sets a new one meanwhile.
 func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	fence := newID()
 	if err := b.setFence(ctx, e, fence); err != nil {
@@ -193,7 +193,7 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	}
 	err := b.eachOf(e, func(l *logEntry) error {
 		if l.Fence != "" && l.Made && !l.StaysSealed {
-			_ = b.admit(ctx, l.Topic) // after a failure the next publisher does it: see stillRefuses
+			_ = b.admit(ctx, l.Topic) // if this fails, the next Publish retries it (see stillRefuses)
 		}
 		if l.Owner == nil {
 			return nil
@@ -206,8 +206,8 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	return b.rewrite(ctx, e, reopen)
 }
 
-// stillRefuses is called when the brokers call a record for an open log too large. It reports whether that is left over
-// from a fence, and has the topic take records again.
+// stillRefuses is called when the brokers reject a record for an unsealed log as too large. It reports whether the cause is the
+// size limit of a lifted fence, and resets that limit if necessary.
 func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 	if e.Reopened.IsZero() {
 		return false
@@ -216,7 +216,7 @@ func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 		return time.Since(e.Reopened) < reopenLag
 	}
 	if !b.catalog.hasFence(e, "") {
-		return true // it has a new fence
+		return true // the log has been fenced again
 	}
 	if err := b.admit(ctx, e.Topic); err != nil {
 		b.config.Logger.Warn("kafka: a topic still refuses records, although its log is to stay", "topic", e.Topic, "error", err)

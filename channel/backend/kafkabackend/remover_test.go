@@ -34,8 +34,8 @@ func TestALogIsRemovedByALoginThatMayNotChangeTopics(t *testing.T) {
 	}
 }
 
-// A slow remover changes the topic after another process has lifted its fence, and dies. An event that is called too large
-// would become a dead letter.
+// A slow DeleteIf seals the topic after another process has lifted its fence, and then dies. Publish must unseal the topic: if it
+// reported ErrTooLarge, the event would become a dead letter.
 func TestATopicThatAFenceHasLeftSealedTakesRecordsAgain(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})

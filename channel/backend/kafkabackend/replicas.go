@@ -13,10 +13,9 @@ const (
 	minInSync      = "min.insync.replicas"
 )
 
-// raiseMinInSync has all replicas but one confirm each record, where the topic was made without that
-// setting: the cluster chose how many replicas there are, or refused it. By default a single
-// confirmation is enough, and that broker may be the next to fail. It is called before anything is
-// stored in the topics.
+// raiseMinInSync sets min.insync.replicas to one less than the replication factor on new, still empty topics. They lack the
+// setting if the cluster chose the factor, or rejected the setting at creation. With Kafka's default of 1, the failure of a
+// single broker could lose confirmed records.
 func (b *Backend) raiseMinInSync(made []createtopics.ResponseTopic) {
 	r := &incrementalalterconfigs.Request{}
 	for i := range made {

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// copiesOf a topic.
+// copiesOf returns a topic's replication factor.
 func copiesOf(t *testing.T, address, topic string) int {
 	t.Helper()
 	r := kmsg.NewMetadataRequest()
@@ -21,7 +21,7 @@ func copiesOf(t *testing.T, address, topic string) int {
 	return len(answer.Topics[0].Partitions[0].Replicas)
 }
 
-// Without a setting every topic has as many replicas as the cluster makes by default.
+// Without Config.Replicas, every topic gets the cluster's default replication factor.
 func TestTopicsHaveAsManyCopiesAsIsUsual(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

@@ -17,17 +17,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// A topic inherits every setting that it lacks from the broker, and people change topics. So
-// everything that decides how long records are kept is set when a topic is made. It is checked on
-// start and about every ten minutes, and corrected if records would be removed too soon. Settings
-// that keep more than is needed stay, because correcting them would delete records: only the
-// retention that was asked for one log is set as it is.
+// Topics inherit missing settings from the broker, and people change topics. So all retention settings are set explicitly at
+// creation, checked at startup and about every ten minutes, and corrected if they would delete records too soon. Settings that
+// retain too much are left alone, because lowering them would delete records. Only a per-log retention is enforced exactly.
 
-// Errors of Kept.
+// Errors returned by Backend.Kept.
 var (
-	// ErrExpiring: records that were accepted could be removed before they are settled.
+	// ErrExpiring means that accepted records could be deleted before they are acked.
 	ErrExpiring = errors.New("accepted events could expire")
-	// ErrExpired: some were removed before they were settled, within the last day.
+	// ErrExpired means that unacked records were deleted within the last day.
 	ErrExpired = errors.New("accepted events have expired")
 )
 
@@ -44,11 +42,11 @@ type retentionChecker struct {
 
 	mu      sync.Mutex
 	checked map[string]lastCheck     // by topic
-	finite  map[string]time.Duration // how long records are kept, by log, where that is limited
+	finite  map[string]time.Duration // retention by log, for logs with a limited one
 	risks   map[string]string        // by log: which setting of its topic is wrong
 	aging   map[string]string        // by log: which group has records that are about to expire
 	losses  map[string]loss
-	blind   bool // it was logged that settings cannot be read
+	blind   bool // the warning about unreadable settings has been logged
 }
 
 type loss struct {
@@ -59,8 +57,8 @@ type loss struct {
 const (
 	// lossReported is how long Kept reports a loss.
 	lossReported = 24 * time.Hour
-	// checkEvery is how often a topic's settings are checked, in Config.Refresh.
-	checkEvery = 20
+	// checkInterval is how often a topic's settings are checked, in multiples of Config.Refresh.
+	checkInterval = 20
 )
 
 func newRetentionChecker(b *Backend) *retentionChecker {
@@ -70,8 +68,8 @@ func newRetentionChecker(b *Backend) *retentionChecker {
 	}
 }
 
-// Kept returns nil if all records of a log are kept until they are settled, and else an error that
-// wraps ErrExpiring or ErrExpired and names the remedy. It does not wait for a broker.
+// Kept returns nil if all records of a log are retained until they are acked. Otherwise it returns an error that wraps
+// ErrExpiring or ErrExpired and describes the remedy. It does not wait for a broker.
 func (b *Backend) Kept(log string) error {
 	k := b.retention
 	k.mu.Lock()
@@ -80,7 +78,7 @@ func (b *Backend) Kept(log string) error {
 		return fmt.Errorf("%w: %d, the last ones at %s; set a longer retention, or look for what keeps them",
 			ErrExpired, l.records, l.last.UTC().Format(time.RFC3339))
 	}
-	for _, why := range []string{k.aging[log], k.risks[log], k.risks[b.catalog.reader.Partition.Topic]} { // which all logs need
+	for _, why := range []string{k.aging[log], k.risks[log], k.risks[b.catalog.reader.Partition.Topic]} { // a risk to the catalog affects every log
 		if why != "" {
 			return fmt.Errorf("%w: %s", ErrExpiring, why)
 		}
@@ -102,10 +100,10 @@ func (b *Backend) Expiring() int {
 	return n
 }
 
-// lost records and logs that a broker has removed records before they were settled.
+// lost counts and logs n records that the broker deleted before they were acked.
 func (b *Backend) lost(g *localGroup, partition int32, n int64) {
 	if backend.IsRetained(string(g.log.Name)) {
-		return // it was delivered before
+		return // not a loss: this log holds copies of delivered events
 	}
 	b.expired.Add(n)
 	b.retention.lost(string(g.log.Name), n)
@@ -128,7 +126,7 @@ func (k *retentionChecker) run() {
 	tick := time.NewTicker(k.b.config.Refresh)
 	defer tick.Stop()
 	for {
-		if err := k.look(k.b.life); err != nil && k.b.life.Err() == nil {
+		if err := k.runOnce(k.b.life); err != nil && k.b.life.Err() == nil {
 			k.complain(err)
 		}
 		k.b.savePositions(k.b.life)
@@ -151,7 +149,7 @@ func (k *retentionChecker) complain(err error) {
 	}
 }
 
-func (k *retentionChecker) look(ctx context.Context) error {
+func (k *retentionChecker) runOnce(ctx context.Context) error {
 	due := k.due()
 	var errs []error
 	for part := range slices.Chunk(due, transport.TopicsPerRequest) {
@@ -161,7 +159,7 @@ func (k *retentionChecker) look(ctx context.Context) error {
 		}
 	}
 	if len(due) > 0 {
-		k.lookAtAge(ctx)
+		k.checkAge(ctx)
 	}
 	return errors.Join(errs...)
 }
@@ -185,7 +183,7 @@ func (k *retentionChecker) due() (due []topicRules) {
 	before := k.checked
 	k.checked = make(map[string]lastCheck, len(all))
 	for _, t := range all {
-		if last, ok := before[t.topic]; ok && time.Since(last.at) < checkEvery*b.config.Refresh && last.keeps == t.keeps() {
+		if last, ok := before[t.topic]; ok && time.Since(last.at) < checkInterval*b.config.Refresh && last.keeps == t.keeps() {
 			k.checked[t.topic] = last
 		} else {
 			due = append(due, t)
@@ -203,7 +201,7 @@ func (k *retentionChecker) check(ctx context.Context, topics []topicRules) error
 	wrong := lacking(topics, has)
 	var refused error
 	if len(wrong) > 0 {
-		if refused = k.b.mend(ctx, wrong, has); refused == nil {
+		if refused = k.b.correctSettings(ctx, wrong, has); refused == nil {
 			k.b.config.Logger.Info("kafka: corrected for how long topics keep their records", "topics", len(wrong))
 		}
 		if err := k.reread(ctx, wrong, has, refused == nil); err != nil {
@@ -214,8 +212,7 @@ func (k *retentionChecker) check(ctx context.Context, topics []topicRules) error
 	return nil
 }
 
-// reread updates has with the settings in force. A change reaches the brokers a little after it
-// was accepted.
+// reread fetches the topics' current settings into has. After a change it polls, because brokers apply changes with a delay.
 func (k *retentionChecker) reread(ctx context.Context, topics []topicRules, has map[string]map[string]string, changed bool) error {
 	for begun := time.Now(); ; {
 		again, err := k.b.describe(ctx, topics)
@@ -242,7 +239,7 @@ func (k *retentionChecker) note(topics []topicRules, has map[string]map[string]s
 	defer k.mu.Unlock()
 	for _, t := range topics {
 		if _, ok := has[t.topic]; !ok {
-			continue // new, or gone
+			continue // the topic is too new to be known, or was deleted
 		}
 		if ms, err := strconv.ParseInt(has[t.topic][retentionTime], 10, 64); err == nil && ms >= 0 {
 			k.finite[t.log] = time.Duration(ms) * time.Millisecond
@@ -256,7 +253,7 @@ func (k *retentionChecker) note(topics []topicRules, has map[string]map[string]s
 				k.b.config.Logger.Warn("kafka: a topic keeps its records for longer than its log is to; allow AlterConfigs on it",
 					"log", t.log, "topic", t.topic, "wanted", t.keeps(), "error", refused)
 			}
-			k.checked[t.topic] = lastCheck{time.Now(), t.keeps()} // else it is looked at again soon
+			k.checked[t.topic] = lastCheck{time.Now(), t.keeps()} // topics at risk are not recorded here, so the next pass checks them again
 			delete(k.risks, t.log)
 			continue
 		}
@@ -276,27 +273,26 @@ func (k *retentionChecker) warn(log, why string) {
 	k.b.config.Logger.Error("kafka: accepted events could expire before they are delivered", "log", log, "why", why)
 }
 
-// lookAtAge warns when the oldest unsettled record of a group that this process leads is close
-// to the age at which the topic removes it.
-func (k *retentionChecker) lookAtAge(ctx context.Context) {
+// checkAge warns when the oldest unacked record of a group is about to expire. It checks only groups that this process leads.
+func (k *retentionChecker) checkAge(ctx context.Context) {
 	aging := make(map[string]string)
 	for _, g := range k.b.leads() {
 		log := string(g.log.Name)
 		if backend.IsRetained(log) {
-			continue // nobody settles it
+			continue // records in such a log are never acked
 		}
 		k.mu.Lock()
-		most, expires := k.finite[log]
+		maxAge, expires := k.finite[log]
 		k.mu.Unlock()
 		own := k.b.catalog.ownOf(log).Retention
 		if !expires {
-			most = cmp.Or(own, k.b.config.Retention) // the topic's settings cannot be read
+			maxAge = cmp.Or(own, k.b.config.Retention) // fall back to the configured retention, in case the topic's is unreadable
 		}
-		if most <= 0 {
+		if maxAge <= 0 {
 			continue
 		}
 		lag, err := k.b.lag(ctx, g.log, g.entry)
-		if err != nil || lag.Records == 0 || time.Since(lag.Oldest) < most/4*3 {
+		if err != nil || lag.Records == 0 || time.Since(lag.Oldest) < maxAge/4*3 {
 			continue
 		}
 		where := ""
@@ -304,7 +300,7 @@ func (k *retentionChecker) lookAtAge(ctx context.Context) {
 			where = " for the channel" // a change to the topic alone would be reverted
 		}
 		aging[log] = fmt.Sprintf("subscription %s has %d events to settle, the oldest of %s, and the topic keeps them for %v; set a longer retention%s",
-			g.entry.Group, lag.Records, lag.Oldest.UTC().Format(time.RFC3339), most, where)
+			g.entry.Group, lag.Records, lag.Oldest.UTC().Format(time.RFC3339), maxAge, where)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -366,8 +362,8 @@ func configs(answer any) (map[string]map[string]string, error) {
 	return has, nil
 }
 
-// mend corrects the settings that break a rule.
-func (b *Backend) mend(ctx context.Context, topics []topicRules, has map[string]map[string]string) error {
+// correctSettings changes the topic settings that break a rule.
+func (b *Backend) correctSettings(ctx context.Context, topics []topicRules, has map[string]map[string]string) error {
 	r := &incrementalalterconfigs.Request{}
 	for _, t := range topics {
 		change := incrementalalterconfigs.RequestResource{ResourceType: topicResource, ResourceName: t.topic}
@@ -394,7 +390,7 @@ func (b *Backend) alter(ctx context.Context, r *incrementalalterconfigs.Request)
 			errs = append(errs, fmt.Errorf("topic %s: %s: %w", r.ResourceName, r.ErrorMessage, err))
 		}
 	}
-	if len(errs) > 3 { // one says as much as thousands
+	if len(errs) > 3 { // there may be thousands of similar errors
 		errs = append(errs[:3], fmt.Errorf("and %d more", len(errs)-3))
 	}
 	return errors.Join(errs...)

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// setTopic changes a topic's settings as its owner would; nil: the broker's hold.
+// setTopic changes a topic's settings as an administrator would. A nil value restores the broker's default.
 func setTopic(t *testing.T, address, topic string, settings map[string]*string) {
 	t.Helper()
 	change := kmsg.NewIncrementalAlterConfigsRequestResource()
@@ -36,7 +36,7 @@ func setTopic(t *testing.T, address, topic string, settings map[string]*string) 
 	must(t, kerr.ErrorForCode(answer.Resources[0].ErrorCode))
 }
 
-// inForce are a topic's settings, its own and the broker's.
+// inForce returns a topic's effective settings, including those inherited from the broker.
 func inForce(t *testing.T, address, topic string) map[string]string {
 	t.Helper()
 	of := kmsg.NewDescribeConfigsRequestResource()
@@ -55,8 +55,7 @@ func inForce(t *testing.T, address, topic string) map[string]string {
 	return has
 }
 
-// The test's broker keeps 1 MiB of each partition unless the topic says otherwise. Topics made
-// by early releases did not.
+// The test's broker retains only 1 MiB per partition, unless the topic overrides that. Topics from early releases did not.
 func TestNothingIsRemovedForItsSize(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts a broker of its own")
@@ -74,7 +73,7 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 		log := makeLog(t, b, false, "g")
 		topic := topicNamed(t, b, log)
 		if older {
-			const marker = "1000000" // shows that the broker no longer answers with the settings from before
+			const marker = "1000000" // once this value is visible, the broker has applied the change
 			setTopic(t, broker.Address, topic, map[string]*string{"retention.bytes": nil, "retention.ms": nil, "flush.messages": value(marker)})
 			await.For(t, "mend", func() error {
 				if has := inForce(t, broker.Address, topic); has["flush.messages"] != marker || has["retention.bytes"] != "-1" || has["retention.ms"] != "-1" {
@@ -86,7 +85,7 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 		for i := range n {
 			publish(t, b, log, fmt.Sprintf("%d %s", i, bytes.Repeat([]byte("x"), each)))
 		}
-		time.Sleep(time.Second) // five looks of the broker
+		time.Sleep(time.Second) // long enough for five retention checks by the broker
 		sub := subscribe(t, b, log, "g", backend.Options{})
 		for i := range n {
 			d := receive(t, sub)
@@ -104,8 +103,8 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 	}
 }
 
-// lookedOnce returns when the look with which a connection begins is over.
-func lookedOnce(t *testing.T, b *Backend) {
+// awaitFirstCheck waits for the retention check that runs right after Connect.
+func awaitFirstCheck(t *testing.T, b *Backend) {
 	t.Helper()
 	await.For(t, "first look", func() error {
 		b.retention.mu.Lock()
@@ -117,24 +116,24 @@ func lookedOnce(t *testing.T, b *Backend) {
 	})
 }
 
-// lookAgain looks at all topics.
-func lookAgain(t *testing.T, b *Backend) {
+// checkAgain runs the retention check on all topics.
+func checkAgain(t *testing.T, b *Backend) {
 	t.Helper()
 	b.retention.mu.Lock()
 	clear(b.retention.checked)
 	b.retention.mu.Unlock()
-	must(t, b.retention.look(ctxOf(t)))
+	must(t, b.retention.runOnce(ctxOf(t)))
 }
 
 func value(s string) *string { return &s }
 
-// Whatever is wrong is mended, but nothing is made to keep less.
+// Settings that retain too little are corrected, but retention is never lowered.
 func TestTopicsKeepWhatTheyShould(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
 	c := Config{Brokers: []string{address}, Prefix: newPrefix(), Retention: 48 * time.Hour, Refresh: time.Hour}
 	b := connectTo(t, c)
-	lookedOnce(t, b)
+	awaitFirstCheck(t, b)
 	topic := topicNamed(t, b, makeLog(t, b, false))
 	catalog := c.Prefix + ".catalog"
 	for _, tt := range []struct{ topic, name, is, want string }{
@@ -148,7 +147,7 @@ func TestTopicsKeepWhatTheyShould(t *testing.T) {
 		{catalog, "delete.retention.ms", "1", "86400000"},
 	} {
 		setTopic(t, address, tt.topic, map[string]*string{tt.name: value(tt.is)})
-		lookAgain(t, b)
+		checkAgain(t, b)
 		if got := inForce(t, address, tt.topic)[tt.name]; got != tt.want {
 			t.Errorf("%s=%s became %s, want %s", tt.name, tt.is, got, tt.want)
 		}
@@ -158,16 +157,16 @@ func TestTopicsKeepWhatTheyShould(t *testing.T) {
 	}
 }
 
-// Without the right to change a topic, the log says what is wrong and what to do.
+// Without permission to change a topic, the backend reports the wrong setting and how to fix it.
 func TestWhatCannotBeMendedIsSaid(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)
 	b := connectTo(t, Config{Brokers: fakes.ListenAddrs(), Refresh: time.Hour})
-	lookedOnce(t, b)
+	awaitFirstCheck(t, b)
 	log, other := makeLog(t, b, false), makeLog(t, b, false)
 	setTopic(t, fakes.ListenAddrs()[0], topicNamed(t, b, log), map[string]*string{"retention.bytes": value("1000000")})
 	refuseChanges(fakes)
-	lookAgain(t, b)
+	checkAgain(t, b)
 	err := b.Kept(log)
 	if !errors.Is(err, ErrExpiring) || !strings.Contains(err.Error(), "retention.bytes=1000000; set it to -1") {
 		t.Errorf("Kept: %v", err)
@@ -185,16 +184,16 @@ func TestACatalogThatCouldExpireConcernsAllLogs(t *testing.T) {
 	fakes := startFake(t, 1)
 	b := connectTo(t, Config{Brokers: fakes.ListenAddrs(), Refresh: time.Hour})
 	log := makeLog(t, b, false)
-	lookedOnce(t, b)
+	awaitFirstCheck(t, b)
 	setTopic(t, fakes.ListenAddrs()[0], b.catalog.reader.Partition.Topic, map[string]*string{"cleanup.policy": value("delete")})
 	refuseChanges(fakes)
-	lookAgain(t, b)
+	checkAgain(t, b)
 	if err := b.Kept(log); !errors.Is(err, ErrExpiring) || !strings.Contains(err.Error(), "cleanup.policy=delete") {
 		t.Errorf("Kept: %v", err)
 	}
 }
 
-// refuseChanges has the brokers refuse to change topics, as to one without the right to.
+// refuseChanges makes the brokers reject changes of topic settings as unauthorized.
 func refuseChanges(fakes *kfake.Cluster) {
 	fakes.ControlKey(int16(kmsg.IncrementalAlterConfigs), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fakes.KeepControl()
@@ -214,17 +213,17 @@ func TestEventsThatExpireAreToldOf(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)
 	b := connectTo(t, Config{Brokers: fakes.ListenAddrs(), Retention: time.Minute, Refresh: time.Hour})
-	lookedOnce(t, b)
+	awaitFirstCheck(t, b)
 	log := makeLog(t, b, false, "g")
 	sub := subscribe(t, b, log, "g", backend.Options{Window: 1})
 	publish(t, b, log, "1", "2", "3", "4")
 	receive(t, sub)
-	must(t, b.retention.look(ctxOf(t)))
+	must(t, b.retention.runOnce(ctxOf(t)))
 	must(t, b.Kept(log))
 	b.retention.mu.Lock()
 	b.retention.finite[log] = time.Millisecond
 	b.retention.mu.Unlock()
-	b.retention.lookAtAge(ctxOf(t))
+	b.retention.checkAge(ctxOf(t))
 	if err := b.Kept(log); !errors.Is(err, ErrExpiring) || !strings.Contains(err.Error(), "set a longer retention") {
 		t.Errorf("Kept, of what is about to expire: %v", err)
 	}

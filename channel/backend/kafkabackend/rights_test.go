@@ -19,12 +19,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// right is one operation on some resources.
+// right is a Kafka ACL: it allows one operation on some resources.
 type right struct {
 	resource, name, pattern, operation string
 }
 
-// documented are the rights that docs/permissions.md says are needed.
+// documented returns the ACLs that docs/permissions.md lists as required.
 func documented(t *testing.T) (all []right) {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/permissions.md")
@@ -118,7 +118,7 @@ func forbid(t *testing.T, address string, right right) {
 	}
 }
 
-// useAll does all that an installation does, and returns what went wrong.
+// useAll exercises every operation that an installation needs, and returns any error.
 func useAll(ctx context.Context, c Config) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -145,7 +145,7 @@ func useAll(ctx context.Context, c Config) (err error) {
 		}
 	}
 	r := newRemover(b)
-	if err := errors.Join(r.look(ctx), r.look(ctx), b.retention.look(ctx)); err != nil {
+	if err := errors.Join(r.runOnce(ctx), r.runOnce(ctx), b.retention.runOnce(ctx)); err != nil {
 		return err
 	}
 	e, err := b.catalog.find(ctx, log)
@@ -162,7 +162,7 @@ func useAll(ctx context.Context, c Config) (err error) {
 	return errors.Join(b.Seal(ctx, log), b.DeleteGroup(ctx, log, "g"), b.DeleteLog(ctx, log))
 }
 
-// useLog has one record pass.
+// useLog sends one record through a log.
 func useLog(ctx context.Context, b *Backend, log string) error {
 	if err := b.EnsureGroup(ctx, log, backend.Group{Name: "g"}); err != nil {
 		return err

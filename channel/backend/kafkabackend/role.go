@@ -10,28 +10,26 @@ package kafkabackend
 // at the offset of the message that made it the leader, and ends with the message that makes
 // another peer the leader. These rules hold from one term to the next:
 //
-//   - A member says hello to the leader once in a term, and only after all assigners that it
-//     had in earlier terms have made their last commit.
-//   - A member exits only after its assigners have made their last commit. So a leader that
-//     wants to go resigns first: it is still a member then, but not the leader.
-//   - An assigner begins when every peer that was a member at the start of its term has said
-//     hello, has exited or was expelled, and this process's former assigners have made their
-//     last commit.
+//   - A member sends one hello to the leader per term, and only after its own assigners from earlier terms have made their final
+//     commit.
+//   - A member exits only after its assigners have made their final commit. A leader that wants to exit therefore resigns first,
+//     and remains an ordinary member until then.
+//   - An assigner starts once every peer that was a member at the start of its term has sent a hello, exited or been expelled,
+//     and this process's former assigners have made their final commit.
 //
-// So at most one assigner of a group is at work, except in expelled processes, which stop when
-// their lease runs out (peers.holdsLease). A leader that waits too long for a hello expels the
-// member that owes it.
+// So at most one assigner per group is active, except in expelled processes, which stop when their lease runs out
+// (peers.holdsLease). A leader expels a member whose hello is overdue.
 type role struct {
 	status      roleStatus
 	me          string
 	leader      string
-	since       int64           // offset at which the leader's term began, or at which we entered during it
+	since       int64           // offset at which the leader's term began, or at which we entered if that was later
 	leading     bool            // we lead, and have an assigner
 	begun       bool            // the assigner has begun
 	awaited     map[string]bool // peers whose hello the assigner waits for
-	waited      int             // how many of our heartbeats have passed since
-	greeted     bool            // we have said hello to the leader, which is another peer
-	uncommitted int             // our former assigners that have yet to make their last commit
+	waited      int             // our own heartbeats read while waiting for hellos
+	greeted     bool            // we have sent our hello to the current, remote leader
+	uncommitted int             // number of retired assigners that have yet to make their final commit
 }
 
 // roleStatus is the membership status that this process has announced.
@@ -39,24 +37,24 @@ type roleStatus int
 
 const (
 	out       roleStatus = iota
-	entering             // sent, but not read back yet
-	in                   //
-	resigning            // said
+	entering             // msgEnter sent, but not read back yet
+	in                   // a member that may lead
+	resigning            // msgResign sent, but not read back yet
 	resigned             // a member that must not lead
-	exiting              // said
+	exiting              // msgExit sent, but not read back yet
 )
 
-// duties are the actions that are due, in the order in which they must be done.
+// duties is a bit set of actions for localGroup.act to perform, in the order of the constants.
 type duties uint
 
 const (
-	doRetire duties = 1 << iota // end the assigner, and call finished after its last commit
-	doLead                      // make a new assigner, which waits for the hellos
-	doBegin                     // have it load the positions and begin
-	doGreet                     // say hello
-	doResign                    // say so
-	doExit                      // say so
-	doEnter                     // say so
+	doRetire duties = 1 << iota // stop the assigner, and call role.finished after its final commit
+	doLead                      // create an assigner, which waits for the members' hellos
+	doBegin                     // load the positions and start the assigner
+	doGreet                     // send msgHello
+	doResign                    // send msgResign
+	doExit                      // send msgExit
+	doEnter                     // send msgEnter
 )
 
 // change processes a change of the group's members.
@@ -94,7 +92,7 @@ func (r *role) change(c *change) (do duties) {
 	return do | r.proceed()
 }
 
-// proceed returns the duties that are due after an awaited event.
+// proceed returns doBegin or doGreet once their preconditions are met.
 func (r *role) proceed() (do duties) {
 	if r.status != in && r.status != resigning || r.uncommitted > 0 {
 		return 0
@@ -110,8 +108,8 @@ func (r *role) proceed() (do duties) {
 	return do
 }
 
-// isForThisTerm reports whether a message to the leader, from a member that had read up to at,
-// is meant for us in our current term.
+// isForThisTerm reports whether we are the leader, and a message was sent during our current term. at is the last offset that the
+// sender had read.
 func (r *role) isForThisTerm(at int64) bool { return r.leading && at >= r.since }
 
 // hello records a member's hello in this term.
@@ -126,8 +124,7 @@ func (r *role) finished() duties {
 	return r.proceed()
 }
 
-// enterOrExit returns the next step towards being a member if wanted is set, and else towards
-// leaving the group.
+// enterOrExit returns the next step towards joining the group if wanted is true, or towards leaving it otherwise.
 func (r *role) enterOrExit(wanted bool) duties {
 	switch {
 	case wanted && r.status == out:
@@ -144,8 +141,7 @@ func (r *role) enterOrExit(wanted bool) duties {
 	return 0
 }
 
-// countBeat counts our heartbeats while we wait for hellos, and returns the peers to be
-// expelled: they are alive, but have not said hello for too long.
+// countBeat counts one of our own heartbeats. It returns the peers to expel because their hello is overdue.
 func (r *role) countBeat() (expel []string) {
 	if !r.leading || r.begun || len(r.awaited) == 0 {
 		return nil
@@ -160,7 +156,7 @@ func (r *role) countBeat() (expel []string) {
 	return expel
 }
 
-// reset starts anew under another identity, which is in no group.
+// reset starts over outside the group, with a new peer ID.
 func (r *role) reset(me string) {
 	*r = role{me: me, uncommitted: r.uncommitted}
 }

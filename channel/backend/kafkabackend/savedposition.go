@@ -10,16 +10,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// Brokers forget the offsets of a group that has not committed for a week, or for however long
-// offsets.retention.minutes says. A running process commits every hour. But if none ran for so
-// long, everything that was ever settled would be delivered again. So positions are also saved
-// in the catalog, which forgets nothing:
+// Brokers delete the offsets of a group that has not committed for offsets.retention.minutes, a week by default. A running
+// process commits every hour, but after a longer downtime all acked records would be redelivered. So positions are also saved in
+// the catalog, where they do not expire:
 //
-//	commit    every 20 ms                          used if it is there
-//	catalog   when a group has come to rest, every 5 minutes while it has not,
-//	          and when a leader goes               used if no commit is left
+//	commit    every 20 ms                          used if it exists
+//	catalog   when a group becomes idle, every 5 minutes while it is busy,
+//	          and when a leader retires            used if the commit has expired
 //
-// Both list only settled records, so an old position can repeat records, but not skip any.
+// Both cover only acked records, so a stale position can repeat records, but never skip any.
 
 const kindPosition = "position"
 
@@ -30,7 +29,7 @@ type savedPosition struct {
 	Metadata  string `json:"metadata,omitempty"`
 }
 
-// saveInterval is how often the position is saved of a group that never comes to rest.
+// saveInterval is how often a busy group's position is saved to the catalog.
 const saveInterval = 5 * time.Minute
 
 func (e *groupEntry) positionKey() []byte {
@@ -55,12 +54,12 @@ func (k *catalog) savedOf(id string) []savedPosition {
 	return k.saved[id]
 }
 
-// restore fills in the positions that no broker knows any more.
+// restore fills in the positions of the missing partitions from the copies saved in the catalog.
 func (b *Backend) restore(ctx context.Context, g *groupEntry, at []position, missing map[int32]bool) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	if err := b.catalog.reader.Sync(ctx); err != nil { // the former leader may just have written it
+	if err := b.catalog.reader.Sync(ctx); err != nil { // the previous leader may have just saved a position
 		return err
 	}
 	for _, s := range b.catalog.savedOf(g.ID) {
@@ -77,8 +76,7 @@ func (b *Backend) restore(ctx context.Context, g *groupEntry, at []position, mis
 	return nil
 }
 
-// toSave returns the positions to be saved, skipping partitions in which nothing is settled yet.
-// The group's lock is held.
+// toSave returns the positions to save, skipping partitions without any ack. The caller must hold localGroup.mu.
 func (a *assigner) toSave() (at []savedPosition) {
 	for i, c := range a.cursors {
 		p := c.tracker.position()
@@ -90,8 +88,7 @@ func (a *assigner) toSave() (at []savedPosition) {
 	return at
 }
 
-// save writes the positions to the catalog, unless it has them. A retired assigner saves its
-// positions before the next leader begins.
+// save writes the positions to the catalog if they have changed. A retired assigner calls it before the next leader starts.
 func (a *assigner) save(ctx context.Context) {
 	g := a.group
 	g.mu.Lock()
@@ -118,7 +115,7 @@ func (b *Backend) savePositions(ctx context.Context) {
 		}
 		g.mu.Unlock()
 	}
-	// Together, so that they share batches.
+	// Save concurrently, so that the writes share batches.
 	for part := range slices.Chunk(due, maxBatchChanges) {
 		done := make(chan struct{}, len(part))
 		for _, a := range part {
@@ -133,8 +130,7 @@ func (b *Backend) savePositions(ctx context.Context) {
 	}
 }
 
-// wantsSaving reports whether the group has come to rest since the last look, or was saved too
-// long ago.
+// wantsSaving reports whether the group has been idle since the last call, or was last saved more than saveInterval ago.
 func (a *assigner) wantsSaving() bool {
 	now := make(map[int32]int64, len(a.cursors))
 	for i, c := range a.cursors {

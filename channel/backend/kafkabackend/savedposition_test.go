@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// settleSome publishes six records, settles four, and leaves the second and the last.
+// settleSome publishes six records, and acks all but the second and the last.
 func settleSome(t *testing.T, b *Backend, log string) {
 	t.Helper()
 	sub := subscribe(t, b, log, "g", backend.Options{})
@@ -38,7 +38,7 @@ func wantSome(t *testing.T, b *Backend, log string) {
 	}
 }
 
-// The brokers forget a group that nobody has used for a minute; a week is the same to them.
+// This test's broker expires an unused group's offsets after a minute, instead of the default week.
 func TestPositionsOutliveTheBrokersMemory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts a broker of its own, and waits for a minute")
@@ -73,8 +73,7 @@ func TestPositionsOutliveTheBrokersMemory(t *testing.T) {
 	wantSome(t, connectTo(t, c), log)
 }
 
-// Positions are saved while a process runs, so they survive its death if the group had come to
-// rest.
+// An idle group's positions are saved while the process runs, so they survive a crash.
 func TestPositionsAreSavedWhileAGroupRests(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
@@ -91,7 +90,7 @@ func TestPositionsAreSavedWhileAGroupRests(t *testing.T) {
 		if len(at) != 1 {
 			return fmt.Errorf("%v is saved", at)
 		}
-		// All that was settled, not only what was by the time of an earlier save.
+		// The saved position must cover all acks, not only those up to an earlier save.
 		p, err := decodePosition(at[0].Offset, at[0].Metadata)
 		if want := []int64{2, 3, 4}; err != nil || p.prefix != 1 || !slices.Equal(p.acked, want) {
 			return fmt.Errorf("%+v is saved, %v, want 1 and %v", p, err, want)
@@ -104,7 +103,7 @@ func TestPositionsAreSavedWhileAGroupRests(t *testing.T) {
 	wantSome(t, next, log)
 }
 
-// What is committed counts: it is newer, or somebody set it back on purpose.
+// A committed position takes precedence over a saved one, because it is newer or was rewound on purpose.
 func TestACommittedPositionComesFirst(t *testing.T) {
 	t.Parallel()
 	c := Config{Brokers: startFake(t, 1).ListenAddrs(), Prefix: newPrefix()}
@@ -121,7 +120,7 @@ func TestACommittedPositionComesFirst(t *testing.T) {
 	}
 }
 
-// Saved positions go with their group.
+// Saved positions are deleted with their group.
 func TestSavedPositionsAreNotLeftBehind(t *testing.T) {
 	t.Parallel()
 	c := Config{Brokers: startFake(t, 1).ListenAddrs(), Prefix: newPrefix()}

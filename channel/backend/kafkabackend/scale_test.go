@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// TestManyLogs has as many logs as SIDESTEP_LOGS says in one process, idle and at
-// work, and prints what that takes. Without it: a few, to see that it works.
+// TestManyLogs runs $SIDESTEP_LOGS logs in one process, idle and under load, and prints the resources used. By default it is a
+// smoke test with a few logs.
 func TestManyLogs(t *testing.T) {
 	n := 50
 	if s := os.Getenv("SIDESTEP_LOGS"); s != "" {

@@ -16,9 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Seal implements backend.Admin. The brokers seal a log: its topic gets a max.message.bytes that no
-// record fits. Before that the catalog is changed, as publishers that are refused look there for the
-// reason.
+// Seal implements backend.Admin. It sets the topic's max.message.bytes so low that the brokers reject every record. It updates
+// the catalog first, because rejected publishers look there for the reason.
 func (b *Backend) Seal(ctx context.Context, log string) error {
 	what := fmt.Sprintf("seal log %q", log)
 	if err := b.check(ctx); err != nil {
@@ -56,7 +55,7 @@ func (b *Backend) refuse(ctx context.Context, topic string) error {
 	return b.limitBatches(ctx, topic, sealedBytes)
 }
 
-// admit undoes refuse.
+// admit restores a topic's size limit after refuse, so that it accepts records again.
 func (b *Backend) admit(ctx context.Context, topic string) error {
 	return b.limitBatches(ctx, topic, b.largestBatch())
 }
@@ -70,13 +69,12 @@ func (b *Backend) limitBatches(ctx context.Context, topic string, bytes int) err
 	})
 }
 
-// awaitRefusal returns when each partition's leader refuses records. It tests that with a batch
-// whose checksum is wrong, so that the test can store nothing:
+// awaitRefusal waits until each partition's leader rejects records. It probes with a batch that has a bad checksum, and therefore
+// can never be stored. The error means:
 //
 //	too large   the setting has reached the leader
-//	corrupt     this tells nothing: the setting may not have arrived, or the broker checks checksums
-//	            before sizes, as Redpanda does. So the leader is asked for the setting, which it
-//	            looks up in the same place as for a batch
+//	corrupt     inconclusive: the setting has not arrived, or the broker verifies checksums before sizes, as
+//	            Redpanda does. So the leader is queried for the setting that it applies to batches.
 func (b *Backend) awaitRefusal(ctx context.Context, l *logEntry) error {
 	all, err := b.partitionsOf(ctx, l)
 	if err != nil {
@@ -94,8 +92,8 @@ func (b *Backend) awaitRefusal(ctx context.Context, l *logEntry) error {
 	return nil
 }
 
-// inForceFor is how long a leader that checks checksums first must have had the setting: its
-// cores learn of it one after the other.
+// inForceFor is how long a broker such as Redpanda must report the new size limit before we trust it. Its CPU cores apply the
+// setting one after another.
 const inForceFor = time.Second
 
 func (b *Backend) awaitRefusalOf(ctx context.Context, p transport.Partition, probe []byte) error {
@@ -142,7 +140,7 @@ func (b *Backend) leaderSeals(ctx context.Context, p transport.Partition) bool {
 	return err == nil && most < transport.BatchHeaderBytes
 }
 
-// probeError returns the error of a probe that was not refused as it should be.
+// probeError returns the error to report when a probe was not rejected in the expected way.
 func probeError(err error) error {
 	if err == nil {
 		return fmt.Errorf("a batch with a wrong checksum was taken: %w", backend.ErrUnavailable)

@@ -23,8 +23,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// certificate makes one for 127.0.0.1 that is its own authority: a file with it,
-// and one with it and its key.
+// certificate creates a self-signed certificate for 127.0.0.1. It returns one file with the certificate, and one with both the
+// certificate and its key.
 func certificate(t *testing.T) (ca, keystore string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -73,7 +73,7 @@ func TestBrokersThatWantTLSAndAPasswordGetThem(t *testing.T) {
 		}
 
 		c.PasswordFile = file(t, "wrong")
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		_, err := Connect(ctx, c)
 		cancel()
 		if err == nil || !strings.Contains(err.Error(), "SASL "+mechanism) || strings.Contains(err.Error(), "wrong") {
@@ -92,7 +92,7 @@ func TestBrokersThatWantTLSAndAPasswordGetThem(t *testing.T) {
 	}
 }
 
-// A rotation replaces what the files hold: the next connection goes by it.
+// After the CA file is rotated, the next connection uses its new content.
 func TestTheAuthoritiesOfTheMomentAreTrusted(t *testing.T) {
 	t.Parallel()
 	first, _ := certificate(t)
@@ -176,7 +176,7 @@ func TestTopicsAreNamedAfterTheirLogs(t *testing.T) {
 	}
 }
 
-// Brokers of managed services have TLS alone, also for passwords.
+// Managed Kafka services accept only TLS connections, even for password logins.
 func TestBrokersThatWantTLSAreRecognized(t *testing.T) {
 	t.Parallel()
 	_, keystore := certificate(t)

@@ -23,10 +23,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// These tests have a broker apply a rule that a service documents, as the service itself cannot
-// be run.
+// Hosted Kafka services cannot run here, so these tests make a test broker enforce their documented restrictions.
 
-// refuseSettings has a service refuse new topics with settings that it does not allow.
+// refuseSettings makes the brokers reject any new topic with a setting for which refused returns true.
 func refuseSettings(fakes *kfake.Cluster, refused func(name, value string) bool) {
 	fakes.ControlKey(int16(kmsg.CreateTopics), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fakes.KeepControl()
@@ -52,7 +51,7 @@ func TestTopicsAreMadeWhereAServiceBoundsTheirSettings(t *testing.T) {
 		refused func(name, value string) bool
 		config  Config
 	}{
-		// segment.bytes is 50 MiB at least, and some settings cannot be chosen.
+		// Confluent Cloud requires a segment.bytes of at least 50 MiB, and forbids some other settings.
 		"Confluent Cloud": {1, func(name, value string) bool {
 			n, err := strconv.Atoi(value)
 			return (name == "segment.bytes" && (err != nil || n < 52428800)) || name == "min.cleanable.dirty.ratio" || name == uncleanElection
@@ -106,7 +105,7 @@ func TestAServiceThatKeepsNothingForEverAsksForARetention(t *testing.T) {
 	}
 }
 
-// Redpanda looks at a batch's checksum before it looks at its size.
+// checksumsFirst makes the brokers verify a batch's checksum before its size, as Redpanda does.
 func checksumsFirst(fakes *kfake.Cluster) {
 	fakes.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fakes.KeepControl()
@@ -161,8 +160,7 @@ func TestSealEndsWhereChecksumsComeFirst(t *testing.T) {
 	await.For(t, "lag", settledAll(t, b, log, "g"))
 }
 
-// boundedRequests passes requests on to a broker, and closes a connection on which comes a larger
-// one, as Event Hubs does.
+// boundedRequests starts a proxy to a broker. Like Event Hubs, it closes any connection that sends an oversized request.
 func boundedRequests(t *testing.T, address string, most int) (gate string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

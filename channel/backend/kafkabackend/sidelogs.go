@@ -8,20 +8,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A side log is a log in the catalog like any other, whose claim names the log incarnation and
-// the group to which it belongs:
+// A side log has an ordinary catalog entry, which also names the log incarnation and the group that own it:
 //
 //	log default/greet-0        incarnation i1
 //	group 6ba7b810             of i1, id g1
 //	log default/greet-0//...   of i1, id g1     <- exists as long as both do
 //
-// So the record that deletes the log or the group also ends its side logs, for every reader of the
-// catalog, even if it was written by a release that knows no side logs. The topics and claims that
-// remain are removed by the process that deleted, or by the next process that checks.
+// The record that deletes the log or the group therefore also deletes its side logs, even if it comes from a release without side
+// logs. The deleting process cleans up the leftover topics and entries, or else the next process that checks for orphans.
 
 var _ backend.SideKeeper = (*Backend)(nil)
 
-// SideLogs implements backend.SideKeeper. It only asks the brokers where the catalog ends.
+// SideLogs implements backend.SideKeeper. It is cheap: it only catches up with the catalog topic.
 func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	const what = "list side logs"
 	if err := b.check(ctx); err != nil {
@@ -35,15 +33,15 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 
 // owner identifies the log and group that a side log belongs to.
 type owner struct {
-	Log   string `json:"log"`             // its incarnation
-	Group string `json:"group,omitempty"` // its id; "": the group was not there yet
+	Log   string `json:"log"`             // the main log's incarnation
+	Group string `json:"group,omitempty"` // the group's ID, or "" if the group did not exist yet
 }
 
-// ownerOf returns the owner of a side log that is to be made, or nil for any other log.
+// ownerOf returns the owner for a new side log, or nil if name is not a side log.
 func (b *Backend) ownerOf(name string) (*owner, error) {
 	log, group, _, ok := backend.ParseSideLog(name)
 	if !ok {
-		return nil, nil // most logs have none
+		return nil, nil
 	}
 	of, ok := b.catalog.lookup(log)
 	if !ok {
@@ -64,13 +62,13 @@ func (e *logEntry) ownGroup() string {
 	return ""
 }
 
-// owned reports whether the owner of a claim exists, if it has one. k.mu is held.
+// owned reports whether the log and group that own e still exist. It is true if e has no owner. The caller must hold k.mu.
 func (k *catalog) owned(e *logEntry) bool {
 	if e.Owner == nil {
 		return true
 	}
 	log, group, _, _ := backend.ParseSideLog(string(e.Name))
-	if of, ok := k.holds(log); !ok || of.Incarnation != e.Owner.Log {
+	if of, ok := k.lookupLocked(log); !ok || of.Incarnation != e.Owner.Log {
 		return false
 	}
 	if e.Owner.Group == "" {
@@ -84,8 +82,8 @@ func (k *catalog) owned(e *logEntry) bool {
 	return ok && g.ID == e.Owner.Group
 }
 
-// holdsSide is holds for a side log: the first of the claims whose owner exists.
-func (k *catalog) holdsSide(c *claims[*logEntry]) (holds *logEntry, found bool) {
+// lookupSide returns the winning claim for a side log: the earliest one whose owner still exists.
+func (k *catalog) lookupSide(c *claims[*logEntry]) (holds *logEntry, found bool) {
 	for _, e := range c.live {
 		if (!found || e.birth < holds.birth) && k.owned(e) {
 			holds, found = e, true
@@ -94,8 +92,7 @@ func (k *catalog) holdsSide(c *claims[*logEntry]) (holds *logEntry, found bool) 
 	return holds, found
 }
 
-// noteSide updates the index of side logs by the incarnation to which they belong, which spares
-// a search through all logs. k.mu is held.
+// noteSide adds e to the index k.sides, or removes it. The index avoids scanning all logs. The caller must hold k.mu.
 func (k *catalog) noteSide(e *logEntry, there bool) {
 	if e == nil || e.Owner == nil {
 		return
@@ -120,7 +117,7 @@ func (k *catalog) sideLogs() []string {
 	names := make([]string, 0, len(k.sides))
 	for _, of := range k.sides {
 		for _, e := range of {
-			if now, ok := k.holds(string(e.Name)); ok && now.Incarnation == e.Incarnation {
+			if now, ok := k.lookupLocked(string(e.Name)); ok && now.Incarnation == e.Incarnation {
 				names = append(names, string(e.Name))
 			}
 		}
@@ -134,22 +131,22 @@ func (k *catalog) sidesOf(incarnation, group string) (all []*logEntry) {
 		if _, g, _, _ := backend.ParseSideLog(string(e.Name)); group != "" && g != group {
 			continue
 		}
-		if now, ok := k.holds(string(e.Name)); ok && now.Incarnation == e.Incarnation {
+		if now, ok := k.lookupLocked(string(e.Name)); ok && now.Incarnation == e.Incarnation {
 			all = append(all, now)
 		}
 	}
 	return all
 }
 
-// sidesHeld is sidesOf for callers that do not hold the lock.
-func (k *catalog) sidesHeld(incarnation string) []*logEntry {
+// allSides returns all side logs of a log. Unlike sidesOf, it acquires k.mu.
+func (k *catalog) allSides(incarnation string) []*logEntry {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.sidesOf(incarnation, "")
 }
 
-// adopt gives side logs to the log that replaces a log whose topic was deleted from outside: their
-// records were accepted, and still exist.
+// adopt moves side logs to a log that was recreated after its topic was deleted externally. The side logs still hold accepted
+// records, which must not be lost.
 func (b *Backend) adopt(ctx context.Context, by *logEntry, sides []*logEntry) error {
 	for _, e := range sides {
 		adopted := *e
@@ -161,8 +158,7 @@ func (b *Backend) adopt(ctx context.Context, by *logEntry, sides []*logEntry) er
 	return nil
 }
 
-// orphans returns the claims of side logs whose owner is gone, for one incarnation or, with "",
-// for all.
+// orphans returns the side logs whose log or group was deleted. A non-empty incarnation restricts the result to that main log.
 func (k *catalog) orphans(incarnation string) (all []*logEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -179,13 +175,13 @@ func (k *catalog) orphans(incarnation string) (all []*logEntry) {
 	return all
 }
 
-// removeOrphans deletes side logs whose owner is gone. Several processes may do so at once. A
-// process that dies meanwhile leaves the rest to the others, as the claim is removed last.
+// removeOrphans deletes side logs whose owner is gone. Several processes may do so at once. The catalog entry is removed last, so
+// that another process can finish if this one dies.
 func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	if len(b.catalog.orphans(incarnation)) == 0 {
 		return nil
 	}
-	// A process that lags behind in the catalog may not know of an owner that exists.
+	// Catch up first: a stale copy of the catalog may lack an owner that exists.
 	if err := b.catalog.reader.Sync(ctx); err != nil {
 		return err
 	}
@@ -196,9 +192,8 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	return errors.Join(errs...)
 }
 
-// removeLeft removes orphans that others have left: the process that deleted the log may have
-// died, or may know no side logs. An orphan is removed when it is seen for the second time, as
-// another process may be about to adopt it.
+// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It deletes an orphan only when it
+// sees it for the second time, because another process may be about to adopt it.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)
@@ -238,8 +233,7 @@ func (b *Backend) removeOrphan(ctx context.Context, e *logEntry) error {
 	return b.catalog.forget(ctx, keys)
 }
 
-// deleteSidesOf deletes the side logs that were made before their group was, which the group's
-// own deletion does not end.
+// deleteSidesOf deletes the side logs that were created before their group. Deleting the group does not cover them.
 func (b *Backend) deleteSidesOf(ctx context.Context, incarnation, group string) error {
 	b.catalog.mu.Lock()
 	sides := b.catalog.sidesOf(incarnation, group)

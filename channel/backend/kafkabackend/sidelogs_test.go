@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// makeSide makes a side log of a log.
+// makeSide creates a side log of a log.
 func makeSide(t *testing.T, b *Backend, log, group string, ordered bool) string {
 	t.Helper()
 	name := backend.SideLog(log, group, "retry-1m")
@@ -51,8 +51,8 @@ func TestTopicsOfSideLogsSayWhatTheyAre(t *testing.T) {
 	}
 }
 
-// asBefore deletes a log or a group as programs do that know no side logs, or that die
-// right after they have said so.
+// asBefore marks a log or group as deleted without cleaning up its side logs. An older release does that, and so does a process
+// that dies right after writing the marker.
 func asBefore(t *testing.T, b *Backend, log, group string) {
 	t.Helper()
 	e, err := b.catalog.find(ctxOf(t), log)
@@ -82,7 +82,7 @@ func TestSideLogsGoAlsoWhenTheirLogWasDeletedByOthers(t *testing.T) {
 		if all, err := b.SideLogs(ctxOf(t)); err != nil || slices.Contains(all, side) {
 			t.Errorf("side logs are %q, %v", all, err)
 		}
-		// Its topic goes with the next process that looks.
+		// The next process that checks for orphans deletes the side log's topic.
 		late := connectTo(t, c)
 		await.For(t, "topic", func() error {
 			if !late.cluster.UnknownToAll(ctxOf(t), topic) {
@@ -99,7 +99,7 @@ func TestSideLogsGoAlsoWhenTheirLogWasDeletedByOthers(t *testing.T) {
 	}
 }
 
-// The claim of a side log outlives neither its log nor another one of the same name.
+// A side log is deleted with its log, and does not reappear when a log of the same name is created.
 func TestASideLogIsOfOneLifeOfItsLog(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs(), Refresh: time.Hour})
@@ -120,7 +120,7 @@ func TestASideLogIsOfOneLifeOfItsLog(t *testing.T) {
 	publish(t, b, side, "still there")
 }
 
-// Side logs that are made before their group are the group's all the same.
+// A side log belongs to its group even if it was created before the group.
 func TestDeletingAGroupDeletesSideLogsMadeBeforeIt(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})
@@ -135,7 +135,7 @@ func TestDeletingAGroupDeletesSideLogsMadeBeforeIt(t *testing.T) {
 	}
 }
 
-// Somebody deletes the topic of a log: what was set aside of it is in other ones, and stays.
+// When a log's topic is deleted externally, its side logs are in other topics and must survive.
 func TestSideLogsOutliveATopicDeletedBehindOurBack(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
@@ -152,7 +152,7 @@ func TestSideLogsOutliveATopicDeletedBehindOurBack(t *testing.T) {
 	_, err = b.EnsureLog(ctxOf(t), backend.Log{Name: log})
 	must(t, err)
 	must(t, b.EnsureGroup(ctxOf(t), log, backend.Group{Name: "g"}))
-	time.Sleep(500 * time.Millisecond) // several looks for what was left
+	time.Sleep(500 * time.Millisecond) // long enough for several checks for orphans
 	if d := receive(t, subscribe(t, b, side, "g", backend.Options{})); string(d.Data) != "kept" {
 		t.Errorf("received %q", d.Data)
 	}

@@ -5,39 +5,37 @@ import (
 	"time"
 )
 
-// A log's topic is made by the process whose claim is valid. Processes that start together want
-// the same thousands of topics. If each made them all, the broker would answer every process
-// for every topic, and each would ask until the topics can be used. So the others wait until
-// the catalog says that the log is made:
+// makers tracks the processes that are creating topics. Processes that start together need the same thousands of topics, and
+// would flood the broker if each created and polled them all. So only the process whose claim won creates a topic, and the others
+// wait until the catalog marks the log as made:
 //
 //	A  claim ----> topic made ----> "made"
 //	B  finds A's claim ....................> goes on
 //	C  finds A's claim ...> A is not heard of for AckWait: makes the topic, "made"
 //
-// Each of A's records in the catalog shows that it is alive, and A keeps writing them while a
-// broker makes thousands of topics. A process that has written nothing since this one connected
-// may be long dead, and nobody waits for it.
+// Every record that A writes to the catalog shows that A is alive, and A keeps writing while the topics are created. A process
+// that has written nothing since we connected may be long dead, so we do not wait for it.
 type makers struct {
 	heard   map[string]time.Time     // when a process last wrote to the catalog; nil until the catalog has been read once
-	waiting map[string]chan struct{} // by log; closed after its next change
-	changed []chan struct{}          // channels whose log has changed, and that tell will close
+	waiting map[string]chan struct{} // keyed by log name; closed after the log's next change
+	changed []chan struct{}          // channels for wakeWaiters to close
 }
 
-// attend is called once the catalog has been read: from now on its records show which processes are alive.
-func (k *catalog) attend() {
+// trackMakers starts treating catalog records as signs of life of their writers. It is called after the initial read.
+func (k *catalog) trackMakers() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.makers = makers{heard: make(map[string]time.Time), waiting: make(map[string]chan struct{})}
 }
 
-// hear is called with k.mu held.
-func (m *makers) hear(process string) {
+// markAlive records that a process has just written to the catalog. The caller must hold catalog.mu.
+func (m *makers) markAlive(process string) {
 	if m.heard != nil && process != "" {
 		m.heard[process] = time.Now()
 	}
 }
 
-// note is called with k.mu held, when a log has changed.
+// note schedules a wake-up for the callers that wait for a change of the log. The caller must hold catalog.mu.
 func (m *makers) note(log string) {
 	if changed := m.waiting[log]; changed != nil {
 		m.changed = append(m.changed, changed)
@@ -45,8 +43,8 @@ func (m *makers) note(log string) {
 	}
 }
 
-// tell wakes the callers that wait for logs that have changed.
-func (k *catalog) tell() {
+// wakeWaiters wakes the callers that wait for logs that have changed.
+func (k *catalog) wakeWaiters() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, changed := range k.makers.changed {
@@ -55,13 +53,12 @@ func (k *catalog) tell() {
 	k.makers.changed = nil
 }
 
-// watch returns a log as lookup does, when the process that claimed it was heard of last, and a
-// channel that is closed after the log's next change. A nil entry means that there is no such
-// log.
+// watch returns a log's entry, or nil if there is none. It also returns when the entry's writer was last active, and a channel
+// that is closed after the log's next change.
 func (k *catalog) watch(log string) (e *logEntry, heard time.Time, changed <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	e, ok := k.holds(log)
+	e, ok := k.lookupLocked(log)
 	if !ok {
 		return nil, heard, nil
 	}
@@ -73,8 +70,7 @@ func (k *catalog) watch(log string) (e *logEntry, heard time.Time, changed <-cha
 	return e, k.makers.heard[e.By], next
 }
 
-// awaitMaker waits while another process makes the claimed log. The log that it returns is
-// either made, or for this process to make.
+// awaitMaker waits while another process creates the log's topic. If Made is false in the result, the caller must create it.
 func (b *Backend) awaitMaker(ctx context.Context, e *logEntry) (*logEntry, error) {
 	for {
 		now, heard, changed := b.catalog.watch(string(e.Name))

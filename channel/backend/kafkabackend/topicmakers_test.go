@@ -16,10 +16,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// forEver is longer than a test lasts: whoever waits for it fails the test.
+// forEver is longer than any test, so code that waits this long fails the test.
 const forEver = 10 * time.Minute
 
-// topicsAsked counts how often a topic was to be made.
+// topicsAsked counts the requests to create each topic.
 type topicsAsked struct {
 	mu    sync.Mutex
 	times map[string]int
@@ -38,7 +38,7 @@ func countTopics(fakes *kfake.Cluster) *topicsAsked {
 	return a
 }
 
-// claimed is a log that somebody has claimed, and not made.
+// claimed adds a log to the catalog without creating its topic.
 func claimed(t *testing.T, by *Backend) *logEntry {
 	t.Helper()
 	e, err := by.claimLog(ctxOf(t), backend.Log{Name: "test/" + newID()})
@@ -46,7 +46,7 @@ func claimed(t *testing.T, by *Backend) *logEntry {
 	return e
 }
 
-// To ask the brokers for a topic that was never made would take seconds each time.
+// The catalog must answer this case: asking the brokers about a topic that was never created would take seconds each time.
 func TestASideLogWhoseMakerDiedIsNotFoundUntilItsFirstRecord(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})
@@ -62,7 +62,7 @@ func TestASideLogWhoseMakerDiedIsNotFoundUntilItsFirstRecord(t *testing.T) {
 	}
 }
 
-// ensuring is an EnsureLog that waits for another process.
+// ensuring starts an EnsureLog in the background, which blocks waiting for another process.
 func ensuring(ctx context.Context, t *testing.T, b *Backend, e *logEntry) <-chan error {
 	t.Helper()
 	done := make(chan error, 1)
@@ -84,7 +84,7 @@ func ensuring(ctx context.Context, t *testing.T, b *Backend, e *logEntry) <-chan
 	return done
 }
 
-// Processes that start together ask for each topic once, and all can use it at once.
+// When processes start together, each topic is created by only one request, and all processes can use it immediately.
 func TestEachTopicIsAskedForOnce(t *testing.T) {
 	t.Parallel()
 	const processes, logs = 3, 200
@@ -156,7 +156,7 @@ func TestNobodyWaitsForAClaimantThatWasNotHeardOf(t *testing.T) {
 func TestNobodyWaitsForItself(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs(), AckWait: forEver})
-	e := claimed(t, b) // and then its context ended, say
+	e := claimed(t, b) // as if an earlier EnsureLog was cancelled halfway
 	_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: string(e.Name)})
 	must(t, err)
 }

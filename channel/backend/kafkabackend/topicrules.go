@@ -14,7 +14,7 @@ type rule struct {
 	// notOnCreate leaves the setting out of a new topic, as some services refuse topics that
 	// set it. The default is right there.
 	notOnCreate bool
-	// exact: a value that keeps more than want is corrected, too.
+	// exact requires the value to equal want, so that a longer retention is corrected too.
 	exact bool
 }
 
@@ -23,7 +23,7 @@ func (r *rule) holds(value string) bool { return r.enough(value) && (!r.exact ||
 
 const unlimited = "-1"
 
-// atLeast is for times and sizes, of which -1 means unlimited.
+// atLeast returns a check that a duration or size is at least want, where -1 means unlimited.
 func atLeast(want string) func(string) bool {
 	return func(value string) bool {
 		w, _ := strconv.ParseInt(want, 10, 64)
@@ -43,8 +43,8 @@ func keepFor(d time.Duration) string {
 	return strconv.FormatInt(d.Milliseconds(), 10)
 }
 
-// logRules returns the rules of a topic whose records are kept for so long. Their age is measured
-// by the broker's clock, as a client may send any timestamp.
+// logRules returns the rules for a topic with the given retention. The age of records is measured by the broker's clock, because
+// a client may send any timestamp.
 func logRules(keep time.Duration) []rule {
 	ms := keepFor(keep)
 	return []rule{
@@ -59,10 +59,9 @@ func logRules(keep time.Duration) []rule {
 const (
 	retentionTime = "retention.ms"
 	tombstoneAge  = "delete.retention.ms"
-	// uncleanElection lets a broker become the leader that lacks confirmed records.
+	// uncleanElection is the setting that allows a broker to become leader although it lacks confirmed records.
 	uncleanElection = "unclean.leader.election.enable"
-	// tombstoneRetention is how long the record of a removal stays in the catalog. A process
-	// that reads it later than that would take the removed key for present.
+	// tombstoneRetention is how long tombstones stay in the catalog. A process that falls further behind would miss deletions.
 	tombstoneRetention = 24 * time.Hour
 )
 
@@ -75,7 +74,7 @@ func catalogRules() []rule {
 	}
 }
 
-// settingsOf returns the settings with which a new topic is made.
+// settingsOf returns the settings with which to create a topic.
 func settingsOf(rules []rule) (s []setting) {
 	for _, r := range rules {
 		if !r.notOnCreate {
@@ -88,11 +87,11 @@ func settingsOf(rules []rule) (s []setting) {
 // topicRules is a topic and the rules for it.
 type topicRules struct {
 	topic string
-	log   string // the topic itself, if it is one of our own
+	log   string // the log's name, or the topic's name for the catalog and fleet topics
 	rules []rule
 }
 
-// keeps returns how long the topic is to keep its records, as its setting says it.
+// keeps returns the wanted value of retention.ms, or "" if no rule sets it.
 func (t *topicRules) keeps() string {
 	for _, r := range t.rules {
 		if r.name == retentionTime {
@@ -112,8 +111,7 @@ func lacking(topics []topicRules, has map[string]map[string]string) (wrong []top
 	return wrong
 }
 
-// lacks returns the rules that are broken. Settings that a service does not show are left to
-// it.
+// lacks returns the rules that the settings in has violate. It ignores settings that the service does not report.
 func (t *topicRules) lacks(has map[string]string) (broken []rule) {
 	for _, r := range t.rules {
 		if v, ok := has[r.name]; ok && !r.holds(v) {

@@ -20,16 +20,15 @@ import (
 const (
 	topicResource = 2
 	configSet     = 0
-	// maxBatchSetting is the setting that seals a log: no batch is as small as sealedBytes, which is
-	// not 0 because some brokers refuse that.
+	// A log is sealed by setting maxBatchSetting to sealedBytes, which no batch fits. Some brokers reject a value of 0.
 	maxBatchSetting = "max.message.bytes"
 	sealedBytes     = 1
 )
 
 type setting struct{ name, value string }
 
-// batchSlack is the most bytes that a batch may need beyond MaxRecordBytes: its header, the
-// record's, and lengths beyond the 4 bytes that Record.Size allows for a header.
+// batchSlack is the maximum encoding overhead of a batch on top of MaxRecordBytes. It covers the batch and record headers, and
+// length prefixes beyond the 4 bytes per header that Record.Size counts.
 const batchSlack = 16 << 10
 
 func (b *Backend) largestBatch() int {
@@ -58,7 +57,7 @@ func replicated(replicas int) []setting {
 // peersRetention returns how long messages in the fleet topic are kept.
 func (b *Backend) peersRetention() time.Duration { return max(10*time.Minute, 10*b.config.AckWait) }
 
-// makeOwnTopics makes the catalog and the fleet topic if they are missing.
+// makeOwnTopics creates the catalog and fleet topics if they are missing.
 func (b *Backend) makeOwnTopics(ctx context.Context) error {
 	catalog := append(replicated(b.config.Replicas), settingsOf(catalogRules())...)
 	catalog = append(catalog,
@@ -85,14 +84,14 @@ func (b *Backend) makeOwnTopics(ctx context.Context) error {
 	return nil
 }
 
-// topicCreation is a topic that is to be made.
+// topicCreation is a pending request to create a topic.
 type topicCreation struct {
 	topic createtopics.RequestTopic
 	err   error
 	done  chan struct{}
 }
 
-// makeTopic makes a topic unless it exists, and returns when it can be used.
+// makeTopic creates a topic unless it exists, and waits until it can be used.
 func (b *Backend) makeTopic(ctx context.Context, name string, partitions, replicas int, settings []setting) error {
 	t := createtopics.RequestTopic{
 		Name: name, NumPartitions: int32(partitions), ReplicationFactor: int16(replicas),
@@ -105,7 +104,7 @@ func (b *Backend) makeTopic(ctx context.Context, name string, partitions, replic
 	}
 	err := b.cluster.Retry(ctx, name, func() error { return b.createTopic(ctx, &t) })
 	if errors.Is(err, kafka.InvalidReplicationFactor) && t.ReplicationFactor == clusterDefault {
-		// Brokers before 2.4 cannot be asked for their default.
+		// Brokers before Kafka 2.4 require an explicit replication factor.
 		t.ReplicationFactor = int16(min(3, b.cluster.Size()))
 		err = b.cluster.Retry(ctx, name, func() error { return b.createTopic(ctx, &t) })
 	}
@@ -129,21 +128,20 @@ func (b *Backend) makeTopic(ctx context.Context, name string, partitions, replic
 	return b.awaitTopic(ctx, name)
 }
 
-// refusedSetting reports whether a service has refused a setting for which it has bounds of its
-// own.
+// refusedSetting reports whether err means that the Kafka service does not allow one of the topic's settings.
 func refusedSetting(err error) bool {
 	return errors.Is(err, kafka.InvalidConfiguration) || errors.Is(err, kafka.PolicyViolation)
 }
 
-// without returns a function that leaves out settings which the service may choose itself. Whether
-// its choice is enough is looked at later: see raiseMinInSync and retentionChecker.
+// without returns a function that drops the named settings, so that the service's defaults apply. raiseMinInSync and
+// retentionChecker verify those defaults later.
 func without(names ...string) func([]createtopics.RequestConfig) []createtopics.RequestConfig {
 	return func(all []createtopics.RequestConfig) []createtopics.RequestConfig {
 		return slices.DeleteFunc(slices.Clone(all), func(c createtopics.RequestConfig) bool { return slices.Contains(names, c.Name) })
 	}
 }
 
-// notForever gives a topic that is to keep its records for ever the retention in Config.
+// notForever replaces an unlimited retention with Config.Retention.
 func (b *Backend) notForever(all []createtopics.RequestConfig) []createtopics.RequestConfig {
 	all = slices.Clone(all)
 	if i := slices.Index(all, createtopics.RequestConfig{Name: retentionTime, Value: unlimited}); i >= 0 {
@@ -164,7 +162,7 @@ func wholeHours(all []createtopics.RequestConfig) []createtopics.RequestConfig {
 	return all
 }
 
-// createTopic makes a topic, in one request with others that are wanted now.
+// createTopic creates a topic. Concurrent calls are batched into one request.
 func (b *Backend) createTopic(ctx context.Context, t *createtopics.RequestTopic) error {
 	w := &topicCreation{topic: *t, done: make(chan struct{})}
 	b.creations.Add(w)
@@ -178,10 +176,10 @@ func (b *Backend) createTopic(ctx context.Context, t *createtopics.RequestTopic)
 
 func (b *Backend) createTopics(requests []*topicCreation) {
 	r := &createtopics.Request{TimeoutMs: int32(b.config.RequestTimeout.Milliseconds())}
-	says := make(map[string]error, len(requests))
+	results := make(map[string]error, len(requests))
 	for _, w := range requests {
-		if _, twice := says[w.topic.Name]; !twice {
-			says[w.topic.Name] = fmt.Errorf("not made: %w", backend.ErrUnavailable)
+		if _, twice := results[w.topic.Name]; !twice {
+			results[w.topic.Name] = fmt.Errorf("not made: %w", backend.ErrUnavailable)
 			r.Topics = append(r.Topics, w.topic)
 		}
 	}
@@ -190,24 +188,23 @@ func (b *Backend) createTopics(requests []*topicCreation) {
 		a, _ := answer.(*createtopics.Response)
 		b.raiseMinInSync(a.Topics)
 		for _, t := range a.Topics {
-			if says[t.Name] = transport.ErrorOf(t.ErrorCode); kafka.Error(t.ErrorCode) == kafka.TopicAlreadyExists {
-				says[t.Name] = nil
+			if results[t.Name] = transport.ErrorOf(t.ErrorCode); kafka.Error(t.ErrorCode) == kafka.TopicAlreadyExists {
+				results[t.Name] = nil
 			} else if t.ErrorCode != 0 && t.ErrorMessage != "" {
-				says[t.Name] = fmt.Errorf("%s: %w", t.ErrorMessage, says[t.Name])
+				results[t.Name] = fmt.Errorf("%s: %w", t.ErrorMessage, results[t.Name])
 			}
 		}
 	}
 	for _, w := range requests {
 		if w.err = err; err == nil {
-			w.err = says[w.topic.Name]
+			w.err = results[w.topic.Name]
 		}
 		close(w.done)
 	}
 }
 
-// awaitTopic returns when all partitions have a leader that takes requests. If many topics are made
-// at once, that takes seconds for the last topics. All waiting callers ask at the same moments, so
-// that thousands of questions go out in a few requests and do not slow the broker down.
+// awaitTopic polls until every partition has a leader that serves requests, which takes seconds if many topics are created at
+// once. All callers poll at the same instants, so that thousands of lookups share a few requests and do not overload the broker.
 func (b *Backend) awaitTopic(ctx context.Context, name string) error {
 	backoff := sleep.Backoff{First: time.Millisecond, Max: time.Second}
 	for {
@@ -235,7 +232,7 @@ func (b *Backend) awaitTopic(ctx context.Context, name string) error {
 	}
 }
 
-// deleteTopic deletes a topic, and returns when its leaders take no more records for it.
+// deleteTopic deletes a topic, and waits until its leaders no longer accept records for it.
 func (b *Backend) deleteTopic(ctx context.Context, name string) error {
 	leaders, err := b.cluster.Leaders(ctx, name)
 	if err != nil && !errors.Is(err, backend.ErrNotFound) {

@@ -49,7 +49,7 @@ func (tr *trace) show(t testing.TB) {
 	t.Logf("one of the connections:\n%s", all.Bytes())
 }
 
-// warnings keeps what is logged as a warning or worse.
+// warnings records log messages of level Warn and above.
 type warnings struct {
 	mu   sync.Mutex
 	text bytes.Buffer

@@ -1,22 +1,22 @@
 package kafkabackend
 
-// state of one record for one group.
+// state is the delivery state of one record for one group.
 type state uint8
 
 const (
-	waiting state = iota // to be delivered
-	again                // to be delivered; a member may have had it before
-	held                 // with a member
+	waiting state = iota // not delivered yet
+	again                // awaiting redelivery
+	held                 // assigned to a member, but not acked
 	settled              // acked, or there is no record at this offset
 )
 
-// tracker knows the state of a partition's records for one group. All offsets before base are
-// settled, and all after the last one in states wait.
+// tracker holds the delivery state of a partition's records for one group. All offsets below base are acked, and all offsets
+// beyond the end of states are waiting.
 type tracker struct {
 	base   int64
-	states []state // of base, base+1, ...
-	begin  int     // where base is in states
-	done   int     // settled ones among states
+	states []state // states[begin+i] is the state of offset base+i
+	begin  int     // index of offset base in states
+	done   int     // number of acked offsets above base
 }
 
 // end returns the first offset that has no state yet.
@@ -32,8 +32,7 @@ func (t *tracker) of(offset int64) state {
 	return t.states[t.begin+int(offset-t.base)]
 }
 
-// set changes a record's state, and reports whether that is a change. A settled record stays
-// settled.
+// set updates a record's state and reports whether it changed. The state settled is final.
 func (t *tracker) set(offset int64, s state) bool {
 	old := t.of(offset)
 	if old == s || old == settled {
@@ -62,7 +61,7 @@ func (t *tracker) advance() {
 	}
 }
 
-// skip settles all records before an offset, and returns how many were not settled.
+// skip marks all records below the given offset as acked, and returns how many were unacked.
 func (t *tracker) skip(to int64) (n int64) {
 	if to <= t.base {
 		return 0
@@ -85,7 +84,7 @@ func (t *tracker) skip(to int64) (n int64) {
 	return n
 }
 
-// position returns the settled offsets, to be committed.
+// position returns the acked offsets in the form in which they are committed.
 func (t *tracker) position() position {
 	p := position{prefix: t.base}
 	if t.done == 0 {

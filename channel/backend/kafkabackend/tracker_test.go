@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A tracker is held against a plain map under random calls.
+// The test makes random calls on a tracker, and compares it with a simple map.
 func TestATrackerKnowsWhatIsSettled(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(200) {

@@ -22,7 +22,7 @@ func readTransactions(t *testing.T, address string) {
 	log := makeLog(t, b, true, "early", "late")
 	early := subscribe(t, b, log, "early", backend.Options{})
 	producer := func() *kgo.Client {
-		return client(t, address, kgo.TransactionalID(rand.Text()), kgo.TransactionTimeout(10*patience), kgo.DefaultProduceTopic(topicNamed(t, b, log)))
+		return client(t, address, kgo.TransactionalID(rand.Text()), kgo.TransactionTimeout(10*testTimeout), kgo.DefaultProduceTopic(topicNamed(t, b, log)))
 	}
 	begin := func(c *kgo.Client, batches ...string) {
 		t.Helper()

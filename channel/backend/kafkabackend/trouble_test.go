@@ -13,8 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// Whatever the connections go through: nothing is lost, the order is kept, and all
-// goes on afterwards.
+// No connection fault may lose or reorder records, and delivery must resume afterwards.
 func TestTroubledConnectionsLoseNoRecord(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address

@@ -13,34 +13,33 @@ type Backend struct {
 	store *Store
 	// The store's lock guards these.
 	subs   map[*subscription]struct{}
-	life   int            // Store.lives when it connected
-	made   map[string]int // Store.lives when it last made a log
+	life   int            // value of Store.lives at Connect
+	made   map[string]int // by log, the value of Store.lives at this connection's last EnsureLog
 	cut    bool
 	closed bool
 }
 
 var _ backend.Browser = (*Backend)(nil)
 
-// New makes a Store and a connection to it.
+// New creates a Store and returns a connection to it.
 func New(o Options) *Backend { return NewStore(o).Connect() }
 
-// Connect makes one more connection.
+// Connect opens a new connection to the store.
 func (s *Store) Connect() *Backend {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return &Backend{store: s, subs: make(map[*subscription]struct{}), life: s.lives, made: make(map[string]int)}
 }
 
-// has returns ErrLost for a log that was lost, until this connection has made it anew. It is called with
-// the store's lock held.
-func (b *Backend) has(log string) error {
+// checkNotLost returns ErrLost for a lost log that this connection has not recreated yet. The caller must hold the store's lock.
+func (b *Backend) checkNotLost(log string) error {
 	if at := b.store.lost[log]; at > max(b.life, b.made[log]) {
 		return fmt.Errorf("log %s: %w", log, backend.ErrLost)
 	}
 	return nil
 }
 
-// usable is called with the store's lock held.
+// usable returns an error if the connection is closed or cut. The caller must hold the store's lock.
 func (b *Backend) usable() error {
 	switch {
 	case b.closed:
@@ -159,7 +158,7 @@ func (b *Backend) DeleteGroup(ctx context.Context, log, name string) error {
 		if err == nil {
 			b.store.deleteGroup(l, name)
 		}
-		return nil // the group is gone, as asked
+		return nil // deleting a missing group is not an error
 	})
 }
 
@@ -194,7 +193,7 @@ func (b *Backend) Lag(ctx context.Context, log, name string) (backend.Lag, error
 // Publish implements backend.Publisher.
 func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) error {
 	return b.do(ctx, func() error {
-		if err := b.has(log); err != nil {
+		if err := b.checkNotLost(log); err != nil {
 			return err
 		}
 		return b.store.publish(log, r)
@@ -219,8 +218,8 @@ func (b *Backend) Close(context.Context) error {
 	return nil
 }
 
-// Kill ends the connection abruptly, as the death of its process does: the records that its
-// members hold go to others, and its calls fail with ErrClosed.
+// Kill simulates the death of the connection's process. Its unacked records are redelivered to other members, and its calls fail
+// with ErrClosed.
 func (b *Backend) Kill() {
 	b.store.mu.Lock()
 	defer b.store.mu.Unlock()
@@ -232,8 +231,7 @@ func (b *Backend) Kill() {
 	clear(b.subs)
 }
 
-// Cut breaks the connection until Mend: publishes fail with ErrUnavailable, and the records
-// that its members hold are given back.
+// Cut breaks the connection until Mend. Publishes fail with ErrUnavailable, and its unacked records become available again.
 func (b *Backend) Cut() {
 	b.store.mu.Lock()
 	defer b.store.mu.Unlock()
@@ -241,7 +239,7 @@ func (b *Backend) Cut() {
 	b.drop()
 }
 
-// Mend ends a Cut.
+// Mend restores the connection after Cut.
 func (b *Backend) Mend() {
 	b.store.mu.Lock()
 	defer b.store.mu.Unlock()
@@ -249,7 +247,7 @@ func (b *Backend) Mend() {
 	b.store.wake()
 }
 
-// Held returns how many records the members of this connection hold: so many go to others if it breaks.
+// Held returns how many unacked records this connection's members hold. They would be redelivered if the connection broke.
 func (b *Backend) Held() (n int) {
 	b.store.mu.Lock()
 	defer b.store.mu.Unlock()

@@ -26,8 +26,7 @@ func newHarness(testing.TB) backendtest.Harness {
 		Kill: func(_ testing.TB, b backend.Backend) { b.(*membackend.Backend).Kill() },
 		Cut:  func(_ testing.TB, b backend.Backend) { b.(*membackend.Backend).Cut() },
 		Mend: func(_ testing.TB, b backend.Backend) { b.(*membackend.Backend).Mend() },
-		// A Store outlives nothing, but to its connections a broker that
-		// restarts is one that is gone for a moment.
+		// A Store cannot really restart, but to its clients a restart looks like a brief disconnect.
 		Restart: func(testing.TB) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -1,7 +1,5 @@
-// Package membackend keeps logs in memory. It is the contract of package
-// backend in executable form, kept as plain as it can be: one lock, no
-// goroutine of its own. Unit tests and simulations run on it, also inside
-// testing/synctest bubbles; nothing survives the process.
+// Package membackend keeps logs in memory. It is the reference implementation of package backend, and deliberately simple: one
+// lock and no goroutines. Unit tests and simulations use it, also inside testing/synctest bubbles. Nothing is persisted.
 //
 //	Store --+-- log "ns/a" -- records  r1 r2 r3
 //	        |                   |

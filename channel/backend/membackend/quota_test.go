@@ -13,7 +13,7 @@ const (
 	recSize  = 100
 )
 
-// quotaBackend has room for two records, and a log with two groups.
+// quotaBackend returns a backend with space for two records, and one log with two groups.
 func quotaBackend(t *testing.T) *membackend.Backend {
 	t.Helper()
 	b := membackend.New(membackend.Options{MaxBytes: 2 * recSize})
@@ -51,7 +51,7 @@ func receive(t *testing.T, b backend.Backend, group string) (backend.Subscriptio
 	return s, d
 }
 
-// wantFull checks that the store takes n records more, and then says ErrFull.
+// wantFull checks that the store accepts n more records, and then returns ErrFull.
 func wantFull(t *testing.T, b backend.Backend, n int) {
 	t.Helper()
 	for range n {
@@ -69,7 +69,7 @@ func TestQuotaIsNotExceeded(t *testing.T) {
 	t.Parallel()
 	b := quotaBackend(t)
 	wantFull(t, b, 2)
-	for _, g := range []string{"g1", "g2"} { // room is made by the last ack
+	for _, g := range []string{"g1", "g2"} { // only the last group's ack frees the space
 		s, d := receive(t, b, g)
 		must(t, s.Ack(d))
 		if full := errors.Is(b.Room(quotaLog), backend.ErrFull); full != (g == "g1") {
@@ -104,5 +104,5 @@ func TestLateAckOfDeletedGroupDoesNotMakeRoom(t *testing.T) {
 	s, d := receive(t, b, "g1")
 	must(t, b.DeleteGroup(t.Context(), quotaLog, "g1"))
 	must(t, s.Ack(d))
-	wantFull(t, b, 1) // the other group has still to ack the first
+	wantFull(t, b, 1) // the other group has not acked the first record yet
 }

@@ -48,7 +48,7 @@ func (b *Backend) DeleteIf(ctx context.Context, name string, drained backend.Dra
 	return gone, err
 }
 
-// isFenced reports whether a log, or the log that it belongs to, has a fence. It is called with s.mu held.
+// isFenced reports whether DeleteIf has fenced the log or, for a side log, its main log. The caller must hold s.mu.
 func (s *Store) isFenced(name string) bool {
 	main := s.logs[backend.MainLog(name)]
 	return main != nil && main.fence != 0

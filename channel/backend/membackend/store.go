@@ -11,19 +11,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// dedupWindow is the publish retry horizon (see backend.Record).
+// dedupWindow is how long a log remembers each Record.Dedup.
 const dedupWindow = 10 * time.Second
 
-// Options of a Store. The zero value is a sound default.
+// Options configures a Store. The zero value is ready for use.
 type Options struct {
-	// MaxRecordBytes is Limits.MaxRecordBytes. 0: 1 MiB.
+	// MaxRecordBytes is the maximum size of a record. 0 means 1 MiB.
 	MaxRecordBytes int
-	// MaxBytes bounds the records kept in all logs together; beyond it
-	// Publish and Room say ErrFull. 0: no bound.
+	// MaxBytes limits the total size of all logs. At the limit, Publish and Room return ErrFull. 0 means no limit.
 	MaxBytes int64
 }
 
-// Store is a broker. Connect makes connections to it.
+// Store is an in-memory broker. Connect opens connections to it.
 type Store struct {
 	opts Options
 
@@ -31,19 +30,18 @@ type Store struct {
 	logs    map[string]*log
 	bytes   int64
 	changed chan struct{}            // closed and replaced whenever waiters should look for a record again
-	resting map[*subscription]func() // subscriptions that rest, and the functions that wake them
+	resting map[*subscription]func() // pending wake callbacks from Rest
 
-	// lives counts from 1 how often the store was emptied, and lost has the life with which each log was
-	// lost.
+	// lives counts the calls of Empty. lost maps each log that Empty wiped to the value of lives after that call.
 	lives int
 	lost  map[string]int
 
-	members   int // that there ever were
+	members   int // total number of subscriptions ever opened
 	byAddress map[string]*subscription
 }
 
 type log struct {
-	// fence is the number of the fence that stands, or 0. fences counts them.
+	// fence is the ID of DeleteIf's current fence, or 0 if there is none. fences is the counter that generates these IDs.
 	fence, fences int
 
 	name        string
@@ -52,8 +50,8 @@ type log struct {
 	sealed      bool
 	next        uint64
 	groups      map[string]*group
-	seen        map[string]struct{} // Dedup of the last dedupWindow
-	seenAt      []seenAt            // when each of seen was published, oldest first
+	seen        map[string]struct{} // Dedup values published within dedupWindow
+	seenAt      []seenAt            // the entries of seen with their times, oldest first
 	records     map[uint64]*record
 }
 
@@ -66,24 +64,24 @@ type record struct {
 	backend.Record
 	offset uint64
 	stored time.Time
-	refs   int // groups that have not acked it
+	refs   int // number of groups that have not acked the record
 }
 
 // group is a cursor: its unacked records in log order, each with its holder.
 type group struct {
 	pending []*pending
-	free    int           // no record before this one of pending is to be delivered
-	owner   *subscription // of an ordered log
-	term    uint64        // the owner's
+	free    int           // all records in pending[:free] are held by a member
+	owner   *subscription // the member that receives all records of an ordered log
+	term    uint64        // the owner's leadership term
 }
 
 type pending struct {
 	rec         *record
-	holder      *subscription // nil: to be delivered
+	holder      *subscription // nil while the record awaits delivery
 	redelivered bool
 }
 
-// NewStore makes an empty broker.
+// NewStore returns an empty broker.
 func NewStore(o Options) *Store {
 	if o.MaxRecordBytes == 0 {
 		o.MaxRecordBytes = 1 << 20
@@ -94,7 +92,7 @@ func NewStore(o Options) *Store {
 	}
 }
 
-// Empty makes the store forget all logs, as a broker does that is replaced by one without its files.
+// Empty drops all logs, to simulate a broker that restarts without its data.
 func (s *Store) Empty() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,8 +105,7 @@ func (s *Store) Empty() {
 	}
 }
 
-// wake has every waiting Receive look for a record again, and wakes all subscriptions that
-// rest. Called with s.mu held.
+// wake wakes every blocked Receive, and calls all pending Rest callbacks. The caller must hold s.mu.
 func (s *Store) wake() {
 	close(s.changed)
 	s.changed = make(chan struct{})
@@ -137,7 +134,7 @@ func (s *Store) ensureLog(l backend.Log) (backend.Incarnation, error) {
 	}
 	n.ensureGroups(l.Groups.All())
 	if _, own, _, side := backend.ParseSideLog(l.Name); side && !backend.IsPartition(l.Name) {
-		n.ensureGroups([]backend.Group{{Name: own}}) // see backend.SideKeeper
+		n.ensureGroups([]backend.Group{{Name: own}}) // a side log's own group must get every record; see backend.SideKeeper
 	}
 	s.logs[l.Name] = n
 	return n.incarnation, nil
@@ -169,7 +166,7 @@ func (s *Store) deleteGroup(l *log, name string) {
 	for _, p := range g.pending {
 		s.unref(l, p.rec)
 	}
-	g.pending = nil // an ack that comes late finds nothing
+	g.pending = nil // makes late acks no-ops
 	delete(l.groups, name)
 	s.wake()
 }
@@ -185,7 +182,7 @@ func (s *Store) deleteLog(name string) {
 	for _, r := range l.records {
 		s.bytes -= int64(r.Size())
 	}
-	clear(l.records) // an ack that comes late must not count them again
+	clear(l.records) // a late ack must not subtract their size again
 	delete(s.logs, name)
 	s.wake()
 }
@@ -283,7 +280,7 @@ func (g *group) next() *pending {
 	return nil
 }
 
-// owns makes sub the member that gets the records of an ordered log, unless another one is.
+// owns reports whether sub is the member that receives the records of an ordered log. If there is none yet, sub becomes it.
 func (g *group) owns(sub *subscription) bool {
 	if g.owner == nil {
 		g.owner, g.term = sub, backend.NewTerm()
@@ -302,7 +299,7 @@ func (s *Store) deliver(l *log, g *group, sub *subscription) *backend.Delivery {
 	}
 	p.holder = sub
 	d := &backend.Delivery{
-		Record:      copyOf(&p.rec.Record), // the member may change it
+		Record:      copyOf(&p.rec.Record), // copied, because the receiver may modify it
 		Incarnation: l.incarnation,
 		Offset:      p.rec.offset,
 		Redelivered: p.redelivered,
@@ -313,7 +310,7 @@ func (s *Store) deliver(l *log, g *group, sub *subscription) *backend.Delivery {
 	return d
 }
 
-// ack settles the record for the group, whichever member holds it now.
+// ack removes the record from the group's backlog, whichever member holds it now.
 func (s *Store) ack(l *log, g *group, p *pending) {
 	i, found := slices.BinarySearchFunc(g.pending, p.rec.offset, func(p *pending, offset uint64) int {
 		return cmp.Compare(p.rec.offset, offset)
@@ -324,7 +321,7 @@ func (s *Store) ack(l *log, g *group, p *pending) {
 	if i < g.free {
 		g.free--
 	}
-	if i < len(g.pending)/2 { // mostly the first ones are acked, and there may be many more
+	if i < len(g.pending)/2 { // shift the shorter side: acks are usually near the front of a long backlog
 		copy(g.pending[1:], g.pending[:i])
 		g.pending[0] = nil
 		g.pending = g.pending[1:]
@@ -342,8 +339,7 @@ func (s *Store) unref(l *log, r *record) {
 	}
 }
 
-// leave gives back the records that sub holds. In an Ordered log they are delivered again in
-// order, before any that sub had not received.
+// leave returns sub's unacked records to the group. An Ordered log redelivers them in order, before any newer record.
 func (s *Store) leave(g *group, sub *subscription) {
 	for _, p := range g.pending {
 		if p.holder == sub {

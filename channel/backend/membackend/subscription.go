@@ -15,8 +15,8 @@ type subscription struct {
 	log    *log
 	group  *group
 	window int
-	held   map[*pending]struct{} // by us; the store's lock guards it
-	// given are records from other members that were not received yet. address is where they give them.
+	held   map[*pending]struct{} // this member's unacked records; guarded by the store's lock
+	// given queues the records that other members have sent to this member's address with Give.
 	given   []*backend.Delivery
 	address string
 	closed  bool
@@ -37,7 +37,7 @@ func (b *Backend) Subscribe(
 	}
 	var s *subscription
 	err := b.do(ctx, func() error {
-		if err := b.has(log); err != nil {
+		if err := b.checkNotLost(log); err != nil {
 			return err
 		}
 		l, g, err := b.store.group(log, name)
@@ -84,7 +84,7 @@ func (s *subscription) next() (*backend.Delivery, <-chan struct{}, error) {
 	case s.closed || s.b.closed:
 		return nil, nil, fmt.Errorf("receive: %w", backend.ErrClosed)
 	case st.logs[s.log.name] != s.log || s.log.groups[s.name] != s.group:
-		if err := s.b.has(s.log.name); err != nil {
+		if err := s.b.checkNotLost(s.log.name); err != nil {
 			return nil, nil, fmt.Errorf("receive: %w", err)
 		}
 		return nil, nil, fmt.Errorf("receive from group %s of log %s: %w", s.name, s.log.name, backend.ErrNotFound)
@@ -143,8 +143,7 @@ func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	return true
 }
 
-// wasGiven reports whether a given record is ready to be received. It drops given records that went
-// back to the group meanwhile.
+// wasGiven reports whether a record from Give is ready to be received. It drops those that have since returned to the group.
 func (s *subscription) wasGiven() bool {
 	for len(s.given) > 0 {
 		if p, _ := s.given[0].Token.(*pending); p.holder == s {
@@ -189,7 +188,7 @@ func (s *subscription) Ack(d *backend.Delivery) error {
 	}
 	delete(s.held, p)
 	if s.closed || s.b.closed || s.b.cut {
-		return nil // the record is delivered again, as it is not acked
+		return nil // the ack is lost, so the record will be redelivered
 	}
 	st.ack(s.log, s.group, p)
 	return nil

@@ -14,7 +14,7 @@ func TestDecode(t *testing.T) {
 		"%e2%82%AC":   "€",
 		"100%":        "100%",
 		"100%2":       "100%2",
-		"%2525":       "%25", // one round
+		"%2525":       "%25", // decoded only once
 		"%zz%41":      "%zzA",
 		"%%41":        "%A",
 		"+ is itself": "+ is itself",

@@ -11,29 +11,29 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// MoveAtOnce limits how many records of a log move at a time; an ordered log moves one record at a time.
+// MoveAtOnce is how many records of a log are moved concurrently. An ordered log is moved one record at a time.
 const MoveAtOnce = 64
 
-// Group is a group of a log, with the side logs that it has.
+// Group identifies a group of a log, including the group's side logs.
 type Group struct {
 	Log, Name  string
 	Ordered    bool
-	Partitions int // of the log; 0: there is one
+	Partitions int // number of partitions of the log; 0 means 1
 }
 
-// Move moves a group's unsettled records to another group, and the records in its side logs to side
-// logs of the same purposes. Records of delivered events stay.
+// Move moves a group's unacked records to another group, and the records of its side logs to the matching side logs there.
+// Retained copies of delivered events are not moved.
 type Move struct {
 	From, To Group
-	// Purpose names the side log that gets the records of From.Log. If it is "", To.Log gets them;
-	// that log was made for them, and nobody reads it meanwhile.
+	// Purpose selects the side log of To that receives the records of From.Log. If it is "", they go to To.Log itself, which must
+	// have been created for this move and must not be read during it.
 	Purpose string
-	// Growing means that From.Log still gets new records. Records stored after the first has moved
-	// are not meant for the group, and are settled without moving. It needs an empty Purpose.
+	// Growing means that From.Log still receives new records. Records stored after the first one was moved are not meant for the
+	// group, so they are acked without being moved. Growing requires an empty Purpose.
 	Growing bool
 }
 
-// Run returns nil once all records have moved. After an error it can be called again, and goes on from there.
+// Run returns nil once all records have been moved. After an error, calling it again resumes the move.
 func (m *Move) Run(ctx context.Context, b backend.Backend) error {
 	to := m.To.Log
 	if m.Purpose != "" {
@@ -65,7 +65,7 @@ func (m *Move) Run(ctx context.Context, b backend.Backend) error {
 	return nil
 }
 
-// one moves the records of a group in one log.
+// one moves a group's records out of a single log.
 func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string, growing bool) error {
 	o := Options{AtOnce: MoveAtOnce}
 	if from.Ordered {
@@ -76,7 +76,7 @@ func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string
 		if err != nil || lag.Records == 0 {
 			return ignoreGone(err)
 		}
-		end := time.Time{} // by the broker's clock; zero: nothing has arrived yet, or all is to move
+		end := time.Time{} // records stored after this broker time are not moved; zero means no cutoff
 		if growing {
 			there, err := b.Lag(ctx, to, m.To.Name)
 			if err != nil {
@@ -104,7 +104,7 @@ func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string
 	}
 }
 
-// sideLogsOf returns the side logs of a log; others may be among them.
+// sideLogsOf returns the side logs of a log. The result may also include those of other logs.
 func sideLogsOf(ctx context.Context, b backend.Backend, log string) (names []string, err error) {
 	switch keeper := b.(type) {
 	case backend.SideFinder:

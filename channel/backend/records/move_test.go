@@ -41,7 +41,7 @@ func TestAllThatAGroupHasMoves(t *testing.T) {
 					publish(t, b, queues, want[i])
 				}
 				m := records.Move{From: records.Group{Log: "ns/c", Name: group}, To: records.Group{Log: "ns/to", Name: group}, Purpose: purpose}
-				for range 2 { // it can be called again
+				for range 2 { // Run is idempotent
 					if err := m.Run(t.Context(), b); err != nil {
 						t.Fatal(err)
 					}
@@ -67,7 +67,7 @@ func TestAllThatAGroupHasMoves(t *testing.T) {
 	}
 }
 
-// The channel goes on, and its group gets each new event until it is deleted.
+// A move must finish even though the source group keeps receiving new events until it is deleted.
 func TestAMoveFromAGrowingLogEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b := newLogs(t, 0)
@@ -98,7 +98,7 @@ func TestAMoveFromAGrowingLogEnds(t *testing.T) {
 	})
 }
 
-// Only where the group itself is gone nothing is left to move: it is deleted afterwards.
+// A missing destination must be an error. If Run reported success, the caller would delete the source group and its records.
 func TestAGroupHasNotMovedWhenItsDestinationIsMissing(t *testing.T) {
 	_, store := newLogs(t, 0)
 	b := faultbackend.New(store, nil)

@@ -1,11 +1,11 @@
-// Package records reads the records that a group has yet to settle in a log, and carries them to other logs.
+// Package records reads a group's unacked records, and moves them to other logs.
 //
-//	All      shows the records of a side log, the oldest first, and leaves them where they are
-//	Carry    hands out the records of any log; a record is settled once it is stored elsewhere
-//	Carrier  does so in several turns
+//	All      iterates over the records of a side log, oldest first, without consuming them
+//	Carry    passes the records of any log to a function that stores them elsewhere, and then acks them
+//	Carrier  is like Carry, but works in several time-limited calls
 //
-// A program that ends meanwhile, or a broker that fails, loses nothing: a record that was stored elsewhere and
-// not settled is carried again. Dedup lets the other log drop it then.
+// A crash or a broker failure loses nothing: a record that was copied but not acked is copied again, and Record.Dedup lets the
+// destination drop the duplicate.
 package records
 
 import (
@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// All returns the unsettled records of a side log behind a position, in the order of the log. There are none if
-// the log does not exist. An error ends the records.
+// All iterates over the unacked records of a side log after a position, in log order. A missing log yields nothing. An error ends
+// the iteration.
 func All(ctx context.Context, b backend.Backend, log string, after backend.Position) iter.Seq2[*backend.Delivery, error] {
 	return func(yield func(*backend.Delivery, error) bool) {
 		more := true
@@ -44,8 +44,7 @@ func All(ctx context.Context, b backend.Backend, log string, after backend.Posit
 	}
 }
 
-// OfGroup is All for one group of a channel's log: see backend.GroupBrowser. The error is errors.ErrUnsupported if the
-// backend cannot show these records.
+// OfGroup is like All, for one group of a channel's log. It yields errors.ErrUnsupported unless b is a backend.GroupBrowser.
 func OfGroup(ctx context.Context, b backend.Backend, log, group string, after backend.Position) iter.Seq2[*backend.Delivery, error] {
 	return func(yield func(*backend.Delivery, error) bool) {
 		more, err := true, errors.ErrUnsupported
@@ -61,8 +60,8 @@ func OfGroup(ctx context.Context, b backend.Backend, log, group string, after ba
 	}
 }
 
-// receiveAll is All for a backend that cannot show records. It receives all of them, as they come in any order,
-// and gives them back.
+// receiveAll implements All for a backend that cannot browse. Records may arrive in any order, so it receives all of them,
+// returns them to the broker unacked, and sorts them.
 func receiveAll(ctx context.Context, b backend.Backend, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	_, group, _, _ := backend.ParseSideLog(log)
 	var all []*backend.Delivery
@@ -85,40 +84,39 @@ func compare(a, b backend.Position) int {
 	return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
 }
 
-// Options of Carry.
+// Options configures Carry.
 type Options struct {
-	// Only selects the records to carry. nil: all records present when Carry is called, up to Most.
+	// Only selects the records to move. If it is nil, Carry moves the records present at the time of the call, up to Most.
 	Only map[backend.Position]bool
-	Most int64 // 0: any number
-	// AtOnce limits how many records are carried at a time. 0: one after the other, in their order.
+	Most int64 // maximum number of records; 0 means no limit
+	// AtOnce is how many records are moved concurrently. With 0 they are moved one at a time, in order.
 	AtOnce int
-	// ByKey carries records with a Key one after the other, whatever AtOnce is: the log is Ordered.
+	// ByKey moves records that have a Key one at a time, regardless of AtOnce. Set it for an Ordered log.
 	ByKey bool
-	// Time limits for how long records are received. A record that has been received is still carried. 0: until all records have come.
+	// Time limits how long Carry receives records. Those already received are still moved. 0 means no limit.
 	Time time.Duration
 }
 
 var (
-	// ErrStays is returned by a function that Carry calls if a record is to stay where it is.
+	// ErrStays is returned by Carry's store function to leave a record unacked in its log.
 	ErrStays = errors.New("the record stays in its log")
-	// ErrHeld says that other members of the group hold some of the records.
+	// ErrHeld means that other members of the group are processing some of the records.
 	ErrHeld = errors.New("others work on some of these events just now: ask again when that is over")
 )
 
 const (
-	// patience is how long Carry waits for a record that the log still has. A broker may need seconds
-	// to assign records to a new member, or to hand out again a record that another member gave back.
-	patience = 10 * time.Second
-	// look is how often Carry asks meanwhile whether the log still has it.
-	look = time.Second
+	// receiveTimeout is how long Carry waits for a record that is still in the log. A broker may need seconds to assign records
+	// to a new member, or to redeliver a record that another member returned.
+	receiveTimeout = 10 * time.Second
+	// pollInterval is how often a waiting Carry checks whether the log still has unacked records.
+	pollInterval = time.Second
 )
 
-// Carry receives the records that a group has yet to settle in a log, and calls store with each. A record is
-// settled once store has returned nil; all others go back to the group.
+// Carry receives a group's unacked records and calls store with each. A record is acked if store returns nil, and otherwise
+// returns to the group.
 //
-// Carry returns when all records have come, or with the first error of store other than ErrStays,
-// or when ctx ends. It awaits the calls of store that are under way then; their context ends at
-// once, so that none of them keeps waiting.
+// Carry returns when all records are handled, when store returns an error other than ErrStays, or when ctx ends. In the last two
+// cases it cancels the calls of store in flight, and waits for them.
 func Carry(
 	ctx context.Context, b backend.Backend, log, group string, o Options, store func(context.Context, *backend.Delivery) error,
 ) error {
@@ -126,14 +124,14 @@ func Carry(
 	return errors.Join(c.Carry(ctx, b, log, group, o, store), c.Close())
 }
 
-// Carrier carries the records of one group in turns that Options.Time limits. It stays a member of the group between
-// them, as a broker may need longer than a turn to give a new member its first record. The zero value is ready for use.
+// Carrier moves the records of one group in several calls, each limited by Options.Time. It stays subscribed between the calls,
+// because a broker may need longer than one call to serve a new member. The zero value is ready for use.
 type Carrier struct{ member backend.Subscription }
 
-// IsOpen reports whether the last turn has ended because its time was up. Then another turn or Close has to follow.
+// IsOpen reports whether the last Carry ran out of time and is still subscribed. If so, call Carry again, or Close.
 func (c *Carrier) IsOpen() bool { return c.member != nil }
 
-// Close gives the records back to the group that were not carried.
+// Close ends the subscription, which returns the remaining records to the group.
 func (c *Carrier) Close() error {
 	if c.member == nil {
 		return nil
@@ -143,7 +141,7 @@ func (c *Carrier) Close() error {
 	return member.Close()
 }
 
-// Carry is the function Carry for one turn.
+// Carry is like the package's function Carry, but stays subscribed if o.Time runs out.
 func (c *Carrier) Carry(
 	ctx context.Context, b backend.Backend, log, group string, o Options, store func(context.Context, *backend.Delivery) error,
 ) (err error) {
@@ -166,7 +164,7 @@ func (c *Carrier) Carry(
 	}
 	atOnce := max(1, o.AtOnce)
 	if c.member == nil {
-		// Records that stay are held until the end, so that they do not come again.
+		// Skipped records stay unacked until the end, to avoid redelivery, so the window must fit the whole backlog.
 		member, err := b.Subscribe(ctx, log, group, backend.Options{Window: atOnce + int(lag.Records)})
 		if err != nil {
 			return ignoreGone(err)
@@ -194,7 +192,7 @@ func (c *Carrier) Carry(
 		left--
 		carry := func() error {
 			if ending.Err() != nil {
-				return nil // it ended while the record waited for its turn
+				return nil // cancelled while the record waited for a free slot
 			}
 			err := store(ending, d)
 			if err == nil {
@@ -227,8 +225,8 @@ func (c *Carrier) Carry(
 
 // next returns the next record, or nil if the log has none.
 func next(ctx context.Context, b backend.Backend, log, group string, s backend.Subscription) (*backend.Delivery, error) {
-	for end := time.Now().Add(patience); ctx.Err() == nil; {
-		soon, cancel := context.WithTimeout(ctx, look)
+	for end := time.Now().Add(receiveTimeout); ctx.Err() == nil; {
+		soon, cancel := context.WithTimeout(ctx, pollInterval)
 		d, err := s.Receive(soon)
 		cancel()
 		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
@@ -245,7 +243,7 @@ func next(ctx context.Context, b backend.Backend, log, group string, s backend.S
 	return nil, ctx.Err()
 }
 
-// Again returns a record that was received, to be stored in another log. Stored twice there, it has the same Dedup.
+// Again copies a received record for publishing to another log. Its Dedup derives from d's position, so retries are deduplicated.
 func Again(d *backend.Delivery) *backend.Record {
 	r := d.Record
 	r.Dedup = fmt.Sprintf("again-%s-%d-%d", d.Incarnation, d.Partition, d.Offset)

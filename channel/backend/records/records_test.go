@@ -23,7 +23,7 @@ const group = "g"
 
 var from = backend.SideLog("ns/c", group, "dead-letters")
 
-// newLogs has so many records in a side log, and an empty log ns/to.
+// newLogs creates a side log with n records, and the empty log ns/to.
 func newLogs(t *testing.T, n int) (*membackend.Store, *membackend.Backend) {
 	t.Helper()
 	store := membackend.NewStore(membackend.Options{})
@@ -45,7 +45,7 @@ func newLogs(t *testing.T, n int) (*membackend.Store, *membackend.Backend) {
 	return store, b
 }
 
-// in returns what a log has for the group, in order.
+// in returns the group's unacked records in a log, in order.
 func in(t *testing.T, b backend.Backend, log string) (all []string) {
 	t.Helper()
 	if browser, ok := b.(backend.Browser); ok && backend.MainLog(log) != log {
@@ -67,8 +67,7 @@ func in(t *testing.T, b backend.Backend, log string) (all []string) {
 	return all
 }
 
-// Whatever fails, and whenever the program ends, each record is in one of the logs, or in both: and it is only
-// settled if it is stored.
+// After any failure or crash, each record must be in at least one of the two logs: it is acked only after its copy is stored.
 func TestNoRecordIsLostOnItsWay(t *testing.T) {
 	for seed := range uint64(200) {
 		synctest.Test(t, func(t *testing.T) {
@@ -188,7 +187,7 @@ func TestHowCarryEnds(t *testing.T) {
 		options records.Options
 		store   func(context.Context, *backend.Delivery) error
 		timeout time.Duration
-		held    int // by another member
+		held    int // records that another member holds
 		want    error
 		left    int
 	}{
@@ -230,7 +229,7 @@ func TestHowCarryEnds(t *testing.T) {
 	}
 }
 
-// withoutBrowser is a backend that shows records only to members of their group.
+// withoutBrowser hides the backend's Browse method.
 type withoutBrowser struct{ backend.SideKeeper }
 
 func TestRecordsAreShownAndStay(t *testing.T) {
@@ -281,7 +280,7 @@ func TestRecordsWithAKeyKeepTheirOrderWhileOthersAreCarriedAtOnce(t *testing.T) 
 		began, full := time.Now(), errors.New("full")
 		err := records.Carry(t.Context(), b, from, group, records.Options{AtOnce: n, ByKey: true}, func(_ context.Context, d *backend.Delivery) error {
 			i, _ := strconv.Atoi(string(d.Data))
-			time.Sleep(time.Duration(n-i) * time.Millisecond) // the first takes longest
+			time.Sleep(time.Duration(n-i) * time.Millisecond) // earlier records take longer
 			switch {
 			case d.Key == "":
 				lastWithout.Store(int64(time.Since(began)))

@@ -11,9 +11,8 @@ import (
 	"github.com/segmentio/kafka-go/compress"
 )
 
-// A record batch, format 2 (Kafka documentation, section "Record Batch"). It is
-// written and read here, and not by kafka-go's protocol package, as that copies
-// every record several times and does not tell a batch's last offset.
+// Layout of a record batch in format 2 (Kafka documentation, section "Record Batch"). This package encodes batches itself,
+// because kafka-go copies every record several times and does not expose a batch's last offset.
 
 const (
 	BatchHeaderBytes = 61
@@ -38,7 +37,7 @@ const maxInflated = 64 << 20
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksum returns the CRC-32C that a batch has.
+// checksum returns the CRC-32C of b, as used in batch headers.
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
 var errBatch = errors.New("malformed record batch")
@@ -46,8 +45,7 @@ var errBatch = errors.New("malformed record batch")
 // BeginBatch appends the header of a batch. EndBatch completes it.
 func BeginBatch(dst []byte) []byte { return append(dst, make([]byte, BatchHeaderBytes)...) }
 
-// EndBatch fills in the header of the batch that begins at dst[from:] and holds
-// so many records.
+// EndBatch fills in the header of the batch at dst[from:], which holds the given number of records.
 func EndBatch(dst []byte, from, records int, now int64) {
 	b := dst[from:]
 	binary.BigEndian.PutUint32(b[batchLengthAt:], uint32(len(b)-batchMagicAt+4))
@@ -88,7 +86,7 @@ type BatchReader struct {
 	Err    error
 	unread []byte
 
-	// of the batch that next found
+	// The following fields describe the current batch, and are set by Next.
 	First, Last int64 // offsets
 	Control     bool
 	// Aborted is set only by the reader that Fetched.Batches returns.
@@ -162,7 +160,7 @@ func inflate(b []byte, attributes int16) ([]byte, error) {
 	return plain, nil
 }
 
-// Record reads the next record of the batch. Its headers are good until the next call.
+// Record reads the batch's next record into w. w's headers are valid until the next call.
 func (r *BatchReader) Record(w *Record) bool {
 	if r.left == 0 || r.Err != nil {
 		return false
@@ -174,7 +172,7 @@ func (r *BatchReader) Record(w *Record) bool {
 		return false
 	}
 	r.records = b[n:]
-	if !r.parse(w, b[1:n]) { // after the attributes byte, which is unused
+	if !r.parse(w, b[1:n]) { // skip the unused attributes byte
 		r.Err = fmt.Errorf("record: %w", errBatch)
 		return false
 	}
@@ -218,7 +216,7 @@ func (r *BatchReader) parse(w *Record, b []byte) bool {
 	return len(b) == 0
 }
 
-// field reads a length and so many bytes; a negative length is no value.
+// field reads a length-prefixed byte string. A negative length means null.
 func field(b []byte) (value []byte, null bool, rest []byte, ok bool) {
 	n, b, ok := varint(b)
 	if !ok || n > int64(len(b)) {
@@ -247,12 +245,11 @@ func varintSize(v int64) int {
 	return n
 }
 
-// AppendRecord appends a record to a batch: key, value and headers as they travel.
-// Events are appended by appendEvent, which spares a copy of each.
+// AppendRecord appends a record without headers to a batch, at index delta. For events, use appendEvent, which avoids a copy.
 func AppendRecord(dst []byte, delta int, key, value []byte) []byte {
 	n := 1 + 1 + varintSize(int64(delta)) + varintSize(int64(len(key))) + len(key) + 1
 	if value == nil {
-		n++ // -1
+		n++ // one byte for the length -1, which means null
 	} else {
 		n += varintSize(int64(len(value))) + len(value)
 	}

@@ -2,12 +2,12 @@ package transport
 
 import "sync"
 
-// Batcher serves the requests of many callers together: requests that come while an exchange is
-// under way go into the next one. Nothing waits for a timer.
+// Batcher combines the requests of many callers into batches. Requests that arrive while a batch is in flight go into the next
+// one. It never delays a request to fill a batch.
 type Batcher[T any] struct {
-	Lanes      int       // exchanges at once
-	Most       int       // requests in one exchange
-	Run        func([]T) // answers each of them
+	Lanes      int       // maximum number of concurrent batches
+	Most       int       // maximum number of requests per batch
+	Run        func([]T) // handles one batch, and must answer every request in it
 	Goroutines *Goroutines
 
 	mu      sync.Mutex

@@ -21,9 +21,9 @@ type bearer struct {
 	login *Login
 
 	mu     sync.Mutex
-	token  string // of a TokenURL
+	token  string // cached token from TokenURL
 	until  time.Time
-	reused bool // it was shown before
+	reused bool // the cached token was used for more than one login
 }
 
 func (m *bearer) Name() string { return mechanismBearer }
@@ -36,7 +36,7 @@ func (m *bearer) Start(ctx context.Context) (sasl.StateMachine, []byte, error) {
 	return m, bearerResponse(token), nil
 }
 
-// Next takes the broker's answer: nothing, or why it refuses.
+// Next handles the broker's response, which is empty on success and otherwise gives the reason for the rejection.
 func (m *bearer) Next(_ context.Context, challenge []byte) (bool, []byte, error) {
 	if len(challenge) > 0 {
 		return false, nil, fmt.Errorf("the broker refuses the token: %s", challenge)
@@ -44,8 +44,8 @@ func (m *bearer) Next(_ context.Context, challenge []byte) (bool, []byte, error)
 	return true, nil, nil
 }
 
-// drop forgets a token that a broker refused, as it was revoked or has run out on the way. It reports
-// whether the next login shows another one: a token that was new is not worth another try.
+// drop discards a cached token that the broker rejected, probably as revoked or expired. It reports whether the login should be
+// retried with another token. A rejection of a brand-new token is not retried.
 func (m *bearer) drop(shown []byte) bool {
 	if m == nil || m.login.TokenURL == "" {
 		return false
@@ -53,7 +53,7 @@ func (m *bearer) drop(shown []byte) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !bytes.Equal(shown, bearerResponse(m.token)) {
-		return true // there is another one already
+		return true // the token has already been replaced
 	}
 	m.until = time.Time{}
 	return m.reused
@@ -79,10 +79,10 @@ func (m *bearer) current(ctx context.Context) (string, error) {
 	return token, nil
 }
 
-// mostOfToken bounds the answer with a token.
-const mostOfToken = 1 << 20
+// maxTokenResponse limits the size of the token endpoint's response, in bytes.
+const maxTokenResponse = 1 << 20
 
-// fetchToken asks for a token as a client with a secret (RFC 6749, section 4.4).
+// fetchToken requests a token with the client credentials grant (RFC 6749, section 4.4).
 func (l *Login) fetchToken(ctx context.Context) (token string, lifetime time.Duration, err error) {
 	id, err := secretIn("client's id", l.UserFile)
 	if err != nil {
@@ -108,22 +108,22 @@ func (l *Login) fetchToken(ctx context.Context) (token string, lifetime time.Dur
 		return "", 0, err
 	}
 	defer answer.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(answer.Body, mostOfToken))
+	body, err := io.ReadAll(io.LimitReader(answer.Body, maxTokenResponse))
 	if err != nil {
 		return "", 0, err
 	}
-	var says struct {
+	var result struct {
 		Token   string  `json:"access_token"`
 		Expires float64 `json:"expires_in"`
 		Error   string  `json:"error"`
 		Why     string  `json:"error_description"`
 	}
-	_ = json.Unmarshal(body, &says)
+	_ = json.Unmarshal(body, &result)
 	if answer.StatusCode != http.StatusOK {
-		return "", 0, fmt.Errorf("%s %s %s", answer.Status, says.Error, says.Why)
+		return "", 0, fmt.Errorf("%s %s %s", answer.Status, result.Error, result.Why)
 	}
-	if says.Token == "" {
+	if result.Token == "" {
 		return "", 0, errors.New("there is no access_token in the answer")
 	}
-	return says.Token, time.Duration(says.Expires * float64(time.Second)), nil
+	return result.Token, time.Duration(result.Expires * float64(time.Second)), nil
 }

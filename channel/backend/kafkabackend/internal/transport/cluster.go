@@ -51,8 +51,8 @@ type Cluster struct {
 	seeds      []*Broker
 	timeout    time.Duration
 	goroutines *Goroutines
-	life       context.Context // ends with the backend
-	codec      compress.Codec  // compresses the batches that we publish; nil: none does
+	life       context.Context // cancelled when the backend is closed
+	codec      compress.Codec  // compresses published batches; nil for no compression
 
 	lookups Batcher[*topicLookup]
 	offsets Batcher[*offsetLookup]
@@ -61,11 +61,11 @@ type Cluster struct {
 	brokers      map[int32]*Broker
 	former       []*Broker // brokers that have moved to another address
 	controller   int32
-	leaders      map[string][]int32 // a topic's partitions' leaders, -1: none
+	leaders      map[string][]int32 // by topic, the broker ID of each partition's leader, or -1
 	coordinators map[string]int32
 }
 
-// Broker is one of the cluster, and our connections to it.
+// Broker is one broker of the cluster, with our connections to it.
 type Broker struct {
 	c       *Cluster
 	id      int32
@@ -80,16 +80,16 @@ type Broker struct {
 
 // Options say how to reach a cluster. Dial and Timeout are required.
 type Options struct {
-	Brokers     []string // some of the cluster's, host:port; the others are found
+	Brokers     []string // bootstrap brokers, as host:port
 	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
-	TLS         *TLSFiles // nil: the connections are not encrypted
+	TLS         *TLSFiles // nil for unencrypted connections
 	Login       Login
-	Timeout     time.Duration // of one exchange with a broker
-	Compression string        // of produced batches: see CodecOf
+	Timeout     time.Duration // timeout of one request to a broker
+	Compression string        // codec for produced batches; see CodecOf
 }
 
-// New checks that the files of the options can be read. It connects to nothing yet. The Cluster's
-// goroutines run in group, and end with life.
+// New returns a Cluster. It checks that the files named in o are readable, but does not connect yet. The Cluster's goroutines run
+// in group, and stop when the context life ends.
 func New(life context.Context, o *Options, group *Goroutines) (*Cluster, error) {
 	d, err := newDialer(o)
 	if err != nil {
@@ -146,7 +146,7 @@ func (b *Broker) withLink(ctx context.Context, do func(context.Context, *link) e
 			return err
 		}
 		if err = do(ctx, l); err == nil {
-			b.idle <- l // there is room: each slot has at most one
+			b.idle <- l // never blocks: idle has the same capacity as slots
 			return nil
 		}
 		l.close()
@@ -195,7 +195,7 @@ func (c *Cluster) all() []*Broker {
 	return append(s, c.seeds...)
 }
 
-// AskAny asks one broker after the other until one answers.
+// AskAny sends msg to one broker after another until one responds.
 func (c *Cluster) AskAny(ctx context.Context, msg protocol.Message) (answer protocol.Message, err error) {
 	var errs []error
 	for _, b := range c.all() {
@@ -210,8 +210,7 @@ func (c *Cluster) AskAny(ctx context.Context, msg protocol.Message) (answer prot
 	return nil, errors.Join(errs...)
 }
 
-// AskController asks the broker that makes changes of the cluster. In KRaft mode any broker
-// passes the request on to it.
+// AskController sends msg to the cluster's controller. In KRaft mode, any broker forwards the request to it.
 func (c *Cluster) AskController(ctx context.Context, msg protocol.Message) (protocol.Message, error) {
 	c.mu.Lock()
 	b := c.brokers[c.controller]
@@ -222,14 +221,14 @@ func (c *Cluster) AskController(ctx context.Context, msg protocol.Message) (prot
 	return b.Call(ctx, msg)
 }
 
-// topicLookup asks for a topic's partitions and their leaders.
+// topicLookup is a pending request for a topic's partitions and their leaders.
 type topicLookup struct {
 	topic string
-	err   error // ErrNotFound: there is none
+	err   error // ErrNotFound if the topic does not exist
 	done  chan struct{}
 }
 
-// Refresh asks the brokers about a topic, and returns its partitions' leaders.
+// Refresh fetches a topic's metadata, and returns the leaders of its partitions.
 func (c *Cluster) Refresh(ctx context.Context, topic string) ([]int32, error) {
 	w := &topicLookup{topic: topic, done: make(chan struct{})}
 	c.lookups.Add(w)
@@ -260,16 +259,14 @@ func (c *Cluster) RefreshAll(ctx context.Context, topics []string) {
 	}
 }
 
-// KnownLeaders returns the leaders of a topic's partitions as far as they are known here, which may be
-// out of date; nil if the topic is not known.
+// KnownLeaders returns the cached, possibly stale leaders of a topic's partitions, or nil if the topic is not cached.
 func (c *Cluster) KnownLeaders(topic string) []int32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.leaders[topic]
 }
 
-// Leaders returns the leaders of a topic's partitions, and asks the brokers only if they are
-// not known.
+// Leaders returns the leaders of a topic's partitions. It queries the brokers only on a cache miss.
 func (c *Cluster) Leaders(ctx context.Context, topic string) ([]int32, error) {
 	if l := c.KnownLeaders(topic); l != nil {
 		return l, nil
@@ -299,8 +296,8 @@ func (c *Cluster) lookUp(requests []*topicLookup) {
 	}
 }
 
-// learn updates the cached metadata from an answer, and puts the outcome for each topic into says.
-func (c *Cluster) learn(m *metadata.Response, says map[string]error) {
+// learn updates the cached metadata from m, and stores each topic's error, or nil, in result.
+func (c *Cluster) learn(m *metadata.Response, result map[string]error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, b := range m.Brokers {
@@ -315,7 +312,7 @@ func (c *Cluster) learn(m *metadata.Response, says map[string]error) {
 	}
 	c.controller = m.ControllerID
 	for _, t := range m.Topics {
-		if says[t.Name] = ErrorOf(t.ErrorCode); t.ErrorCode != 0 {
+		if result[t.Name] = ErrorOf(t.ErrorCode); t.ErrorCode != 0 {
 			delete(c.leaders, t.Name)
 			continue
 		}
@@ -345,8 +342,8 @@ func (c *Cluster) UnknownToAll(ctx context.Context, topic string) bool {
 			continue
 		}
 		m, _ := answer.(*metadata.Response)
-		says := map[string]error{topic: backend.ErrNotFound}
-		if c.learn(m, says); !errors.Is(says[topic], backend.ErrNotFound) {
+		result := map[string]error{topic: backend.ErrNotFound}
+		if c.learn(m, result); !errors.Is(result[topic], backend.ErrNotFound) {
 			return false
 		}
 		answered = true
@@ -368,8 +365,8 @@ func (c *Cluster) Size() int {
 	return max(1, len(c.brokers))
 }
 
-// AllowedOperations returns the operations that this client may perform on the cluster, as a bit
-// each (KIP-430); less than 0 if the broker does not say.
+// AllowedOperations returns the bit mask of operations that this client may perform on the cluster (KIP-430). It is negative if
+// the broker does not report them.
 func (c *Cluster) AllowedOperations(ctx context.Context) (int32, error) {
 	answer, err := c.AskAny(ctx, &metadata.Request{TopicNames: []string{}, IncludeClusterAuthorizedOperations: true})
 	if err != nil {
@@ -462,8 +459,7 @@ func (c *Cluster) Retry(ctx context.Context, topic string, do func() error) erro
 	return err
 }
 
-// brokerLost is called when a broker did not answer. Its partitions may have other leaders by
-// now.
+// brokerLost drops the cached metadata of the topics that an unresponsive broker leads, because they may have new leaders.
 func (c *Cluster) brokerLost(b *Broker) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -490,7 +486,7 @@ func (c *Cluster) Close() {
 // Fetcher returns the fetcher that reads the partitions which this broker leads.
 func (b *Broker) Fetcher() *Fetcher { return b.services().fetcher }
 
-// services returns b with its producer and fetcher, which are made when they are first needed.
+// services creates b's producer and fetcher on first use, and returns b.
 func (b *Broker) services() *Broker {
 	b.once.Do(func() {
 		b.producer = &producer{b: b, timeout: b.c.timeout}

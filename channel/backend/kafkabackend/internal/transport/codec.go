@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A record travels as the CloudEvents Kafka protocol binding says, binary mode:
-// key, value, and a header for each attribute.
+// Records are encoded in the binary mode of the CloudEvents Kafka protocol binding: key, value, and one header per attribute.
 //
 //	backend.Record                     Kafka
 //	ce-name: percent-encoded  <-->  ce_name: UTF-8     (values encoded in the way the
@@ -18,10 +17,9 @@ import (
 //	ce_name, :name, ce-name   <-->  :name: value       (headers the first two lines would
 //	   encoded otherwise                                confuse; no token has a colon)
 //
-// Every record comes back byte for byte. Records of other clients come back in
-// terms of the first two lines.
+// Our own records round-trip byte for byte. Records from other clients are decoded by the first two rules.
 
-// appendEvent appends r to a batch, as its record number delta.
+// appendEvent appends r to a batch. delta is the record's index in the batch.
 func appendEvent(dst []byte, delta int, r *backend.Record) []byte {
 	n := 1 + 1 + varintSize(int64(delta)) + keySize(r.Key) +
 		varintSize(int64(len(r.Data))) + len(r.Data) + varintSize(int64(len(r.Header)))
@@ -106,8 +104,7 @@ func appendHeader(dst []byte, h *backend.Header) []byte {
 	return appendString(dst, h.Value)
 }
 
-// plain bytes are not percent-encoded in a header's value (CloudEvents HTTP
-// binding v1.0.2, section 3.1.3.2).
+// plain reports whether c needs no percent-encoding in a header value (CloudEvents HTTP binding v1.0.2, section 3.1.3.2).
 func plain(c byte) bool { return c > ' ' && c < 0x7f && c != '"' && c != '%' }
 
 // canonical reports whether decoding s and encoding it again gives s.

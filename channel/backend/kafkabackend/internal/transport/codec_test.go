@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// roundTrip sends a record through a batch.
+// roundTrip encodes a record into a batch, and decodes it again.
 func roundTrip(t *testing.T, r *backend.Record) (Record, backend.Record) {
 	t.Helper()
 	b := BeginBatch(nil)
@@ -41,8 +41,7 @@ func checkSame(t *testing.T, got, want *backend.Record) {
 	}
 }
 
-// What the Kafka protocol binding says (CloudEvents, kafka-protocol-binding,
-// section 3.2).
+// The expected encoding is from section 3.2 of the CloudEvents Kafka protocol binding.
 func TestAttributesTravelAsTheBindingSays(t *testing.T) {
 	t.Parallel()
 	r := &backend.Record{Key: "k", Data: []byte("data"), Header: []backend.Header{
@@ -98,7 +97,7 @@ func FuzzRecord(f *testing.F) {
 	})
 }
 
-// FuzzBatch reads what a broker, or whoever is in its place, may send.
+// FuzzBatch parses arbitrary bytes as record batches, as a faulty or fake broker might send them.
 func FuzzBatch(f *testing.F) {
 	b := BeginBatch(nil)
 	b = appendEvent(b, 0, &backend.Record{Key: "k", Header: []backend.Header{{Name: "ce-a", Value: "b"}}, Data: []byte("d")})
@@ -106,7 +105,7 @@ func FuzzBatch(f *testing.F) {
 	f.Add(b, false)
 	f.Add(append(b, b...), true)
 	f.Fuzz(func(t *testing.T, p []byte, mend bool) {
-		if mend && len(p) >= BatchHeaderBytes { // or no mutation would get past the checksum
+		if mend && len(p) >= BatchHeaderBytes { // repair the header, or no mutation would pass the checksum
 			binary.BigEndian.PutUint32(p[batchLengthAt:], uint32(len(p)-12))
 			p[batchMagicAt] = 2
 			binary.BigEndian.PutUint32(p[batchCRCAt:], crcOf(p))
@@ -132,7 +131,7 @@ func FuzzBatch(f *testing.F) {
 
 func crcOf(b []byte) uint32 { return checksum(b[batchAttrAt:]) }
 
-// FuzzFetch reads answers to fetch requests.
+// FuzzFetch parses arbitrary bytes as a fetch response.
 func FuzzFetch(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0})
 	f.Fuzz(func(_ *testing.T, p []byte) {

@@ -7,11 +7,11 @@ import (
 	"github.com/segmentio/kafka-go/compress"
 )
 
-// CodecOf finds a codec by its name; nil for "".
+// CodecOf returns the compression codec with the given name, or nil for "".
 func CodecOf(name string) (compress.Codec, error) {
 	switch name {
 	case "":
-		return nil, nil // none is one of the choices
+		return nil, nil // no compression
 	case "gzip":
 		return &compress.GzipCodec, nil
 	case "snappy":
@@ -24,8 +24,7 @@ func CodecOf(name string) (compress.Codec, error) {
 	return nil, fmt.Errorf("kafka: compression %q: gzip, snappy, lz4 and zstd are possible", name)
 }
 
-// compress packs the records of the batch that begins at dst[from:] and is not ended yet,
-// unless that gains nothing.
+// compress compresses the records of the batch at dst[from:], unless that saves no space. It must be called before EndBatch.
 func (c *Cluster) compress(dst []byte, from int) []byte {
 	if c.codec == nil {
 		return dst

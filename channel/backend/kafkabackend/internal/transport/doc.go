@@ -11,16 +11,14 @@
 //
 // # Why there is a transport of our own
 //
-// Thousands of logs share the connections of one process, and any of them may get a record after it
-// was idle for hours. Clients in Go are made for fewer topics that are busy:
+// Thousands of logs share the connections of one process, and any of them may get a record after hours of idleness. Existing Go
+// clients are designed for a few busy topics:
 //
-//   - franz-go has one fetch request under way for each broker. A partition that becomes ready
-//     meanwhile, as its log is new or its subscription has room again, waits until that request ends:
-//     up to 5 s, or else thousands of idle partitions are asked for all the time. Here it takes the
-//     next free lane.
-//   - Reader, Writer and ConsumerGroup of segmentio/kafka-go are for one topic or group each, or wait
-//     for timers. Its Transport opens a connection for each concurrent request, and polls the metadata
-//     of all topics.
+//   - franz-go keeps one fetch request in flight per broker. A partition that becomes ready meanwhile (its log is new, or its
+//     subscription has capacity again) waits up to 5 s for that request to end. A shorter wait would poll thousands of idle
+//     partitions constantly. Here the partition uses the next free lane, one of several parallel fetch loops.
+//   - The Reader, Writer and ConsumerGroup of segmentio/kafka-go each serve one topic or group, or wait for timers. Its Transport
+//     opens a connection for each concurrent request, and polls the metadata of all topics.
 //
 // So this package uses the requests of kafka-go's package protocol, and schedules them itself.
 // Record batches are written and read here as well (batch.go): kafka-go copies each record several
@@ -28,13 +26,12 @@
 //
 // # Goroutines
 //
-// All are started by the Goroutines that the Cluster was given, and end with its life:
+// All goroutines are started through the Goroutines passed to New, and stop when the Cluster's context ends:
 //
 //	lane.work         one fetch lane: a long poll, then handing out the records, and again
 //	producer.work     runs while records wait to be stored
 //	Batcher.loop      runs while requests wait: lookups of topics and offsets
 //	TopicReader.Run   is run by the TopicReader's owner
 //
-// Errors wrap the errors of package backend. No lock of this package is held when a function of a
-// caller is called.
+// Errors wrap the errors of package backend. Callbacks are never called with a lock of this package held.
 package transport

@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// ErrorOf turns an error code of a broker into an error that wraps one of package
-// backend's.
+// ErrorOf converts a Kafka error code to an error that wraps the matching error of package backend.
 func ErrorOf(code int16) error {
 	switch e := kafka.Error(code); e {
 	case 0:
@@ -41,14 +40,14 @@ func Retriable(err error) bool {
 	return false
 }
 
-// ContextError returns the error of a call that ended with its context. Its outcome is not known.
+// ContextError returns the error for a call that ctx interrupted, and whose outcome is therefore unknown.
 func ContextError(ctx context.Context) error {
 	err := ctx.Err()
 	cause := context.Cause(ctx)
 	if errors.Is(cause, backend.ErrClosed) {
 		return cause
 	}
-	if cause != err { // not errors.Is: a cause of its own may wrap err
+	if cause != err { // not errors.Is, because a custom cause may wrap err
 		err = errors.Join(err, cause)
 	}
 	return errors.Join(err, backend.ErrUnavailable)

@@ -10,9 +10,8 @@ import (
 	"github.com/segmentio/kafka-go/protocol/fetch"
 )
 
-// An answer to a fetch request, version 11 (fixed by fetchRequest). It is read
-// here so that records are copied once, from the connection's buffer to where
-// they stay.
+// This file parses fetch responses of version 11. Unlike kafka-go's parser, it copies each record only once, straight from the
+// connection's buffer.
 
 var errFetch = errors.New("malformed answer to a fetch")
 
@@ -21,7 +20,7 @@ type Fetched struct {
 	Partition
 	Code    int16
 	End     int64 // the high watermark
-	Start   int64 // of the log
+	Start   int64 // the log start offset
 	Stable  int64 // the first offset of an open transaction, or End
 	Records []byte
 
@@ -34,7 +33,7 @@ type fetchAnswer struct {
 	parts   []Fetched
 }
 
-// decoder reads big-endian fields from a buffer. bad says that the buffer was too short.
+// decoder reads big-endian fields from a buffer. It sets bad if the buffer is too short.
 type decoder struct {
 	b   []byte
 	bad bool
@@ -86,7 +85,7 @@ func (r *decoder) count(size int) int {
 
 func parseFetch(b []byte, into *fetchAnswer) error {
 	r := &decoder{b: b}
-	r.int32() // throttled for so many ms
+	r.int32() // throttle time in ms
 	into.code, into.session = r.int16(), r.int32()
 	into.parts = into.parts[:0]
 	for range r.count(6) {

@@ -20,11 +20,10 @@ import (
 //	                    lane 2: ...                  | lane 0 adopts them when it
 //	                    lane 5: long poll 10 ms      v begins its next poll
 //
-// A broker answers a poll when one of its partitions has records, and not before, so a partition
-// cannot join a poll under way. It takes the next lane that is free. Higher lanes poll for shorter
-// times: the last one is soon free again, and lower lanes adopt its idle partitions, until
-// everything is in lane 0. So an idle process polls once in 5 s, and no record ever waits for a
-// poll to end. A lane tells the broker only the changes since its last poll (KIP-227).
+// A partition cannot join a long poll that is already in flight, so it takes the next free lane. Higher lanes have shorter poll
+// timeouts, so the last one is always free again soon. Lower lanes take over idle partitions from higher ones, until all are in
+// lane 0. An idle process therefore polls once every 5 s, yet no record waits for a long poll to end. Each lane sends only the
+// changes since its last poll (KIP-227).
 type Fetcher struct {
 	b *Broker
 
@@ -39,15 +38,15 @@ var pollWaits = []time.Duration{
 }
 
 const (
-	// fetchBytes bounds an answer, unless a single batch is larger.
+	// fetchBytes limits the size of a fetch response, unless a single batch is larger.
 	fetchBytes = 4 << 20
-	// idleLaneLimit is how many readers lane 0 may have before busy readers are kept out of it:
-	// the broker looks at all partitions of a poll for each answer.
+	// idleLaneLimit is how many readers lane 0 may have before busy readers are sent to other lanes. Frequent responses in a
+	// large lane are expensive, because the broker scans all partitions of a poll for each one.
 	idleLaneLimit = 128
 )
 
-// PartitionReader wants the records of a partition. Take is called with the records fetched from an
-// offset on, perhaps twice; Fetcher.Set sets the next offset.
+// PartitionReader receives the records of one partition from a Fetcher. Take is called with each fetch result and its start
+// offset, possibly twice for the same offset. Fetcher.Set sets the next offset to fetch.
 type PartitionReader struct {
 	Partition
 	Take func(f *Fetched, offset int64)
@@ -58,7 +57,7 @@ type PartitionReader struct {
 	max     int32
 	idle    bool // the last poll found nothing
 	isReady bool
-	polls   [8]pendingPoll // polls under way for it, by lane
+	polls   [8]pendingPoll // polls in flight for this reader, indexed by lane
 }
 
 type pendingPoll struct {
@@ -69,7 +68,7 @@ type pendingPoll struct {
 type lane struct {
 	f     *Fetcher
 	level int
-	wake  chan struct{} // holds one signal
+	wake  chan struct{} // wake-up signal; capacity 1
 	// The fetcher's lock guards busy.
 	busy    bool
 	readers []*PartitionReader
@@ -94,10 +93,10 @@ func newFetcher(b *Broker) *Fetcher {
 }
 
 // Set changes whether a reader wants records, from which offset, and how many bytes.
-func (f *Fetcher) Set(u *PartitionReader, wants bool, offset int64, most int32) {
+func (f *Fetcher) Set(u *PartitionReader, wants bool, offset int64, maxBytes int32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if u.wants, u.max = wants, most; u.offset != offset {
+	if u.wants, u.max = wants, maxBytes; u.offset != offset {
 		u.offset, u.idle = offset, false
 	}
 	if wants && !u.beingPolled() {
@@ -105,7 +104,7 @@ func (f *Fetcher) Set(u *PartitionReader, wants bool, offset int64, most int32) 
 	}
 }
 
-// beingPolled reports whether a poll under way covers the reader's offset.
+// beingPolled reports whether a poll in flight covers the reader's offset.
 func (u *PartitionReader) beingPolled() bool {
 	for i := range u.polls {
 		if u.polls[i].active && u.polls[i].offset == u.offset {
@@ -123,7 +122,7 @@ func (f *Fetcher) enqueue(u *PartitionReader) {
 	f.wakeOne(0)
 }
 
-// wakeOne wakes the lowest free lane, from the given one on, to take over the ready readers.
+// wakeOne wakes the first free lane with an index of at least from, so that it picks up the ready readers.
 func (f *Fetcher) wakeOne(from int) {
 	for _, l := range f.lanes[min(from, len(f.lanes)):] {
 		if !l.busy {
@@ -180,7 +179,7 @@ func (l *lane) nextPoll() []fetchTarget {
 	add := func(u *PartitionReader) bool {
 		if at, ok := offsets[u.Partition]; ok {
 			if at != u.offset {
-				return false // another reader is elsewhere in that partition
+				return false // this poll already fetches the partition at another offset
 			}
 		} else {
 			offsets[u.Partition] = u.offset
@@ -333,8 +332,7 @@ type unitResult struct {
 	offset  int64
 }
 
-// finishPoll marks the lane's polls as over, and returns which reader gets which part of the
-// answer.
+// finishPoll marks the lane's poll as finished, and matches each fetched partition with the readers that still want it.
 func (l *lane) finishPoll(parts []Fetched) []unitResult {
 	f := l.f
 	f.mu.Lock()

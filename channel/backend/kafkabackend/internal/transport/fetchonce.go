@@ -9,9 +9,9 @@ import (
 	"github.com/segmentio/kafka-go/protocol/fetch"
 )
 
-// Fetch returns the records of a partition from an offset on, in about most bytes, or in one batch if that is
-// larger. Code is OffsetOutOfRange if the partition has no such offset.
-func (c *Cluster) Fetch(ctx context.Context, p Partition, from int64, most int32, level Isolation) (f Fetched, err error) {
+// Fetch returns about maxBytes of a partition's records, but at least one batch, starting at offset from. f.Code is
+// OffsetOutOfRange if the partition has no such offset.
+func (c *Cluster) Fetch(ctx context.Context, p Partition, from int64, maxBytes int32, level Isolation) (f Fetched, err error) {
 	err = c.Retry(ctx, p.Topic, func() error {
 		b, err := c.Leader(ctx, p)
 		if err != nil {
@@ -20,7 +20,7 @@ func (c *Cluster) Fetch(ctx context.Context, p Partition, from int64, most int32
 		return b.withLink(ctx, func(ctx context.Context, l *link) error {
 			var answer fetchAnswer
 			raw, err := l.raw(ctx, &fetch.Request{
-				ReplicaID: -1, MaxBytes: most, SessionEpoch: -1, IsolationLevel: int8(level), Topics: fetchTopics([]fetchTarget{{p, from, most}}),
+				ReplicaID: -1, MaxBytes: maxBytes, SessionEpoch: -1, IsolationLevel: int8(level), Topics: fetchTopics([]fetchTarget{{p, from, maxBytes}}),
 			})
 			if err == nil {
 				err = parseFetch(raw, &answer)
@@ -33,15 +33,15 @@ func (c *Cluster) Fetch(ctx context.Context, p Partition, from int64, most int32
 					return err
 				}
 			}
-			f.Records = bytes.Clone(f.Records) // the link's buffer is used again
+			f.Records = bytes.Clone(f.Records) // the connection reuses its buffer
 			return nil
 		})
 	})
 	return f, err
 }
 
-// StoredAt returns when the first record from an offset on was stored, ignoring the offsets that
-// skip selects. The time is zero if there is none.
+// StoredAt returns the timestamp of the first record at or after offset from, ignoring offsets for which skip returns true. It
+// returns the zero time if there is no such record.
 func (c *Cluster) StoredAt(ctx context.Context, p Partition, from int64, skip func(offset int64) bool) (time.Time, error) {
 	f, err := c.Fetch(ctx, p, from, 1, ReadUncommitted)
 	r := ReadBatches(f.Records)

@@ -9,8 +9,8 @@ type Goroutines struct {
 	wg     sync.WaitGroup
 }
 
-// Go starts a goroutine. After Close it still does, but Close does not wait for that goroutine,
-// which can only tell a late caller that the backend is closed.
+// Go starts a goroutine. It still does so after Close, but nobody waits for that goroutine: all it can do is report to a late
+// caller that the backend is closed.
 func (c *Goroutines) Go(do func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

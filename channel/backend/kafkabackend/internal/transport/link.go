@@ -29,20 +29,20 @@ type link struct {
 	conn        net.Conn
 	r           *bufio.Reader
 	versions    map[protocol.ApiKey]int16
-	rawVersions map[int16]int16 // the latest versions of requests that we write ourselves
+	rawVersions map[int16]int16 // the broker's highest version of each request in rawRequests
 	client      string
 	last        int32 // correlation id
 	used        time.Time
-	until       time.Time // when the login ends; zero if it does not
-	oldToken    bool      // the login was refused, and would not be with another token
-	buf         []byte    // raw's buffer, kept for the next answer
+	until       time.Time // when to reconnect before the SASL session expires; zero if it never does
+	oldToken    bool      // the login failed with a stale token, so a retry may succeed
+	buf         []byte    // response buffer, reused between requests
 }
 
-// dialer makes links.
+// dialer opens connections (links) to brokers.
 type dialer struct {
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
-	tls     func() (*tls.Config, error)    // nil: none
-	sasl    func() (sasl.Mechanism, error) // nil: none
+	tls     func() (*tls.Config, error)    // nil without TLS
+	sasl    func() (sasl.Mechanism, error) // nil without SASL
 	client  string
 	timeout time.Duration
 }
@@ -81,7 +81,7 @@ func (d *dialer) connect(ctx context.Context, address string) (*link, error) {
 		err = fmt.Errorf("connect to %s: %w", address, err)
 		again = l.oldToken
 	}
-	if ctx.Err() != nil { // errors of dialing and TLS do not have the context's cause
+	if ctx.Err() != nil { // dial and TLS errors do not include the context's cause
 		err = fmt.Errorf("connect to %s: %w", address, ContextError(ctx))
 	}
 	return nil, err
@@ -172,17 +172,17 @@ func (l *link) authenticate(ctx context.Context, mechanism func() (sasl.Mechanis
 	return nil
 }
 
-// stale reports whether the broker may close the connection, because it has been idle or
-// because the login ends (KIP-368). Then another one takes its place.
+// stale reports whether the connection should be replaced, because it has been idle too long or its SASL session is about to
+// expire (KIP-368).
 func (l *link) stale() bool { return time.Since(l.used) >= linkAge || l.ended() }
 
 func (l *link) ended() bool { return !l.until.IsZero() && time.Now().After(l.until) }
 
-// begin makes the exchange that follows end with ctx. The caller calls end after it.
+// begin applies ctx's deadline and cancellation to the connection for one request. The caller must call end afterwards.
 func (l *link) begin(ctx context.Context) (end func()) {
 	l.used = time.Now()
 	deadline, _ := ctx.Deadline()
-	_ = l.conn.SetDeadline(deadline) // a zero one: never
+	_ = l.conn.SetDeadline(deadline) // the zero time clears the deadline
 	stop := context.AfterFunc(ctx, func() { _ = l.conn.SetDeadline(time.Unix(1, 0)) })
 	return func() {
 		stop()
@@ -217,8 +217,7 @@ func (l *link) roundTrip(ctx context.Context, msg protocol.Message) (protocol.Me
 
 var errOutOfStep = errors.New("an answer to another request")
 
-// raw is roundTrip for answers that this package parses. The bytes are valid until the next
-// call.
+// raw is like roundTrip, but returns the response unparsed. The bytes are valid until the next call.
 func (l *link) raw(ctx context.Context, msg protocol.Message) ([]byte, error) {
 	defer l.begin(ctx)()
 	if _, err := l.send(msg); err != nil {

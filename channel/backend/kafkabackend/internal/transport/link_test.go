@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A connection that is being made when the backend closes fails for that reason.
+// If the backend is closed during a connection attempt, the attempt fails with ErrClosed.
 func TestConnectingEndsForTheReasonThatItsContextEndsFor(t *testing.T) {
 	t.Parallel()
 	begun := make(chan struct{}, 1)

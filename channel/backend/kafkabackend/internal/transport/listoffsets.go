@@ -14,13 +14,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Timestamps that mean something to ListOffsets.
+// Special timestamps of a ListOffsets request.
 const (
 	Latest   = -1
 	Earliest = -2
 )
 
-// offsetLookup asks for a partition's offset at a time.
+// offsetLookup is a pending request for a partition's offset at a timestamp.
 type offsetLookup struct {
 	Partition
 	timestamp int64
@@ -29,8 +29,7 @@ type offsetLookup struct {
 	done      chan struct{}
 }
 
-// Offsets returns the offsets of partitions of one topic at a time, which may be latest or
-// earliest.
+// Offsets returns each partition's offset at timestamp, which may be Latest or Earliest. All partitions must be of one topic.
 func (c *Cluster) Offsets(ctx context.Context, timestamp int64, partitions ...Partition) ([]int64, error) {
 	requests := make([]*offsetLookup, len(partitions))
 	offsets := make([]int64, len(partitions))
@@ -59,8 +58,8 @@ func (c *Cluster) Offsets(ctx context.Context, timestamp int64, partitions ...Pa
 	return offsets, err
 }
 
-// askOffsets asks each leader once, for all of its partitions. A partition that
-// is asked about at different times waits for the next round.
+// askOffsets sends each leader one ListOffsets request for all its partitions. A second lookup of the same partition with a
+// different timestamp goes into a later request.
 func (c *Cluster) askOffsets(requests []*offsetLookup) {
 	unknown := c.lookFor(requests)
 	for len(requests) > 0 {
@@ -113,12 +112,12 @@ func (c *Cluster) lookFor(requests []*offsetLookup) map[string]error {
 func (b *Broker) askOffsets(requests []*offsetLookup) {
 	r := &listoffsets.Request{ReplicaID: -1}
 	topics := make(map[string]int)
-	says := make(map[Partition]*listoffsets.ResponsePartition, len(requests))
+	result := make(map[Partition]*listoffsets.ResponsePartition, len(requests))
 	for _, w := range requests {
-		if _, ok := says[w.Partition]; ok {
+		if _, ok := result[w.Partition]; ok {
 			continue
 		}
-		says[w.Partition] = nil
+		result[w.Partition] = nil
 		i, ok := topics[w.Topic]
 		if !ok {
 			i = len(r.Topics)
@@ -135,14 +134,14 @@ func (b *Broker) askOffsets(requests []*offsetLookup) {
 		for i := range l.Topics {
 			for j := range l.Topics[i].Partitions {
 				p := &l.Topics[i].Partitions[j]
-				says[Partition{l.Topics[i].Topic, p.Partition}] = p
+				result[Partition{l.Topics[i].Topic, p.Partition}] = p
 			}
 		}
 	} else {
 		b.c.brokerLost(b)
 	}
 	for _, w := range requests {
-		p := says[w.Partition]
+		p := result[w.Partition]
 		switch {
 		case err != nil:
 			w.err = err
@@ -157,8 +156,7 @@ func (b *Broker) askOffsets(requests []*offsetLookup) {
 	}
 }
 
-// AwaitDeletion returns when the brokers that led a topic's partitions take no more records for
-// it.
+// AwaitDeletion waits until the former leaders of a deleted topic no longer accept records for it.
 func (c *Cluster) AwaitDeletion(ctx context.Context, topic string, leaders []int32) error {
 	for i, id := range leaders {
 		c.mu.Lock()

@@ -12,15 +12,14 @@ import (
 	"github.com/segmentio/kafka-go/sasl/scram"
 )
 
-// Login says how to log in with SASL. The fields match the fields of the same names in the Config
-// of package kafkabackend.
+// Login holds the SASL settings. kafkabackend.Config documents the fields.
 type Login struct {
 	Mechanism, UserFile, PasswordFile, TokenFile, TokenURL string
 	Scopes                                                 []string
 	Region, CredentialsFile                                string
 }
 
-// The mechanisms of SASL that can be used.
+// Names of SASL mechanisms.
 const (
 	mechanismPlain  = "PLAIN"
 	mechanismBearer = "OAUTHBEARER"
@@ -60,7 +59,7 @@ func (l *Login) Validate() error {
 	return nil
 }
 
-// perLink returns a function that gives each new connection its mechanism.
+// perLink returns a function that provides the SASL mechanism for each new connection.
 func (l *Login) perLink() (func() (sasl.Mechanism, error), error) {
 	switch l.Mechanism {
 	case mechanismBearer:

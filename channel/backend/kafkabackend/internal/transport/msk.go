@@ -119,7 +119,7 @@ func sign(ctx context.Context, who aws.Credentials, host, region string) ([]byte
 	return json.Marshal(payload)
 }
 
-// Next takes the broker's answer, which names the request if it was taken.
+// Next handles the broker's response, which holds a request ID on success and is empty otherwise.
 func (m *msk) Next(_ context.Context, challenge []byte) (bool, []byte, error) {
 	if len(challenge) == 0 {
 		return false, nil, errors.New("the broker refuses the AWS credentials")

@@ -7,14 +7,13 @@ import (
 	"fmt"
 )
 
-// Requests about groups of the kinds that came with Kafka 4. Their fields are compact (KIP-482).
+// This file has requests for the group types introduced in Kafka 4. They use the compact encoding (KIP-482).
 
 var errGroup = errors.New("malformed answer about a group")
 
-// DescribeGroup returns the description of a group of one of the newer kinds. It is not parsed: a caller that
-// looks for a topic searches the description for the topic's name.
+// DescribeGroup returns the unparsed description of a Kafka 4 consumer, share or streams group. Callers only search it for topic names.
 func (b *Broker) DescribeGroup(ctx context.Context, api int16, group string) (description []byte, err error) {
-	body := append(oneGroup(group), 0, 0) // without our permissions; no tags
+	body := append(oneGroup(group), 0, 0) // IncludeAuthorizedOperations=false; no tagged fields
 	var refused error
 	err = b.withLink(ctx, func(ctx context.Context, l *link) error {
 		answer, err := l.rawRequest(ctx, api, 1, 0, body)
@@ -32,10 +31,10 @@ func (b *Broker) DescribeGroup(ctx context.Context, api int16, group string) (de
 	return description, errors.Join(err, refused)
 }
 
-// ShareGroupOffsets returns the offset of the first record that a share group has not settled, for each
-// partition that the group reads or has read. It is negative where the group has not begun.
+// ShareGroupOffsets returns a share group's first unacked offset in each partition that it reads or has read. The offset is
+// negative where the group has not started.
 func (b *Broker) ShareGroupOffsets(ctx context.Context, group string) (at map[Partition]int64, err error) {
-	body := append(oneGroup(group), 0, 0, 0) // null for all topics; no tags of the group or the request
+	body := append(oneGroup(group), 0, 0, 0) // null topic list (all topics); no tagged fields for the group or the request
 	var refused error
 	err = b.withLink(ctx, func(ctx context.Context, l *link) error {
 		answer, err := l.rawRequest(ctx, apiShareGroupOffsets, 0, 0, body)
@@ -60,7 +59,7 @@ func oneGroup(group string) []byte {
 
 // oneGroup reads the beginning of an answer, and reports whether the answer is about one group.
 func (r *decoder) oneGroup() bool {
-	r.tags()  // of the header
+	r.tags()  // the header's tagged fields
 	r.int32() // throttle time in ms
 	return r.compactCount() == 1
 }
@@ -77,10 +76,10 @@ func (r *decoder) refusal() error {
 func (r *decoder) shareGroup() (map[Partition]int64, error) {
 	at := make(map[Partition]int64)
 	var errs []error
-	r.compactText() // the group
+	r.compactText() // group ID
 	for range r.compactCount() {
 		topic := r.compactText()
-		r.take(16) // its id
+		r.take(16) // topic ID
 		for range r.compactCount() {
 			p := Partition{topic, r.int32()}
 			at[p] = r.int64()
@@ -111,7 +110,7 @@ func (r *decoder) compactCount() int {
 		r.bad = true
 		return 0
 	}
-	return max(0, int(n)-1) // 0: null
+	return max(0, int(n)-1) // the encoded value is the count plus 1, or 0 for null
 }
 
 func (r *decoder) compactText() string { return string(r.take(r.compactCount())) }
@@ -123,7 +122,7 @@ func (r *decoder) tags() {
 	}
 }
 
-// err returns malformed if the buffer was too short.
+// err returns the given error if the buffer was too short, and nil otherwise.
 func (r *decoder) err(malformed error) error {
 	if r.bad {
 		return malformed

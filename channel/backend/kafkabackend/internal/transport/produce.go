@@ -16,46 +16,45 @@ import (
 )
 
 const (
-	// produceLanes is how many produce requests may be under way to a broker.
+	// produceLanes is the maximum number of produce requests in flight per broker.
 	produceLanes = 2
 	// MaxBatchBytes bounds a batch that holds more than one record, and requestBytes a whole request,
 	// unless a single record is larger. Event Hubs closes connections for more than 1,046,528 bytes.
 	MaxBatchBytes = 256 << 10
 	requestBytes  = 1_000_000
-	// partitionOverhead is the most that a partition takes of a request beside its records: the
-	// topic's name, lengths, and the batch's header.
+	// partitionOverhead is the maximum framing per partition in a request: topic name, length fields and batch header.
 	partitionOverhead = 249 + 32 + BatchHeaderBytes
-	// recordOverhead is the most bytes that a record needs in a batch besides its own.
+	// recordOverhead is the maximum encoding overhead of a record in a batch, in bytes.
 	recordOverhead = 64
 )
 
-// pendingWrite is a record, or a complete batch, on its way to a partition. The goroutine that
-// takes it out of the producer must close done, once.
+// pendingWrite is a record or a complete batch that is queued for a partition. The goroutine that dequeues it must close done
+// exactly once.
 type pendingWrite struct {
 	Partition
-	record *backend.Record // the record of an event
-	batch  []byte          // or a complete batch
+	record *backend.Record // an event to encode; nil if batch is set
+	batch  []byte          // an encoded batch; nil if record is set
 	size   int
 	alone  bool // must be the only record of its batch
 
 	offset int64
-	time   int64 // when the broker appended it, if the topic's times are the broker's
+	time   int64 // the broker's append time, if the topic uses LogAppendTime
 	err    error
 	done   chan struct{}
 
 	// mu keeps the caller from returning while the record is being read.
 	mu   sync.Mutex
-	gone bool // the caller does not wait any more
+	gone bool // the caller has stopped waiting
 }
 
-// producer sends records to one broker. All waiting records go out together as soon as a lane is free.
+// producer sends records to one broker. Queued records are sent together as soon as another request may be in flight.
 type producer struct {
 	b       *Broker
 	timeout time.Duration
 
 	mu      sync.Mutex
 	waiting []*pendingWrite
-	lanes   int // at work
+	lanes   int // number of running work goroutines
 	closed  bool
 	spare   [][]byte
 	links   []*link
@@ -85,7 +84,7 @@ type produceRequest struct {
 type partitionBatch struct {
 	Partition
 	writes   []*pendingWrite
-	from, to int // of the batch and its size, in buf
+	from, to int // range of produceRequest.buf that holds the size prefix and the batch
 }
 
 func (p *producer) work() {
@@ -100,8 +99,8 @@ func (p *producer) work() {
 	}
 }
 
-// take builds the next request: one batch for each partition, as brokers take no more. Records that
-// do not fit wait for the following request, in order.
+// take builds the next request, with at most one batch per partition, as brokers require. Records that do not fit stay queued, in
+// order.
 func (p *producer) take() *produceRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -122,7 +121,7 @@ func (p *producer) take() *produceRequest {
 			takes += partitionOverhead
 		}
 		if full || (total > 0 && total+takes > requestBytes) {
-			sizes[w.Partition] = -1 // later ones must wait as well, to keep the order
+			sizes[w.Partition] = -1 // later records of this partition must wait too, to keep the order
 			if !begun {
 				at[w.Partition] = -1
 			}
@@ -160,7 +159,7 @@ func (p *producer) encode(l *produceRequest) {
 		kept := part.writes[:0]
 		for _, w := range part.writes {
 			if !w.take() {
-				continue // its caller went away
+				continue // the caller has stopped waiting
 			}
 			if w.batch != nil {
 				l.buf = append(l.buf, w.batch...)
@@ -186,19 +185,19 @@ func (p *producer) encode(l *produceRequest) {
 	}
 }
 
-// take reserves the record for reading, unless its caller went away.
+// take locks the record for encoding. It returns false if the caller has stopped waiting.
 func (w *pendingWrite) take() bool {
 	w.mu.Lock()
 	if w.gone {
 		w.mu.Unlock()
 		return false
 	}
-	return true // and release unlocks
+	return true // w.mu stays locked until release
 }
 
 func (w *pendingWrite) release() { w.mu.Unlock() }
 
-// leave says that the caller stops waiting. Once it has returned, nobody reads the record.
+// leave marks the write as abandoned by its caller. After it returns, the producer no longer reads the record.
 func (w *pendingWrite) leave() {
 	w.mu.Lock()
 	w.gone = true
@@ -227,17 +226,17 @@ func (p *producer) send(l *produceRequest) {
 	if len(r.Topics) == 0 {
 		return
 	}
-	says, err := p.exchange(r)
+	result, err := p.exchange(r)
 	for i := range l.batches {
 		part := &l.batches[i]
-		s, ok := says[part.Partition]
+		s, ok := result[part.Partition]
 		switch e := ErrorOf(s.ErrorCode); {
 		case err != nil:
 			part.answer(s, err)
 		case !ok:
 			part.answer(s, fmt.Errorf("no confirmation: %w", backend.ErrUnavailable))
 		case s.ErrorCode == int16(kafka.MessageSizeTooLarge) && len(part.writes) > 1:
-			p.again(part) // perhaps not all of them are too large
+			p.again(part) // retry the records one by one, since some may fit
 		default:
 			if e != nil && s.ErrorMessage != "" {
 				e = fmt.Errorf("%s: %w", s.ErrorMessage, e)
@@ -285,13 +284,13 @@ func (p *producer) exchange(r *rawproduce.Request) (map[Partition]produce.Respon
 	p.links = append(p.links, link)
 	p.mu.Unlock()
 	a, _ := answer.(*produce.Response)
-	says := make(map[Partition]produce.ResponsePartition, 4)
+	result := make(map[Partition]produce.ResponsePartition, 4)
 	for i := range a.Topics {
 		for _, s := range a.Topics[i].Partitions {
-			says[Partition{a.Topics[i].Topic, s.Partition}] = s
+			result[Partition{a.Topics[i].Topic, s.Partition}] = s
 		}
 	}
-	return says, nil
+	return result, nil
 }
 
 // link returns an idle connection of the producer, or a new one.
@@ -321,7 +320,7 @@ func (p *producer) recycle(l *produceRequest) {
 	}
 }
 
-// close fails all waiting writes. Lanes at work end with the backend's life.
+// close fails all queued writes. Requests in flight are cancelled by the cluster's context.
 func (p *producer) close() {
 	p.mu.Lock()
 	waiting, links := p.waiting, p.links
@@ -342,7 +341,7 @@ func (c *Cluster) Produce(ctx context.Context, to Partition, r *backend.Record) 
 	return c.write(ctx, &pendingWrite{Partition: to, record: r, size: r.Size() + recordOverhead})
 }
 
-// write has the leader of a write's partition store it, and waits for the confirmation.
+// write sends w to its partition's leader, and waits for the confirmation.
 func (c *Cluster) write(ctx context.Context, w *pendingWrite) error {
 	b, err := c.Leader(ctx, w.Partition)
 	if err != nil {

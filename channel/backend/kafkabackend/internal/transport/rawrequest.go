@@ -9,11 +9,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Requests that kafka-go does not have. Their fields follow Kafka's protocol guide.
+// API keys of the requests that kafka-go does not implement. See Kafka's protocol guide for their fields.
 const (
-	apiMetadata           = 3 // kafka-go knows no version that tells the ids of topics
+	apiMetadata           = 3 // kafka-go lacks the versions that return topic IDs
 	apiDeleteRecords      = 21
-	DescribeConsumerGroup = 69 // of kind consumer, KIP-848
+	DescribeConsumerGroup = 69 // KIP-848
 	DescribeShareGroup    = 77 // KIP-932
 	DescribeStreamsGroup  = 89 // KIP-1071
 	apiShareGroupOffsets  = 90 // KIP-932
@@ -28,12 +28,12 @@ var ErrNoSuchRequest = errors.New("the broker does not know this request")
 // rawRequest sends a request whose body is encoded by the caller. It returns the answer's body,
 // which is valid until the next call. flexible is the first version whose header ends with a
 // tag (KIP-482).
-func (l *link) rawRequest(ctx context.Context, api, most, flexible int16, body []byte) ([]byte, error) {
+func (l *link) rawRequest(ctx context.Context, api, maxVersion, flexible int16, body []byte) ([]byte, error) {
 	version, ok := l.rawVersions[api]
 	if !ok {
 		return nil, fmt.Errorf("request %d: %w", api, ErrNoSuchRequest)
 	}
-	version = min(version, most)
+	version = min(version, maxVersion)
 	defer l.begin(ctx)()
 	l.last++
 	b := make([]byte, 4, 32+len(l.client)+len(body))
@@ -73,12 +73,12 @@ func (b *Broker) DeleteRecords(ctx context.Context, upto map[Partition]int64) er
 			return err
 		}
 		r := &decoder{b: answer}
-		r.int32() // throttled for so many ms
+		r.int32() // throttle time in ms
 		for range r.count(6) {
 			topic := string(r.take(int(r.int16())))
 			for range r.count(14) {
 				index := r.int32()
-				r.int64() // the first record now
+				r.int64() // the new low watermark
 				if err := ErrorOf(r.int16()); err != nil && !errors.Is(err, backend.ErrNotFound) && !Retriable(err) {
 					refused = fmt.Errorf("remove records of topic %s, partition %d: %w", topic, index, err)
 				}

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// TLSFiles hold the authorities to trust, and a client's certificate with its key (PEM). Each may
-// be "": then it is the system's authorities, and no certificate.
+// TLSFiles names the PEM files with the trusted CAs, the client certificate and its key. An empty CA selects the system's CAs,
+// and an empty Cert means no client certificate.
 type TLSFiles struct{ CA, Cert, Key string }
 
 // Config returns the configuration for one connection. The files are read each time, as they may

@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// TopicID is Kafka's id of a topic (KIP-516). A topic that is deleted and made anew gets another id. The id
-// is zero if the broker has no ids, as before Kafka 3.1.
+// TopicID is Kafka's ID of a topic (KIP-516). A recreated topic gets a new ID. It is zero on brokers without topic IDs, such as
+// Kafka before 3.1.
 type TopicID [16]byte
 
 // metadataWithIDs is the first version of the metadata request that supports topic ids.
@@ -17,7 +17,7 @@ const metadataWithIDs = 12
 
 var errMetadata = errors.New("malformed answer about a topic")
 
-// topicID asks the leader of a partition, as other brokers may not know of a change yet.
+// topicID returns the ID of p's topic. It queries the partition's leader, because other brokers may have stale metadata.
 func (c *Cluster) topicID(ctx context.Context, p Partition) (id TopicID, err error) {
 	b, err := c.Leader(ctx, p)
 	if err != nil {
@@ -38,22 +38,22 @@ func (l *link) topicID(ctx context.Context, topic string) (id TopicID, err error
 	if l.rawVersions[apiMetadata] < metadataWithIDs {
 		return id, nil
 	}
-	body := append([]byte{2}, id[:]...) // one topic, by its name
+	body := append([]byte{2}, id[:]...) // one topic, with a zero ID so that it is looked up by name
 	body = binary.AppendUvarint(body, uint64(len(topic)+1))
 	body = append(body, topic...)
-	body = append(body, 0, 0, 0, 0) // no tags; do not make the topic; without our permissions; no tags
+	body = append(body, 0, 0, 0, 0) // no tags, no auto-creation, no authorized operations, no tags
 	answer, err := l.rawRequest(ctx, apiMetadata, metadataWithIDs, 9, body)
 	if err != nil {
 		return id, err
 	}
 	r := &decoder{b: answer}
-	r.tags()  // of the header
+	r.tags()  // the header's tagged fields
 	r.int32() // throttle time in ms
 	for range r.compactCount() {
-		r.int32()       // a broker's id
-		r.compactText() // its host
-		r.int32()       // and port
-		r.compactText() // its rack
+		r.int32()       // broker ID
+		r.compactText() // host
+		r.int32()       // port
+		r.compactText() // rack
 		r.tags()
 	}
 	r.compactText() // the cluster's id

@@ -14,8 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// TopicReader reads a topic that has one partition, in order and without end. So all processes that
-// read it see the same records, and reach the same state.
+// TopicReader continuously reads a single-partition topic in order, so that all processes that read it reach the same state.
 type TopicReader struct {
 	c         *Cluster
 	Partition Partition
@@ -26,18 +25,18 @@ type TopicReader struct {
 	Skipped func(to int64)
 	// Missing is called while the topic does not exist.
 	Missing func()
-	// Replaced is called when another topic has taken the name, and Truncated when the topic has lost records
-	// that were read. The reader then begins again at the first record.
+	// Replaced is called when the topic was deleted and recreated, and Truncated when it has lost records that were already read.
+	// The reader then restarts at the first record.
 	Replaced, Truncated func()
 	log                 *slog.Logger
 
-	mu      sync.Mutex
-	id      TopicID // of the topic that is read
-	lives   int     // how often it was replaced
-	next    int64   // everything before it is applied
-	lastErr error   // why reading was interrupted; nil while it works
-	changed chan struct{}
-	syncing Batcher[*syncRequest]
+	mu       sync.Mutex
+	id       TopicID // ID of the topic being read
+	restarts int     // how often reading has restarted at the first record
+	next     int64   // offset of the next record to apply
+	lastErr  error   // why reading was interrupted; nil while it works
+	changed  chan struct{}
+	syncing  Batcher[*syncRequest]
 }
 
 type syncRequest struct {
@@ -68,11 +67,11 @@ var (
 
 func (t *TopicReader) sync() error {
 	t.mu.Lock()
-	id, lives, next := t.id, t.lives, t.next
+	id, restarts, next := t.id, t.restarts, t.next
 	t.mu.Unlock()
 	end, err := t.c.Offsets(t.c.life, Latest, t.Partition)
 	if err == nil && id != (TopicID{}) {
-		// Ask for the id after the offset: if the id is the same, so is the topic that the offset belongs to.
+		// Fetch the ID after the offset: an unchanged ID then proves that the offset belongs to the same topic.
 		var now TopicID
 		if now, err = t.c.topicID(t.c.life, t.Partition); err == nil && now != id {
 			err = errReplaced
@@ -87,10 +86,10 @@ func (t *TopicReader) sync() error {
 	if err != nil {
 		return err
 	}
-	return t.await(t.c.life, end[0], lives)
+	return t.await(t.c.life, end[0], restarts)
 }
 
-// Sync returns once everything is applied that was in the topic when it was called.
+// Sync waits until the reader has applied every record that was in the topic at the time of the call.
 func (t *TopicReader) Sync(ctx context.Context) error {
 	w := &syncRequest{done: make(chan struct{})}
 	t.syncing.Add(w)
@@ -107,17 +106,17 @@ func (t *TopicReader) Sync(ctx context.Context) error {
 // Await returns once everything before an offset is applied.
 func (t *TopicReader) Await(ctx context.Context, offset int64) error {
 	t.mu.Lock()
-	lives := t.lives
+	restarts := t.restarts
 	t.mu.Unlock()
-	return t.await(ctx, offset, lives)
+	return t.await(ctx, offset, restarts)
 }
 
-func (t *TopicReader) await(ctx context.Context, offset int64, lives int) error {
+func (t *TopicReader) await(ctx context.Context, offset int64, restarts int) error {
 	for {
 		t.mu.Lock()
-		next, changed, trouble, now := t.next, t.changed, t.lastErr, t.lives
+		next, changed, trouble, now := t.next, t.changed, t.lastErr, t.restarts
 		t.mu.Unlock()
-		if now != lives {
+		if now != restarts {
 			return errReplaced
 		}
 		if next >= offset {
@@ -133,14 +132,14 @@ func (t *TopicReader) await(ctx context.Context, offset int64, lives int) error 
 	}
 }
 
-// Position returns the offset before which everything is applied.
+// Position returns the offset of the next record to apply.
 func (t *TopicReader) Position() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.next
 }
 
-// Advance has the reader go on at an offset, unless it is there already.
+// Advance moves the reader forward to the given offset. It never moves backward.
 func (t *TopicReader) Advance(to int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,7 +150,7 @@ func (t *TopicReader) Advance(to int64) {
 	}
 }
 
-// Run reads until the backend's life ends.
+// Run reads the topic until the backend is closed.
 func (t *TopicReader) Run() {
 	backoff := sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}
 	for t.c.life.Err() == nil {
@@ -161,7 +160,7 @@ func (t *TopicReader) Run() {
 		}
 		if err == nil {
 			backoff.Reset()
-			continue // on a new connection
+			continue // the SASL session is expiring, so reconnect
 		}
 		t.mu.Lock()
 		t.lastErr = fmt.Errorf("read topic %s: %w", t.Partition.Topic, err)
@@ -174,8 +173,7 @@ func (t *TopicReader) Run() {
 	}
 }
 
-// read reads on one connection until that breaks. It returns nil if the connection's login has
-// ended.
+// read reads on one connection until it breaks. It returns nil if the connection's SASL session is about to expire.
 func (t *TopicReader) read() error {
 	life := t.c.life
 	ctx, cancel := context.WithTimeout(life, t.c.timeout)
@@ -247,14 +245,14 @@ func (t *TopicReader) poll(l *link) error {
 	return nil
 }
 
-// restart has the reader begin anew at the first record. It calls tell before it changes the id, so that
-// nobody takes the records applied so far for the state of the new topic.
-func (t *TopicReader) restart(id TopicID, tell func()) {
-	tell()
+// restart moves the reader back to the first record. It calls notify before it changes the ID, so that nobody mistakes the state
+// built from the old topic for that of the new one.
+func (t *TopicReader) restart(id TopicID, notify func()) {
+	notify()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.id, t.next = id, 0
-	t.lives++
+	t.restarts++
 	close(t.changed)
 	t.changed = make(chan struct{})
 }
@@ -265,7 +263,7 @@ func (t *TopicReader) outOfRange(ctx context.Context) error {
 	start, err := t.c.Offsets(ctx, Earliest, t.Partition)
 	if err == nil && start[0] <= t.Position() {
 		t.log.Error("kafka: a topic has lost records that were read", "topic", t.Partition.Topic, "read up to", t.Position())
-		if t.id == (TopicID{}) { // without ids, a lost topic is likelier than lost records
+		if t.id == (TopicID{}) { // without topic IDs, assume the likelier cause: the topic was recreated
 			t.restart(t.id, t.Replaced)
 		} else {
 			t.restart(t.id, t.Truncated)
@@ -278,8 +276,7 @@ func (t *TopicReader) outOfRange(ctx context.Context) error {
 	return err
 }
 
-// take applies batches of records. Callers of await go on after each batch, together, so that
-// the lookups which they need next go out in few requests.
+// take applies batches of records. It wakes waiters once per batch, not per record, so that their follow-up lookups share few requests.
 func (t *TopicReader) take(records []byte) error {
 	next := t.Position()
 	r := ReadBatches(records)

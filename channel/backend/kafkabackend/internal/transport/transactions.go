@@ -6,9 +6,9 @@ package transport
 type Isolation int8
 
 const (
-	// ReadUncommitted gets all records, and does not tell which were aborted.
+	// ReadUncommitted fetches all records, without reporting which were aborted.
 	ReadUncommitted Isolation = iota
-	// ReadCommitted ends before the first open transaction. The broker still sends aborted records, and lists their transactions.
+	// ReadCommitted stops at the first open transaction. The broker still sends aborted records, and lists their transactions.
 	ReadCommitted
 )
 
@@ -16,8 +16,8 @@ type abortedTransaction struct{ producer, first int64 }
 
 // aborts follows the aborted transactions through the batches of one fetch.
 type aborts struct {
-	ahead []abortedTransaction // sorted by first
-	begun map[int64]bool       // by producer
+	ahead []abortedTransaction // aborted transactions not reached yet, sorted by first offset
+	begun map[int64]bool       // IDs of producers that are inside an aborted transaction
 }
 
 // covers reports whether a transactional batch was aborted. A control batch ends its producer's transaction.

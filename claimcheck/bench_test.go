@@ -28,8 +28,7 @@ func benchRoom(b *testing.B, keep ...int) *claimcheck.Checkroom {
 	return r
 }
 
-// BenchmarkStore is to be compared with BenchmarkCopyToFile: what it costs to
-// write the same bytes with nothing else.
+// Compare BenchmarkStore with BenchmarkCopyToFile, which measures only writing the same bytes.
 func BenchmarkStore(b *testing.B) {
 	r, data := benchRoom(b), randomBytes(1, benchSize)
 	b.SetBytes(benchSize)

@@ -7,16 +7,15 @@ import (
 	"sync"
 )
 
-// cache holds small payloads in memory beside the store, as most are delivered at once by the
-// process that has just stored them, and opening, reading and checking the object again is much of
-// the cost of a small payload.
+// cache keeps an in-memory copy of small payloads. Most payloads are delivered right away by the process that stored them, and
+// for a small payload, opening, reading and verifying the object is much of the cost.
 //
 //	in:  payload --> the store, as every other
 //	            '--> cache, which makes room by dropping the least recently used payload
 //	out: the cache if it is there, else the store
 //
-// Cached data has not left the process since it was hashed. A payload is in the cache alone only
-// during an Upload.
+// Cached data needs no verification, because it has not left the process since it was hashed. Every cached payload is also in the
+// store, except during an Upload.
 //
 // The bound covers all buffers, in use or free. A payload that does not fit is not cached.
 type cache struct {
@@ -24,29 +23,29 @@ type cache struct {
 
 	mu     sync.Mutex // guards the fields below, and every cachedPayload.users
 	byName map[string]*cachedPayload
-	used   list.List        // *cachedPayload, all of byName; the last used is in front
-	free   map[int][][]byte // by their capacity
-	taken  int              // bytes of all buffers
+	used   list.List        // the *cachedPayload values of byName, most recently used first
+	free   map[int][][]byte // unused buffers, keyed by capacity
+	taken  int              // total size of all buffers, in bytes
 }
 
 // maxCachedPayload is the size of the largest cached payload. For larger payloads, opening the
 // object is a small part of the cost.
 const maxCachedPayload = 2 << 20
 
-// minCacheBuffer is the smallest buffer; each of the others is twice as large as the one before.
+// minCacheBuffer is the smallest buffer size. Buffer sizes double from there.
 const minCacheBuffer = 64 << 10
 
 // cachedPayload is a payload in memory. Its bytes do not change once it was added to the cache.
 type cachedPayload struct {
-	cache  *cache
-	data   []byte
-	sha256 [sha256.Size]byte
-	name   string
-	place  *list.Element // in used; nil if it is not in that list
-	users  int           // being in the cache counts as one
+	cache   *cache
+	data    []byte
+	sha256  [sha256.Size]byte
+	name    string
+	element *list.Element // entry in cache.used; nil if the payload is not in that list
+	users   int           // reference count; the cache itself holds one reference
 }
 
-// newCache returns nil, which caches nothing, for a bound of 0.
+// newCache returns a cache of at most bound bytes. If bound is 0 it returns a nil cache, which caches nothing.
 func newCache(bound int) *cache {
 	if bound <= 0 {
 		return nil
@@ -76,7 +75,7 @@ func (k *cache) begin(length int64) *cachedPayload {
 	return &cachedPayload{cache: k, data: buf[:length], users: 1}
 }
 
-// take returns a free buffer, or reserves room for a new buffer and returns nil.
+// take returns a free buffer, or reserves capacity for a new buffer and returns nil. ok is false if the cache is full.
 func (k *cache) take(size int) (buf []byte, ok bool) {
 	for {
 		if free := k.free[size]; len(free) > 0 {
@@ -106,7 +105,7 @@ func (k *cache) shed() bool {
 	return false
 }
 
-// evict frees the buffer of the payload that was used least lately and is not in use.
+// evict frees the buffer of the least recently used payload that is not in use.
 func (k *cache) evict() bool {
 	for e := k.used.Back(); e != nil; e = e.Prev() {
 		if p, _ := e.Value.(*cachedPayload); p.users == 1 {
@@ -117,11 +116,11 @@ func (k *cache) evict() bool {
 	return false
 }
 
-// remove is called with k.mu held, as is done.
+// remove drops p from the cache. Callers of remove and done must hold k.mu.
 func (k *cache) remove(p *cachedPayload) {
 	delete(k.byName, p.name)
-	k.used.Remove(p.place)
-	p.place = nil
+	k.used.Remove(p.element)
+	p.element = nil
 	k.done(p)
 }
 
@@ -133,7 +132,7 @@ func (k *cache) done(p *cachedPayload) {
 	}
 }
 
-// add puts the payload of a claim into the cache; p may be nil. Nobody may write to it afterwards.
+// add caches p as the payload of c. p may be nil, and must not be modified afterwards.
 func (k *cache) add(c *Claim, p *cachedPayload) {
 	if p == nil {
 		return
@@ -141,7 +140,7 @@ func (k *cache) add(c *Claim, p *cachedPayload) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p.name, p.sha256 = storedName(c.Store, c.Object), c.SHA256
-	p.place = k.used.PushFront(p)
+	p.element = k.used.PushFront(p)
 	p.users++
 	k.byName[p.name] = p
 }
@@ -157,12 +156,12 @@ func (k *cache) get(c *Claim) *cachedPayload {
 	if p == nil || p.sha256 != c.SHA256 || int64(len(p.data)) != c.Size {
 		return nil
 	}
-	k.used.MoveToFront(p.place)
+	k.used.MoveToFront(p.element)
 	p.users++
 	return p
 }
 
-// release ends a use; p may be nil.
+// release drops one reference to p, which may be nil.
 func (p *cachedPayload) release() {
 	if p == nil {
 		return
@@ -205,20 +204,20 @@ func (r *cacheReader) Read(p []byte) (int, error) {
 }
 
 // Next implements Chunked.
-func (r *cacheReader) Next(most int) ([]byte, error) {
+func (r *cacheReader) Next(maxBytes int) ([]byte, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.next(most)
+	return r.next(maxBytes)
 }
 
-func (r *cacheReader) next(most int) ([]byte, error) {
+func (r *cacheReader) next(maxBytes int) ([]byte, error) {
 	if r.closed {
 		return nil, errClosed
 	}
 	if len(r.rest) == 0 {
 		return nil, io.EOF
 	}
-	p := r.rest[:min(most, len(r.rest))]
+	p := r.rest[:min(maxBytes, len(r.rest))]
 	r.rest = r.rest[len(p):]
 	r.notify.Fetched(int64(len(p)), len(r.rest) == 0)
 	return p, nil

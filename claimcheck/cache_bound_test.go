@@ -2,8 +2,7 @@ package claimcheck
 
 import "testing"
 
-// The bound holds for all buffers: of payloads that come, that are kept, that are in
-// use though they are no longer kept, and that wait to be used again.
+// The cache's limit covers all buffers: those being filled, cached, evicted but still being read, and free for reuse.
 func TestWhatIsKeptIsBounded(t *testing.T) {
 	t.Parallel()
 	const bound = 1 << 20

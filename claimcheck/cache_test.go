@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// keeping is a Checkroom that keeps so many bytes in memory.
+// keeping returns a Checkroom with a memory cache of the given size.
 func (f *fixture) keeping(t testing.TB, bytes int) *claimcheck.Checkroom {
 	t.Helper()
 	r, err := claimcheck.New(claimcheck.Config{
@@ -24,7 +24,7 @@ func (f *fixture) keeping(t testing.TB, bytes int) *claimcheck.Checkroom {
 	return r
 }
 
-// store stores data of which it is known how long it is.
+// store stores data with an announced length.
 func store(t testing.TB, r *claimcheck.Checkroom, data []byte) claimcheck.Claim {
 	t.Helper()
 	head := min(len(data), 1000)
@@ -37,8 +37,8 @@ func store(t testing.TB, r *claimcheck.Checkroom, data []byte) claimcheck.Claim 
 	return c
 }
 
-// whatComes reads a payload in each of the ways that there are.
-func whatComes(t testing.TB, r *claimcheck.Checkroom, c claimcheck.Claim) map[string][]byte {
+// readEveryWay reads a payload with each read method, and returns the results by method.
+func readEveryWay(t testing.TB, r *claimcheck.Checkroom, c claimcheck.Claim) map[string][]byte {
 	t.Helper()
 	ways := map[string][]byte{}
 	var err error
@@ -62,7 +62,7 @@ func TestSmallPayloadsAreDeliveredFromMemory(t *testing.T) {
 		r, data := f.keeping(t, 4*mib), randomBytes(1, size)
 		c := store(t, r, data)
 		stored := f.store.steps
-		for way, got := range whatComes(t, r, c) {
+		for way, got := range readEveryWay(t, r, c) {
 			if !bytes.Equal(got, data) {
 				t.Errorf("%d bytes, %s: others came", size, way)
 			}
@@ -73,8 +73,8 @@ func TestSmallPayloadsAreDeliveredFromMemory(t *testing.T) {
 		if f.seen.fetched != 3*int64(size) || f.seen.whole != 3 {
 			t.Errorf("%d bytes: observed %d bytes, %d payloads", size, f.seen.fetched, f.seen.whole)
 		}
-		// It is in the store all the same.
-		for way, got := range whatComes(t, f.Checkroom, c) {
+		// A cached payload is also written to the store.
+		for way, got := range readEveryWay(t, f.Checkroom, c) {
 			if !bytes.Equal(got, data) {
 				t.Errorf("%d bytes from the store, %s: others came", size, way)
 			}
@@ -82,8 +82,7 @@ func TestSmallPayloadsAreDeliveredFromMemory(t *testing.T) {
 	}
 }
 
-// What became of the object meanwhile does not matter to who has the bytes, and is an
-// error to everybody else.
+// Damage to the stored object does not affect a process that has the payload cached. Other processes get an error.
 func TestAPayloadInMemoryIsRightWhateverBecameOfTheObject(t *testing.T) {
 	t.Parallel()
 	data := randomBytes(2, 500<<10)
@@ -102,7 +101,7 @@ func TestAPayloadInMemoryIsRightWhateverBecameOfTheObject(t *testing.T) {
 		if _, err := readAll(t, f.Checkroom, c); !errors.Is(err, want) {
 			t.Errorf("%s, from the store: %v, want %v", what, err, want)
 		}
-		// One more has its room: now it is read from the store here, too.
+		// Another payload evicts the first, so this Checkroom now has to read it from the store too.
 		store(t, r, randomBytes(3, mib))
 		if _, err := readAll(t, r, c); !errors.Is(err, want) {
 			t.Errorf("%s, no longer in memory: %v, want %v", what, err, want)
@@ -134,7 +133,7 @@ func TestWhatIsNotKeptComesFromTheStore(t *testing.T) {
 	empty := store(t, r, nil)
 	wantPayload(t, r, empty, nil)
 
-	// The one that was used least lately goes.
+	// The least recently used payload is evicted.
 	var all []claimcheck.Claim
 	for i := range 3 {
 		all = append(all, store(t, r, randomBytes(byte(i), mib)))
@@ -177,8 +176,7 @@ func TestDeletedPayloadsLeaveMemory(t *testing.T) {
 	}
 }
 
-// A payload that fails on its way in is in memory as little as in the store, and its room
-// is used again.
+// A payload whose put fails is neither stored nor cached, and its buffer is reused.
 func TestFailedPayloadsLeaveNothingInMemory(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -215,7 +213,7 @@ func TestFailedPayloadsLeaveNothingInMemory(t *testing.T) {
 	}
 }
 
-// What is being read keeps its bytes while others come and go.
+// A buffer that is being read stays intact while other payloads are cached and evicted.
 func TestBytesInUseAreNotUsedAgain(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -13,17 +13,15 @@ import (
 	"time"
 )
 
-// Config of a Checkroom. Stores, Current and Keys are required.
+// Config configures a Checkroom. Stores, Current and Keys are required.
 type Config struct {
-	// Stores by id. Payloads are written to Current; the others are read until nothing refers to them any more.
+	// Stores is keyed by store id. Payloads are written to Current; the other stores are read until nothing refers to them.
 	Stores  map[string]Store
 	Current string
 	Keys    *Keys
-	// TTL is how long a payload is kept without a renewal; 7 days if zero.
-	// Two processes may have different ones.
+	// TTL is how long a payload is kept without a renewal; 7 days if zero. Processes may use different TTLs.
 	TTL time.Duration
-	// Slack is kept on top of every time, for clocks that differ and calls that
-	// take long; 10 minutes if zero.
+	// Slack is added to every expiry time, to allow for clock skew and slow calls; 10 minutes if zero.
 	Slack time.Duration
 	// Keep is the size, in bytes, of the memory cache for payloads of up to 2 MiB; 0 for none.
 	Keep int
@@ -47,23 +45,23 @@ func (c *Config) Validate() error {
 // Checkroom stores payloads and hands out claims to them. It does not close its
 // stores. All methods may be called by many goroutines at once.
 type Checkroom struct {
-	keys   *Keys
-	ttl    time.Duration
-	slack  time.Duration
-	notify Observer
-	now    func() time.Time
-	rooms  atomic.Pointer[storeSet]
-	linked recent
-	late   lateNotes
-	naming turns
-	macs   *macStore
-	cache  *cache
-	usage  usage
+	keys    *Keys
+	ttl     time.Duration
+	slack   time.Duration
+	notify  Observer
+	now     func() time.Time
+	storage atomic.Pointer[storeSet]
+	linked  recent
+	late    lateNotes
+	naming  nameLocks
+	macs    *macStore
+	cache   *cache
+	usage   usage
 
-	failing atomic.Bool // the store has refused the last payload
+	failing atomic.Bool // whether the store refused the most recent put
 
 	mu      sync.Mutex     // guards the fields below, and changes of the stores
-	putting map[string]int // payloads on their way, by the id of their store
+	putting map[string]int // number of puts in flight, keyed by store id
 }
 
 // storeSet is an immutable snapshot of the stores.
@@ -84,7 +82,7 @@ func (r *storeSet) validate() error {
 	return nil
 }
 
-// New makes a Checkroom.
+// New returns a Checkroom, or an error if c is invalid.
 func New(c Config) (*Checkroom, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -106,13 +104,12 @@ func New(c Config) (*Checkroom, error) {
 	if r.now == nil {
 		r.now = time.Now
 	}
-	r.rooms.Store(&storeSet{maps.Clone(c.Stores), c.Current})
+	r.storage.Store(&storeSet{maps.Clone(c.Stores), c.Current})
 	return r, nil
 }
 
-// Use replaces the stores, at runtime. Calls under way go on with the former
-// ones: keep an old store open until Holds says that nothing is in it, and every
-// process uses the new one.
+// Use replaces the stores at runtime. Calls in flight continue with the old stores. Keep an old store open until Holds reports
+// that it is empty and every process has switched to the new store.
 func (r *Checkroom) Use(stores map[string]Store, current string) error {
 	next := &storeSet{maps.Clone(stores), current}
 	if err := next.validate(); err != nil {
@@ -120,15 +117,15 @@ func (r *Checkroom) Use(stores map[string]Store, current string) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.rooms.Store(next)
+	r.storage.Store(next)
 	return nil
 }
 
-// begin counts a put into the current store, until end is called.
+// begin registers a put to the current store as in flight until end is called.
 func (r *Checkroom) begin() (now *storeSet, end func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now = r.rooms.Load()
+	now = r.storage.Load()
 	r.putting[now.current]++
 	return now, func() {
 		r.mu.Lock()
@@ -142,7 +139,7 @@ func (r *Checkroom) begin() (now *storeSet, end func()) {
 func (r *Checkroom) Storing() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ids := []string{r.rooms.Load().current}
+	ids := []string{r.storage.Load().current}
 	for id, n := range r.putting {
 		if n > 0 && id != ids[0] {
 			ids = append(ids, id)
@@ -151,15 +148,14 @@ func (r *Checkroom) Storing() []string {
 	return ids
 }
 
-// Holds reports whether there is any payload in a store, or on its way into it from
-// this process. Once it is false of a store that is no longer the current one, it
-// stays so.
+// Holds reports whether a store contains any payload, note or notice, or this process is writing one to it. For a store that is
+// no longer current, a result of false is final.
 func (r *Checkroom) Holds(ctx context.Context, id string) (bool, error) {
 	s, err := r.store(id)
 	if err != nil {
 		return false, err
 	}
-	// Check uploads first: an upload that has ended is in the store.
+	// Check for uploads before listing the store, so that an upload that finishes in between is not missed.
 	r.mu.Lock()
 	coming := r.putting[id] > 0
 	r.mu.Unlock()
@@ -177,11 +173,11 @@ func (r *Checkroom) Holds(ctx context.Context, id string) (bool, error) {
 // store returns the store with an id. An unknown store may be configured later, so its payloads
 // count as unavailable, not gone.
 func (r *Checkroom) store(id string) (Store, error) {
-	rooms := r.rooms.Load()
-	if s := rooms.stores[id]; s != nil {
+	storage := r.storage.Load()
+	if s := storage.stores[id]; s != nil {
 		return s, nil
 	}
-	known := slices.Sorted(maps.Keys(rooms.stores))
+	known := slices.Sorted(maps.Keys(storage.stores))
 	return nil, fmt.Errorf("%w: store %q is not configured, only %q", ErrUnavailable, id, known)
 }
 
@@ -197,26 +193,25 @@ func (r *Checkroom) Header(c Claim) (string, error) { return r.keys.Header(c) }
 type Payload struct {
 	// Owner is the channel, "namespace/name", whose record will carry the claim.
 	Owner string
-	// ContentType as its sender gave it. Values longer than MaxContentType are refused.
+	// ContentType is the content type given by the sender. Values longer than MaxContentType are refused.
 	ContentType string
 	// Head is the data read so far, and Rest yields the remainder. Store does not keep Head.
 	Head []byte
 	Rest io.Reader
-	// Length of the payload if it was announced, or negative. A payload that
-	// has another length is refused: it was cut.
+	// Length is the announced length, or negative if unknown. A payload of any other length is refused as truncated.
 	Length int64
-	// Limit is the largest size that is taken; 0 for any.
+	// Limit is the largest accepted size in bytes; 0 means no limit.
 	Limit int64
-	// Same is the claim of a payload that this one may equal, such as the payload of the event that
-	// it answers. An equal payload is not stored again.
+	// Same optionally names a stored payload that the new payload may equal, such as the input of the step that is answering. If
+	// the two are equal, the stored payload is reused.
 	Same *Claim
 }
 
 // Store writes a payload in one pass and returns the claim to it. When it fails, nothing is stored. It
 // returns a Store's errors, a QuotaError, ErrTooLarge, ErrLength or ErrSlow, and errors of Rest and ctx unchanged.
 //
-// Put, then publish, then answer: if the process dies in between, it leaves an unreferenced object,
-// which is swept when it expires.
+// Callers store the payload, then publish its record, then answer the sender. If the process dies in between, it leaves an
+// unreferenced object, which is swept when it expires.
 func (r *Checkroom) Store(ctx context.Context, p Payload) (Claim, error) {
 	c, err := r.storePayload(ctx, p)
 	if err != nil {
@@ -233,20 +228,20 @@ func (r *Checkroom) Memory(length int64) int64 {
 	if length >= 0 {
 		n = min(n, length)
 	}
-	rooms := r.rooms.Load()
-	if s, ok := rooms.stores[rooms.current].(Buffering); ok {
+	storage := r.storage.Load()
+	if s, ok := storage.stores[storage.current].(Buffering); ok {
 		n += s.PutMemory(length)
 	}
 	return n
 }
 
 // newClaim returns the claim to a payload that has yet to be read.
-func (r *Checkroom) newClaim(rooms *storeSet, p *Payload) (Claim, error) {
+func (r *Checkroom) newClaim(storage *storeSet, p *Payload) (Claim, error) {
 	if p.Limit > 0 && p.Length > p.Limit {
 		return Claim{}, fmt.Errorf("%w: %d bytes, more than %d", ErrTooLarge, p.Length, p.Limit)
 	}
 	c := Claim{
-		Store: rooms.current, Owner: p.Owner, ContentType: p.ContentType,
+		Store: storage.current, Owner: p.Owner, ContentType: p.ContentType,
 		Expires: wholeSeconds(r.now().Add(r.ttl)),
 	}
 	c.Object = newKey(c.Owner, c.Expires).payload()
@@ -254,9 +249,9 @@ func (r *Checkroom) newClaim(rooms *storeSet, p *Payload) (Claim, error) {
 }
 
 func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) {
-	rooms, end := r.begin()
+	storage, end := r.begin()
 	defer end()
-	c, err := r.newClaim(rooms, &p)
+	c, err := r.newClaim(storage, &p)
 	if err != nil {
 		return Claim{}, err
 	}
@@ -272,7 +267,7 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 		defer rest.close()
 		src = rest
 	}
-	// Either a cache entry or a MAC, as cached payloads are not checked on their way out.
+	// A cached payload needs no MAC, because reads from the cache are not verified.
 	cached, mac := r.cache.begin(p.Length), (*macWriter)(nil)
 	if cached == nil {
 		mac = r.macs.begin()
@@ -281,7 +276,7 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	defer pr.close()
 	pr.late, pr.charge = r.lateFor(&c), charge{usage: &r.usage, namespace: c.Namespace()}
 	start := r.now()
-	if err := r.putObject(ctx, rooms.stores[rooms.current], c.Object, pr); err != nil {
+	if err := r.putObject(ctx, storage.stores[storage.current], c.Object, pr); err != nil {
 		return Claim{}, err
 	}
 	c = pr.complete(c)
@@ -292,8 +287,8 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	return c, nil
 }
 
-// lateFor tells when a put has taken too long. After half the TTL the publisher would have to renew the payload, and a
-// quicker sweeper could delete it first.
+// lateFor returns a function that reports whether the put of c has taken more than half of the TTL. By then the publisher would
+// have to renew the payload, and a sweeper could delete it first.
 func (r *Checkroom) lateFor(c *Claim) func() bool {
 	return func() bool { return c.Expires.Sub(r.now()) < r.ttl/2 }
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 )
 
-// journey is what an engine does with one event, on a log that survives it:
+// journey performs the engine's operations for one event, using a log that survives a crash:
 //
 //	put, publish, [read, link], carry, publish the reply, settle, discard
 //
-// It stops at the first error, as a process does that is killed.
+// It stops at the first error, to simulate a killed process.
 func journey(ctx context.Context, r *claimcheck.Checkroom, f *fixture, log *[]claimcheck.Claim, link bool) error {
 	c, err := r.Store(ctx, claimcheck.Payload{Owner: owner, Head: []byte("payload"), Length: -1})
 	if err != nil {
@@ -32,7 +32,7 @@ func journey(ctx context.Context, r *claimcheck.Checkroom, f *fixture, log *[]cl
 			return err
 		}
 	}
-	f.clock.add(ttl - time.Hour) // a slow step
+	f.clock.add(ttl - time.Hour) // simulate a slow step
 	next, err := r.Carry(ctx, c, "team-a/next")
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func TestKilledAtAnyStage(t *testing.T) {
 			f.store.dieAfter = dieAfter
 			var log []claimcheck.Claim
 			err := journey(t.Context(), f.Checkroom, f, &log, link)
-			f.store.dieAfter = 0 // the process that comes after it
+			f.store.dieAfter = 0 // simulate a restart
 			t.Run(fmt.Sprintf("link=%v, after %d steps", link, dieAfter), func(t *testing.T) {
 				wantSettled(t, f, log)
 			})
@@ -67,8 +67,7 @@ func TestKilledAtAnyStage(t *testing.T) {
 	}
 }
 
-// wantSettled: while a record is in the log, its payload is there, for as long as it takes;
-// afterwards nothing is left.
+// wantSettled checks that a payload exists for as long as its record is in the log, and that nothing is left afterwards.
 func wantSettled(t *testing.T, f *fixture, log []claimcheck.Claim) {
 	t.Helper()
 	for range 5 {
@@ -108,8 +107,7 @@ func TestASweeperKilledAtAnyStageIsRepeated(t *testing.T) {
 
 const victimFolder = "SIDESTEP_TEST_VICTIM_FOLDER"
 
-// TestVictim is not a test: it is the process that the next one kills. It stores
-// payloads for ever.
+// TestVictim is not a real test. It is the child process that killVictim kills, and it stores payloads forever.
 func TestVictim(t *testing.T) {
 	dir := os.Getenv(victimFolder)
 	if dir == "" {
@@ -139,7 +137,7 @@ func TestVictim(t *testing.T) {
 	}
 }
 
-// A real process, and a real SIGKILL.
+// This test sends SIGKILL to a real child process.
 func TestAKilledProcessLeavesWholePayloadsOnly(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "claims")
@@ -200,7 +198,7 @@ func killVictim(t *testing.T, dir string, n int) []string {
 		k, err := out.Read(p)
 		all = append(all, p[:k]...)
 		if bytes.Count(all, []byte("\n")) >= n {
-			_ = cmd.Process.Kill() // again is no harm: the pipe holds what it had answered
+			_ = cmd.Process.Kill() // killing twice is harmless, and earlier answers remain in the pipe
 		}
 		if err != nil {
 			break

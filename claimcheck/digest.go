@@ -14,8 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// An object is the payload and its trailer. They are one object, so that neither
-// can be without the other:
+// A payload and its trailer are stored as one object, so that neither can exist without the other:
 //
 //	|  block 0  |  block 1  |  rest  | state 1 | state 2 | SHA-256 |
 //	'---------- payload, Size -------'---------- trailer ----------'
@@ -26,7 +25,7 @@ import (
 // from state i to state i+1, or to the payload's hash if it is the last. Another block of the same
 // length that does so would be a collision.
 
-// digester hashes a payload on its way.
+// digester computes the hash and the trailer of a payload as it is streamed.
 type digester struct {
 	sum     hash.Hash
 	inBlock int
@@ -51,43 +50,43 @@ func (d *digester) write(p []byte) {
 	}
 }
 
-// finish ends the payload. Nothing may be written after it.
+// finish returns the hashes of the payload and of the trailer. write must not be called afterwards.
 func (d *digester) finish() (whole, trailer [sha256.Size]byte) {
 	d.sum.Sum(whole[:0])
 	d.trailer = append(d.trailer, whole[:]...)
-	d.sum.Write(d.trailer) // from here on it is the hash of the object
+	d.sum.Write(d.trailer) // d.sum now covers the entire object: payload and trailer
 	return whole, sha256.Sum256(d.trailer)
 }
 
 // trailerSize returns the size of the trailer for a payload of size bytes.
 func trailerSize(size int64) int64 { return (size/BlockSize + 1) * sha256.Size }
 
-// The form in which crypto/sha256 keeps a digest that has taken whole chunks of
-// 64 bytes only: its mark, the state, no bytes that wait, and their number so far.
+// These describe how crypto/sha256 marshals a digest after a multiple of 64 bytes of input: a magic string, the state, an empty
+// input buffer, and the number of bytes hashed.
 const (
-	stateMark = "sha\x03"
-	stateForm = len(stateMark) + sha256.Size + sha256.BlockSize + 8
+	stateMagic = "sha\x03"
+	stateForm  = len(stateMagic) + sha256.Size + sha256.BlockSize + 8
 )
 
-// stateOf returns the state of h, which has taken a whole number of blocks.
+// stateOf returns the internal state of h, which must have hashed a whole number of blocks.
 func stateOf(h hash.Hash) (state [sha256.Size]byte) {
 	var form [stateForm]byte
 	b, err := h.(encoding.BinaryAppender).AppendBinary(form[:0])
-	if err != nil || len(b) != stateForm || string(b[:len(stateMark)]) != stateMark {
-		panic("claimcheck: crypto/sha256 keeps its state in another form") // a test would have told
+	if err != nil || len(b) != stateForm || string(b[:len(stateMagic)]) != stateMagic {
+		panic("claimcheck: crypto/sha256 keeps its state in another form") // tests would catch a change of format
 	}
-	copy(state[:], b[len(stateMark):])
+	copy(state[:], b[len(stateMagic):])
 	return state
 }
 
 // resume returns a SHA-256 that continues from a state reached after size bytes.
 func resume(state []byte, size int64) hash.Hash {
-	form := append(make([]byte, 0, stateForm), stateMark...)
+	form := append(make([]byte, 0, stateForm), stateMagic...)
 	form = append(append(form, state...), make([]byte, sha256.BlockSize)...)
 	form = binary.BigEndian.AppendUint64(form, uint64(size))
 	h := sha256.New()
 	if err := h.(encoding.BinaryUnmarshaler).UnmarshalBinary(form); err != nil {
-		panic("claimcheck: crypto/sha256 keeps its state in another form") // as above
+		panic("claimcheck: crypto/sha256 keeps its state in another form") // tests would catch a change of format
 	}
 	return h
 }
@@ -106,12 +105,12 @@ func blockIs(c *Claim, trailer []byte, at int64, block []byte) bool {
 	return len(block) == BlockSize && stateOf(h) == [sha256.Size]byte(trailer[i:i+sha256.Size])
 }
 
-// hashedStream is a payload on its way in, which is hashed meanwhile: a readahead or, for a payload
-// that will be cached, a parallelHasher.
+// hashedStream hashes an incoming payload as it is read. It is a parallelHasher if the payload will be cached, and a readahead
+// otherwise.
 type hashedStream interface {
 	// next returns the next bytes, which are valid until the next call, and maybe the error that
 	// follows them. After io.EOF all bytes are hashed.
-	next(most int) ([]byte, error)
+	next(maxBytes int) ([]byte, error)
 	stop()
 }
 
@@ -119,10 +118,10 @@ type hashedStream interface {
 // its limits, then the trailer. It must be closed.
 type payloadReader struct {
 	src     hashedStream
-	cached  *cachedPayload // nil if it will not be cached
-	limit   int64          // 0 for none
-	length  int64          // that was announced; < 0 if none was
-	size    int64          // so far
+	cached  *cachedPayload // nil if the payload will not be cached
+	limit   int64          // maximum size; 0 means no limit
+	length  int64          // announced length; negative if unknown
+	size    int64          // bytes read so far
 	late    func() bool
 	charge  charge
 	digests *digester
@@ -154,7 +153,7 @@ func (r *payloadReader) close() {
 	r.cached.release()
 }
 
-// drain reads up to the trailer.
+// drain reads the rest of the payload, and stops before the trailer.
 func (r *payloadReader) drain() (err error) {
 	defer panics.AsError(&err)
 	for r.trailer == nil && err == nil {
@@ -163,13 +162,13 @@ func (r *payloadReader) drain() (err error) {
 	return err
 }
 
-// complete returns c with the size and the hashes of the payload, which has ended.
+// complete returns c with the payload's size and hashes filled in. The payload must have been read to its end.
 func (r *payloadReader) complete(c Claim) Claim {
 	c.Size, c.SHA256, c.Blocks = r.size, r.whole, r.blocks
 	return c
 }
 
-// Hashed may be implemented by the reader of a Put. It spares a store that needs a hash a second pass.
+// Hashed may be implemented by the reader passed to Store.Put, so that a store does not have to hash the data again.
 type Hashed interface {
 	// SHA256 returns the hash of all bytes, once the reader has returned io.EOF.
 	SHA256() []byte
@@ -178,11 +177,11 @@ type Hashed interface {
 // SHA256 implements Hashed.
 func (r *payloadReader) SHA256() []byte { return r.digests.sum.Sum(nil) }
 
-// Errors of a payload on its way in.
+// Errors from storing a payload.
 var (
-	// ErrLength: it has not the length that was announced.
+	// ErrLength means that the payload's length differs from the announced length.
 	ErrLength = errors.New("payload has not the length that was announced")
-	// ErrSlow: it took more than half of the time that payloads are kept.
+	// ErrSlow means that storing the payload took more than half of its TTL.
 	ErrSlow = errors.New("payload took too long to come")
 )
 
@@ -195,9 +194,9 @@ func (r *payloadReader) Read(p []byte) (int, error) {
 }
 
 // Next implements Chunked.
-func (r *payloadReader) Next(most int) ([]byte, error) {
+func (r *payloadReader) Next(maxBytes int) ([]byte, error) {
 	for r.trailer == nil {
-		p, err := r.more(most)
+		p, err := r.more(maxBytes)
 		if err != nil || len(p) > 0 {
 			return p, err
 		}
@@ -205,12 +204,12 @@ func (r *payloadReader) Next(most int) ([]byte, error) {
 	if r.trailer.Len() == 0 {
 		return nil, io.EOF
 	}
-	return r.trailer.Next(most), nil
+	return r.trailer.Next(maxBytes), nil
 }
 
-// more returns the next bytes of the payload, checked against its limits; nothing if it has ended.
-func (r *payloadReader) more(most int) ([]byte, error) {
-	p, err := r.src.next(most) // only io.EOF itself is the end: a wrapped one is a failure
+// more returns the next bytes of the payload and enforces its limits. At the end of the payload it sets r.trailer.
+func (r *payloadReader) more(maxBytes int) ([]byte, error) {
+	p, err := r.src.next(maxBytes) // only io.EOF itself is the end: a wrapped one is a failure
 	r.size += int64(len(p))
 	switch {
 	case r.late != nil && r.late():
@@ -232,7 +231,7 @@ func (r *payloadReader) more(most int) ([]byte, error) {
 	return p, err
 }
 
-// readTrailer reads a claim's trailer and holds it to the claim.
+// readTrailer reads the trailer of c's object and verifies it against c.Blocks.
 func readTrailer(ctx context.Context, s Store, c *Claim) ([]byte, error) {
 	r, err := s.Open(ctx, c.Object, c.Size, -1)
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package claimcheck keeps payloads that are too large for a log in a store, and
-// hands out claims to them: small, signed, and good for reading the very bytes again.
+// Package claimcheck puts payloads that are too large for a log into a store, and issues claims for them. A claim is a small,
+// signed reference with which exactly the same bytes can be read back. The store also holds small named objects that processes
+// share: notes, which expire, and notices, which do not.
 //
 //	body -- head --> Checkroom.Store --> Store.Put: payload | trailer
 //	     -- rest -'        |
@@ -12,53 +13,48 @@
 // # The life of a payload
 //
 //	Store ----------------------------------------------> expires: its name says when
-//	   Carry: less than half of its time left? a mark ---------------> renewed
-//	   Link: a mark -------> linked until
+//	   Carry: less than half of its time left? a marker -------------> renewed
+//	   Link: a marker -----> linked until
 //	   Discard: nobody else holds it, no valid link --> deleted
-//	   process died in between --> nobody deletes it --> Sweep: its time is over, no mark,
+//	   process died in between --> nobody deletes it --> Sweep: its time is over, no marker,
 //	                                                      no older record --> deleted
 //
-// A claim is put before its record is published, renewed before it is published
-// again, and deleted after the record is settled. So a crash leaves an object too
-// many, which is swept, and never a record whose payload is missing.
+// A payload is stored before its record is published, renewed before the record is republished, and deleted after the record is
+// acked. A crash can therefore leave an unused object, which is swept later, but never a record without its payload.
 //
 // # Parts
 //
-// Store is the seam: claimcheck/filestore, claimcheck/blobstore (memory, S3, GCS, Azure) and
-// claimcheck/natsstore implement it, claimcheck/storetest has the tests that each of them must
-// pass, claimcheck/stores opens one by its URL. Checkroom is all the rest; it holds several stores,
-// of which one is written to. Keys sign. An Observer is told, for metrics.
+// Store is the storage interface. claimcheck/filestore, claimcheck/blobstore (memory, S3, GCS, Azure) and claimcheck/natsstore
+// implement it, claimcheck/storetest is its conformance suite, and claimcheck/stores opens a store by URL. A Checkroom does
+// everything else. It reads from several stores and writes to one, signs with Keys, and reports metrics to an Observer.
 //
 // # Memory
 //
-// Store and Open take a fixed buffer per stream and 32 bytes per MiB of payload;
-// ranges and comparisons (Payload.Same) 1 MiB more. A sweep holds 8,192 names at a
-// time. A Checkroom holds the MACs of the last 8,192 payloads that it stored, less than 2 MiB,
-// and caches as many bytes of payloads as Config.Keep says.
+// Store and Open use a fixed buffer per stream, plus 32 bytes per MiB of payload. Range reads and comparisons (Payload.Same) use
+// 1 MiB more. A sweep holds 8,192 names at a time. A Checkroom remembers the MACs of up to 8,192 payloads that it stored (less
+// than 2 MiB), and caches up to Config.Keep bytes of payloads.
 //
 // # Goroutines
 //
-// Watch and Sweep run in the caller's goroutine. A stream of a payload that may be longer than 128
-// KiB has a reading and a hashing goroutine (readahead), or only a hashing goroutine if the payload
-// will be cached (parallelHasher). Store awaits them before it returns, and the reader that Open
-// returned does in its Close. An Upload has a goroutine for its put, which End awaits.
+// Watch and Sweep run in the caller's goroutine. Streaming a payload that may exceed 128 KiB starts a reading and a hashing
+// goroutine (readahead), or only a hashing goroutine if the payload will be cached (parallelHasher). Store waits for them before
+// it returns, and so does Close on a reader from Open. An Upload runs its put in a goroutine, which End waits for.
 //
 // # Decisions
 //
-//   - A block is right if it leads from the state of SHA-256 before it to the state after it: any other block that
-//     does so would be a collision.
-//   - The MAC's key is made at the start and never leaves the process, so the MAC shows changes as surely as the
-//     hash. Other processes, links, ranges, processors without AES instructions and strict FIPS 140 use the SHA-256.
-//   - A claim leaves the process only when the object is in the store: see Upload.
-//   - Marks are made only when less than half of a payload's time is left, so most payloads cost one put and one
-//     delete. A put may take half of that time at most, or a sweeper could be quicker than the record.
-//   - Claims do not cross namespaces, so an object has readers of one namespace. They are signed by HMAC, as
+//   - A block is verified by checking that it takes SHA-256 from the stored state before the block to the stored state after it.
+//     Any other block that passed this check would be a hash collision.
+//   - The MAC key is generated at startup and never leaves the process, so the MAC detects changes as reliably as the hash. Other
+//     processes, links, ranges, processors without AES instructions and strict FIPS 140 mode use SHA-256.
+//   - A claim leaves the process only after its object is in the store: see Upload.
+//   - A renewal marker is written only when less than half of a payload's TTL is left, so most payloads cost one put and one
+//     delete. A put may take at most half of the TTL, or a sweeper could delete the payload before its record is published.
+//   - Claims do not cross namespaces, so all readers of an object are in one namespace. Claims are signed with an HMAC, because
 //     dispatchers both sign and verify them.
-//   - A link serves one range a request, since each range costs a block, and with Content-Security-Policy: sandbox,
-//     since the bytes are a stranger's.
-//   - An unchanged answer is found by comparing it with the trailer, block by block, before anything is written.
-//   - A former store is never made anew: an empty folder in place of a missing volume would make its payloads count
-//     as lost.
-//   - Payloads and marks in a folder are synced only if the log is as durable: otherwise a sync would cost time and
-//     save nothing.
+//   - A link serves one range per request, because each range costs a block. It sets Content-Security-Policy: sandbox, because
+//     payloads are untrusted.
+//   - To detect an unchanged answer, Store compares it block by block with the input's trailer before writing anything.
+//   - A former store is never recreated: an empty folder in place of a missing volume would make its payloads count as lost.
+//   - Payloads and markers in a folder are synced only if the log is equally durable. Otherwise a sync would cost time and
+//     protect nothing.
 package claimcheck

@@ -31,7 +31,7 @@ func Example() {
 		return
 	}
 
-	// At ingress: what has been read so far was too much for a record.
+	// At ingress, the body has turned out to be too large for a record.
 	claim, err := room.Store(ctx, claimcheck.Payload{
 		Owner: "team-a/pics", ContentType: "text/plain", Length: -1,
 		Head: []byte("a large "), Rest: strings.NewReader("payload"), Limit: 5 << 30,
@@ -40,7 +40,7 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
-	header, err := room.Header(claim) // goes into the record
+	header, err := room.Header(claim) // the record carries this header instead of the payload
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -13,18 +13,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Creator is a Store that can decide between processes which want the same name.
+// Creator is a Store that can atomically create an object only if it does not exist, even across processes.
 type Creator interface {
-	// Create is Put for a few bytes, unless there is an object of that name: then it returns ErrExists. Of several calls
-	// at once one succeeds; the others may return before its object can be read. errors.ErrUnsupported: the store's server
-	// or file system has no such condition. After any other error the object may be there or not.
+	// Create stores a small object, or returns ErrExists if the name is taken. Of several concurrent calls one succeeds; the
+	// others may return before the winner's object is readable. Create returns errors.ErrUnsupported if the server or file system
+	// has no conditional writes. After any other error the object may or may not exist.
 	Create(ctx context.Context, name string, data []byte) error
 }
 
-// ErrExists is returned by a Creator, and wrapped.
+// ErrExists is wrapped in the error that a Creator returns when the name is taken.
 var ErrExists = errors.New("object exists")
 
-// Create calls the Create of s. If s is no Creator, or does not support that, it overwrites.
+// Create calls s.Create. If s is not a Creator or does not support conditional writes, it falls back to Put, which overwrites.
 func Create(ctx context.Context, s Store, name string, data []byte) error {
 	if c, ok := s.(Creator); ok {
 		if err := c.Create(ctx, name, data); !errors.Is(err, errors.ErrUnsupported) {
@@ -34,7 +34,7 @@ func Create(ctx context.Context, s Store, name string, data []byte) error {
 	return s.Put(ctx, name, bytes.NewReader(data))
 }
 
-// OncePrefix begins the names of notes that are a few hundred bytes each, and of which there may be millions.
+// OncePrefix is the name prefix for notes that are tiny (a few hundred bytes) but may number in the millions.
 const OncePrefix = "once-"
 
 // IsOnceNote reports whether an object is a note with OncePrefix. A Store may keep such notes apart from other objects.
@@ -44,23 +44,23 @@ func IsOnceNote(object string) bool {
 	return isNote && strings.HasPrefix(name, OncePrefix)
 }
 
-// ListsOnceNotes reports whether a list with a prefix may have such notes.
+// ListsOnceNotes reports whether a listing with the given prefix can include notes that match IsOnceNote.
 func ListsOnceNotes(prefix string) bool {
 	return strings.HasPrefix(notes, prefix) || strings.HasPrefix(prefix, notes)
 }
 
 const (
-	// maxSuccessions bounds how many notes FirstNote follows. Each time another process has been faster.
+	// maxSuccessions limits how many successors of an obsolete note FirstNote tries, when other processes keep winning.
 	maxSuccessions = 16
-	// takingTime is how long FirstNote waits for the note of a name that another process is taking.
-	takingTime = 10 * time.Second
+	// createTimeout is how long FirstNote waits for a note that another process is creating to become readable.
+	createTimeout = 10 * time.Second
 )
 
-// FirstNote stores text for ttl, unless the name has a note that holds says still counts. It returns the text that has
-// the name then. All calls in one process get the same text, and so do all processes if the store honours a Create.
+// FirstNote stores text for ttl, unless the name already has a note for which holds returns true. It returns the winning text.
+// All callers in one process get the same text, and so do all processes if the store supports Create.
 //
-// A store can create an object atomically, but cannot replace one on a condition. So the successor of a note that no
-// longer counts is created under a name made of that note, and is then copied over it.
+// A store can create an object atomically, but cannot replace one conditionally. To replace an obsolete note, FirstNote therefore
+// creates a successor under a name derived from the old note's hash, and then copies it over the old note.
 func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text []byte, ttl time.Duration, holds func([]byte) bool) ([]byte, error) {
 	object, err := noteObject(namespace, name)
 	if err != nil {
@@ -71,10 +71,10 @@ func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text 
 		return nil, err
 	}
 	defer done()
-	rooms, end := r.begin()
+	storage, end := r.begin()
 	defer end()
-	for id, former := range rooms.stores {
-		if id == rooms.current {
+	for id, former := range storage.stores {
+		if id == storage.current {
 			continue
 		}
 		if held, err := r.readNote(ctx, former, object); err == nil && holds(held) {
@@ -83,7 +83,7 @@ func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text 
 			return nil, err
 		}
 	}
-	s, at := rooms.stores[rooms.current], object
+	s, at := storage.stores[storage.current], object
 	for range maxSuccessions {
 		signed, created, err := readOrCreate(ctx, s, at, r.signNote(object, text, ttl))
 		if created {
@@ -106,11 +106,11 @@ func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text 
 	return nil, fmt.Errorf("store note %s: %w: it changes all the time", object, ErrUnavailable)
 }
 
-// readOrCreate returns the bytes of an object, which are data if there was none.
+// readOrCreate returns the content of an object. If the object does not exist, it is created with data.
 func readOrCreate(ctx context.Context, s Store, object string, data []byte) (_ []byte, created bool, _ error) {
 	backoff := sleep.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
-	for end := time.Now().Add(takingTime); ; {
-		there, err := readSigned(ctx, s, object) // first, as some servers ignore the condition of a Create
+	for end := time.Now().Add(createTimeout); ; {
+		there, err := readSigned(ctx, s, object) // read first, because some servers let Create overwrite
 		if !errors.Is(err, ErrNotFound) {
 			return there, false, err
 		}
@@ -123,10 +123,10 @@ func readOrCreate(ctx context.Context, s Store, object string, data []byte) (_ [
 	}
 }
 
-// turns lets one goroutine at a time work on a name.
-type turns struct{ busy sync.Map } // has a channel for a name, which is closed when the turn is over
+// nameLocks lets one goroutine at a time work on a name.
+type nameLocks struct{ busy sync.Map } // maps each locked name to a channel that is closed on unlock
 
-func (t *turns) enter(ctx context.Context, name string) (done func(), _ error) {
+func (t *nameLocks) enter(ctx context.Context, name string) (done func(), _ error) {
 	over := make(chan struct{})
 	for {
 		other, busy := t.busy.LoadOrStore(name, over)

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 )
 
-// creator is a store with another Create.
+// creator wraps a store and overrides its Create.
 type creator struct {
 	claimcheck.Store
 	create func(ctx context.Context, name string, data []byte) error
@@ -25,7 +25,7 @@ func (c creator) Create(ctx context.Context, name string, data []byte) error {
 	return c.create(ctx, name, data)
 }
 
-// wantOneFirst has each room ask for the same name at once.
+// wantOneFirst makes all Checkrooms call FirstNote for one name concurrently, and expects a single winner.
 func wantOneFirst(t *testing.T, rooms ...*claimcheck.Checkroom) {
 	t.Helper()
 	got := make([]string, len(rooms))
@@ -44,7 +44,7 @@ func wantOneFirst(t *testing.T, rooms ...*claimcheck.Checkroom) {
 	}
 }
 
-// S3 and a NATS cluster refuse a name while another request is taking it, and its note cannot be read yet.
+// S3 and a NATS cluster report a name as taken while another request is still creating it, before the note is readable.
 func TestANameThatIsBeingTakenIsAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := blobstore.Memory()

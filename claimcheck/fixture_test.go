@@ -42,7 +42,7 @@ func keys(t testing.TB, secrets ...string) *claimcheck.Keys {
 	return k
 }
 
-// clock is set by the test.
+// clock is a fake clock.
 type clock struct {
 	mu sync.Mutex
 	t  time.Time
@@ -110,7 +110,7 @@ func (f *fixture) putFor(t testing.TB, channel string, data []byte) claimcheck.C
 	return c
 }
 
-// objects are the names in the store.
+// objects returns the names of all objects in the store.
 func (f *fixture) objects(t testing.TB) []string {
 	t.Helper()
 	var names []string
@@ -123,7 +123,7 @@ func (f *fixture) objects(t testing.TB) []string {
 	return names
 }
 
-// sweep sweeps, where the records of what is live were just stored.
+// sweep runs a sweep as if the logs held unacked records for the live claims.
 func (f *fixture) sweep(t testing.TB, live ...claimcheck.Claim) claimcheck.Swept {
 	t.Helper()
 	swept, err := f.Sweep(t.Context(), refer(live...))
@@ -133,8 +133,7 @@ func (f *fixture) sweep(t testing.TB, live ...claimcheck.Claim) claimcheck.Swept
 	return swept
 }
 
-// refer is what the logs say when they hold records of these claims, each
-// published when the last was that its claim allows.
+// refer returns an Oldest for logs that hold one record per live claim, each published as late as its claim allows.
 func refer(live ...claimcheck.Claim) claimcheck.Oldest {
 	return func(_ context.Context, namespace string) (oldest time.Time, _ error) {
 		for _, c := range live {
@@ -156,7 +155,7 @@ func readAll(t testing.TB, r *claimcheck.Checkroom, c claimcheck.Claim) ([]byte,
 	return b, errors.Join(err, body.Close())
 }
 
-// readChunks is readAll without a copy between.
+// readChunks is like readAll, but reads through the Chunked interface.
 func readChunks(t testing.TB, r *claimcheck.Checkroom, c claimcheck.Claim) (all []byte, err error) {
 	t.Helper()
 	body, err := r.Open(t.Context(), c)
@@ -168,17 +167,17 @@ func readChunks(t testing.TB, r *claimcheck.Checkroom, c claimcheck.Claim) (all 
 	if !ok {
 		t.Fatalf("a %T is not chunked", body)
 	}
-	const most = 70_000
+	const maxBytes = 70_000
 	for {
-		p, err := chunked.Next(most)
+		p, err := chunked.Next(maxBytes)
 		if errors.Is(err, io.EOF) {
 			return all, nil
 		}
 		if err != nil {
 			return all, err
 		}
-		if len(p) == 0 || len(p) > most {
-			t.Fatalf("%d bytes came, want 1 to %d", len(p), most)
+		if len(p) == 0 || len(p) > maxBytes {
+			t.Fatalf("%d bytes came, want 1 to %d", len(p), maxBytes)
 		}
 		all = append(all, p...)
 	}
@@ -201,16 +200,15 @@ func randomBytes(seed byte, n int) []byte {
 // onlyReader hides all but Read, as a request's body does.
 func onlyReader(b []byte) io.Reader { return struct{ io.Reader }{bytes.NewReader(b)} }
 
-// spy is a store that counts, and that can be made to die: after a number of
-// calls, each counted when it begins and when it is done, nothing has an effect any
-// more.
+// spy is a store that counts calls and can simulate a crash. The start and the end of a call each count as a step, and after
+// dieAfter steps no call has any effect.
 type spy struct {
 	claimcheck.Store
 	mu       sync.Mutex
 	puts     int
 	dieAfter int // 0 for never
 	steps    int
-	err      error // of each call, if set
+	err      error // if set, every call fails with this error
 }
 
 var errDead = errors.New("the process is dead")
@@ -262,7 +260,7 @@ func (s *spy) List(ctx context.Context, prefix string) iter.Seq2[claimcheck.Obje
 	return s.Store.List(ctx, prefix)
 }
 
-// overwrite changes what is stored behind everybody's back.
+// overwrite modifies a stored object directly, bypassing the Checkroom.
 func (s *spy) overwrite(t testing.TB, name string, change func([]byte) []byte) {
 	t.Helper()
 	r, err := s.Store.Open(t.Context(), name, 0, -1)
@@ -279,7 +277,7 @@ func (s *spy) overwrite(t testing.TB, name string, change func([]byte) []byte) {
 	}
 }
 
-// counts is an Observer.
+// counts is an Observer that counts events.
 type counts struct {
 	mu                                       sync.Mutex
 	stored, fetched, reused, deleted, sweptB int64

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// Errors of headers and links.
+// Errors from parsing headers and links.
 var (
-	// ErrSignature: not signed, or not by us, or changed.
+	// ErrSignature means that the input is unsigned, was signed with an unknown key, or was modified.
 	ErrSignature = errors.New("claim is not signed by us")
-	// ErrOwner: signed by us, but for another channel, or another namespace.
+	// ErrOwner means that the claim is validly signed, but belongs to another channel or namespace.
 	ErrOwner = errors.New("claim belongs to another channel")
-	// ErrExpired: a link whose time is over.
+	// ErrExpired means that a link has expired.
 	ErrExpired = errors.New("link has expired")
 )
 
@@ -26,7 +26,7 @@ const MaxHeader = 2048
 // formatVersion is the first byte of a header's message.
 const formatVersion = 1
 
-// urlText is URL-safe; Strict, so that one claim has one encoding.
+// urlText is URL-safe base64. It is strict, so that each claim has exactly one encoding.
 var urlText = base64.RawURLEncoding.Strict()
 
 // decode decodes urlText. Unlike package base64, it refuses line breaks.
@@ -41,8 +41,7 @@ func decode(s string) ([]byte, error) {
 	return b, nil
 }
 
-// Header encodes and signs a claim for a record of c.Owner. It fails only for
-// claims that no Checkroom made.
+// Header encodes and signs a claim for a record of c.Owner. It never fails for a claim that a Checkroom issued.
 func (k *Keys) Header(c Claim) (string, error) {
 	if err := c.validate(); err != nil {
 		return "", fmt.Errorf("encode claim: %w", err)
@@ -71,8 +70,7 @@ func (k *Keys) ParseHeader(header, owner string) (Claim, error) {
 	return c, nil
 }
 
-// appendClaim writes the fields in order: strings and numbers with their
-// lengths, hashes as they are.
+// appendClaim encodes c's fields in order: strings with a length prefix, numbers as varints, and hashes as raw bytes.
 func appendClaim(b []byte, c *Claim) []byte {
 	for _, s := range []string{c.Store, c.Object, c.Owner, c.ContentType} {
 		b = appendText(b, s)
@@ -111,7 +109,7 @@ func parseMessage(b []byte) (c Claim, err error) {
 	return c, nil
 }
 
-// decoder reads fields until one is bad.
+// decoder reads fields from b. After a malformed field it sets bad and returns only zero values.
 type decoder struct {
 	b   []byte
 	bad bool

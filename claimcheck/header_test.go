@@ -181,7 +181,7 @@ func FuzzParseHeader(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// Nobody can sign but we: it is what we have signed, to the last bit.
+		// The fuzzer cannot forge a signature, so an accepted header must be exactly one that we signed.
 		again, err := fx.Header(got)
 		if err != nil || again != header || got.Owner != channel {
 			t.Errorf("accepted %q for %q: %+v, %v", header, channel, got, err)

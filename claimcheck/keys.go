@@ -9,31 +9,30 @@ import (
 	"sync/atomic"
 )
 
-// minKey is how long a secret must be, in bytes.
+// minKey is the minimum length of a secret, in bytes.
 const minKey = 32
 
-// keyIDSize is how many bytes of a key's hash name it.
+// keyIDSize is the length of a key id, in bytes. The id is derived from the secret.
 const keyIDSize = 4
 
-// How many bytes of an HMAC-SHA256 are kept: all in a header; in a link, which
-// travels with every hop and is valid for a while only, the half that RFC 2104,
-// section 5, asks for at least.
+// These are the MAC lengths in bytes. A header has the full HMAC-SHA256. A link is short-lived and is sent with every hop, so it
+// has only half, the minimum that RFC 2104, section 5, recommends.
 const (
 	headerMAC = sha256.Size
 	linkMAC   = sha256.Size / 2
 )
 
-// Keys sign headers and links. The first secret signs; all of them verify, so that a rotation overlaps:
-// add the new secret at the end everywhere, then move it to the front, then remove the old secret when
-// its signatures have expired. A secret has at least 32 random bytes. Every process of an installation
-// has the same secrets. Set replaces them while they are used, from any goroutine.
+// Keys signs and verifies headers and links. The first secret signs, and all secrets verify. To rotate, append the new secret in
+// every process, then move it to the front, then remove the old secret once its signatures have expired. A secret has at least 32
+// random bytes, and all processes of an installation share the same secrets. Any goroutine may call Set while the keys are in
+// use.
 type Keys struct {
 	keys atomic.Pointer[[]signingKey]
 }
 
 type signingKey struct {
 	id           [keyIDSize]byte
-	header, link []byte // link nil: links are refused
+	header, link []byte // link is nil if links signed with this secret are refused
 }
 
 // Secret is a secret from which signing keys are derived.
@@ -44,8 +43,7 @@ type Secret struct {
 	RecordsOnly bool
 }
 
-// NewKeys derives keys from secrets: one for each use, so that a signature for one use is worthless
-// for another.
+// NewKeys derives a separate key for each purpose from each secret, so that a signature is valid for one purpose only.
 func NewKeys(secrets ...[]byte) (*Keys, error) {
 	all := make([]Secret, len(secrets))
 	for i := range secrets {
@@ -58,7 +56,7 @@ func NewKeys(secrets ...[]byte) (*Keys, error) {
 	return k, nil
 }
 
-// Set replaces the secrets. An error changes nothing.
+// Set replaces the secrets. On error the old secrets stay in use.
 func (k *Keys) Set(secrets ...Secret) error {
 	if len(secrets) == 0 || secrets[0].RecordsOnly {
 		return errors.New("claim check: no signing key")

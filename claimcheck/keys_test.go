@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A key that has become known to others is good for what only we can write.
+// A leaked key can still verify record headers, because outsiders cannot write records.
 func TestALeakedKeyIsGoodForRecordsAndNotForLinks(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	// A note that the store has refused is tried every lateNotePause, for lateNoteHorizon.
+	// A note that the store refused is retried every lateNotePause until lateNoteHorizon has passed.
 	lateNotePause   = time.Second
 	lateNoteHorizon = time.Minute
 	lateNoteTimeout = 5 * time.Second
 	maxLateNotes    = 16384
 )
 
-// lateNotes are the notes of PutNoteSoon that are not stored yet. A timer runs while there are any.
+// lateNotes holds the notes that PutNoteSoon has not been able to store yet. A retry timer runs while any are pending.
 type lateNotes struct {
 	mu      sync.Mutex
 	notes   map[noteName]*lateNote
-	usage   budget.Usage // of notes
+	usage   budget.Usage // number of pending notes per namespace
 	running bool
 }
 
@@ -33,8 +33,8 @@ type lateNote struct {
 	until time.Time
 }
 
-// PutNoteSoon is PutNote for a text of a few bytes whose writer cannot wait. If the store is full or away, it returns
-// the error and tries on for a minute in the background. Meanwhile Note finds the text in this process.
+// PutNoteSoon is like PutNote, for a short text whose writer cannot wait. If the store is full or unavailable, it returns the
+// error and retries in the background for a minute. Meanwhile Note returns the text in this process.
 func (r *Checkroom) PutNoteSoon(ctx context.Context, namespace, name string, text []byte) error {
 	return r.PutLastingNote(ctx, namespace, name, text, NoteTTL)
 }
@@ -45,7 +45,7 @@ func (r *Checkroom) PutLastingNote(ctx context.Context, namespace, name string, 
 	l, key := &r.late, noteName{namespace, name}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.remove(key) // an older text
+	l.remove(key) // drop any pending older text for this name
 	if err == nil || errors.Is(err, ErrName) || !l.usage.Take(namespace, 1, maxLateNotes) {
 		return err
 	}
@@ -57,7 +57,7 @@ func (r *Checkroom) PutLastingNote(ctx context.Context, namespace, name string, 
 	return err
 }
 
-// putLateNotes stores late notes until none is left, or one fails.
+// putLateNotes retries the pending notes. It stops at the first failure, and schedules another attempt.
 func (r *Checkroom) putLateNotes() {
 	for key, note := r.late.next(); note != nil; key, note = r.late.next() {
 		ctx, cancel := context.WithTimeout(context.Background(), lateNoteTimeout)
@@ -70,7 +70,7 @@ func (r *Checkroom) putLateNotes() {
 	}
 }
 
-// next returns any note whose time is not up. With nil the timer has ended.
+// next returns a pending note and drops expired ones. If none is left, it returns nil and records that the timer has stopped.
 func (l *lateNotes) next() (noteName, *lateNote) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,7 +107,7 @@ func (l *lateNotes) find(key noteName) (text []byte, found bool) {
 	return nil, false
 }
 
-// remove is called with l.mu held.
+// remove drops a pending note. The caller must hold l.mu.
 func (l *lateNotes) remove(key noteName) {
 	if l.notes[key] != nil {
 		delete(l.notes, key)

@@ -12,15 +12,13 @@ import (
 // LinkPath is the path prefix of links on the server of Checkroom.Handler.
 const LinkPath = "/claims/"
 
-// linkGrid is the step to which a link's mark is rounded up, so that many links to one payload make one mark.
+// linkGrid is the interval to which a link marker's expiry is rounded up, so that many links to a payload share one marker.
 const linkGrid = 15 * time.Minute
 
-// Link makes a link to a payload, valid for ttl: a path, to be put after the address of the server.
-// The link lets its holder read the payload, and nothing else. The payload is kept until the link
-// expires, even if its records are settled.
+// Link returns a URL path that grants read access to one payload for ttl. The caller prepends the server's address. The payload
+// is kept until the link expires, even if its records are acked.
 //
-// The path says everything that is needed to serve it, signed, and nothing else, as
-// it travels with every hop:
+// The path is signed. Because it is sent with every hop, it contains only what is needed to serve the payload:
 //
 //	/claims/ base64url( version | store | object | content type | size | Blocks | expiry | key id | HMAC-SHA256, 16 bytes )
 func (r *Checkroom) Link(ctx context.Context, c Claim, ttl time.Duration) (string, error) {
@@ -30,8 +28,8 @@ func (r *Checkroom) Link(ctx context.Context, c Claim, ttl time.Duration) (strin
 	expires := wholeSeconds(r.now().Add(ttl))
 	until := expires.Truncate(linkGrid).Add(linkGrid)
 	k, _ := parsePayload(c.Object)
-	if name := k.mark(links, until); !r.linked.has(c.Store + " " + name) {
-		if err := r.mark(ctx, &c, links, until); err != nil {
+	if name := k.marker(links, until); !r.linked.has(c.Store + " " + name) {
+		if err := r.putMarker(ctx, &c, links, until); err != nil {
 			r.notify.Failed(OpRenew, err)
 			return "", fmt.Errorf("link to payload of %s: %w", c.Owner, err)
 		}
@@ -46,9 +44,8 @@ func (r *Checkroom) SignLink(c Claim, expires time.Time) string {
 	return LinkPath + urlText.EncodeToString(r.keys.sign(forLink, appendLink(nil, &c, k, wholeSeconds(expires))))
 }
 
-// ParseLink reads a path that Link made. ErrSignature and ErrExpired say why
-// it is not to be served. The claim is good for OpenRanges alone: the owner is a namespace, and
-// the SHA-256 of the whole is not in it.
+// ParseLink parses a path returned by Link, or fails with ErrSignature or ErrExpired. The claim can only be used with OpenRanges,
+// because its Owner is just a namespace and its SHA256 is not set.
 func (r *Checkroom) ParseLink(path string) (Claim, time.Time, error) {
 	token, ok := strings.CutPrefix(path, LinkPath)
 	if !ok {
@@ -75,11 +72,11 @@ func (r *Checkroom) ParseLink(path string) (Claim, time.Time, error) {
 // linkVersion is the first byte of a link's token.
 const linkVersion = 2
 
-// appendLink appends the fields of a link to c. k is the key of c's object.
+// appendLink appends the encoded fields of a link for claim c to b. k is the key of c's object.
 func appendLink(b []byte, c *Claim, k key, expires time.Time) []byte {
 	b = append(b, linkVersion)
 	b = appendText(appendText(b, c.Store), k.namespace)
-	b, _ = hex.AppendDecode(b, []byte(k.random)) // parseKey has seen that it is
+	b, _ = hex.AppendDecode(b, []byte(k.random)) // parseKey has checked that k.random is hexadecimal
 	b = binary.AppendUvarint(b, uint64(k.expires.Unix()))
 	b = appendText(b, c.ContentType)
 	b = binary.AppendUvarint(b, uint64(c.Size))
@@ -106,5 +103,5 @@ func parseLink(b []byte) (c Claim, expires time.Time, err error) {
 	if d.bad || len(d.b) != 0 {
 		return Claim{}, time.Time{}, errFormat
 	}
-	return c, expires, c.locates()
+	return c, expires, c.validateLocation()
 }

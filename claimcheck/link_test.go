@@ -57,7 +57,7 @@ func (s *served) do(t *testing.T, method, path string, header ...string) (*http.
 	return resp, body, err
 }
 
-// want is a request that must be answered with a status.
+// want sends a request, and checks the response status.
 func (s *served) want(t *testing.T, status int, method, path string, header ...string) (*http.Response, []byte) {
 	t.Helper()
 	resp, body, err := s.do(t, method, path, header...)
@@ -109,7 +109,7 @@ func TestALinkServesRanges(t *testing.T) {
 		{"bytes=-7", "", 206, data[len(data)-7:]},
 		{"bytes=100-200", etag, 206, data[100:201]},
 		{"bytes=100-200", `"other"`, 200, data},
-		{"bytes=0-0,5-5", "", 200, data}, // many ranges would cost a block each
+		{"bytes=0-0,5-5", "", 200, data}, // multiple ranges get the full payload, as each would cost a block
 		{"bytes=4000000-", "", 416, nil},
 		{"lines=1-2", "", 416, nil},
 	} {
@@ -167,7 +167,7 @@ func TestAForgedLinkIsForbidden(t *testing.T) {
 	}
 }
 
-// A signature is for one object: no part of it can be used for another.
+// A link's signature covers one object, so no part of the link gives access to another object.
 func TestALinkReachesNothingElse(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
@@ -241,7 +241,7 @@ func TestACorruptedPayloadIsNeverServedWhole(t *testing.T) {
 	}
 }
 
-// It is part of every request and answer of a step, and so of what a hop takes.
+// A link is sent in every request to a step and in every answer, so its length adds to the cost of each hop.
 func TestALinkIsShort(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
@@ -250,7 +250,7 @@ func TestALinkIsShort(t *testing.T) {
 	}
 }
 
-// What a link says is enough to serve it, and for nothing else.
+// The claim in a link has enough information to serve the link, but cannot be used for anything else.
 func TestALinksClaimIsForRangesAlone(t *testing.T) {
 	t.Parallel()
 	s := serve(t)

@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// A process mostly delivers payloads that it has just stored itself. It checks these by a MAC that it
-// made on the way in, because computing SHA-256 again would be most of the cost of a delivery by value.
+// A process mostly delivers payloads that it has just stored itself. It verifies them with a MAC that it computed while storing
+// them, because recomputing SHA-256 would be most of the cost of a delivery by value.
 //
 //	in:  payload --> SHA-256, for the claim, which every process can check
 //	            '--> MAC, remembered by this process under the object's name
 //	out: payload --> compared by its MAC if this process has one, else by SHA-256
 //
-// The MAC's key never leaves the process, so it detects accidents and forgery as surely as SHA-256
-// does. It is AES-GMAC (NIST SP 800-38D) over a chain of chunks, and takes a fifth of the time on
-// processors that have instructions for both. Cached payloads need none.
+// The MAC key never leaves the process, so the MAC detects corruption and forgery as reliably as SHA-256. It is AES-GMAC (NIST SP
+// 800-38D) over a chain of chunks, and is five times as fast as SHA-256 on processors that accelerate both. Cached payloads need
+// no MAC.
 
 // macIsFast reports whether the processor has the instructions that make the MAC worthwhile.
 var macIsFast = cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ || cpu.ARM64.HasAES && cpu.ARM64.HasPMULL
@@ -35,24 +35,23 @@ const (
 
 type mac [macSize]byte
 
-// macStore makes and remembers the MACs of this process. A nil *macStore makes none.
+// macStore computes and remembers the MACs of payloads that this process stored. A nil *macStore computes no MACs.
 type macStore struct {
 	aead   cipher.AEAD
-	number atomic.Uint64 // of the last payload that got a MAC
+	number atomic.Uint64 // serial number of the last payload that got a MAC
 
 	mu     sync.Mutex
-	byName map[string]storedMAC // by storedName; emptied when there are too many
+	byName map[string]storedMAC // keyed by storedName; cleared when it reaches maxStoredMACs
 }
 
-// storedMAC is a MAC, and the payload that it is of.
+// storedMAC is a payload's MAC, with the serial number and hash that identify the payload.
 type storedMAC struct {
 	number uint64
-	sha256 [sha256.Size]byte // of the payload
+	sha256 [sha256.Size]byte
 	mac    mac
 }
 
-// newMACStore makes a key. It returns nil where nonces must not be chosen by the
-// caller, in the strict mode of FIPS 140.
+// newMACStore returns a macStore with a random key. It returns nil in strict FIPS 140 mode, which forbids caller-chosen nonces.
 func newMACStore() *macStore {
 	var key [16]byte
 	_, _ = rand.Read(key[:]) // never fails
@@ -67,7 +66,7 @@ func newMACStore() *macStore {
 	return &macStore{aead: aead, byName: map[string]storedMAC{}}
 }
 
-// begin starts the MAC of a payload on its way in.
+// begin starts computing the MAC of an incoming payload.
 func (s *macStore) begin() *macWriter {
 	if s == nil {
 		return nil
@@ -81,7 +80,7 @@ func (s *macStore) writer(number uint64) *macWriter {
 	return &macWriter{aead: s.aead, number: number, buf: b, n: macSize}
 }
 
-// add remembers the MAC of the payload of a claim; of may be nil.
+// add remembers the MAC of c's payload. It does nothing if the writer is nil.
 func (s *macStore) add(c *Claim, of *macWriter) {
 	if s == nil || of == nil {
 		return
@@ -97,12 +96,12 @@ func (s *macStore) add(c *Claim, of *macWriter) {
 // check verifies a payload as it is read from the store.
 type check interface {
 	write(p []byte)
-	// right reports, after the last write, whether the payload is intact.
-	right() bool
+	// intact reports, after the last write, whether the payload is unchanged.
+	intact() bool
 	free()
 }
 
-// check returns the fastest check that there is for the payload of a claim.
+// check returns the fastest available check for c's payload.
 func (s *macStore) check(c *Claim) check {
 	if s != nil {
 		s.mu.Lock()
@@ -121,7 +120,7 @@ type hashCheck struct {
 }
 
 func (c *hashCheck) write(p []byte) { c.sum.Write(p) }
-func (c *hashCheck) right() bool    { return [sha256.Size]byte(c.sum.Sum(nil)) == c.want }
+func (c *hashCheck) intact() bool   { return [sha256.Size]byte(c.sum.Sum(nil)) == c.want }
 func (c *hashCheck) free()          {}
 
 type macCheck struct {
@@ -129,16 +128,16 @@ type macCheck struct {
 	want mac
 }
 
-func (c *macCheck) right() bool { return c.sum() == c.want }
+func (c *macCheck) intact() bool { return c.sum() == c.want }
 
-// macWriter computes a MAC. Each chunk's MAC covers the MAC of the chunks before it, so that no chunk can
-// be left out or moved. Each has a nonce of its own, as GMAC needs it. A nil *macWriter does nothing.
+// macWriter computes a MAC. Each chunk's MAC covers the MAC of the preceding chunks, so that no chunk can be dropped or
+// reordered. Each chunk gets its own nonce, as GMAC requires. A nil *macWriter does nothing.
 type macWriter struct {
 	aead   cipher.AEAD
 	number uint64
 	chunk  uint32
 	buf    *macBuffer
-	n      int // of buf that is in use
+	n      int // bytes of buf in use
 }
 
 // macBuffer is the MAC so far, followed by the chunk.
@@ -172,13 +171,13 @@ func (s *macWriter) endChunk() {
 	s.chunk++
 }
 
-// sum ends the payload. Nothing may be written after it.
+// sum returns the final MAC. write must not be called afterwards.
 func (s *macWriter) sum() mac {
 	s.endChunk()
 	return mac(s.buf[:macSize])
 }
 
-// free gives the buffer back.
+// free returns the buffer to the pool.
 func (s *macWriter) free() {
 	if s == nil || s.buf == nil {
 		return

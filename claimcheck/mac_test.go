@@ -36,7 +36,7 @@ func TestMACIsOfTheBytesAndNotOfTheWrites(t *testing.T) {
 	}
 }
 
-// The MAC depends on the place of each chunk, and on the payload.
+// The MAC depends on the position of each chunk, and on the payload.
 func TestMACTellsEveryChange(t *testing.T) {
 	t.Parallel()
 	s := newMACStore()
@@ -64,8 +64,7 @@ func TestMACTellsEveryChange(t *testing.T) {
 	}
 }
 
-// A payload is checked by its MAC only if that is of the same payload, and by its hash where there
-// is none.
+// A remembered MAC is used only for the payload that it was computed for. Other payloads are verified by their hash.
 func TestPayloadsWithoutAMACAreCheckedByTheirHash(t *testing.T) {
 	t.Parallel()
 	s, data := newMACStore(), []byte("payload")
@@ -81,8 +80,8 @@ func TestPayloadsWithoutAMACAreCheckedByTheirHash(t *testing.T) {
 		for _, read := range []string{"payload", "Payload"} {
 			held := s.check(c)
 			held.write([]byte(read))
-			if _, is := held.(*macCheck); is != wantMAC || held.right() != (read == "payload") {
-				t.Errorf("%s, %q: checked by a MAC: %v, right %v", c.Object, read, is, held.right())
+			if _, is := held.(*macCheck); is != wantMAC || held.intact() != (read == "payload") {
+				t.Errorf("%s, %q: checked by a MAC: %v, right %v", c.Object, read, is, held.intact())
 			}
 			held.free()
 		}

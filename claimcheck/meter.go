@@ -5,11 +5,11 @@ import (
 	"io"
 )
 
-// Meter returns a reader for Payload.Rest that counts against the quota of a namespace as it is read. Room alone is not enough
-// for data whose length is not known, or that arrives side by side. Close it once the payload is stored.
+// Meter returns a reader for Payload.Rest that charges the bytes it reads to a namespace's quota. Calling Room up front is not
+// enough for payloads of unknown length or for concurrent uploads. Close the reader once the payload is stored.
 //
-// A read fails with a QuotaError when the namespace would have more than quotas times its quota; with 0 it never does. It fails
-// with a QuotaError and ErrTooLarge when this payload alone exceeds the quota of SetQuota, since no waiting would help.
+// A read fails with a QuotaError when the namespace would exceed its quota multiplied by quotas; 0 disables this check. If the
+// payload alone exceeds the quota set by SetQuota, the error also wraps ErrTooLarge, because retrying would not help.
 func (r *Checkroom) Meter(namespace string, from io.Reader, quotas int64) io.ReadCloser {
 	return &meter{usage: &r.usage, namespace: namespace, from: from, quotas: quotas}
 }
@@ -20,7 +20,7 @@ type meter struct {
 	from      io.Reader
 	quotas    int64
 
-	// The usage's lock guards these, as a store may read in a goroutine of its own.
+	// usage.mu guards the fields below, because a store may read from another goroutine.
 	counted int64
 	err     error
 }
@@ -54,7 +54,7 @@ func (m *meter) count(n int64) error {
 	return m.err
 }
 
-// end takes the bytes back at once, so that one of two payloads gets through if only one fits.
+// end releases the counted bytes immediately, so that if only one of two concurrent payloads fits, the other can finish.
 func (m *meter) end(why error) {
 	if arriving := m.usage.arriving; m.counted > 0 {
 		if arriving[m.namespace] -= m.counted; arriving[m.namespace] == 0 {

@@ -16,16 +16,16 @@ import (
 //	renewed/<namespace>/<random>-<expiry>.<expiry>     empty: lives until then
 //	linked/<namespace>/<random>-<expiry>.<expiry>      empty: a link to it does
 //
-// <namespace> is the namespace of all channels that may refer to it, <random> is 128 bits, <expiry>
-// Unix seconds, both in hexadecimal. A renewal adds a mark and changes none, so that two processes
-// which renew at once cannot undo each other's work.
+// <namespace> is the namespace of the channels that may refer to the payload. <random> is 128 bits and <expiry> is Unix seconds,
+// both in hexadecimal. The empty objects are called markers. A renewal adds a marker and never changes one, so that concurrent
+// renewals cannot undo each other.
 const (
 	payloads = "payload/"
 	renewals = "renewed/"
 	links    = "linked/"
 
 	maxName      = 200
-	maxNamespace = 63 // RFC 1123, a label
+	maxNamespace = 63 // maximum length of an RFC 1123 label
 	randSize     = 16 // bytes
 )
 
@@ -35,7 +35,7 @@ func ValidName(name string) error {
 	if name == "" || len(name) > maxName {
 		return fmt.Errorf("%w: %d characters", ErrName, len(name))
 	}
-	start := true // of a part
+	start := true // whether the next character begins a path segment
 	for i := range len(name) {
 		c := name[i]
 		switch {
@@ -72,15 +72,15 @@ func (k key) String() string {
 }
 func (k key) payload() string { return payloads + k.String() }
 
-// mark returns the name of a mark in folder that holds until t.
-func (k key) mark(folder string, t time.Time) string {
-	return k.marks(folder) + strconv.FormatInt(wholeSeconds(t).Unix(), 16)
+// marker returns the name of the marker in folder that keeps k's payload until t.
+func (k key) marker(folder string, t time.Time) string {
+	return k.markers(folder) + strconv.FormatInt(wholeSeconds(t).Unix(), 16)
 }
 
-// marks returns the name prefix of k's marks in folder.
-func (k key) marks(folder string) string { return folder + k.String() + "." }
+// markers returns the name prefix of k's markers in folder.
+func (k key) markers(folder string) string { return folder + k.String() + "." }
 
-// wholeSeconds rounds up.
+// wholeSeconds rounds t up to a whole second.
 func wholeSeconds(t time.Time) time.Time {
 	s := t.Truncate(time.Second)
 	if s.Before(t) {
@@ -98,8 +98,8 @@ func parsePayload(name string) (key, bool) {
 	return parseKey(rest)
 }
 
-// parseMark reads the name of a mark in folder.
-func parseMark(folder, name string) (k key, until time.Time, ok bool) {
+// parseMarker parses the name of a marker in folder.
+func parseMarker(folder, name string) (k key, until time.Time, ok bool) {
 	rest, ok := strings.CutPrefix(name, folder)
 	if !ok {
 		return key{}, time.Time{}, false

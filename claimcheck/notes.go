@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// A note is a small object that is found by its name, by any process that has the store. No log can do that:
-// Kafka has no look-up by key.
+// A note is a small object that any process with access to the store can look up by name. Logs cannot serve this purpose, because
+// Kafka has no lookup by key.
 //
 //	note/<namespace>/<name>    version | name | expiry | text | key id | HMAC-SHA256
 //	global-note/<name>         the same; the sweepers of older releases leave it alone
@@ -21,16 +21,16 @@ const (
 	globalNotes = "global-note/"
 	noteVersion = 'n' // differs from formatVersion, as notes and headers are signed with the same key
 
-	// NoteTTL is how long a note can be read, unless it was given more time.
+	// NoteTTL is the default lifetime of a note.
 	NoteTTL = 24 * time.Hour
 	// maxNote limits the bytes that are read for a note. It exceeds the largest record of any backend.
 	maxNote = 128 << 20
-	// maxLastingNote is the size up to which a sweep reads a note to find out whether it was given more time.
+	// maxLastingNote is the size of the largest note that a sweep reads to check for a lifetime longer than NoteTTL.
 	maxLastingNote = 16 << 10
 )
 
-// PutNote stores text under a name for NoteTTL, and replaces a note of that name. The name is one part of a
-// ValidName. Notes count towards the quota of their namespace.
+// PutNote stores text under name for NoteTTL, replacing any note of that name. The name must satisfy ValidName and contain no
+// slash. Notes count towards the quota of their namespace.
 func (r *Checkroom) PutNote(ctx context.Context, namespace, name string, text []byte) error {
 	return r.putNote(ctx, namespace, name, text, NoteTTL)
 }
@@ -49,9 +49,9 @@ func (r *Checkroom) putNote(ctx context.Context, namespace, name string, text []
 
 func (r *Checkroom) writeNote(ctx context.Context, object string, text []byte, ttl time.Duration) (size int64, _ error) {
 	note := r.signNote(object, text, ttl)
-	rooms, end := r.begin()
+	storage, end := r.begin()
 	defer end()
-	if err := rooms.stores[rooms.current].Put(ctx, object, bytes.NewReader(note)); err != nil {
+	if err := storage.stores[storage.current].Put(ctx, object, bytes.NewReader(note)); err != nil {
 		r.notify.Failed(OpStore, err)
 		return 0, fmt.Errorf("store note: %w", err)
 	}
@@ -63,8 +63,8 @@ func (r *Checkroom) signNote(object string, text []byte, ttl time.Duration) []by
 	return r.keys.sign(forHeader, append(note, text...))
 }
 
-// Note returns the text of a note. It looks in the current store first, and then in the former ones.
-// ErrNotFound: there is none, it has expired, or we have not signed it.
+// Note returns the text of a note, trying the current store first and then the former stores. It returns ErrNotFound if the note
+// is missing, has expired, or has an invalid signature.
 func (r *Checkroom) Note(ctx context.Context, namespace, name string) ([]byte, error) {
 	object, err := noteObject(namespace, name)
 	if err != nil {
@@ -76,7 +76,7 @@ func (r *Checkroom) Note(ctx context.Context, namespace, name string) ([]byte, e
 	return r.findNote(ctx, object)
 }
 
-// DeleteNote deletes a note from all stores. A missing one is no error.
+// DeleteNote deletes a note from all stores. A missing note is not an error.
 func (r *Checkroom) DeleteNote(ctx context.Context, namespace, name string) error {
 	object, err := noteObject(namespace, name)
 	if err != nil {
@@ -92,28 +92,28 @@ func (r *Checkroom) PutGlobalNote(ctx context.Context, name string, text []byte,
 	return err
 }
 
-// GlobalNote is Note for a note of PutGlobalNote.
+// GlobalNote is like Note, for a note stored by PutGlobalNote.
 func (r *Checkroom) GlobalNote(ctx context.Context, name string) ([]byte, error) {
 	return r.findNote(ctx, globalNotes+name)
 }
 
-// DeleteGlobalNote is DeleteNote for a note of PutGlobalNote.
+// DeleteGlobalNote is like DeleteNote, for a note stored by PutGlobalNote.
 func (r *Checkroom) DeleteGlobalNote(ctx context.Context, name string) error {
 	return r.deleteNote(ctx, globalNotes+name)
 }
 
 func (r *Checkroom) deleteNote(ctx context.Context, object string) (err error) {
-	for _, s := range r.rooms.Load().stores {
+	for _, s := range r.storage.Load().stores {
 		err = errors.Join(err, s.Delete(ctx, object))
 	}
 	return err
 }
 
 func (r *Checkroom) findNote(ctx context.Context, object string) ([]byte, error) {
-	rooms := r.rooms.Load()
-	text, err := r.readNote(ctx, rooms.stores[rooms.current], object)
-	for id, former := range rooms.stores {
-		if id != rooms.current && errors.Is(err, ErrNotFound) {
+	storage := r.storage.Load()
+	text, err := r.readNote(ctx, storage.stores[storage.current], object)
+	for id, former := range storage.stores {
+		if id != storage.current && errors.Is(err, ErrNotFound) {
 			text, err = r.readNote(ctx, former, object)
 		}
 	}
@@ -145,7 +145,7 @@ func readSigned(ctx context.Context, s Store, object string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(from, maxNote))
 }
 
-// noteText returns the rest of a note behind its expiry, or ErrNotFound if that has passed.
+// noteText returns the bytes that follow a note's expiry field, or ErrNotFound if the note is malformed or has expired.
 func (r *Checkroom) noteText(object string, note []byte) ([]byte, error) {
 	if len(note) == 0 || note[0] != noteVersion {
 		return nil, ErrNotFound

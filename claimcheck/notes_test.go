@@ -28,7 +28,7 @@ func putNote(t *testing.T, r *claimcheck.Checkroom, name, text string) {
 	}
 }
 
-// wantNote expects no note for the text "".
+// wantNote checks a note's text. If want is empty, the note must not exist.
 func wantNote(t *testing.T, r *claimcheck.Checkroom, name, want string) {
 	t.Helper()
 	got, err := r.Note(t.Context(), "ns", name)

@@ -20,7 +20,7 @@ import (
 //	notice/<name>      its text
 //	notices-version    random, and replaced after each new notice, so that readers need not list the store
 //
-// Notices are not signed, so that they outlast a lost key. A client that can write to the store can as well delete them.
+// Notices are unsigned, so that they survive the loss of a key. A client that can write to the store could delete them anyway.
 const (
 	notices        = "notice/"
 	noticesVersion = "notices-version"
@@ -30,14 +30,14 @@ const (
 	noticesAtOnce = 16
 )
 
-// PutNotice stores text under a name, which is one part of a ValidName.
+// PutNotice stores text under name, which must satisfy ValidName and contain no slash.
 func (r *Checkroom) PutNotice(ctx context.Context, name string, text []byte) error {
 	if len(text) > MaxNotice {
 		return fmt.Errorf("store a notice of %d bytes: %w", len(text), ErrTooLarge)
 	}
-	rooms, end := r.begin()
+	storage, end := r.begin()
 	defer end()
-	s := rooms.stores[rooms.current]
+	s := storage.stores[storage.current]
 	err := s.Put(ctx, notices+name, bytes.NewReader(text))
 	if err == nil {
 		err = s.Put(ctx, noticesVersion, strings.NewReader(rand.Text()))
@@ -49,10 +49,10 @@ func (r *Checkroom) PutNotice(ctx context.Context, name string, text []byte) err
 	return nil
 }
 
-// Notice returns the text of a notice in any store. ErrNotFound: there is none.
+// Notice returns the text of a notice from any store, or ErrNotFound if no store has it.
 func (r *Checkroom) Notice(ctx context.Context, name string) ([]byte, error) {
 	failed := ErrNotFound
-	for _, s := range r.rooms.Load().stores {
+	for _, s := range r.storage.Load().stores {
 		text, err := readNotice(ctx, s, notices+name)
 		if err == nil {
 			return text, nil
@@ -66,7 +66,7 @@ func (r *Checkroom) Notice(ctx context.Context, name string) ([]byte, error) {
 
 // NoticesVersion returns a text that changes with each new notice. It is "" if there has never been one.
 func (r *Checkroom) NoticesVersion(ctx context.Context) (version string, failed error) {
-	stores := r.rooms.Load().stores
+	stores := r.storage.Load().stores
 	for _, id := range slices.Sorted(maps.Keys(stores)) {
 		text, err := readNotice(ctx, stores[id], noticesVersion)
 		if version += string(text); !errors.Is(err, ErrNotFound) {
@@ -76,15 +76,15 @@ func (r *Checkroom) NoticesVersion(ctx context.Context) (version string, failed 
 	return version, failed
 }
 
-// Notices returns the texts of the notices in all stores by their names, except for the known ones. With an error it
-// returns the notices that it could read.
+// Notices returns the texts of the notices in all stores, keyed by name. It skips names for which known returns true. On error it
+// still returns the notices that it could read.
 func (r *Checkroom) Notices(ctx context.Context, known func(name string) bool) (map[string][]byte, error) {
 	var mu sync.Mutex
 	all := make(map[string][]byte)
 	var reading errgroup.Group
 	reading.SetLimit(noticesAtOnce)
 	var failed error
-	for _, s := range r.rooms.Load().stores {
+	for _, s := range r.storage.Load().stores {
 		for o, err := range s.List(ctx, notices) {
 			name := strings.TrimPrefix(o.Name, notices)
 			if failed = errors.Join(failed, err); err != nil || o.Partial || known(name) {
@@ -93,7 +93,7 @@ func (r *Checkroom) Notices(ctx context.Context, known func(name string) bool) (
 			reading.Go(func() error {
 				text, err := readNotice(ctx, s, o.Name)
 				if errors.Is(err, ErrNotFound) {
-					return nil // it was removed meanwhile
+					return nil // the notice was removed after it was listed
 				}
 				if err == nil {
 					mu.Lock()
@@ -108,9 +108,9 @@ func (r *Checkroom) Notices(ctx context.Context, known func(name string) bool) (
 	return all, failed
 }
 
-// RemoveNotice deletes a notice from all stores. A missing one is no error.
+// RemoveNotice deletes a notice from all stores. A missing notice is not an error.
 func (r *Checkroom) RemoveNotice(ctx context.Context, name string) (err error) {
-	for _, s := range r.rooms.Load().stores {
+	for _, s := range r.storage.Load().stores {
 		err = errors.Join(err, s.Delete(ctx, notices+name))
 	}
 	return err

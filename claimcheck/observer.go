@@ -5,18 +5,18 @@ import "time"
 // Observer gets the events of a Checkroom, for metrics. Its methods are called by many goroutines
 // and must not block.
 type Observer interface {
-	// Stored: a payload of size bytes is in the store.
+	// Stored reports that a payload of size bytes was stored.
 	Stored(size int64, took time.Duration)
-	// Fetched: n bytes of payload were handed out; whole reports whether they were all of it, in one
-	// stream. Reads from the store and from the cache are not told apart.
+	// Fetched reports that n bytes of a payload were read, from the store or from the cache. whole is true if these bytes
+	// complete a read of the entire payload.
 	Fetched(n int64, whole bool)
-	// Reused: a payload was not stored, as it was there already.
+	// Reused reports that a payload was not stored because an equal payload already exists.
 	Reused(size int64)
-	// Deleted: a payload was deleted before its time, as nobody needs it any more.
+	// Deleted reports that a payload was deleted before its expiry because it is no longer needed.
 	Deleted(size int64)
-	// Swept: an object whose time was over was deleted.
+	// Swept reports that an expired object was deleted.
 	Swept(size int64)
-	// Failed: err came of op.
+	// Failed reports that op failed with err.
 	Failed(op Op, err error)
 }
 

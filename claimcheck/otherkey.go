@@ -5,25 +5,25 @@ import (
 	"slices"
 )
 
-// OtherKeyOwner returns the owner that a claim header states, if the header names a key that we lack. Nothing proves
-// the header, so it gives no access to its payload.
+// OtherKeyOwner returns the owner stated in a claim header that was signed with an unknown key. Such a header cannot be verified,
+// so it gives no access to its payload.
 func (r *Checkroom) OtherKeyOwner(header string) (owner string, ok bool) {
 	c, ok := r.keys.ofOtherKey(header)
 	return c.Owner, ok
 }
 
-// RenewOfOtherKey does for a header with an OtherKeyOwner what Carry does before a publish, so that the payload is still
-// there when its key is back. A forged header can only delay the sweeper.
+// RenewOfOtherKey renews, as Carry does, the payload of a header that was signed with an unknown key, so that the payload still
+// exists when the key is restored. A forged header can only delay the sweeper.
 func (r *Checkroom) RenewOfOtherKey(ctx context.Context, header string) error {
 	c, ok := r.keys.ofOtherKey(header)
-	if !ok || r.rooms.Load().stores[c.Store] == nil {
+	if !ok || r.storage.Load().stores[c.Store] == nil {
 		return nil
 	}
 	_, err := r.Carry(ctx, c, c.Owner)
 	return err
 }
 
-// ofOtherKey decodes a well-formed header whose key id is none of ours.
+// ofOtherKey decodes a well-formed header that has an unknown key id, without verifying it.
 func (k *Keys) ofOtherKey(header string) (Claim, bool) {
 	signed, err := decode(header)
 	end := len(signed) - forHeader.mac - keyIDSize

@@ -11,20 +11,19 @@ import (
 //	src --> buffer --> next
 //	          '------> hashing
 //
-// One goroutine, from newParallelHasher until stop returns; none for a short stream. When next
-// returns io.EOF all has been hashed.
+// Unless the stream is short, one goroutine runs from newParallelHasher until stop returns. When next returns io.EOF, all bytes
+// have been hashed.
 type parallelHasher struct {
 	src     io.Reader
-	rest    []byte // of the buffer
+	rest    []byte // unfilled part of the buffer
 	hash    func([]byte)
-	parts   chan []byte // nil once there are no more, or for a short stream
+	parts   chan []byte // data waiting to be hashed; nil after stop, and for a short stream
 	running sync.WaitGroup
 	ended   bool
 	excess  [1]byte
 }
 
-// maxWaitingParts may wait to be hashed: a payload of maxCachedPayload that comes in parts of
-// 64 KiB never waits.
+// maxWaitingParts is the capacity of the hashing queue. The largest cached payload fits, if it arrives in parts of 64 KiB.
 const maxWaitingParts = maxCachedPayload / chunkSize
 
 func newParallelHasher(src io.Reader, into []byte, hash func([]byte)) *parallelHasher {
@@ -43,12 +42,12 @@ func newParallelHasher(src io.Reader, into []byte, hash func([]byte)) *parallelH
 
 // next reads more data straight into the cache buffer. Once that is full, it reads into excess, to
 // detect a payload that is too long.
-func (b *parallelHasher) next(most int) ([]byte, error) {
+func (b *parallelHasher) next(maxBytes int) ([]byte, error) {
 	if b.ended {
 		b.stop()
 		return nil, io.EOF
 	}
-	into := b.rest[:min(most, len(b.rest), chunkSize)]
+	into := b.rest[:min(maxBytes, len(b.rest), chunkSize)]
 	if len(into) == 0 {
 		into = b.excess[:]
 	}

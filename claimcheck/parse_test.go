@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// What is signed is ours; still, what reads it must stand anything.
+// Only signed messages reach the parser, but it must still survive any input.
 func FuzzParseMessage(f *testing.F) {
 	c := Claim{
 		Store: "main", Owner: "ns/name", ContentType: "a/b", Size: 7, Expires: time.Unix(1_700_000_000, 0).UTC(),
@@ -50,7 +50,7 @@ func FuzzParseLink(f *testing.F) {
 			return
 		}
 		k, ok := parsePayload(c.Object)
-		if !ok || k.namespace != c.Owner || c.locates() != nil {
+		if !ok || k.namespace != c.Owner || c.validateLocation() != nil {
 			t.Fatalf("accepted %+v", c)
 		}
 		again, later, err := parseLink(appendLink(nil, &c, k, until))
@@ -63,8 +63,8 @@ func FuzzParseLink(f *testing.F) {
 func FuzzNames(f *testing.F) {
 	k := newKey("ns/name", time.Unix(1_700_000_000, 0))
 	f.Add(k.payload())
-	f.Add(k.mark(links, time.Unix(1_800_000_000, 1)))
-	f.Add(k.mark(renewals, time.Unix(0, 0)))
+	f.Add(k.marker(links, time.Unix(1_800_000_000, 1)))
+	f.Add(k.marker(renewals, time.Unix(0, 0)))
 	f.Add("payload/../x")
 	f.Add("..")
 	f.Fuzz(func(t *testing.T, name string) {
@@ -77,8 +77,8 @@ func FuzzNames(f *testing.F) {
 			t.Errorf("%q is said to be %q", name, k.payload())
 		}
 		for _, folder := range []string{renewals, links} {
-			if k, until, ok := parseMark(folder, name); ok && (k.mark(folder, until) != name || ValidName(name) != nil) {
-				t.Errorf("%q is said to be %q", name, k.mark(folder, until))
+			if k, until, ok := parseMarker(folder, name); ok && (k.marker(folder, until) != name || ValidName(name) != nil) {
+				t.Errorf("%q is said to be %q", name, k.marker(folder, until))
 			}
 		}
 	})
@@ -93,7 +93,7 @@ func TestNamesAreValidAndTheirOwn(t *testing.T) {
 			if got, ok := parsePayload(k.payload()); !ok || got != k || got.expires.Unix() != 1_700_000_001 {
 				t.Fatalf("%q is read as %+v", k.payload(), got)
 			}
-			for _, name := range []string{k.payload(), k.mark(links, k.expires), k.mark(renewals, k.expires)} {
+			for _, name := range []string{k.payload(), k.marker(links, k.expires), k.marker(renewals, k.expires)} {
 				if err := ValidName(name); err != nil || seen[name] {
 					t.Fatalf("%q: %v, seen before: %v", name, err, seen[name])
 				}

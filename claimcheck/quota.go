@@ -11,38 +11,36 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The payloads of one namespace may take as many bytes as are still free in the store, or as many
-// as SetQuota says. Ingress calls Room before it stores an event. Store itself ignores the quota,
-// because the answers of steps must get through; it stops only at the share, see share.go.
+// A namespace's quota is the value set by SetQuota, or by default the store's free space. Ingress calls Room to check it before
+// storing an event. Store itself ignores the quota, because the answers of steps must get through. It enforces only the
+// namespace's share of the store: see share.go.
 //
 //	every 5 s: is more in use than free? --no--> any number is allowed
 //	                  |yes
 //	                  v
 //	        list: bytes per namespace --> Room, which adds payloads stored since
 const (
-	// quotaInterval is how often the free space is looked at. That also happens once an eighth
-	// (quotaStep) of the free space has been used.
+	// quotaInterval is how often free space is checked. It is also checked as soon as 1/quotaStep of it has been used.
 	quotaInterval = 5 * time.Second
 	quotaStep     = 8
-	// After a listing comes a pause quotaShare times as long as the listing took, at most quotaPause.
+	// After listing the store, Watch pauses quotaShare times as long as the listing took, but no longer than quotaPause.
 	quotaShare = 20
 	quotaPause = 10 * time.Minute
-	// quotaList is how long a listing is used while nothing is stored and nobody has too much.
+	// quotaList is how long a listing is reused while nothing is stored and no namespace is over its quota.
 	quotaList = time.Minute
 )
 
-// Spacious is a Store that knows how much room there is.
+// Spacious is a Store that can report its used and free space.
 type Spacious interface {
 	// Space returns the used and the free bytes of the volume or account that holds the objects.
 	// Other data there counts as used.
 	Space(ctx context.Context) (used, free int64, err error)
 }
 
-// QuotaError says that the payloads of a namespace have used up its quota. It wraps ErrFull:
-// others go on.
+// QuotaError reports that a namespace has used up its payload quota. It wraps ErrFull. Other namespaces are not affected.
 type QuotaError struct {
 	Namespace string
-	// Used is roughly how many bytes the namespace stores, and Quota how many it may.
+	// Used is roughly how many bytes the namespace stores, and Quota is its limit in bytes.
 	Used, Quota int64
 }
 
@@ -54,40 +52,39 @@ func (e *QuotaError) Unwrap() error { return ErrFull }
 
 // usage is this process's view of the space that namespaces use.
 type usage struct {
-	wake chan struct{} // capacity 1: check at once
+	wake chan struct{} // capacity 1; makes Watch check immediately
 
 	mu       sync.Mutex
 	watched  bool
-	quota    int64            // SetQuota's
-	uses     map[string]int64 // by namespace; nil, as a rule: any number is allowed
-	arriving map[string]int64 // what the open Meters have read, by namespace
-	limit    int64            // of each
-	free     int64            // as it was seen last
-	stored   int64            // since then
-	changed  bool             // something was stored or deleted since the last list began
+	quota    int64            // the value passed to SetQuota
+	uses     map[string]int64 // bytes stored per namespace; nil while no limit applies, which is usual
+	arriving map[string]int64 // bytes read by open Meters, per namespace
+	limit    int64            // bytes allowed per namespace
+	free     int64            // free bytes at the last check
+	stored   int64            // bytes stored since the last check
+	changed  bool             // whether anything was stored or deleted since the last listing began
 	listed   time.Time
 
-	alone    func() bool      // nil: there are no shares, as the store has no size or the quota is off
-	capacity int64            // the value of written at which the store is full
-	balance  int64            // all that this process has stored, less what it has deleted
-	added    map[string]int64 // the same since the last look, by namespace
-	writing  budget.Usage     // bytes of the puts under way
+	alone    func() bool      // see Watch; nil disables shares, if the store is unbounded or the quota is off
+	capacity int64            // the store is full when written() reaches this value
+	balance  int64            // bytes stored minus bytes deleted by this process
+	added    map[string]int64 // change in balance since the last check, per namespace
+	writing  budget.Usage     // bytes of the puts in flight
 }
 
-// SetQuota says how many bytes the payloads of each namespace may have. 0: as many as are still
-// free, if the store is Spacious; negative: any number. It holds while Watch runs.
+// SetQuota limits the payload bytes of each namespace. With 0 the limit is the store's free space, if the store is Spacious. A
+// negative value means no limit. The quota is enforced while Watch runs.
 func (r *Checkroom) SetQuota(bytes int64) {
 	u := &r.usage
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.quota != bytes {
 		u.quota = bytes
-		u.again()
+		u.wakeWatcher()
 	}
 }
 
-// Room returns nil if there is room for a payload from outside; length is negative if it is not
-// known. Else it is a QuotaError.
+// Room returns a QuotaError if an incoming payload does not fit in the namespace's quota. length is negative if unknown.
 func (r *Checkroom) Room(namespace string, length int64) error {
 	u := &r.usage
 	u.mu.Lock()
@@ -133,8 +130,8 @@ func (r *Checkroom) Exceeded() (all []*QuotaError) {
 	return all
 }
 
-// Watch keeps track of how much each namespace has, until ctx ends. alone reports whether there is
-// only one namespace, which may use all space; any goroutine may call it. A second call meanwhile returns at once.
+// Watch tracks each namespace's usage until ctx ends. If Watch is already running, it returns immediately. alone reports whether
+// there is only one namespace, which may then use all the space. alone must be safe for concurrent use.
 func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	u := &r.usage
 	u.mu.Lock()
@@ -151,7 +148,7 @@ func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	}()
 	for {
 		start := time.Now()
-		if err := r.look(ctx, alone); err != nil && ctx.Err() == nil {
+		if err := r.refreshUsage(ctx, alone); err != nil && ctx.Err() == nil {
 			r.notify.Failed(OpQuota, err) // the previous result stays in force
 		}
 		if !sleep.For(ctx, min(quotaShare*time.Since(start), quotaPause)) || !pause(ctx, quotaInterval, u.wake) {
@@ -160,7 +157,7 @@ func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	}
 }
 
-// pause waits for d, or until it is woken; false: ctx has ended.
+// pause waits for d or for a signal on wake. It returns false if ctx ends first.
 func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -173,11 +170,11 @@ func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return true
 }
 
-// look measures each namespace's usage, if a namespace may be over its quota.
-func (r *Checkroom) look(ctx context.Context, alone func() bool) error {
+// refreshUsage checks the free space, and measures each namespace's usage if any may be over its quota.
+func (r *Checkroom) refreshUsage(ctx context.Context, alone func() bool) error {
 	u := &r.usage
-	rooms := r.rooms.Load()
-	store := rooms.stores[rooms.current]
+	storage := r.storage.Load()
+	store := storage.stores[storage.current]
 	u.mu.Lock()
 	limit, written := u.quota, u.written()
 	u.mu.Unlock()
@@ -189,7 +186,7 @@ func (r *Checkroom) look(ctx context.Context, alone func() bool) error {
 			return err
 		}
 	}
-	alone = sync.OnceValue(alone) // It may have to look at every channel.
+	alone = sync.OnceValue(alone) // alone is expensive: it may scan every channel
 	u.mu.Lock()
 	if u.alone = nil; limit >= 0 && free < math.MaxInt64/2 {
 		u.alone, u.capacity = alone, free+written
@@ -200,7 +197,7 @@ func (r *Checkroom) look(ctx context.Context, alone func() bool) error {
 			limit = -1
 		}
 	}
-	if limit >= 0 && !u.known(limit, free) {
+	if limit >= 0 && !u.reuseListing(limit, free) {
 		uses, err := addUp(ctx, store)
 		if err != nil {
 			return err
@@ -227,10 +224,9 @@ func addUp(ctx context.Context, s Store) (map[string]int64, error) {
 	return uses, nil
 }
 
-// known reports whether the last listing can still be used, with a new limit. If not, the caller
-// lists again. That listing may miss payloads stored meanwhile, but these set changed, so that one
-// more follows.
-func (u *usage) known(limit, free int64) bool {
+// reuseListing reports whether the last listing is still usable, and if so applies the new limit. Otherwise the caller lists the
+// store again. The new listing may miss concurrent puts, but they set u.changed, which triggers another listing.
+func (u *usage) reuseListing(limit, free int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	changed := u.changed
@@ -266,12 +262,12 @@ func (u *usage) add(namespace string, bytes int64) {
 		u.uses[namespace] = max(0, u.uses[namespace]+bytes)
 	}
 	if u.stored += bytes; u.stored > u.free/quotaStep {
-		u.again()
+		u.wakeWatcher()
 	}
 }
 
-// again wakes Watch. It is called with u.mu held.
-func (u *usage) again() {
+// wakeWatcher wakes Watch. The caller must hold u.mu.
+func (u *usage) wakeWatcher() {
 	select {
 	case u.wake <- struct{}{}:
 	default:

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// errorRecorder is a room over a folder on a disk of 16 MiB, which is looked after.
-func errorRecorder(t *testing.T, alone func() bool) *fixture {
+// watchedFixture returns a fixture whose store is on a 16 MiB disk, with Watch running.
+func watchedFixture(t *testing.T, alone func() bool) *fixture {
 	t.Helper()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=16m"); err != nil {
@@ -39,11 +39,11 @@ func errorRecorder(t *testing.T, alone func() bool) *fixture {
 	return f
 }
 
-// A namespace may have as much as is free: the next one finds room.
+// A namespace may use only as many bytes as remain free, which leaves space for the next namespace.
 func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 	t.Parallel()
-	list := make(chan struct{}, 1) // one listing, and none that overlaps with a put or a discard
-	f := errorRecorder(t, func() bool {
+	list := make(chan struct{}, 1) // allows a single listing, so that none overlaps with a put or a discard
+	f := watchedFixture(t, func() bool {
 		select {
 		case <-list:
 		case <-t.Context().Done():
@@ -63,7 +63,7 @@ func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 	if err := f.Room("team-b", mib); err != nil {
 		t.Errorf("the other namespace: %v", err)
 	}
-	f.put(t, []byte("the answer of a step")) // goes on
+	f.put(t, []byte("the answer of a step")) // the quota does not stop answers
 	for _, c := range claims[:4] {
 		if done, err := f.Discard(t.Context(), c); !done || err != nil {
 			t.Fatal(done, err)
@@ -77,7 +77,7 @@ func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 func TestPayloadsOfTheOnlyNamespaceMayUseMoreThanHalfOfTheDisk(t *testing.T) {
 	t.Parallel()
 	looked := make(chan struct{}, 100)
-	f := errorRecorder(t, func() bool { looked <- struct{}{}; return true })
+	f := watchedFixture(t, func() bool { looked <- struct{}{}; return true })
 	for range 10 {
 		f.put(t, make([]byte, mib))
 	}

@@ -9,9 +9,8 @@ import (
 	"io"
 )
 
-// OpenRanges opens a payload for reading from any offset. Each block is read as a whole and
-// checked by its hash before any byte of it is returned, so that all data is right. It takes the
-// memory of one block, and of the trailer (32 bytes per MiB). Reading needs ctx.
+// OpenRanges opens a payload for reading from any offset. Each block is read completely and verified before any of its bytes are
+// returned. The reader holds one block and the trailer (32 bytes per MiB) in memory, and uses ctx for its reads.
 func (r *Checkroom) OpenRanges(ctx context.Context, c Claim) (io.ReadSeekCloser, error) {
 	return r.openRanges(ctx, c)
 }
@@ -19,7 +18,7 @@ func (r *Checkroom) OpenRanges(ctx context.Context, c Claim) (io.ReadSeekCloser,
 func (r *Checkroom) openRanges(ctx context.Context, c Claim) (*ranged, error) {
 	s, err := r.store(c.Store)
 	if err == nil {
-		err = c.locates()
+		err = c.validateLocation()
 	}
 	var trailer []byte
 	if err == nil {
@@ -40,7 +39,7 @@ func (r *Checkroom) openRanges(ctx context.Context, c Claim) (*ranged, error) {
 	return &ranged{ctx: ctx, store: s, claim: &c, trailer: trailer, end: c.Size, notify: r.notify}, nil
 }
 
-// ranged reads block by block.
+// ranged is a seekable payload reader that loads and verifies one block at a time.
 //
 //	Seek: only at          Read: block of at at hand? --> copy
 //	                             next of body? --------> read it whole, verify, copy
@@ -50,14 +49,14 @@ type ranged struct {
 	store   Store
 	claim   *Claim
 	trailer []byte
-	end     int64 // where reading ends
+	end     int64 // offset at which reading ends
 	notify  Observer
 
-	at    int64         // of the next byte to hand out
-	block []byte        // verified; nil if none is at hand
-	start int64         // of block
-	body  io.ReadCloser // open at bodyAt
-	next  int64         // of the next byte of body
+	at    int64         // offset of the next byte that Read returns
+	block []byte        // the current verified block; nil if none is loaded
+	start int64         // offset of the current block
+	body  io.ReadCloser // the open object; nil before the first read
+	next  int64         // offset of the next byte in body
 	buf   []byte
 	err   error
 }

@@ -15,9 +15,8 @@ import (
 //	           ^                     |
 //	           '------ buffers <-----'
 //
-// Two goroutines, from newReadahead until stop returns. The chunks come in order, so the whole
-// stream is hashed when Read returns io.EOF. A stream that is known to be short is read in turn,
-// without them: waking them would take longer.
+// Two goroutines run from newReadahead until stop returns. Chunks stay in order, so the entire stream has been hashed when Read
+// returns io.EOF. A stream that is known to be short is read synchronously, which is faster than waking goroutines.
 type readahead struct {
 	src  io.Reader
 	hash func([]byte)
@@ -27,8 +26,8 @@ type readahead struct {
 	once               sync.Once
 	running            sync.WaitGroup
 
-	at   *chunk // being handed out
-	rest []byte // of it
+	at   *chunk // the chunk being consumed
+	rest []byte // unread bytes of the current chunk
 }
 
 // chunk is a part of a stream, with the error that ended the stream right after it, if any.
@@ -38,7 +37,7 @@ type chunk struct {
 	err error
 }
 
-// The buffers of one stream.
+// The size and number of buffers per stream.
 const (
 	chunkSize       = 64 << 10
 	readaheadChunks = 8
@@ -50,8 +49,7 @@ var chunks = sync.Pool{New: func() any { return new(chunk) }}
 // than a tenth of a millisecond.
 const shortStream = 128 << 10
 
-// newReadahead begins to read. hash is told all bytes, in order. length is how many
-// are expected, negative if that is not known.
+// newReadahead starts reading src, and passes all bytes to hash in order. length is the expected size, or negative if unknown.
 func newReadahead(src io.Reader, length int64, hash func([]byte)) *readahead {
 	if length >= 0 && length <= shortStream {
 		return &readahead{src: src, hash: hash}
@@ -61,7 +59,7 @@ func newReadahead(src io.Reader, length int64, hash func([]byte)) *readahead {
 		free: make(chan *chunk, readaheadChunks), read: make(chan *chunk, readaheadChunks), hashed: make(chan *chunk, readaheadChunks),
 	}
 	for range readaheadChunks {
-		a.free <- nil // the chunk is made when it is needed
+		a.free <- nil // chunks are allocated lazily
 	}
 	a.running.Go(a.reading)
 	a.running.Go(a.hashing)
@@ -120,7 +118,7 @@ func (a *readahead) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// load has something to hand out, or returns why not.
+// load waits until a.rest has data, or returns the error that ended the stream.
 func (a *readahead) load() error {
 	for len(a.rest) == 0 {
 		if a.at != nil {
@@ -139,25 +137,25 @@ func (a *readahead) load() error {
 	return nil
 }
 
-// next hands out up to most of it where it is, until the next call.
-func (a *readahead) next(most int) ([]byte, error) {
+// next returns up to maxBytes bytes without copying them. They are valid until the next call.
+func (a *readahead) next(maxBytes int) ([]byte, error) {
 	if a.end == nil {
 		if a.at == nil {
 			a.at, _ = chunks.Get().(*chunk)
 		}
-		n, err := a.Read(a.at.buf[:min(most, chunkSize)])
+		n, err := a.Read(a.at.buf[:min(maxBytes, chunkSize)])
 		return a.at.buf[:n], err
 	}
 	if err := a.load(); err != nil {
 		return nil, err
 	}
-	p := a.rest[:min(most, len(a.rest))]
+	p := a.rest[:min(maxBytes, len(a.rest))]
 	a.rest = a.rest[len(p):]
 	return p, nil
 }
 
-// stop ends it, and returns when src is not read any more: a Read of src that is under
-// way must end by itself. Afterwards nothing more is handed out.
+// stop ends the goroutines and frees the buffers. It cannot interrupt a Read of src that is in progress, and waits for it. No
+// more data is returned afterwards.
 func (a *readahead) stop() {
 	if a.end == nil {
 		if a.at != nil {

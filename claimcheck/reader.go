@@ -7,10 +7,9 @@ import (
 	"io"
 )
 
-// Open streams a payload. The data is not verified until the end: the last bytes are withheld until
-// the whole payload was checked, by its SHA-256 or a MAC of this process, so that a corrupted
-// payload never comes out complete. It ends in ErrCorrupt instead, also when the object is shorter
-// than it was. ErrNotFound comes from Open.
+// Open streams a payload. The reader withholds the last bytes until it has verified the entire payload, by SHA-256 or by this
+// process's MAC. A corrupted or truncated payload therefore ends in ErrCorrupt, and is never returned completely. If the payload
+// is missing, Open itself returns ErrNotFound.
 //
 // A cached payload comes from memory, and needs no check.
 //
@@ -37,7 +36,7 @@ func (r *Checkroom) Open(ctx context.Context, c Claim) (io.ReadCloser, error) {
 	}
 	held := r.macs.check(&c)
 	return &stream{
-		room: r, claim: c, cancel: cancel, body: body, held: held, left: c.Size,
+		checkroom: r, claim: c, cancel: cancel, body: body, held: held, left: c.Size,
 		from: newReadahead(body, c.Size, held.write),
 	}, nil
 }
@@ -53,25 +52,24 @@ func (r *Checkroom) Hold(c Claim) (data []byte, release func()) {
 	return p.data, p.release
 }
 
-// withheld is how much of a stream is kept back until all of it is known to be
-// right.
+// withheld is how many bytes at the end of a stream are held back until the entire payload has been verified.
 const withheld = 32 << 10
 
-// stream is a payload as a whole.
+// stream reads and verifies a payload from start to end.
 //
 //	store --> | handed out as it comes, hashed | withheld: read whole, hashed, then handed out |
 //	          '------------ left > withheld ---'----------------- left == 0 -------------------'
 type stream struct {
-	room   *Checkroom
-	claim  Claim
-	cancel context.CancelFunc // ends a read of body
-	body   io.ReadCloser
-	from   *readahead // reads body
-	held   check
-	left   int64 // not read yet
-	rest   []byte
-	done   bool // rest may be handed out
-	err    error
+	checkroom *Checkroom
+	claim     Claim
+	cancel    context.CancelFunc // interrupts a read of body
+	body      io.ReadCloser
+	from      *readahead // reads body
+	held      check
+	left      int64 // payload bytes not read yet
+	rest      []byte
+	done      bool // whether the payload is verified, so that rest may be returned
+	err       error
 }
 
 func (s *stream) Read(p []byte) (int, error) {
@@ -89,7 +87,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// last has the rest to hand out, once all of it is known to be right.
+// last reads the withheld bytes into s.rest and verifies the payload, once. It returns io.EOF when s.rest is used up.
 func (s *stream) last() error {
 	if !s.done {
 		if s.err = s.finish(); s.err != nil {
@@ -103,14 +101,14 @@ func (s *stream) last() error {
 }
 
 // Next implements Chunked.
-func (s *stream) Next(most int) ([]byte, error) {
+func (s *stream) Next(maxBytes int) ([]byte, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
 	if s.left > withheld {
-		p, err := s.from.next(int(min(int64(most), s.left-withheld)))
+		p, err := s.from.next(int(min(int64(maxBytes), s.left-withheld)))
 		s.left -= int64(len(p))
-		s.room.notify.Fetched(int64(len(p)), false)
+		s.checkroom.notify.Fetched(int64(len(p)), false)
 		if err != nil && len(p) == 0 {
 			s.err = s.fail(err)
 			return nil, s.err
@@ -120,7 +118,7 @@ func (s *stream) Next(most int) ([]byte, error) {
 	if err := s.last(); err != nil {
 		return nil, err
 	}
-	p := s.rest[:min(most, len(s.rest))]
+	p := s.rest[:min(maxBytes, len(s.rest))]
 	s.rest = s.rest[len(p):]
 	return p, nil
 }
@@ -131,7 +129,7 @@ func (s *stream) early(p []byte) (int, error) {
 	}
 	n, err := s.from.Read(p)
 	s.left -= int64(n)
-	s.room.notify.Fetched(int64(n), false)
+	s.checkroom.notify.Fetched(int64(n), false)
 	if err != nil {
 		s.err = s.fail(err)
 		return n, s.err
@@ -150,17 +148,17 @@ func (s *stream) finish() error {
 	} else if err != nil && !errors.Is(err, io.EOF) {
 		return s.fail(err)
 	}
-	if !s.held.right() {
+	if !s.held.intact() {
 		return s.fail(fmt.Errorf("%w: it is not what was hashed", ErrCorrupt))
 	}
 	s.left, s.rest, s.done = 0, last, true
-	s.room.notify.Fetched(int64(len(last)), true)
+	s.checkroom.notify.Fetched(int64(len(last)), true)
 	return nil
 }
 
 func (s *stream) fail(err error) error {
 	err = short(err)
-	s.room.notify.Failed(OpFetch, err)
+	s.checkroom.notify.Failed(OpFetch, err)
 	return fmt.Errorf("read payload of %s: %w", s.claim.Owner, err)
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// corruptions are what may happen to an object; size is that of its payload.
+// corruptions returns functions that each damage an object in a different way. size is the payload's size.
 func corruptions(size int) map[string]func([]byte) []byte {
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte {
@@ -31,7 +31,7 @@ func corruptions(size int) map[string]func([]byte) []byte {
 	}
 }
 
-// The process that stored a payload checks it by its own MAC, others by the claim's hash.
+// The process that stored a payload verifies it with its own MAC. Other processes use the claim's hash.
 func TestCorruptedBytesAreNeverDeliveredWhole(t *testing.T) {
 	t.Parallel()
 	for _, own := range []bool{true, false} {
@@ -135,7 +135,7 @@ func TestRangesYieldWhatIsThere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if size <= mib { // reads byte by byte
+		if size <= mib { // iotest.TestReader reads in tiny pieces, so skip large payloads
 			if err := iotest.TestReader(r, data); err != nil {
 				t.Errorf("%d bytes: %v", size, err)
 			}

@@ -8,13 +8,11 @@ import (
 	"time"
 )
 
-// Carry makes a claim for a record of another channel that refers to the same
-// object, and renews it when less than half of its time remains: call it before
-// each publish of a record with a claim, also to the same channel. The record
-// that the claim comes from must not be settled before that publish is durable.
+// Carry returns a claim to the same object for a record of the channel owner. It renews the payload if less than half of its TTL
+// remains. Call Carry before every publish of a record with a claim, even to the same channel. Do not ack the original record
+// until that publish is durable.
 //
-// Channels of different namespaces do not share objects: ErrOwner means that the
-// payload must be stored anew.
+// Channels in different namespaces do not share objects. Carry then returns ErrOwner, and the payload must be stored again.
 func (r *Checkroom) Carry(ctx context.Context, c Claim, owner string) (Claim, error) {
 	c, err := r.carry(ctx, c, owner)
 	if err != nil {
@@ -40,7 +38,7 @@ func (r *Checkroom) carry(ctx context.Context, c Claim, owner string) (Claim, er
 		return c, nil
 	}
 	until := wholeSeconds(now.Add(r.ttl))
-	if err := r.mark(ctx, &c, renewals, until); err != nil {
+	if err := r.putMarker(ctx, &c, renewals, until); err != nil {
 		return Claim{}, err
 	}
 	c.Expires = until
@@ -53,20 +51,20 @@ func sameNamespace(a, b string) bool {
 	return na == nb
 }
 
-// mark keeps a claim's object until then.
-func (r *Checkroom) mark(ctx context.Context, c *Claim, folder string, until time.Time) error {
+// putMarker writes an empty marker object that keeps c's payload from being swept before the given time.
+func (r *Checkroom) putMarker(ctx context.Context, c *Claim, folder string, until time.Time) error {
 	s, err := r.store(c.Store)
 	if err != nil {
 		return err
 	}
 	k, _ := parsePayload(c.Object)
-	return s.Put(ctx, k.mark(folder, until), strings.NewReader(""))
+	return s.Put(ctx, k.marker(folder, until), strings.NewReader(""))
 }
 
-// Discard deletes a payload before it expires, and reports whether it did: it does not while a
-// link to it may be valid. It is for payloads that nobody else can refer to: handed over by value
-// to the only group of the log, not carried to another record and not dead-lettered. Call it after
-// the record is settled: a crash in between leaves an object that is swept later.
+// Discard deletes a payload before it expires, unless a link to it may still be valid. It reports whether it deleted the payload.
+// Use it only if nothing else can refer to the payload: it was delivered by value to the log's only group, and was neither
+// carried to another record nor dead-lettered. Call Discard after acking the record, so that a crash in between only leaves an
+// object to be swept.
 func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	done, err := r.discard(ctx, &c)
 	if err != nil {
@@ -79,15 +77,15 @@ func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	return done, nil
 }
 
-// Erase deletes a payload of a namespace at once, even if links to it are valid. store and object are those of its Claim. It reports
-// whether the payload is gone, which it cannot tell of a store that is no longer configured.
+// Erase deletes a payload immediately, even if links to it are valid. store and object come from the payload's Claim. Erase
+// reports whether the payload is known to be gone, so it returns false if the store is no longer configured.
 func (r *Checkroom) Erase(ctx context.Context, namespace, store, object string) (bool, error) {
 	s, unknown := r.store(store)
 	if k, valid := parsePayload(object); unknown != nil || !valid || k.namespace != namespace {
 		return false, nil
 	}
 	r.cache.delete(store, object)
-	if err := s.Delete(ctx, object); err != nil { // its marks expire by themselves
+	if err := s.Delete(ctx, object); err != nil { // the payload's markers are left to expire
 		r.notify.Failed(OpDelete, err)
 		return false, fmt.Errorf("erase payload of %s: %w", namespace, err)
 	}
@@ -103,26 +101,26 @@ func (r *Checkroom) discard(ctx context.Context, c *Claim) (bool, error) {
 		return false, err
 	}
 	k, _ := parsePayload(c.Object)
-	for o, err := range s.List(ctx, k.marks(links)) {
+	for o, err := range s.List(ctx, k.markers(links)) {
 		if err != nil {
 			return false, err
 		}
-		if _, until, ok := parseMark(links, o.Name); ok && !r.over(until) {
+		if _, until, ok := parseMarker(links, o.Name); ok && !r.over(until) {
 			return false, nil
 		}
 	}
-	// Delete the payload first: if we die here, only marks remain, and they expire.
+	// Delete the payload first: if we die here, only markers remain, and they expire.
 	r.cache.delete(c.Store, c.Object)
 	if err := s.Delete(ctx, c.Object); err != nil {
 		return false, err
 	}
 	r.usage.add(k.namespace, -c.Size)
 	if c.Expires.Equal(k.expires) {
-		return true, nil // never renewed
+		return true, nil // the payload was never renewed, so it has no renewal markers
 	}
-	for o, err := range s.List(ctx, k.marks(renewals)) {
+	for o, err := range s.List(ctx, k.markers(renewals)) {
 		if err != nil {
-			return true, nil // the payload is gone, and marks expire by themselves
+			return true, nil // the payload is gone, and its markers will expire
 		}
 		_ = s.Delete(ctx, o.Name)
 	}
@@ -132,11 +130,10 @@ func (r *Checkroom) discard(ctx context.Context, c *Claim) (bool, error) {
 // over reports whether t has passed on the clocks of all processes, which may differ by the slack.
 func (r *Checkroom) over(t time.Time) bool { return r.now().After(t.Add(r.slack)) }
 
-// recent remembers the marks that were made lately, so that many links to one payload make one
-// mark. It forgets all of them when it is full.
+// recent remembers recently written markers, so that many links to one payload write only one marker. It is cleared when full.
 type recent struct {
-	mu    sync.Mutex
-	marks map[string]struct{}
+	mu      sync.Mutex
+	markers map[string]struct{}
 }
 
 const maxRecent = 8192
@@ -144,15 +141,15 @@ const maxRecent = 8192
 func (m *recent) has(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_, ok := m.marks[name]
+	_, ok := m.markers[name]
 	return ok
 }
 
 func (m *recent) add(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.marks == nil || len(m.marks) >= maxRecent {
-		m.marks = map[string]struct{}{}
+	if m.markers == nil || len(m.markers) >= maxRecent {
+		m.markers = map[string]struct{}{}
 	}
-	m.marks[name] = struct{}{}
+	m.markers[name] = struct{}{}
 }

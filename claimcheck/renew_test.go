@@ -38,7 +38,7 @@ func TestAClaimIsRenewedWhenLessThanHalfOfItsTimeRemains(t *testing.T) {
 	if left := next.Expires.Sub(f.clock.now()); left < ttl || next.Object != c.Object || f.store.puts != 2 {
 		t.Errorf("with less: got %+v after %d puts", next, f.store.puts)
 	}
-	// It lives that long, without any record.
+	// The payload survives until its renewed expiry, even though no record refers to it.
 	f.clock.add(ttl)
 	f.sweep(t)
 	wantPayload(t, f.Checkroom, next, data)
@@ -64,7 +64,7 @@ func TestTwoProcessesThatRenewDoNotUndoEachOther(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := short.Carry(t.Context(), c, owner); err != nil { // later, and for less
+	if _, err := short.Carry(t.Context(), c, owner); err != nil { // a later renewal with a shorter TTL
 		t.Fatal(err)
 	}
 	f.clock.add(ttl - time.Minute)
@@ -107,7 +107,7 @@ func TestAValidLinkProtectsItsPayload(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
 	c := s.put(t, []byte("x"))
-	path := s.link(t, c, 3*ttl) // longer than the claim lives
+	path := s.link(t, c, 3*ttl) // the link outlives the claim
 	for range 3 {
 		if done, err := s.Discard(t.Context(), c); done || err != nil {
 			t.Fatalf("discard: got %v, %v, want it kept", done, err)
@@ -128,7 +128,7 @@ func TestTheSweeperTakesOnlyWhatNobodyNeeds(t *testing.T) {
 	f := newFixture(t)
 	orphan, renewed := f.put(t, []byte("orphan")), f.put(t, []byte("renewed"))
 	stuck := f.putFor(t, "team-b/pics", []byte("stuck"))
-	// What somebody else keeps there, under names that look almost like ours.
+	// These unrelated objects have names that closely resemble ours.
 	foreign := []string{"other/file", "payload/x", orphan.Object + "0x", "renewed/x.1", "linked/" + strings.Repeat("0", 20) + "/y.1"}
 	for _, name := range foreign {
 		if err := f.store.Put(t.Context(), name, strings.NewReader("")); err != nil {
@@ -143,7 +143,7 @@ func TestTheSweeperTakesOnlyWhatNobodyNeeds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.clock.add(slack) // a clock that is late still sees them
+	f.clock.add(slack) // a process with a slow clock may still need the payloads
 	f.sweep(t)
 	wantPayload(t, f.Checkroom, orphan, []byte("orphan"))
 	f.clock.add(2 * time.Second)
@@ -179,7 +179,7 @@ func TestNothingIsSweptWhenTheOldestRecordIsNotKnown(t *testing.T) {
 	}
 }
 
-// What it was renewed for is over, and the record that it was renewed for is stuck.
+// The renewal has expired, but the record for which the payload was renewed is still unacked.
 func TestAStuckRecordKeepsItsPayloadHoweverLong(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -218,13 +218,12 @@ func TestANamespaceThatIsNotKnownDoesNotKeepTheOthers(t *testing.T) {
 	}
 }
 
-// The engine moves a record while the logs are asked: the sweeper sees neither the
-// old one nor the new one.
+// The engine moves an event while the sweeper queries the logs, so the sweeper sees neither the old record nor the new one.
 func TestAClaimCarriedForwardDuringASweepSurvives(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	c := f.put(t, []byte("x"))
-	f.clock.add(2 * ttl) // long stuck
+	f.clock.add(2 * ttl) // the record has been stuck for a long time
 	moving := func(context.Context, string) (time.Time, error) {
 		if _, err := f.Carry(t.Context(), c, "team-a/next"); err != nil {
 			t.Error(err)
@@ -240,7 +239,7 @@ func TestAClaimCarriedForwardDuringASweepSurvives(t *testing.T) {
 func TestManyPayloadsAreSweptInParts(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	const n = 10_000 // more than one part
+	const n = 10_000 // more than one sweep batch
 	var live []claimcheck.Claim
 	for i := range n {
 		c := f.putFor(t, fmt.Sprintf("ns-%d/c", i%10), nil)
@@ -346,8 +345,7 @@ func TestWhatIsConfiguredIsChecked(t *testing.T) {
 	}
 }
 
-// A payload is on its way when the store changes: the former one must not be taken
-// for empty, closed and forgotten before the payload is there.
+// The store is switched during an upload. The old store must not be reported as empty, or it could be closed too early.
 func TestAStoreThatAPayloadIsOnItsWayToIsNotEmpty(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// A step that only looks at a payload and passes it on answers with data that is stored already. To
-// notice that without storing the answer, it is compared with the block hashes of the step's input:
+// A step that passes its input on unchanged answers with data that is already stored. To detect this without storing the answer,
+// Store compares the answer with the block hashes of the step's input:
 //
 //	answer --> block by block --> all equal --------------------> the claim we have, renewed
 //	                          '-> first that differs, the kth --> put( object[0,k), that block, the rest )
@@ -36,16 +36,16 @@ func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (sam
 	}
 	s, err := r.store(c.Store)
 	if err != nil {
-		return false, &resumed{Reader: src}, nil // it is stored anew then
+		return false, &resumed{Reader: src}, nil // no comparison is possible, so store a new copy
 	}
 	trailer, err := readTrailer(ctx, s, c)
 	if err != nil {
-		return false, &resumed{Reader: src}, nil // as above
+		return false, &resumed{Reader: src}, nil // no comparison is possible, so store a new copy
 	}
 	block := make([]byte, BlockSize)
 	for at := int64(0); ; at += BlockSize {
 		n, err := io.ReadFull(src, block)
-		end := errors.Is(err, io.EOF) || err == io.ErrUnexpectedEOF // io.ReadFull returns it as it is
+		end := errors.Is(err, io.EOF) || err == io.ErrUnexpectedEOF // io.ReadFull returns io.ErrUnexpectedEOF unwrapped
 		if err != nil && !end {
 			return false, nil, err
 		}
@@ -64,11 +64,10 @@ func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (sam
 	}
 }
 
-// comparable reports whether a claim may be used again for a payload: the answer
-// must be of the same length and type, and stay in its namespace.
+// comparable reports whether p.Same could be reused for p. Length, content type and namespace must match.
 func (r *Checkroom) comparable(p *Payload) bool {
 	c := p.Same
-	return c.validate() == nil && c.Store == r.rooms.Load().current && c.ContentType == p.ContentType &&
+	return c.validate() == nil && c.Store == r.storage.Load().current && c.ContentType == p.ContentType &&
 		(p.Length < 0 || p.Length == c.Size) && (p.Limit <= 0 || c.Size <= p.Limit) &&
 		sameNamespace(c.Owner, p.Owner)
 }
@@ -82,7 +81,7 @@ func (r *Checkroom) reuse(ctx context.Context, p *Payload) (Claim, error) {
 	return c, nil
 }
 
-// resumed yields a payload from its beginning, although a part of it was read to compare it.
+// resumed yields a payload from its beginning after a comparison has already consumed part of it.
 type resumed struct {
 	io.Reader
 	closer func() error

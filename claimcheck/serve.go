@@ -81,7 +81,7 @@ func head(h http.Header, c *Claim) {
 	h.Set("Content-Type", contentType)
 	h.Set("Etag", `"`+hashOf(c)+`"`)
 	h.Set("Cache-Control", "private, no-store")
-	// Anybody may have made the payload, and it comes from our address: no browser may run it.
+	// The payload is untrusted but served from our origin, so browsers must not execute it.
 	h.Set("Content-Security-Policy", "sandbox; default-src 'none'")
 	h.Set("X-Content-Type-Options", "nosniff")
 }

@@ -1,12 +1,13 @@
 package claimcheck
 
-// The quota stops only what comes from outside. The share stops every payload: a namespace may have three quarters of the room
-// that the others leave, and then the store is full for that namespace alone. Notes are exempt, as runs need them to end.
+// The quota limits only payloads from outside, while the share limits all payloads. A namespace's share is three quarters of the
+// space that other namespaces do not use. Beyond that, the store is full for this namespace only. Notes are exempt, because runs
+// need them in order to finish.
 
-// shareLeft returns how many bytes a namespace may add. It is called with u.mu held, and means nothing while u.alone is nil.
+// shareLeft returns how many bytes a namespace may add. The caller must hold u.mu. The result is meaningless if u.alone is nil.
 func (u *usage) shareLeft(namespace string) (left, held int64) {
 	held = u.uses[namespace]
-	if u.uses == nil { // Half of the store was free at the last look, so it is enough to count from there.
+	if u.uses == nil { // Half of the store was free at the last check, so counting the bytes added since then is enough.
 		held = max(0, u.added[namespace])
 	}
 	held += u.writing.Of(namespace)
@@ -14,10 +15,10 @@ func (u *usage) shareLeft(namespace string) (left, held int64) {
 	return free - free/4 - held/4, held
 }
 
-// written returns the bytes that this process has added to the store, including those of puts under way.
+// written returns the bytes that this process has added to the store, including puts in flight.
 func (u *usage) written() int64 { return u.balance + u.writing.Total() }
 
-// FreeFor is Free within the share of a namespace.
+// FreeFor is like Free, but returns the bytes left in a namespace's share of the store.
 func (r *Checkroom) FreeFor(namespace string) int64 {
 	u := &r.usage
 	u.mu.Lock()
@@ -34,11 +35,11 @@ func (r *Checkroom) FreeFor(namespace string) int64 {
 type charge struct {
 	usage     *usage
 	namespace string
-	bytes     int64 // guarded by usage.mu, as is ended
-	ended     bool  // a store may still read after its Put has returned
+	bytes     int64 // usage.mu guards bytes and ended
+	ended     bool  // stops the counting, since a store may still read after its Put has returned
 }
 
-// add counts n bytes. It returns a QuotaError unless they fit, together with those that are known to follow.
+// add charges n bytes. It returns a QuotaError if they and the bytes known to follow do not fit in the namespace's share.
 func (c *charge) add(n, following int64) error {
 	u := c.usage
 	u.mu.Lock()
@@ -49,13 +50,13 @@ func (c *charge) add(n, following int64) error {
 	left, held := u.shareLeft(c.namespace)
 	alone := u.alone
 	if alone != nil && u.capacity-u.written() < u.free-u.free/quotaStep {
-		u.again()
+		u.wakeWatcher()
 	}
 	u.mu.Unlock()
 	if alone == nil || following <= left || alone() {
 		return nil
 	}
-	c.end() // at once, so that one of two payloads gets through if only one fits
+	c.end() // release the bytes now, so that a concurrent payload can still fit
 	return &QuotaError{Namespace: c.namespace, Used: held + following, Quota: max(0, held+left)}
 }
 

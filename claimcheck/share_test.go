@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// sized is a store that says it has room for 1,000,000 bytes. As on a disk, a put takes room while it is under way.
+// sized is a store that reports a capacity of 1,000,000 bytes. As on a disk, a put uses space while it is in flight.
 type sized struct {
 	claimcheck.Store
 	used atomic.Int64

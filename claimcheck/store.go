@@ -10,18 +10,18 @@ import (
 
 // The errors of a Store and of the code built on it. They are wrapped: use errors.Is.
 var (
-	// ErrNotFound: there is no such object, or it is no longer there. Callers make final answers of it, so a
-	// store that cannot be sure says ErrUnavailable.
+	// ErrNotFound means that the object does not exist. Callers treat this as final, so a store that is not sure must return
+	// ErrUnavailable instead.
 	ErrNotFound = errors.New("payload not found")
-	// ErrUnavailable: the store cannot be reached, or refuses. Try again later.
+	// ErrUnavailable means that the store is unreachable or refuses the request. Try again later.
 	ErrUnavailable = errors.New("payload store unavailable")
-	// ErrFull: the store has no room. Try again when it has been given some.
+	// ErrFull means that the store is out of space. Try again when space is available.
 	ErrFull = errors.New("payload store full")
-	// ErrTooLarge: the payload is larger than its limit.
+	// ErrTooLarge means that the payload exceeds its size limit.
 	ErrTooLarge = errors.New("payload too large")
-	// ErrCorrupt: the stored data differs from the data that was put.
+	// ErrCorrupt means that the stored data differs from the data that was put.
 	ErrCorrupt = errors.New("stored payload corrupted")
-	// ErrName: not a name for an object, see ValidName.
+	// ErrName means that an object name is invalid. See ValidName.
 	ErrName = errors.New("invalid object name")
 )
 
@@ -30,16 +30,16 @@ type Object struct {
 	Name     string
 	Size     int64
 	Modified time.Time
-	// Partial marks the leftovers of a killed Put. They cannot be opened, but Delete takes their name.
+	// Partial is true for the leftovers of an interrupted Put. They cannot be opened, but can be deleted by Name.
 	Partial bool
 }
 
 // Chunked is a reader whose bytes are in memory, so they can be written without a copy. The reader
 // passed to Store.Put and the reader that Checkroom.Open returns may implement it.
 type Chunked interface {
-	// Next returns the next 1 to most bytes. They are valid until the next call of any method. It
-	// returns the same errors as Read, and no bytes with an error.
-	Next(most int) ([]byte, error)
+	// Next returns between 1 and maxBytes bytes, which are valid until the next call of any method. It returns the same errors as
+	// Read, but never both bytes and an error.
+	Next(maxBytes int) ([]byte, error)
 }
 
 // Buffering is a Store whose Put needs enough memory to count against a budget.
@@ -55,31 +55,29 @@ type Buffering interface {
 // All methods may be called by many goroutines at once. They use memory that does not grow with the
 // size of an object. They do not retry for long: the caller knows how long the event can wait.
 //
-// Errors of the store itself are ErrNotFound, ErrUnavailable or ErrFull, with
-// the cause wrapped; errors of a reader that was handed in, and of a context that
-// ended, are handed back as they are.
+// A store's own errors wrap ErrNotFound, ErrUnavailable or ErrFull, and the cause. Errors from the caller's reader or context are
+// returned unchanged.
 type Store interface {
-	// Put stores the content of r. The object is there, whole, when Put returns nil, and not before; if r
-	// fails, or ctx ends, nothing is left of it. An existing object of that name is replaced atomically:
-	// it is never missing meanwhile, though a reader of the old bytes may get ErrUnavailable. If the store's last answer is
-	// lost, the whole object may be there after an error.
+	// Put stores the content of r. The object becomes visible only when it is complete. If r fails or ctx ends, nothing is left
+	// behind. An existing object is replaced atomically: it is never missing, though a reader of the old bytes may get
+	// ErrUnavailable. If the store's final response is lost, the complete object may exist despite an error.
 	//
-	// Put looks at ctx between two reads: a read from r must end by itself.
+	// Put checks ctx only between reads, so it cannot interrupt a blocked read from r.
 	Put(ctx context.Context, name string, r io.Reader) error
 
-	// Open reads length bytes from offset on, or all from there if length is negative. A range beyond
-	// the end of the object is cut short. ErrNotFound comes from Open; other faults may come while
-	// reading. The reader must be closed, and is of no use when ctx has ended.
+	// Open reads length bytes starting at offset, or up to the end if length is negative. A range that extends past the end is
+	// truncated. Open itself returns ErrNotFound; other errors may also occur while reading. The reader must be closed, and
+	// cannot be used after ctx ends.
 	Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error)
 
-	// Delete removes an object. A missing one is no error.
+	// Delete removes an object. A missing object is not an error.
 	Delete(ctx context.Context, name string) error
 
-	// List yields the objects whose names begin with prefix, in no order, and the leftovers of interrupted
-	// Puts of such names. (If a store's leftovers have no name, it lists them only for an empty prefix.)
-	// Objects put or deleted meanwhile may be in it or not. After an error nothing more is yielded.
+	// List yields, in any order, the objects whose names begin with prefix, including leftovers of interrupted Puts. Leftovers
+	// without a name are listed only for an empty prefix. Objects that are put or deleted during the listing may or may not
+	// appear. The sequence ends after an error.
 	List(ctx context.Context, prefix string) iter.Seq2[Object, error]
 
-	// Close ends the use of the store, and the goroutines that served it.
+	// Close closes the store and stops its goroutines.
 	Close() error
 }

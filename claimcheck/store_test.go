@@ -199,7 +199,7 @@ func TestACorruptedOriginalDoesNotSpoilAnAnswer(t *testing.T) {
 		b[5] ^= 1
 		return b
 	})
-	// The first two blocks would be read back from what is corrupted.
+	// The first two blocks match, so Store would copy them from the corrupted object.
 	data := append(bytes.Clone(old[:2*mib]), "and now for something else"...)
 	_, err := f.Store(t.Context(), claimcheck.Payload{
 		Owner: owner, ContentType: "image/png", Length: -1, Rest: onlyReader(data), Same: &c,
@@ -233,8 +233,7 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// It would be over when it has come, or nearly so: a sweeper could delete it before
-// its record is published.
+// A very slow upload would be close to expiry when it finishes, so a sweeper could delete it before its record is published.
 func TestAPayloadThatComesForTooLongIsRefused(t *testing.T) {
 	t.Parallel()
 	for took, want := range map[time.Duration]error{ttl/2 - time.Second: nil, ttl/2 + 2*time.Second: claimcheck.ErrSlow} {
@@ -255,7 +254,7 @@ func TestAPayloadThatComesForTooLongIsRefused(t *testing.T) {
 	}
 }
 
-// What a store says that a Put takes is added to what a stream does.
+// Memory adds the store's PutMemory to the size of the stream's own buffers.
 func TestTheMemoryOfAnUploadIsThatOfItsStoreToo(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -8,54 +8,50 @@ import (
 	"time"
 )
 
-// Oldest tells when the oldest record of any channel of a namespace was stored that
-// some group has yet to settle; zero if there is none. An error means that it cannot
-// tell, and then nothing of that namespace is swept.
+// Oldest returns when the oldest unacked record of a namespace was stored, across all its channels and groups, or the zero time
+// if there is none. If it returns an error, no payload of that namespace is swept.
 type Oldest func(ctx context.Context, namespace string) (time.Time, error)
 
 // Swept counts the objects that a sweep deleted.
 type Swept struct {
 	Payloads int
-	Bytes    int64 // of payloads, with their trailers
-	Marks    int   // of renewals and links whose time was over
-	Partials int   // left by puts that were killed
+	Bytes    int64 // total size of the payloads, including trailers
+	Marks    int   // expired renewal and link markers
+	Partials int   // leftovers of interrupted puts
 }
 
 const (
 	// sweepBatch is how many payloads a sweep holds in memory at a time.
 	sweepBatch = 8192
-	// partialAge is how long an unfinished put may have been silent (S3: may have
-	// begun ago) before it counts as killed.
+	// partialAge is how long after its last write (on S3, after its start) an unfinished put counts as abandoned.
 	partialAge = 24 * time.Hour
 )
 
-// Sweep deletes the payloads whose time is over, to which neither an unsettled record
-// nor a valid link refers, from all stores. No log is read for it:
+// Sweep deletes, from all stores, the expired payloads that no unacked record or valid link refers to. It reads no log:
 //
 //	put, or renewed         published at the latest     expires
 //	-----|----------------------------|--------------------|-------> time
 //	     '-- at least half of its time remains: else it --'
 //	         is renewed first, see Carry
 //
-// So every record that refers to a payload was stored before the payload expired. If all unsettled
-// records of its namespace were stored later, nothing refers to it. A stuck record keeps the
-// payloads that expired after it was stored, in its own namespace only.
+// Every record that refers to a payload was thus stored before the payload expired. If all unacked records of the namespace were
+// stored later, none refers to the payload. A stuck record keeps alive the payloads that expired after it was stored, but only in
+// its own namespace.
 //
-// The order makes it safe beside publishers and other sweepers:
+// The order of these steps makes Sweep safe to run concurrently with publishers and other sweepers:
 //
 //  1. candidates: payloads whose name says that their time is over
-//  2. the oldest unsettled record of their namespaces
+//  2. the oldest unacked record of their namespaces
 //  3. the renewals and links of the candidates
 //  4. delete the candidates that have expired even with these, and did so before that record
 //
-// An event may move to another record meanwhile, which step 2 does not see. The process that moves
-// it first renews its payload, if that is about to expire (Carry), then publishes the new record,
-// and settles the old one last. So if step 2 no longer saw the old record either, the renewal was
-// made before, and step 3 sees it.
+// Meanwhile an event may move to a new record that step 2 misses. The process that moves it renews the payload if needed (Carry),
+// then publishes the new record, and only then acks the old one. So if step 2 missed the old record too, the renewal had already
+// been written, and step 3 sees it.
 func (r *Checkroom) Sweep(ctx context.Context, oldest Oldest) (Swept, error) {
 	var total Swept
 	var errs []error
-	for id, s := range r.rooms.Load().stores {
+	for id, s := range r.storage.Load().stores {
 		w := &sweep{r: r, id: id, s: s, oldest: oldest, seed: maphash.MakeSeed(), total: &total, namespaces: map[string]time.Time{}}
 		if err := w.run(ctx); err != nil {
 			err = fmt.Errorf("sweep payload store %q: %w", id, err)
@@ -69,20 +65,20 @@ func (r *Checkroom) Sweep(ctx context.Context, oldest Oldest) (Swept, error) {
 // sweep is the sweep of one store.
 type sweep struct {
 	r      *Checkroom
-	id     string // of s
+	id     string // the store's id
 	s      Store
 	oldest Oldest
 	seed   maphash.Seed
 	total  *Swept
 
 	namespaces map[string]time.Time // cached results of oldest
-	unknown    error                // and where it could not tell
+	unknown    error                // errors returned by oldest, joined
 }
 
-// candidate is a payload whose own time is over.
+// candidate is a payload that has expired according to its name. A marker may still extend its life.
 type candidate struct {
 	size int64
-	// until is the latest time of its name and its marks.
+	// until is the latest expiry among the payload's name and its markers.
 	until time.Time
 }
 
@@ -91,19 +87,19 @@ func (w *sweep) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A store lists in no order, and some payloads stay: so they are taken in
-	// parts of about one batch each, by the hash of their names.
+	// Listings are unordered and some candidates survive, so the sweep cannot page through them. Instead it partitions them by
+	// the hash of their names, into parts of about sweepBatch each.
 	parts := uint64(n+sweepBatch-1) / sweepBatch
 	for part := range parts {
 		if err := w.part(ctx, part, parts); err != nil {
 			return err
 		}
 	}
-	return errors.Join(w.marks(ctx), w.unknown)
+	return errors.Join(w.markers(ctx), w.unknown)
 }
 
-// over reports whether an object of a namespace that expired at until is unused: no link is valid,
-// and all unsettled records were stored later.
+// over reports whether an object with the expiry time until may be deleted: the time has passed, and all unacked records of the
+// namespace were stored after it.
 func (w *sweep) over(ctx context.Context, namespace string, until time.Time) bool {
 	if !w.r.over(until) {
 		return false
@@ -113,7 +109,7 @@ func (w *sweep) over(ctx context.Context, namespace string, until time.Time) boo
 		var err error
 		if oldest, err = w.oldest(ctx, namespace); err != nil {
 			w.unknown = errors.Join(w.unknown, fmt.Errorf("find the oldest unsettled record of namespace %s: %w", namespace, err))
-			oldest = time.Unix(0, 0) // nothing is sure to be over
+			oldest = time.Unix(0, 0) // assume a very old record, so that nothing is deleted
 		}
 		w.namespaces[namespace] = oldest
 	}
@@ -150,7 +146,7 @@ func (w *sweep) partial(ctx context.Context, o Object) error {
 	return nil
 }
 
-// candidate reports whether an object is a payload whose own time is over. Foreign objects never are.
+// candidate reports whether o is a payload that has expired according to its name. It returns false for unrelated objects.
 func (w *sweep) candidate(o Object) (key, bool) {
 	k, ok := parsePayload(o.Name)
 	return k, ok && !o.Partial && w.r.over(k.expires)
@@ -162,7 +158,7 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 		if err != nil {
 			return err
 		}
-		// A payload that a record keeps is no candidate yet, so its namespace is asked before the marks are read.
+		// Skip payloads that an unacked record may refer to. This check must come before reading the markers: see Sweep.
 		if k, ok := w.candidate(o); ok && maphash.String(w.seed, o.Name)%parts == part && w.over(ctx, k.namespace, k.expires) {
 			candidates[k] = candidate{o.Size, k.expires}
 		}
@@ -178,13 +174,13 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 	return w.delete(ctx, candidates)
 }
 
-// extend gives the candidates the time that their marks in a folder give them.
+// extend moves each candidate's expiry forward to its latest marker in folder.
 func (w *sweep) extend(ctx context.Context, folder string, candidates map[key]candidate) error {
 	for o, err := range w.s.List(ctx, folder) {
 		if err != nil {
 			return err
 		}
-		k, until, ok := parseMark(folder, o.Name)
+		k, until, ok := parseMarker(folder, o.Name)
 		if c, wanted := candidates[k]; ok && wanted && until.After(c.until) {
 			c.until = until
 			candidates[k] = c
@@ -209,15 +205,15 @@ func (w *sweep) delete(ctx context.Context, candidates map[key]candidate) error 
 	return nil
 }
 
-// marks deletes expired marks, which keep nothing any more. A mark stays, like its payload, while
-// an older record is unsettled: it says how old that record may be.
-func (w *sweep) marks(ctx context.Context) error {
+// markers deletes expired markers. Like a payload, a marker is kept while a record that was stored before its expiry is unacked,
+// because the marker shows that this record may still refer to the payload.
+func (w *sweep) markers(ctx context.Context) error {
 	for _, folder := range []string{renewals, links} {
 		for o, err := range w.s.List(ctx, folder) {
 			if err != nil {
 				return err
 			}
-			k, until, ok := parseMark(folder, o.Name)
+			k, until, ok := parseMarker(folder, o.Name)
 			if !ok || o.Partial || !w.over(ctx, k.namespace, until) {
 				continue
 			}

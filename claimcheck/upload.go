@@ -11,33 +11,34 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// A sender is mostly quicker than the store. With a local copy between the two, the claim is known, and this process can
-// read the payload, before the store has it:
+// A sender is usually faster than the store. Buffering the payload locally lets this process compute the claim and read the
+// payload before the put has finished:
 //
 //	sender --> hash --> cache or spool --> Store.Put
 //	                          '----------> Checkroom.Open, Upload.Open
 
-// Upload is a payload that has come whole, and is still being stored. Its claim must not leave the process before Wait
-// has returned nil.
+// Upload is a payload that has been received completely but is still being stored. Its claim must not leave the process before
+// Wait has returned nil.
 type Upload struct {
-	room   *Checkroom
-	claim  Claim
-	file   *disk.SpoolFile // nil if the payload is cached
-	cancel context.CancelFunc
-	done   chan struct{}
-	err    error // is set before done is closed
+	checkroom *Checkroom
+	claim     Claim
+	file      *disk.SpoolFile // nil if the payload is cached
+	cancel    context.CancelFunc
+	done      chan struct{}
+	err       error // set before done is closed
 }
 
-// uploadShare leaves half of a spool to other users, as senders may be slow.
+// uploadShare limits uploads to half of the disk spool, so that slow senders cannot starve the spool's other users.
 const uploadShare = 2
 
-// Begin is Store, but may return as soon as the payload has been read. Then the Upload is not nil, and the caller ends and
-// releases it. p.Same is ignored.
+// Begin is like Store, but may return as soon as the payload has been read. In that case it returns a non-nil Upload, on which
+// the caller must call End and Release. p.Same is ignored.
 //
-// After a failed put Begin waits like Store, until a put succeeds: else each repeat of a refused event would be worked on.
+// After a put has failed, Begin blocks like Store until some put succeeds again. Otherwise processing would start for every retry
+// of an event that is then refused.
 func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Claim, *Upload, error) {
 	p.Same = nil
-	u := &Upload{room: r, done: make(chan struct{})}
+	u := &Upload{checkroom: r, done: make(chan struct{})}
 	var cached *cachedPayload
 	if !r.failing.Load() {
 		if cached = r.cache.begin(p.Length); cached == nil {
@@ -59,11 +60,11 @@ func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Cla
 	return u.claim, nil, nil
 }
 
-// receive reads the payload and begins its put. It reports whether the local copy is whole.
+// receive reads the payload and starts its put. It reports whether the local copy is complete.
 func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload) bool {
-	r := u.room
-	rooms, end := r.begin()
-	c, err := r.newClaim(rooms, p)
+	r := u.checkroom
+	storage, end := r.begin()
+	c, err := r.newClaim(storage, p)
 	if err != nil {
 		cached.release()
 		end()
@@ -80,9 +81,9 @@ func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload)
 		defer panics.AsError(&err)
 		defer from.Close()
 		if err == nil {
-			err = r.putObject(ctx, rooms.stores[rooms.current], c.Object, hashed{from, pr})
+			err = r.putObject(ctx, storage.stores[storage.current], c.Object, hashed{from, pr})
 		}
-		u.cancel() // the sender need not go on after a failure
+		u.cancel() // stop reading from the sender if the put failed
 		<-received
 		if pr.close(); err == nil && pr.late() {
 			err = ErrSlow
@@ -97,7 +98,7 @@ func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload)
 		r.countStored(&u.claim, start)
 	}
 	if cached == nil {
-		from, _ := u.file.Open() // a new file opens
+		from, _ := u.file.Open() // cannot fail for a new spool file
 		go put(spooled{from, from}, nil)
 		if whole = u.file.Fill(untilDone{ctx, pr}) == nil; whole {
 			u.claim = pr.complete(c)
@@ -118,11 +119,11 @@ func (u *Upload) finish(owner string, err error) {
 	defer close(u.done)
 	if u.cancel(); err != nil {
 		u.err = fmt.Errorf("store payload of %s: %w", owner, err)
-		u.room.notify.Failed(OpStore, err)
+		u.checkroom.notify.Failed(OpStore, err)
 	}
 }
 
-// Wait returns when the payload is stored, or with an error as that of Checkroom.Store.
+// Wait blocks until the payload is stored. It returns the same errors as Checkroom.Store.
 func (u *Upload) Wait(ctx context.Context) error {
 	select {
 	case <-u.done:
@@ -132,34 +133,34 @@ func (u *Upload) Wait(ctx context.Context) error {
 	}
 }
 
-// End gives up the put unless it is over, and waits for it.
+// End cancels the put if it is still running, and waits for it to return.
 func (u *Upload) End() {
 	u.cancel()
 	<-u.done
 }
 
-// Release frees the local copy once the put and all readers are done with it. It may be called again.
+// Release frees the local copy once the put and all readers are done with it. Release is idempotent.
 func (u *Upload) Release() {
 	if u.file != nil {
 		u.file.Release()
 	}
 }
 
-// Open reads the local copy, or else waits for the store.
+// Open reads the local copy. If the copy is gone, Open waits for the put and reads from the store.
 func (u *Upload) Open(ctx context.Context) (io.ReadCloser, error) {
 	if u.file != nil {
 		if from, err := u.file.Open(); err == nil {
-			u.room.notify.Fetched(u.claim.Size, true)
+			u.checkroom.notify.Fetched(u.claim.Size, true)
 			return spooled{io.LimitReader(from, u.claim.Size), from}, nil
 		}
 		if err := u.Wait(ctx); err != nil {
 			return nil, err
 		}
 	}
-	return u.room.Open(ctx, u.claim)
+	return u.checkroom.Open(ctx, u.claim)
 }
 
-// spooled reads a file of the spool. A disk that fails counts as a store that is away.
+// spooled reads a spool file, and reports disk failures as ErrUnavailable.
 type spooled struct {
 	from io.Reader
 	io.Closer
@@ -173,13 +174,13 @@ func (s spooled) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// hashed is the copy of an object that has passed a payloadReader.
+// hashed pairs the local copy of an object with the hash that its payloadReader computed.
 type hashed struct {
 	io.Reader
 	Hashed
 }
 
-// untilDone is a reader that ends with a context.
+// untilDone is a reader that fails once ctx is done.
 type untilDone struct {
 	ctx  context.Context
 	from io.Reader

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A Knative Service is asked who it is when there is a chain for it, and no sooner. Paths
-// name its steps, whether a chain runs there or a step is called by its address.
+// A Knative Service gets its handshake only when there is a chain for it. The URL path selects the step, both in a chain and in a
+// direct call.
 func TestStepsOfOneAddressAreNamedByThePath(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -55,8 +55,7 @@ func TestStepsOfOneAddressAreNamedByThePath(t *testing.T) {
 	}
 }
 
-// firstOnly is what Knative Serving's queue-proxy answers through: it passes on the first
-// header, be it informational, and of the others what is in them.
+// firstOnly imitates Knative Serving's queue-proxy, which forwards only the first WriteHeader call, even for a 1xx status.
 type firstOnly struct {
 	http.ResponseWriter
 	began bool
@@ -106,7 +105,7 @@ func TestALongChainIsNotCutWhereOneSignOfLifeComesThrough(t *testing.T) {
 	w.publish(ev("1"))
 	w.settled()
 	await.For(w.t, "it is asked, and used", func() bool { return fmt.Sprint(w.usable()) == "[ns/pics]" })
-	w.told(2)
+	w.awaitReported(2)
 	w.story()
 	w.publish(ev("2"))
 	w.settled()
@@ -147,7 +146,7 @@ func TestAnAddressThatDoesNotAnswerWellIsAskedAgainWithTheNextChain(t *testing.T
 	await.For(w.t, "it is asked", func() bool { return asked.Load() > 0 })
 	w.pods.mu.Lock()
 	d := w.pods.pods["ns/pics"]
-	d.cancel() // its time is over
+	d.cancel() // simulate the handshake timing out
 	w.pods.mu.Unlock()
 	await.For(w.t, "nobody asks any more", func() bool {
 		w.pods.mu.Lock()

@@ -27,8 +27,7 @@ func echo(ctx *fasthttp.RequestCtx) {
 	ctx.SetBody(ctx.PostBody())
 }
 
-// BenchmarkRun is a chain of five steps in a pod, without the store: dispatcher's
-// side, sidecar and steps in one process.
+// BenchmarkRun measures a chain of five steps in a pod, without a store. Dispatcher side, sidecar and steps share one process.
 func BenchmarkRun(b *testing.B) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

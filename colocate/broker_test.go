@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 )
 
-// triggers makes the fixture's steps the Triggers of a Broker, c0. Each wants the type that the one
-// before answers; the first one wants t.
+// triggers turns the fixture's steps into Triggers of the Broker c0. The first Trigger filters on type t, and each later one on
+// the type of the previous step's answer.
 func (w *fixture) triggers(mode channel.ShortCircuit) {
 	w.t.Helper()
 	eventType := "t"
@@ -26,7 +26,7 @@ func (w *fixture) triggers(mode channel.ShortCircuit) {
 		c.Trigger = &channel.Trigger{Broker: "ns/c0", Filter: f}
 		c.Subscriptions[0].Reply = &channel.Destination{Channel: "ns/c0"}
 	}
-	slices.Reverse(w.seq) // it does not depend on their order
+	slices.Reverse(w.seq) // the order of the Triggers must not matter
 	w.seq = append(w.seq, &channel.Channel{
 		Namespace: "ns", Name: "c0", URL: "http://c0", Broker: true, ShortCircuit: mode,
 		Subscriptions: []*channel.Subscription{{UID: "broker", Namespace: "ns", Name: "c0"}},
@@ -82,8 +82,7 @@ func TestACascadeRunsInItsPod(t *testing.T) {
 	}
 }
 
-// One step by itself is quicker at its address, and whether an answer goes on in the pod shows only
-// when it is there.
+// A single step is faster when called directly, but only its answer shows whether the chain would continue in the pod.
 func TestAStepWhoseAnswersLeaveItsPodIsCalledByItsAddress(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -92,7 +91,7 @@ func TestAStepWhoseAnswersLeaveItsPodIsCalledByItsAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.seq[0].Trigger.Filter = f // that of b
+	w.seq[0].Trigger.Filter = f // the filter of step b
 	w.pod("p", nil, w.steps...)
 	w.apply("p")
 	for i := range aloneRuns + 2 {

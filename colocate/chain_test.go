@@ -27,14 +27,14 @@ import (
 
 func wantStory(t *testing.T, w *fixture, want string) {
 	t.Helper()
-	w.told(len(strings.Fields(want[strings.LastIndex(want, ": ")+1:])))
+	w.awaitReported(len(strings.Fields(want[strings.LastIndex(want, ": ")+1:])))
 	if got := w.story(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
-// wantStoryInAnyOrder is wantStory for events that were stored in between: what became
-// of one before that, and after it, is told by two goroutines.
+// wantStoryInAnyOrder is like wantStory, for events that were stored mid-chain. Different goroutines report the parts before and
+// after that, so the order varies.
 func wantStoryInAnyOrder(t *testing.T, w *fixture, want string) {
 	t.Helper()
 	parts := func(story string) string {
@@ -44,7 +44,7 @@ func wantStoryInAnyOrder(t *testing.T, w *fixture, want string) {
 		slices.Sort(e)
 		return strings.Join(h, "; ") + ": " + strings.Join(e, " ")
 	}
-	w.told(len(strings.Fields(want[strings.LastIndex(want, ": ")+1:])))
+	w.awaitReported(len(strings.Fields(want[strings.LastIndex(want, ": ")+1:])))
 	if got := w.story(); parts(got) != parts(want) {
 		t.Errorf("got  %s\nwant %s, in any order", got, want)
 	}
@@ -124,7 +124,7 @@ func TestStepsAreSentTheSameWithAndWithoutASidecar(t *testing.T) {
 	}
 }
 
-// sentTo is what each of three steps was sent, in pods or not.
+// sentTo returns the requests that three steps received, with or without sidecars.
 func sentTo(t *testing.T, edit func(*fixture), pods bool) (all []string) {
 	w := newFixture(t, "a", "b", "c")
 	edit(w)
@@ -152,7 +152,7 @@ func sentTo(t *testing.T, edit func(*fixture), pods bool) (all []string) {
 	return all
 }
 
-// Tokens are in slips, and slips have room for so many.
+// Slips contain the steps' tokens, and have a size limit.
 func TestAChainWithLongTokensIsCut(t *testing.T) {
 	t.Parallel()
 	var names []string
@@ -180,7 +180,7 @@ func TestAChainWithLongTokensIsCut(t *testing.T) {
 	}
 }
 
-// Whatever goes wrong, tokens are in no log, and in nothing that is seen of a hop.
+// Even after failures, tokens appear neither in logs nor in reported hops.
 func TestTokensAreInNoLog(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b", "c")
@@ -204,7 +204,7 @@ func TestTokensAreInNoLog(t *testing.T) {
 	w.publish(ev("3"))
 	w.settled()
 	secrets := []string{"-for-secret"}
-	for shift := range 3 { // as a part of a slip
+	for shift := range 3 { // inside a slip, the token can have any of three base64 alignments
 		text := base64.RawURLEncoding.EncodeToString([]byte("xx"[:shift] + "ns/flow-for-secret"))
 		secrets = append(secrets, text[4:len(text)-4])
 	}
@@ -312,7 +312,7 @@ func TestADeadLetterOfAReplyIsWhatEnteredTheLastStep(t *testing.T) {
 func TestABusyPodsChainGoesOnInAnotherPod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
-	// Both pods have a step b of their own; that of p is full.
+	// Each pod has its own step b. In pod p, step b has no free slot.
 	other := newStep(t, "b")
 	enough := make(chan struct{})
 	w.steps[1].answer = func(int, *http.Request) int { <-enough; return 0 }
@@ -320,7 +320,7 @@ func TestABusyPodsChainGoesOnInAnotherPod(t *testing.T) {
 	w.pod("p", func(c *sidecar.Config) { c.MaxInFlight = 1; c.MaxWait = time.Millisecond }, w.steps...)
 	w.pod("q", nil, other)
 	w.apply("p", "q")
-	w.publish(ev("1")) // takes the place, and keeps it
+	w.publish(ev("1")) // this event occupies the slot
 	await.For(w.t, "step b runs", func() bool { return len(w.steps[1].calls()) == 1 })
 	w.publish(ev("2"))
 	await.For(w.t, "the other pod has run it", func() bool { return len(other.calls()) == 1 })
@@ -333,7 +333,7 @@ func TestABusyPodsChainGoesOnInAnotherPod(t *testing.T) {
 	}
 }
 
-// The pods that a chain may enter are not all that have its later steps.
+// A pod can take over a later step even if the chain could not have started there.
 func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -352,7 +352,7 @@ func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	w.pod("p", func(c *sidecar.Config) { c.MaxInFlight = 1 }, w.steps...)
 	w.pod("q", nil, other)
 	w.apply("p", "q")
-	w.publish(ev("1")) // from then on it is known how long b takes there
+	w.publish(ev("1")) // lets the balancer learn how long step b takes
 	w.settled()
 	w.publish(ev("2"))
 	await.For(w.t, "step b is busy", func() bool { return len(w.steps[1].calls()) == 2 })
@@ -365,9 +365,8 @@ func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	}
 }
 
-// A pod that gives an event back while the others are busy, too, has it wait in one of
-// them. To store it would put it behind all that is in the store, or past those that
-// wait in the pods.
+// If all pods are busy, an event that one pod returns waits in another. Storing it would be unfair: it would fall behind all
+// stored events, or overtake the events that wait in the pods.
 func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -380,7 +379,7 @@ func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 	b.answer = func(int, *http.Request) int { <-soon; return 0 }
 	w.pod("p", func(c *sidecar.Config) { c.MaxInFlight = 1; c.MaxWait = time.Millisecond }, w.steps...)
 	q := w.pod("q", func(c *sidecar.Config) { c.MaxInFlight = 1 }, a, b)
-	// All chains of ours begin in p; those of another dispatcher in q.
+	// Our chains all start in pod p, and another dispatcher's chains start in q.
 	w.m.Pods[0].Weight = 1000
 	if err := w.pods.SetPolicy(balance.Weighted); err != nil {
 		t.Fatal(err)
@@ -420,7 +419,7 @@ func TestAPodThatIsFullAtTheDoorCostsNoAttempt(t *testing.T) {
 	w.pod("p", full, w.steps...)
 	w.pod("q", nil, a, b)
 	for _, c := range w.seq {
-		c.Subscriptions[0].Policy.Retry = 0 // an attempt too many would drop the event
+		c.Subscriptions[0].Policy.Retry = 0 // a single failed attempt would drop the event
 	}
 	w.apply("p", "q")
 	const n = 20
@@ -445,7 +444,7 @@ func TestASidecarThatDiesInMidChainLosesNothing(t *testing.T) {
 			gone, cancel := context.WithCancel(context.Background())
 			cancel()
 			go p.stop(gone)
-			<-r.Context().Done() // the connection is cut
+			<-r.Context().Done() // block until the connection is cut
 		}
 		return 0
 	}
@@ -462,7 +461,7 @@ func TestASidecarThatDiesInMidChainLosesNothing(t *testing.T) {
 	w.story()
 }
 
-// impostor answers in a sidecar's place.
+// impostor is a fake sidecar.
 type impostor struct {
 	shake  atomic.Pointer[wire.Handshake]
 	answer http.HandlerFunc
@@ -480,7 +479,7 @@ func (i *impostor) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	i.answer(rw, r)
 }
 
-// impostor adds a pod p of which answer is the sidecar.
+// impostor adds a pod "p" whose sidecar is faked by the given handler.
 func (w *fixture) impostor(answer http.HandlerFunc) *impostor {
 	i := &impostor{answer: answer}
 	server := httptest.NewServer(i)
@@ -496,7 +495,7 @@ func (w *fixture) impostor(answer http.HandlerFunc) *impostor {
 	return i
 }
 
-// These are answers as sidecars of the first versions give them. Each step has one attempt.
+// The cases are answers from the earliest sidecar versions. Each step is allowed one attempt.
 func TestWhatSidecarsOfBeforeSayIsUnderstood(t *testing.T) {
 	t.Parallel()
 	text := func(s string) string { return ";error=" + base64.RawURLEncoding.EncodeToString([]byte(s)) }
@@ -621,8 +620,7 @@ func TestAnUntrustedDispatchersChainIsDeliveredPlainly(t *testing.T) {
 	wantStoryInAnyOrder(t, w, "step a plain stored 200; reply a plain stored 202; step b plain stored 200: replied completed")
 }
 
-// TestTheKeyIsChangedWhileItRuns: the slips of before, which are kept, are no longer
-// sent.
+// After the key is changed, cached slips signed with the old key are no longer sent.
 func TestTheKeyIsChangedWhileItRuns(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")

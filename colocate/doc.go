@@ -1,6 +1,5 @@
-// Package colocate runs the steps of a chain that share a pod in one exchange with the
-// sidecar of that pod. It implements the engine's channel.Pods. Why it works in this way is
-// in docs/design/kubernetes.md.
+// Package colocate runs the steps of a chain that share a pod with a single request to that pod's sidecar. It implements the
+// engine's channel.Pods. docs/design/kubernetes.md explains the design.
 //
 //	Map (documents, EndpointSlices)            channel.Chain
 //	        |                                        | Run
@@ -15,29 +14,28 @@
 //	                                                 |
 //	 channel.PodResult: completed | spilled at k | lost | not run (go plain)
 //
-// The [Map], an input, says which steps share a pod. A pod is used once its sidecar has identified
-// itself, and until there is reason to doubt that. Otherwise the engine delivers to the steps' own
-// addresses. One step by itself does not go through a sidecar, which would be one message more for
-// nothing, unless a busy pod gave its event back.
+// The caller supplies a [Map] that says which steps share a pod. A pod is used after a successful handshake with its sidecar, and
+// until a request to it goes wrong. Otherwise the engine calls the steps at their own addresses. A single step bypasses the
+// sidecar, which would only add a message, unless a busy pod has returned its event.
 //
 // # Goroutines
 //
-// One for each pod while its handshake is under way or due again; none for a
-// pod that is in use. Close ends and awaits them. One for each long chain behind a mesh's proxy, which Run awaits.
+// Each pod has a goroutine while its handshake is in progress or awaits a retry. Close stops these and waits for them. Each long
+// chain behind a mesh proxy also has a goroutine, which Run waits for.
 //
 // # Decisions
 //
-//   - Only an answer with the sidecar's header counts. A proxy's 200 or a mesh's 503 is lost, and the pod is left
-//     alone until it answers a handshake again.
-//   - A step that ended during its call gets the event once more. The next failure counts, so an event that crashes
-//     its step does not go through all pods.
-//   - Steps that must not run twice never run in a pod: if the pod does not answer, nobody knows which steps ran.
-//   - A slip has each step's token, and 24 KiB at most: tokens of 1 KiB end a chain after about 15 steps.
-//   - A dead letter may need the event that entered the last step. The sidecar returns it up to 64 KiB; for a larger
-//     one the chain ends before that step. Between steps an event may be no larger than a spill could store.
-//   - A Knative Service gets chains at its address, as Serving scales by the requests there. Its handshake waits for
-//     the first chain, since it would wake a Service at zero. Its steps are named in an annotation that Serving
-//     copies, so no right to read revisions is needed. queue-proxy passes on only the first sign of life, so a chain
-//     there has a deadline instead.
-//   - The dispatcher's zone comes from an EndpointSlice, which needs no right to read nodes.
+//   - Only an answer with the sidecar's outcome header is trusted. After a proxy's 200 or a mesh's 503 the chain counts as lost,
+//     and the pod is not used until it answers another handshake.
+//   - If a step exits during a call, the event gets one free retry. The next failure counts as an attempt, so that an event that
+//     crashes its step does not visit every pod.
+//   - Steps that must not run twice never run in a sidecar's chain: if the pod does not answer, nobody knows which steps ran.
+//   - A routing slip contains each step's token and is limited to 24 KiB, so 1 KiB tokens end a chain after about 15 steps.
+//   - A dead letter may need the last step's input. The sidecar returns inputs of up to 64 KiB, and otherwise ends the chain
+//     before that step. Between steps, an event must stay small enough to be stored if the chain stops there.
+//   - Chains for a Knative Service are sent to its address, because Serving scales on the requests there. The handshake waits for
+//     the first chain, because it would wake a Service that is scaled to zero. The steps are named in an annotation that Serving
+//     copies, so no permission to read revisions is needed. queue-proxy forwards only the first heartbeat (102 Processing), so
+//     these chains have a deadline instead.
+//   - The dispatcher reads its zone from an EndpointSlice, so it needs no permission to read nodes.
 package colocate

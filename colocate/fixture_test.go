@@ -29,14 +29,13 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// fasthttp's cleaner of idle workers, in a sidecar that was stopped, sleeps to
-	// the end of its pause.
+	// fasthttp's idle worker cleaner finishes its sleep even after the sidecar has stopped.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }
 
-// patience is for what must happen.
-const patience = time.Minute
+// testTimeout limits every wait for something that must happen.
+const testTimeout = time.Minute
 
 var slipKey = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 
@@ -47,7 +46,7 @@ type step struct {
 	port uint16
 	mu   sync.Mutex
 	got  []*http.Request
-	// answer is asked before the event is passed on; 0: it is.
+	// answer, if set, returns the status for call n. With 0, the step passes the event on as usual.
 	answer func(n int, r *http.Request) int
 }
 
@@ -99,7 +98,7 @@ func (s *step) calls() []*http.Request {
 	return slices.Clone(s.got)
 }
 
-// localPod is a sidecar beside steps.
+// localPod is a sidecar and its steps, running in this process.
 type localPod struct {
 	id  string
 	url string
@@ -136,12 +135,12 @@ func startPod(t testing.TB, id string, configure func(*sidecar.Config), steps ..
 	return p
 }
 
-// stop ends the sidecar; with a context that has ended, at once.
+// stop shuts the sidecar down, immediately if ctx is already done.
 func (p *localPod) stop(ctx context.Context) {
 	p.once.Do(func() {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, testTimeout)
 		defer cancel()
-		p.server.Shutdown(ctx) // what does not end in time is cut
+		p.server.Shutdown(ctx) // cancels chains that do not finish in time
 		<-p.served
 		p.Close()
 	})
@@ -157,14 +156,14 @@ type fixture struct {
 	steps   []*step
 	m       Map
 	seq     []*channel.Channel
-	logger  *slog.Logger // for force
+	logger  *slog.Logger // used by the force method
 
 	mu   sync.Mutex
 	hops []string
 	ends []string
 }
 
-// tokenOf is the token for an audience: as long as one is, if that says so.
+// tokenOf returns a fake token. It is padded by 2000 bytes if the audience begins with "long".
 func tokenOf(_ context.Context, identity, audience string) (string, error) {
 	if strings.HasPrefix(audience, "long") {
 		audience += strings.Repeat("x", 2000)
@@ -180,7 +179,7 @@ func newFixture(t *testing.T, names ...string) *fixture {
 	}
 	w.force(w.pods)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := w.d.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
@@ -197,7 +196,7 @@ func newFixture(t *testing.T, names ...string) *fixture {
 		w.m.Services = append(w.m.Services, Service{Name: "ns/" + name, Hosts: []string{HostOf(s.URL)}})
 		sub := &channel.Subscription{
 			UID: "u" + name, Namespace: "ns", Name: name, Subscriber: &egress.Target{URL: s.URL + "/" + name + "?q=1"},
-			Policy: egress.Policy{Timeout: patience},
+			Policy: egress.Policy{Timeout: testTimeout},
 		}
 		if i+1 < len(names) {
 			sub.Reply = &channel.Destination{Channel: fmt.Sprint("ns/c", i+1)}
@@ -209,7 +208,7 @@ func newFixture(t *testing.T, names ...string) *fixture {
 	return w
 }
 
-// force has chains run by others than the fixture's Pods. It comes before apply.
+// force makes the dispatcher use pods instead of the fixture's own Pods. Call it before apply.
 func (w *fixture) force(pods channel.Pods) {
 	w.t.Helper()
 	if w.d != nil {
@@ -220,14 +219,14 @@ func (w *fixture) force(pods channel.Pods) {
 	var err error
 	w.d, err = channel.New(channel.Config{
 		Backend: w.backend, Sender: w.client, Pods: pods, Observer: w, Key: make([]byte, 32), Logger: w.logger,
-		Tuning: channel.Tuning{CheckpointAfter: patience}, // or a busy machine would cut chains short
+		Tuning: channel.Tuning{CheckpointAfter: testTimeout}, // or a busy machine would cut chains short
 	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// pod adds a pod with steps of other servers, by the names of the fixture's.
+// pod adds a pod that hosts steps. They are matched to the fixture's steps by name, and may be different servers.
 func (w *fixture) pod(id string, configure func(*sidecar.Config), steps ...*step) *localPod {
 	w.t.Helper()
 	p := startPod(w.t, id, configure, steps...)
@@ -239,7 +238,7 @@ func (w *fixture) pod(id string, configure func(*sidecar.Config), steps ...*step
 	return p
 }
 
-// apply starts it all. want are the pods that must come to be used.
+// apply starts the fixture, and waits until the pods in want are usable.
 func (w *fixture) apply(want ...string) {
 	w.t.Helper()
 	for _, c := range w.seq {
@@ -302,7 +301,7 @@ func (w *fixture) settled() {
 	})
 }
 
-// Hop notes calls of steps: pod, travel and status.
+// Hop records each call of a step: its pod, how the event got there, and the status.
 func (w *fixture) Hop(h *channel.Hop) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -323,13 +322,13 @@ func (w *fixture) End(e *channel.End) {
 	w.ends = append(w.ends, e.Ending.String())
 }
 
-// told waits until so many records have ended: that is told after they are settled.
-func (w *fixture) told(n int) {
-	for end := time.Now().Add(patience); len(w.lines()) < n && time.Now().Before(end); time.Sleep(time.Millisecond) {
+// awaitReported waits until the end of n records has been reported, which happens after they are acked.
+func (w *fixture) awaitReported(n int) {
+	for end := time.Now().Add(testTimeout); len(w.lines()) < n && time.Now().Before(end); time.Sleep(time.Millisecond) {
 	}
 }
 
-// story is what happened, and forgets it.
+// story returns the recorded history, and clears it.
 func (w *fixture) story() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -9,42 +9,41 @@ import (
 	"strings"
 )
 
-// Map says which Services' steps run in which pods. The caller must not change it after handing it over.
+// Map describes which Services' steps run in which pods. It must not be modified after it is passed to SetMap.
 type Map struct {
 	Services []Service
 	Pods     []Pod
-	// Zone is where this process runs, "" if that is not known. Pods of it are
-	// preferred while they have room.
+	// Zone is this process's zone, or "" if unknown. Pods in the same zone are preferred while they have spare capacity.
 	Zone string
 }
 
-// Service is a Service whose pods have a sidecar, unless it opted out.
+// Service is a Kubernetes Service whose pods have a sidecar, and which has not opted out of colocation.
 type Service struct {
 	// Name is "namespace/name".
 	Name string
-	// Hosts are the hosts and ports by which the URLs of subscribers name it; port 80 is left out. A
-	// host of two Services names none. HOST/STEP matches URLs whose path begins with STEP; the step
-	// is called at the rest of the path.
+	// Hosts lists the host:port values that refer to the Service in subscriber URLs, with port 80 omitted. A host that two
+	// Services list is ignored. An entry HOST/STEP matches URLs whose path begins with STEP; the step is called with the rest of
+	// the path.
 	Hosts []string
 }
 
 // Pod is a pod with a sidecar.
 type Pod struct {
-	// ID names the pod in this process; its UID where there is one.
+	// ID identifies the pod within this process. It is the pod's UID, if the pod has one.
 	ID string
 	// UID must match the UID that the sidecar reports. "" accepts any.
 	UID       string
 	Namespace string
-	// Sidecar is the URL of its sidecar, without a path: https if it has a Certificate, else http.
+	// Sidecar is the sidecar's URL, without a path. The scheme is https if Certificate is set, and http otherwise.
 	Sidecar string
-	// Certificate is the sidecar's, in PEM. Steps with an https address run only in pods that have one.
+	// Certificate is the sidecar's PEM-encoded certificate. Steps with an https address run only in pods that have one.
 	Certificate string
-	// Zone is where the pod runs, "" if that is not known; Weight its share of
-	// the work where the policy goes by it, 1 if it is not positive.
+	// Zone is the pod's zone, or "" if unknown. Weight is its relative share of the work under policies that use weights; 1 if
+	// not positive.
 	Zone   string
 	Weight int
-	// OnDemand pods get their first handshake when there is a chain for them, since the request would
-	// start them. Such a Pod stands for all pods behind the URL, and they all report the same UID.
+	// OnDemand delays the first handshake until there is a chain to run, because any request would start the pod. Such a Pod
+	// stands for all pods behind the URL, which all report the same UID.
 	OnDemand bool
 	// Ports are the loopback ports of the pod's steps, by Service.Name.
 	Ports map[string]uint16
@@ -115,11 +114,11 @@ func hostOf(u *url.URL) string {
 	return host
 }
 
-// withTLS is the name under which pods with a Certificate hold a Service for its https addresses. Other pods do
-// not hold that name, so such a step's events never travel to a sidecar unencrypted.
+// withTLS returns the name under which a Service's https addresses are indexed. Only pods with a Certificate are indexed under
+// it, so events for an https step never reach a sidecar unencrypted.
 func withTLS(service string) string { return service + " (https)" }
 
-// within splits a path whose first segment names a step: "/resize/small" is "/small" of resize.
+// within splits a path whose first segment names a step: "/resize/small" becomes step "resize" and path "/small".
 func within(u *url.URL) (step, path string) {
 	step, rest, _ := strings.Cut(strings.TrimPrefix(u.EscapedPath(), "/"), "/")
 	path = "/" + rest
@@ -129,8 +128,7 @@ func within(u *url.URL) (step, path string) {
 	return step, path
 }
 
-// HostOf is the host by which a subscriber's URL names its Service, as in
-// Service.Hosts; "" if the URL is none of http or https.
+// HostOf returns the host of a subscriber URL in the form used by Service.Hosts, or "" if the URL is neither http nor https.
 func HostOf(address string) string {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -139,16 +137,15 @@ func HostOf(address string) string {
 	return hostOf(u)
 }
 
-// index is a Map as plans are made from it, with the pods that can be used now. It is not
-// changed once it is published.
+// index is a snapshot of the Map and the currently usable pods, from which plans are built. It is immutable once published.
 type index struct {
 	generation uint64
 	hosts      map[string]string // Service.Name by host
 	holders    map[string][]*pod // usable pods, by Service.Name
-	sleeping   map[string][]*pod // pods that are OnDemand and had no handshake yet
+	sleeping   map[string][]*pod // OnDemand pods that still need a handshake, by Service.Name
 }
 
-// hostsOf returns the Service of each host, without hosts that several Services have.
+// hostsOf maps each host to its Service's name. It omits hosts that several Services list.
 func hostsOf(m *Map) map[string]string {
 	hosts := make(map[string]string)
 	twice := make(map[string]bool)

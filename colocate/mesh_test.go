@@ -20,13 +20,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/envoy"
 )
 
-// at has the fixture's step number i called at another URL.
+// at changes the URL of the fixture's step i.
 func (w *fixture) at(i int, url string) {
 	w.seq[i].Subscriptions[0].Subscriber = &egress.Target{URL: url}
 	w.m.Services[i].Hosts = []string{HostOf(url)}
 }
 
-// A proxy that speaks HTTP lets only the first sign of life through.
+// An HTTP proxy forwards only the sidecar's first heartbeat.
 func TestALongStepInAPodRunsOnceInAMesh(t *testing.T) {
 	t.Parallel()
 	for name, protocol := range map[string]envoy.Protocol{"HTTP": envoy.HTTP, "TCP": envoy.TCP} {
@@ -52,13 +52,13 @@ func TestALongStepInAPodRunsOnceInAMesh(t *testing.T) {
 	}
 }
 
-// The node of a pod goes away without a word, and the dispatcher's own proxy keeps the connection open.
+// The pod's node disappears silently, while the dispatcher's own proxy keeps the connection open.
 func TestAPodThatFallsSilentInAMeshIsGivenUp(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "a", "b")
 	w.pods.quiet = 2 * time.Second
 	for _, c := range w.seq {
-		c.Subscriptions[0].Policy.Timeout = time.Hour // the chain's deadline must not be what ends it
+		c.Subscriptions[0].Policy.Timeout = time.Hour // keep the chain's deadline from ending the call
 	}
 	to, err := url.Parse(w.pod("p", nil, w.steps...).url)
 	if err != nil {
@@ -73,7 +73,7 @@ func TestAPodThatFallsSilentInAMeshIsGivenUp(t *testing.T) {
 			return
 		}
 		silent.Store(true)
-		_, _ = io.Copy(io.Discard, r.Body) // or the end of the connection goes unnoticed
+		_, _ = io.Copy(io.Discard, r.Body) // net/http notices a disconnect only after the body is read
 		<-r.Context().Done()
 	}))
 	t.Cleanup(node.Close)
@@ -92,7 +92,7 @@ func TestALargeEventPassesTheProxiesOfAPod(t *testing.T) {
 	mesh, w := envoy.New(t), newFixture(t, "a", "b", "c")
 	end := make(chan []byte, 1)
 	sink := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		data, _ := io.ReadAll(r.Body) // half of it fails the comparison
+		data, _ := io.ReadAll(r.Body) // a partial read fails the comparison later
 		end <- data
 	}))
 	t.Cleanup(sink.Close)
@@ -104,7 +104,7 @@ func TestALargeEventPassesTheProxiesOfAPod(t *testing.T) {
 	e := ev("1")
 	e.Data = bytes.Repeat([]byte("0123456789"), 20_000)
 	w.publish(e)
-	w.told(1)
+	w.awaitReported(1)
 	if story := w.story(); !strings.HasPrefix(story, "step a p stored 200; step b p colocated 200; ") {
 		t.Errorf("got %s", story)
 	}
@@ -113,7 +113,7 @@ func TestALargeEventPassesTheProxiesOfAPod(t *testing.T) {
 	}
 }
 
-// Without a Service for the sidecar's port, Istio sends calls to a pod's address plainly, and STRICT resets them.
+// Without a Service for the sidecar's port, Istio sends calls to a pod's address in plaintext, and STRICT mTLS resets them.
 func TestStepsAreCalledByTheirServicesWhileTheMeshRefusesTheSidecar(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "a", "b")
@@ -123,7 +123,7 @@ func TestStepsAreCalledByTheirServicesWhileTheMeshRefusesTheSidecar(t *testing.T
 		w.at(i, mesh.Through(envoy.HTTP, s.URL))
 	}
 	mesh.Start()
-	if _, err := w.pods.shaker.ask(t.Context(), newPod(w.m.Pods[0]), patience); err == nil {
+	if _, err := w.pods.shaker.ask(t.Context(), newPod(w.m.Pods[0]), testTimeout); err == nil {
 		t.Fatal("a plain handshake passes STRICT")
 	}
 	w.apply()
@@ -132,7 +132,7 @@ func TestStepsAreCalledByTheirServicesWhileTheMeshRefusesTheSidecar(t *testing.T
 	wantStoryInAnyOrder(t, w, "step a plain stored 200; reply a plain stored 202; step b plain stored 200: replied completed")
 }
 
-// The step does its work and drops the connection, of which Envoy makes a 503.
+// The step does its work and drops the connection, which Envoy turns into a 503.
 func TestAStepThatMustNotRunTwiceRunsOnceInAMesh(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "pay")
@@ -146,17 +146,17 @@ func TestAStepThatMustNotRunTwiceRunsOnceInAMesh(t *testing.T) {
 	w.seq[0].Subscriptions[0].Unrepeatable = true
 	mesh.Start()
 	w.apply()
-	for _, id := range []string{"harmless", "deadly"} { // after the first, the step looks busy rather than gone
+	for _, id := range []string{"harmless", "deadly"} { // after one success, a 503 makes the step look busy, not down
 		w.publish(ev(id))
 		w.settled()
 	}
-	w.told(2)
+	w.awaitReported(2)
 	if story, calls := w.story(), len(w.steps[0].calls()); calls != 2 || !strings.Contains(story, " 503") {
 		t.Errorf("%d calls for two events: %s", calls, story)
 	}
 }
 
-// One event at a time keeps to one connection, so the shares hold only if the mesh chooses for each request.
+// Sequential events reuse one connection, so the weights hold only if the mesh balances each request.
 func TestTheMeshsWeightsAndRefusalsHoldForSteps(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "a", "b")
@@ -169,9 +169,9 @@ func TestTheMeshsWeightsAndRefusalsHoldForSteps(t *testing.T) {
 	const events = 200
 	for i := range events {
 		w.publish(ev(fmt.Sprint(i)))
-		w.told(2 * (i + 1)) // once at each step
+		w.awaitReported(2 * (i + 1)) // each event is reported once per step
 	}
-	// 50 are expected, and 15 or 90 are more than five standard deviations away.
+	// The canary should get about 50 events. The bounds 15 and 90 are more than five standard deviations away.
 	if stable, got := len(w.steps[0].calls()), len(canary.calls()); stable+got != events || got < 15 || got > 90 {
 		t.Errorf("the shares are %d and %d, want about 150 and 50", stable, got)
 	}

@@ -16,7 +16,7 @@ import (
 
 // This file turns a sidecar's answer into the engine's PodResult.
 
-// before reads the outcome when the header has come.
+// before is the egress.Request.Before hook. It parses the outcome header, and returns how many body bytes precede the final event.
 func (a *attempt) before(fields []string) int {
 	a.parsed, a.wrong = true, nil
 	if fields[0] == "" {
@@ -33,9 +33,9 @@ func (a *attempt) before(fields []string) int {
 // errNoSidecar means that the answer came from a proxy or another server.
 var errNoSidecar = errors.New("the answer has no outcome: it does not come from a sidecar")
 
-// read evaluates the answer's header.
+// read validates the sidecar's outcome against the request, and sets a.wrong if it is invalid.
 func (a *attempt) read(got *egress.Result) {
-	if !a.parsed { // a status without an event
+	if !a.parsed { // a.before has not run if the status rules out an event
 		a.before(got.Fields)
 	}
 	if a.wrong != nil {
@@ -45,13 +45,13 @@ func (a *attempt) read(got *egress.Result) {
 	o := &a.outcome
 	switch {
 	case o.Kind == wire.Busy, o.Reason == wire.NotMine:
-		return // regardless of the status
+		return // these outcomes are valid with any HTTP status
 	case got.Err != nil:
 		a.wrong = got.Err
-	case o.Kind == wire.Completed && (len(o.Ran) == 0 || len(o.Ran) > a.most),
-		o.Kind == wire.Completed && o.Event && len(o.Ran) < a.most && !a.plan.chooses,
-		o.Kind == wire.Spilled && (o.Step >= a.most || len(o.Ran) != o.Step):
-		a.wrong = fmt.Errorf("%w: %d of %d steps ran, %v at step %d", wire.ErrOutcome, len(o.Ran), a.most, o.Kind, o.Step)
+	case o.Kind == wire.Completed && (len(o.Ran) == 0 || len(o.Ran) > a.maxSteps),
+		o.Kind == wire.Completed && o.Event && len(o.Ran) < a.maxSteps && !a.plan.chooses,
+		o.Kind == wire.Spilled && (o.Step >= a.maxSteps || len(o.Ran) != o.Step):
+		a.wrong = fmt.Errorf("%w: %d of %d steps ran, %v at step %d", wire.ErrOutcome, len(o.Ran), a.maxSteps, o.Kind, o.Step)
 	case a.plan.chooses && !a.ordered():
 		a.wrong = fmt.Errorf("%w: %d of %d steps ran in the order %v", wire.ErrOutcome, len(o.Ran), a.n, o.Order)
 	case o.Event != (got.Reply != nil):
@@ -59,7 +59,7 @@ func (a *attempt) read(got *egress.Result) {
 	}
 }
 
-// ordered reports whether the outcome says which steps ran, and which one the event enters.
+// ordered reports whether Outcome.Order is valid: it must list the steps that ran and, after a spill, the next step.
 func (a *attempt) ordered() bool {
 	o := &a.outcome
 	want := len(o.Ran)
@@ -72,7 +72,7 @@ func (a *attempt) ordered() bool {
 	return len(o.Order) == want && o.Order[0] == 0 && int(slices.Max(o.Order)) < a.n
 }
 
-// order returns the steps that ran, and the step that the event enters, if the answers chose them.
+// order returns the steps that ran, followed by the next step after a spill. It returns nil if the chain's order is fixed.
 func (a *attempt) order() []*channel.Subscription {
 	if !a.plan.chooses {
 		return nil
@@ -84,24 +84,24 @@ func (a *attempt) order() []*channel.Subscription {
 	return steps
 }
 
-// unanswered returns the result if there was no answer, or only a part of one.
+// unanswered handles a request that got no answer, or a truncated one. It returns false if another pod may be tried.
 func (a *attempt) unanswered(ctx context.Context, got *egress.Result) (channel.PodResult, bool) {
 	switch {
 	case ctx.Err() != nil:
 		a.choice.Done(balance.Outcome{})
 	case errors.Is(got.Err, egress.ErrPayload), errors.Is(got.Err, event.ErrPayloadUnavailable):
-		// The event's data could not be read, or the answer's not be kept: the pod is not to blame. The
-		// engine falls back to a plain delivery.
+		// Reading the event's payload or storing the answer's payload failed, which is not the pod's fault. The engine falls back
+		// to a plain delivery.
 		a.choice.Done(balance.Outcome{})
 		return channel.PodResult{}, true
 	case errors.Is(got.Err, egress.ErrDial):
 		a.choice.Done(balance.Outcome{Result: balance.Failed})
-		a.pods.suspend(a.pod, a.told)
+		a.pods.suspend(a.pod, a.handshake)
 		a.exclude = append(a.exclude, a.pod.ID)
 		return channel.PodResult{}, false
 	default:
 		a.choice.Done(balance.Outcome{Result: balance.Failed})
-		a.pods.suspend(a.pod, a.told)
+		a.pods.suspend(a.pod, a.handshake)
 	}
 	return a.lost(got.Err), true
 }
@@ -161,7 +161,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 		return res, true
 	case o.Reason == wire.NotMine:
 		a.done(balance.Abandoned, got)
-		a.pods.suspend(a.pod, a.told)
+		a.pods.suspend(a.pod, a.handshake)
 		return channel.PodResult{}, false
 	case o.Reason == wire.Overload && o.Step == 0:
 		a.done(balance.Saturated, got)
@@ -182,8 +182,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	return a.withRequestEvent(res), true
 }
 
-// withRequestEvent adds the event to the result of a pod that gave it back without sending it,
-// because it is the request's own event.
+// withRequestEvent fills in res.Event if the sidecar omitted the event because it was the one in the request.
 func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event
@@ -191,11 +190,9 @@ func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	return res
 }
 
-// tryAnotherPod reports whether another pod should run the step at which the chain stands. It
-// should if no step was there to take the event. If the step has ended and may have seen the
-// event, another pod gets it once, as with a kept connection that turns out to be closed. More
-// often would be wrong: an event that crashes each step which it enters must not go through all
-// pods.
+// tryAnotherPod reports whether another pod should run the step at which the chain stopped. That is always so if the step was not
+// listening. If the step exited and may have seen the event, only one other pod is tried, so that an event that crashes its step
+// does not crash it in every pod.
 func (a *attempt) tryAnotherPod() bool {
 	switch o := &a.outcome; {
 	case o.Away():
@@ -207,8 +204,8 @@ func (a *attempt) tryAnotherPod() bool {
 	return true
 }
 
-// onlyAnswerUnusable reports whether the last step succeeded and only its answer was unusable, which
-// nobody wants. Older sidecars report that as a failure.
+// onlyAnswerUnusable reports whether the last step succeeded, and returned an invalid answer that is not needed anyway. Older
+// sidecars report this case as a failure.
 func (a *attempt) onlyAnswerUnusable() bool {
 	o := &a.outcome
 	return o.Reason == wire.Status && o.Seen.Status >= 200 && o.Seen.Status <= 299 && !a.plan.chooses && !a.run.WantsAnswer &&
@@ -221,7 +218,7 @@ var spillReasons = [...]channel.SpillReason{
 	wire.NotMine: channel.Misplaced,
 }
 
-// took returns the times of the steps that ran.
+// took returns the duration of each step that ran, including its wait for a slot.
 func (a *attempt) took() []time.Duration {
 	out := make([]time.Duration, len(a.outcome.Ran), len(a.outcome.Ran)+1)
 	for i, t := range a.outcome.Ran {
@@ -230,7 +227,7 @@ func (a *attempt) took() []time.Duration {
 	return out
 }
 
-// addEntered adds the event that entered the last step, which a dead letter would need.
+// addEntered adds the last step's input event to res, because a dead letter would need it.
 func (a *attempt) addEntered(res channel.PodResult, got *egress.Result) (channel.PodResult, bool) {
 	switch {
 	case res.Ran == 1:
@@ -239,7 +236,7 @@ func (a *attempt) addEntered(res channel.PodResult, got *egress.Result) (channel
 		e, err := wire.ParseEvent(got.Before)
 		if err != nil {
 			a.pods.logger.Warn("cannot read what entered the last step in a pod", "pod", a.pod.ID, "error", err)
-			break // the engine can make it again if it is needed
+			break // the engine can reproduce the input event if needed
 		}
 		res.Entered = e
 	}

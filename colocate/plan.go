@@ -18,37 +18,36 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// plan says which steps of a Chain can run together, and where. It is valid for one index.
+// plan records which steps of a Chain can run together, and in which pods. It is valid for one generation of the index.
 type plan struct {
 	of         *Pods
 	generation uint64
 	timeout    time.Duration // for steps without a timeout of their own
-	calls      []call        // the chain's steps that have a service, up to the first without one
-	chooses    bool          // the steps behind the first one are its Followers, which follow in any order
-	runs       []run         // the longest first
-	alone      atomic.Int32  // runs, one after the other, in which no answer chose another step in the pod
-	skipped    atomic.Uint32 // runs that were left out for that reason
-	most       atomic.Int32  // steps that fit into a slip, 0 while all seem to
+	calls      []call        // the chain's steps, up to the first that matches no Service
+	chooses    bool          // whether the answers select the later steps among Chain.Followers
+	runs       []run         // sorted longest first
+	alone      atomic.Int32  // consecutive requests in which only one step ran in the pod
+	skipped    atomic.Uint32 // counts calls of leavesPod since alone reached its limit
+	maxSteps   atomic.Int32  // number of steps that fit in a slip; 0 until a slip is too large
 }
 
 // call is a step as it is called within a pod.
 type call struct {
 	step    *channel.Subscription
 	service string
-	wire    wire.Step // without its port
+	wire    wire.Step // Port is unset, because it depends on the pod
 	key     wire.KeyStep
 }
 
-// run is the first steps of a chain, or the first one and some of its Followers, with the pods that
-// hold them.
+// run is a group of steps that can run in one pod, and the pods that host them all. The steps are a prefix of the chain, or its
+// first step and some of its Followers.
 type run struct {
 	calls []call
 	set   *set
-	// holders are the pods of each call: an event may be given back before a call, and go on in one
-	// of these pods.
+	// holders has, for each call, the pods that can take over if a sidecar returns the event before that call.
 	holders  []*set
-	keys     []string // of slips to the signer's cache, by their number of steps
-	keySteps string   // the calls in a wire.KeysHeader
+	keys     []string // keys[n-1] is the signer's cache key for a slip of n steps
+	keySteps string   // the calls, encoded for wire.KeysHeader
 }
 
 // Holds implements channel.PodPlanner.
@@ -57,7 +56,7 @@ func (p *Pods) Holds(c *channel.Chain, attemptTimeout time.Duration) bool {
 	return len(l.runs) > 0 && len(l.runs[0].calls) > 1
 }
 
-// plan finds or makes the plan of a chain.
+// plan returns the chain's cached plan, or builds a new one.
 func (p *Pods) plan(c *channel.Chain, timeout time.Duration) *plan {
 	x := p.index.Load()
 	if l, ok := c.Memo.Load().(*plan); ok && l.of == p && l.generation == x.generation && l.timeout == timeout {
@@ -73,7 +72,7 @@ func (p *Pods) plan(c *channel.Chain, timeout time.Duration) *plan {
 	return l
 }
 
-// findRuns finds the runs of the chain that each pod holds.
+// findRuns fills l.runs with the distinct groups of the chain's steps that the pods host.
 func (l *plan) findRuns(x *index) {
 	known := map[string]bool{}
 	for _, d := range x.holders[l.calls[0].service] {
@@ -120,7 +119,7 @@ func servicesOf(calls []call) []string {
 	return services
 }
 
-// resolve finds the services of the steps, up to the first that has none, and of the Followers.
+// resolve fills l.calls by matching the chain's steps and Followers to Services. It stops at the first step without a match.
 func (l *plan) resolve(x *index, c *channel.Chain) {
 	for _, s := range c.Steps {
 		resolved, ok := l.call(x, c.StepOf(s))
@@ -172,8 +171,7 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	return call{s.Subscription, service, w, key}, service != "" && w.Timeout <= wire.MaxTimeout
 }
 
-// slip returns the slip for calls in a pod, with the tokens that they want. A token lives longer
-// than a slip is kept.
+// slip builds the routing slip for calls in pod d, including any tokens that the steps need. Tokens outlive a cached slip.
 func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wire.Slip, error) {
 	s := &wire.Slip{Pod: uid, Namespace: d.Namespace, Steps: make([]wire.Step, len(calls)), Choose: l.chooses}
 	for i := range calls {
@@ -194,15 +192,15 @@ func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wir
 	}
 	last := calls[len(calls)-1].step
 	s.Discard = last.Reply == nil
-	s.Entering = last.Reply != nil && last.Reply.Channel == "" // it may become a dead letter
+	s.Entering = last.Reply != nil && last.Reply.Channel == "" // the last step's input may become a dead letter
 	return s, nil
 }
 
-// errToken: there is no token just now.
+// errToken means that a step's token is currently unavailable.
 var errToken = errors.New("no token")
 
-// header is the signed slip for the first n steps of a run, from the signer's cache if it is there.
-// With wantsAnswer the last answer comes back even if its step has no reply.
+// header returns the signed slip for the first n steps of r, from the signer's cache if possible. With wantsAnswer, the sidecar
+// returns the last answer even if that step has no reply destination.
 func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wantsAnswer bool) (header string, err error) {
 	key := wire.Key{Pod: uid, Chain: r.keys[n-1]}
 	if wantsAnswer {
@@ -221,7 +219,7 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 	return header, cmp.Or(failed, err)
 }
 
-// timeoutOf returns how long calls may take together. None begins once the budget is used up.
+// timeoutOf returns the longest time that calls can take in total, given that no call starts after budget is used up.
 func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	var sum, longest time.Duration
 	for i := range calls {
@@ -231,19 +229,19 @@ func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	return min(sum, budget+longest, wire.MaxTimeout)
 }
 
-// After aloneRuns in which no answer stayed in the pod, one run in tryAgain goes there: one step
-// by itself is quicker at its address.
+// A single step is faster when called directly. So after aloneRuns consecutive requests that ran only one step, only one event in
+// tryAgain still goes through the sidecar.
 const (
 	aloneRuns = 16
 	tryAgain  = 64
 )
 
-// leavesPod tells whether a step is better called by itself, since its answers leave the pod.
+// leavesPod reports whether to call the first step directly, because its recent answers all went to steps outside the pod.
 func (l *plan) leavesPod() bool {
 	return l.chooses && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
 }
 
-// learn notes how many steps ran.
+// learn records how many steps ran in a request, for leavesPod.
 func (l *plan) learn(ran int) {
 	switch {
 	case !l.chooses:
@@ -256,8 +254,8 @@ func (l *plan) learn(ran int) {
 
 // fit returns how many of n steps fit into one slip, as far as is known.
 func (l *plan) fit(n int) int {
-	if most := int(l.most.Load()); most > 0 {
-		return min(n, most)
+	if maxSteps := int(l.maxSteps.Load()); maxSteps > 0 {
+		return min(n, maxSteps)
 	}
 	return n
 }

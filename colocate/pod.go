@@ -26,8 +26,7 @@ const (
 	handshakePause    = 250 * time.Millisecond
 	handshakePauseMax = 5 * time.Second
 	handshakesAtOnce  = 32
-	// onDemand is how long the handshake of an OnDemand pod is tried: the pod may have to
-	// start.
+	// onDemand is how long the handshake with an OnDemand pod is retried. The pod may have to start first.
 	onDemand = time.Minute
 )
 
@@ -35,17 +34,17 @@ const (
 type pod struct {
 	Pod
 	target egress.Target
-	ports  map[string]uint16 // Ports, and the same by withTLS if the pod has a Certificate
-	steps  map[string]string // names in load reports, by the names of ports
+	ports  map[string]uint16 // Pod.Ports, plus their withTLS names if the pod has a Certificate
+	steps  map[string]string // each step's name in load reports, keyed like ports
 	// usable is the sidecar's handshake, or nil while the pod must not be used.
 	usable atomic.Pointer[wire.Handshake]
 	cancel context.CancelFunc // ends a handshake; guarded by Pods.mu
-	// suspensions counts how often the pod went out of use since a chain last succeeded there.
+	// suspensions counts how often the pod was suspended since a chain last succeeded in it.
 	suspensions atomic.Int32
-	full        atomic.Bool               // tellRoom has logged that an event did not fit
-	vacated     atomic.Uint64             // counts the chains that ended here while no run waited
-	proxied     atomic.Bool               // its last good handshake passed a proxy that speaks HTTP
-	heard       atomic.Pointer[time.Time] // when that was
+	full        atomic.Bool               // whether logTooLarge has logged for this pod
+	vacated     atomic.Uint64             // counts chains that ended in this pod while no Run call was waiting for it
+	proxied     atomic.Bool               // whether the last successful handshake went through an HTTP proxy
+	heard       atomic.Pointer[time.Time] // time of the last successful handshake
 }
 
 func newPod(p Pod) *pod {
@@ -68,8 +67,8 @@ func (p *pod) same(q *Pod) bool {
 		p.Zone == q.Zone && p.Weight == q.Weight && p.OnDemand == q.OnDemand && maps.Equal(p.Ports, q.Ports)
 }
 
-// pauseHandshake waits before the next handshake with a pod that answered the last one well, but then no
-// chain. It waits longer each time, or every chain would be sent there for nothing first.
+// pauseHandshake backs off before the next handshake with a pod that keeps passing handshakes but failing chains. Otherwise every
+// chain would first be sent to that pod in vain. It returns false if ctx ends.
 func (p *pod) pauseHandshake(ctx context.Context) bool {
 	n := p.suspensions.Load()
 	if n < 2 {
@@ -78,19 +77,19 @@ func (p *pod) pauseHandshake(ctx context.Context) bool {
 	return sleepAbout(ctx, sleep.Doubled(handshakePause, int(n-2), handshakePauseMax))
 }
 
-// sleepAbout waits about d, and reports whether it did to the end.
+// sleepAbout sleeps for a random time between d/2 and d. It returns false if ctx ends first.
 func sleepAbout(ctx context.Context, d time.Duration) bool {
 	return sleep.For(ctx, d/2+rand.N(d/2))
 }
 
-// handshaker asks sidecars.
+// handshaker performs handshakes with sidecars, and limits their concurrency.
 type handshaker struct {
 	slots chan struct{}
 }
 
 func newHandshaker() *handshaker { return &handshaker{slots: make(chan struct{}, handshakesAtOnce)} }
 
-// transport trusts the pod's own certificate alone, and keeps no connection.
+// transport returns an HTTP transport without keep-alives that trusts only the pod's own certificate.
 func (p *pod) transport() *http.Transport {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.Certificate))
@@ -100,9 +99,8 @@ func (p *pod) transport() *http.Transport {
 	}
 }
 
-// untilUsable repeats the handshake until it succeeds or ctx ends. told is called with each
-// failure that differs from the one before.
-func (h *handshaker) untilUsable(ctx context.Context, p *pod, told func(error)) (*wire.Handshake, bool) {
+// untilUsable retries the handshake until it succeeds or ctx ends. It calls onError whenever the error changes.
+func (h *handshaker) untilUsable(ctx context.Context, p *pod, onError func(error)) (*wire.Handshake, bool) {
 	last := ""
 	backoff := sleep.Backoff{First: handshakePause, Max: handshakePauseMax}
 	for {
@@ -121,7 +119,7 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, told func(error)) 
 		}
 		if err.Error() != last {
 			last = err.Error()
-			told(err)
+			onError(err)
 		}
 		if !sleepAbout(ctx, backoff.Next()) {
 			return nil, false
@@ -138,7 +136,7 @@ func (h *handshaker) ask(ctx context.Context, p *pod, timeout time.Duration) (*w
 	if err != nil {
 		return nil, err
 	}
-	resp, err := p.transport().RoundTrip(req) // it follows no redirect
+	resp, err := p.transport().RoundTrip(req) // RoundTrip does not follow redirects
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +161,7 @@ func (h *handshaker) ask(ctx context.Context, p *pod, timeout time.Duration) (*w
 	return shake, nil
 }
 
-// accepts returns an error if the handshake is not of this pod's sidecar.
+// accepts returns an error if h comes from another pod's sidecar, or does not allow the ports of all the pod's steps.
 func (p *pod) accepts(h *wire.Handshake) error {
 	switch {
 	case p.UID != "" && h.Pod != p.UID:

@@ -19,14 +19,14 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// Config of Pods. Key and Sender are required.
+// Config configures Pods. Key and Sender are required.
 type Config struct {
-	// Key signs slips; the sidecars trust its public half.
+	// Key signs routing slips. The sidecars must trust its public key.
 	Key ed25519.PrivateKey
-	// Sender posts to sidecars; the engine's Sender will do.
+	// Sender sends requests to sidecars. It may be shared with the engine.
 	Sender egress.Sender
-	// Token makes tokens for steps that want one, like egress.Config.Token. nil: the Sender's Token,
-	// if it is an egress.Client.
+	// Token issues tokens for steps that need one, like egress.Config.Token. It defaults to the Sender's Token if the Sender is
+	// an egress.Client.
 	Token func(ctx context.Context, identity, audience string) (string, error)
 	// Balance says how replicas are chosen, see balance.Config.
 	Balance balance.Config
@@ -47,33 +47,33 @@ type Pods struct {
 	waiting waitingRuns
 
 	index atomic.Pointer[index]
-	plans atomic.Uint64 // numbers plans
+	plans atomic.Uint64 // counter that makes the slip cache keys of plans unique
 
-	life  context.Context // ends with Close; handshakes run in it
+	life  context.Context // parent context of all handshakes; cancelled by Close
 	end   context.CancelFunc
 	shake sync.WaitGroup
 
 	mu     sync.Mutex
 	mapped *Map
 	pods   map[string]*pod // by ID
-	sets   map[string]*set // by the names of their steps
+	sets   map[string]*set // keyed by the joined Service names of the set's steps
 	closed bool
 }
 
 var _ channel.Pods = (*Pods)(nil)
 
-// set is the replicas that hold the same steps in a row.
+// set is a group of pods that host the same sequence of steps.
 type set struct {
 	*balance.Set
 	services []string
 	holders  atomic.Pointer[map[string]*pod] // by ID
-	used     atomic.Int64                    // when it was last used, in seconds
+	used     atomic.Int64                    // time of last use, in Unix seconds
 }
 
-// setIdle is how long a set is kept that is in no plan.
+// setIdle is how long an unused set is kept.
 const setIdle = 10 * time.Minute
 
-// New makes Pods that know none yet. Close frees it.
+// New returns a Pods with an empty Map. The caller must Close it.
 func New(c Config) (*Pods, error) {
 	if c.Sender == nil {
 		return nil, errors.New("configure pods: no sender")
@@ -109,7 +109,7 @@ func New(c Config) (*Pods, error) {
 // SetPolicy changes how replicas are chosen from now on.
 func (p *Pods) SetPolicy(policy balance.Policy) error { return p.balancer.SetPolicy(policy) }
 
-// Usable returns how many pods have a sidecar that has answered its last handshake well.
+// Usable returns the number of pods that have passed a handshake and are not suspended.
 func (p *Pods) Usable() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -122,8 +122,8 @@ func (p *Pods) Usable() int {
 	return n
 }
 
-// SetKey changes the key that slips are signed with from now on. Sidecars should
-// trust it by then: until one does, its steps are called by their addresses.
+// SetKey changes the key that signs slips. Sidecars should already trust the new key. Until a sidecar does, its steps are called
+// directly.
 func (p *Pods) SetKey(key ed25519.PrivateKey) error {
 	if len(key) != ed25519.PrivateKeySize {
 		return fmt.Errorf("the key has %d bytes, want %d", len(key), ed25519.PrivateKeySize)
@@ -132,8 +132,7 @@ func (p *Pods) SetKey(key ed25519.PrivateKey) error {
 	return nil
 }
 
-// Close forgets all pods, so that later calls of Run do nothing. It returns when no goroutine is
-// left.
+// Close forgets all pods, so that later calls of Run do nothing. It waits for the handshake goroutines to exit.
 func (p *Pods) Close() {
 	p.mu.Lock()
 	p.closed = true
@@ -185,7 +184,7 @@ func (p *Pods) keepPods() {
 	}
 }
 
-// stop ends a handshake that is under way.
+// stop cancels the pod's handshake, if one is in progress.
 func (p *pod) stop() {
 	if p.cancel != nil {
 		p.cancel()
@@ -242,8 +241,7 @@ func (p *Pods) startHandshake(d *pod) {
 	})
 }
 
-// resetOnDemand allows another handshake with an OnDemand pod that did not answer well. The next
-// chain begins it.
+// resetOnDemand resets an OnDemand pod after a failed handshake, so that the next chain starts a new handshake.
 func (p *Pods) resetOnDemand(d *pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -254,10 +252,10 @@ func (p *Pods) resetOnDemand(d *pod) {
 }
 
 // suspend stops using a pod until its sidecar has answered again.
-func (p *Pods) suspend(d *pod, told *wire.Handshake) {
+func (p *Pods) suspend(d *pod, handshake *wire.Handshake) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.pods[d.ID] != d || p.closed || !d.usable.CompareAndSwap(told, nil) {
+	if p.pods[d.ID] != d || p.closed || !d.usable.CompareAndSwap(handshake, nil) {
 		return
 	}
 	p.publish()
@@ -304,7 +302,7 @@ func (p *Pods) publish() {
 	}
 }
 
-// set finds or makes the set of the pods that hold the services.
+// set returns the set of pods that host all the services, creating it if needed.
 func (p *Pods) set(services []string) *set {
 	key := strings.Join(services, "\n")
 	p.mu.Lock()
@@ -333,7 +331,7 @@ func (s *set) update(x *index) {
 	s.Update(replicas)
 }
 
-// holds returns how many of the services, from the first on, are in the pod.
+// holds returns the length of the longest prefix of services that the pod hosts.
 func (p *pod) holds(services []string) int {
 	for i, name := range services {
 		if _, ok := p.ports[name]; !ok {

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
 )
 
-// keepPayloads has the fixture's dispatcher keep what is large, and hand it over by link.
+// keepPayloads makes the fixture's dispatcher store large payloads, and deliver them as links.
 func (w *fixture) keepPayloads() *channel.Claims {
 	w.t.Helper()
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
@@ -45,7 +45,7 @@ func (w *fixture) keepPayloads() *channel.Claims {
 	}
 	w.d, err = channel.New(channel.Config{
 		Backend: w.backend, Sender: w.client, Pods: w.pods, Claims: claims, Observer: w, Key: make([]byte, 32),
-		Tuning: channel.Tuning{Threshold: 1 << 10, CheckpointAfter: patience},
+		Tuning: channel.Tuning{Threshold: 1 << 10, CheckpointAfter: testTimeout},
 	})
 	if err != nil {
 		w.t.Fatal(err)
@@ -53,8 +53,8 @@ func (w *fixture) keepPayloads() *channel.Claims {
 	return claims
 }
 
-// A step that gets its payload by reference, and copies the attributes into its answer as many
-// do, is the last one that can read it. Later steps see the same events however they are called.
+// Many steps copy their input's attributes, including the payload link, into their answer. The link must not reach later steps,
+// which see the same events however they are called.
 func TestALinkEndsWithItsStepInAllModes(t *testing.T) {
 	t.Parallel()
 	for name, answer := range map[string]string{
@@ -78,7 +78,7 @@ func TestALinkEndsWithItsStepInAllModes(t *testing.T) {
 	}
 }
 
-// seenAfterALink is what steps b and c get after step a, which was given a link.
+// seenAfterALink returns what steps b and c receive after step a was given a link.
 func seenAfterALink(t *testing.T, answer string, mode channel.ShortCircuit, pod bool) string {
 	t.Helper()
 	w := newFixture(t, "a", "b", "c")
@@ -131,7 +131,7 @@ func seenAfterALink(t *testing.T, answer string, mode channel.ShortCircuit, pod 
 	return <-bodies + "\n" + <-bodies
 }
 
-// attributesOf are the attributes of an event, by name.
+// attributesOf returns an event's attributes, keyed by name.
 func attributesOf(h http.Header) map[string]string {
 	all := make(map[string]string)
 	for name, values := range h {

@@ -17,8 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The sidecar writes its load report without the package that reads it, since it is
-// to be small. These tests hold the two together.
+// To stay small, the sidecar writes load reports without importing package balance. These tests check that the two agree.
 
 // reportOf reads a report as the dispatcher does.
 func reportOf(t *testing.T, text string) *balance.Report {
@@ -30,7 +29,7 @@ func reportOf(t *testing.T, text string) *balance.Report {
 	return r
 }
 
-// greeted is the report of a pod that was asked who it is.
+// greeted returns the load report from a handshake with p.
 func greeted(t *testing.T, p *localPod) *balance.Report {
 	t.Helper()
 	resp, err := http.Get(p.url + wire.HandshakePath)
@@ -59,7 +58,7 @@ func TestADispatcherReadsWhatASidecarSaysOfItsLoad(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
 	const places = 3
-	p := w.pod("p", func(c *sidecar.Config) { c.MaxInFlight = places; c.MaxWait = patience }, w.steps...)
+	p := w.pod("p", func(c *sidecar.Config) { c.MaxInFlight = places; c.MaxWait = testTimeout }, w.steps...)
 	a, b := w.steps[0], w.steps[1]
 	if got := greeted(t, p); got.Elapsed != 0 || len(got.Steps) != 2 ||
 		loadOf(t, got, a) != (balance.Load{Step: loadOf(t, got, a).Step, Limit: places}) {
@@ -67,14 +66,14 @@ func TestADispatcherReadsWhatASidecarSaysOfItsLoad(t *testing.T) {
 	}
 	held := make(chan struct{})
 	release := sync.OnceFunc(func() { close(held) })
-	t.Cleanup(release) // also if the test fails: nothing else ends before
+	t.Cleanup(release) // unblock the step even if the test fails, or cleanup would hang
 	b.answer = func(int, *http.Request) int { <-held; return 0 }
 	rec := &recorder{Sender: w.client}
 	w.pods.sender = rec
 	w.apply("p")
 	for n, id := range []string{"1", "2", "3", "4", "5"} {
 		w.publish(ev(id))
-		// One after the other: a has places for three, and turns others away.
+		// Send the events one at a time, because step a has three slots and refuses further chains.
 		await.For(w.t, "event "+id+" has come to b", func() bool {
 			l := loadOf(t, greeted(t, p), b)
 			return int(l.InFlight+l.Queue) == n+1
@@ -108,7 +107,7 @@ func TestADispatcherReadsWhatASidecarSaysOfItsLoad(t *testing.T) {
 	}
 }
 
-// recorder keeps the reports of the answers.
+// recorder is a Sender that records the load report of each answer.
 type recorder struct {
 	egress.Sender
 	mu  sync.Mutex
@@ -131,8 +130,8 @@ func (r *recorder) reports() []string {
 	return slices.Clone(r.all)
 }
 
-// As many steps as a sidecar may have, however busy, must fit into a report: of one
-// that is refused nothing is known, and a step that is left out seems to be idle.
+// The maximum number of steps must fit in a report, however busy they are. An oversized report is rejected entirely, and an
+// omitted step looks idle.
 func TestAReportSpeaksOfAllSteps(t *testing.T) {
 	t.Parallel()
 	var c sidecar.Config
@@ -166,7 +165,7 @@ func TestChainsRunInPodsOfTheOwnZone(t *testing.T) {
 		w.settled()
 		wantStory(t, w, fmt.Sprintf(in, "near"))
 	}
-	// What is known of zones may come later than the pods.
+	// The dispatcher may learn its zone after it has learned about the pods.
 	moved := w.m
 	moved.Zone = "east"
 	if err := w.pods.SetMap(&moved); err != nil {

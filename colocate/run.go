@@ -15,33 +15,32 @@ import (
 )
 
 const (
-	// defaultQuiet is how long a sidecar may give no sign of life. It sends one every
-	// few seconds while a chain runs.
+	// defaultQuiet is how long a sidecar may go without a heartbeat. It sends one every few seconds while a chain runs.
 	defaultQuiet = 30 * time.Second
-	// slack is the time that a chain may take besides the attempts at its steps.
+	// slack is added to the steps' timeouts to get the timeout of the entire chain.
 	slack = time.Minute
-	// maxTries bounds the pods that a run tries without being woken, and defaultMaxWait how long it
-	// waits for one of them to have room. Then the steps are called by their addresses.
+	// maxTries limits how many pods Run tries between wake-ups, and defaultMaxWait limits its wait for a free slot. When either
+	// limit is reached, the steps are called directly.
 	maxTries       = 16
 	defaultMaxWait = 5 * time.Second
 )
 
 // Run implements channel.Pods.
 func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
-	least := 2 // one step by itself gains nothing
+	minSteps := 2 // a single step gains nothing from a sidecar
 	if r.Spilled != "" {
-		least = 1
+		minSteps = 1
 	}
-	if r.Most < least {
+	if r.Most < minSteps {
 		return channel.PodResult{}
 	}
 	l := p.plan(r.Chain, r.AttemptTimeout)
-	if len(l.runs) == 0 || len(l.runs[0].calls) < least || r.Spilled == "" && l.leavesPod() {
+	if len(l.runs) == 0 || len(l.runs[0].calls) < minSteps || r.Spilled == "" && l.leavesPod() {
 		return channel.PodResult{}
 	}
-	a := attempts.Get().(*attempt) // nothing else is in the pool
+	a := attempts.Get().(*attempt)
 	defer a.free()
-	a.pods, a.plan, a.run, a.least = p, l, r, least
+	a.pods, a.plan, a.run, a.minSteps = p, l, r, minSteps
 	if r.Spilled != "" {
 		a.exclude = append(a.exclude, r.Spilled)
 	}
@@ -58,41 +57,41 @@ func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 		case missed:
 			return channel.PodResult{}
 		default:
-			missed = true // wait also sees no pause if that has ended since choose looked
+			missed = true // try once more: a pod's pause may have ended between choose and wait
 		}
 	}
 	return channel.PodResult{}
 }
 
-// attempt is the state of one Run. It is reused for the next Run.
+// attempt is the state of one Run call. Attempts are pooled.
 type attempt struct {
-	pods    *Pods
-	plan    *plan
-	run     *channel.PodRun
-	least   int
-	exclude []string
-	tries   int
-	again   bool // the attempt was repeated because a step ended and may have had the event
+	pods     *Pods
+	plan     *plan
+	run      *channel.PodRun
+	minSteps int
+	exclude  []string
+	tries    int
+	again    bool // whether the one retry after a step's exit is used up
 
-	full     *pod          // the last pod that refused it since it last waited
-	given    *pod          // whose free place has woken it; nil once it has chosen a pod
-	vacated  uint64        // pod.vacated of the last pod, when it was chosen
-	deadline time.Time     // of its waiting; zero until it first waits
+	full     *pod          // the last pod that answered "busy" since the last wait
+	given    *pod          // the pod whose free slot woke this attempt; nil once a pod is chosen
+	vacated  uint64        // the value of pod.vacated when the last pod was chosen
+	deadline time.Time     // when to stop waiting; zero until the first wait
 	woken    chan struct{} // capacity 1
 
-	pod    *pod
-	told   *wire.Handshake
-	choice balance.Choice
-	steps  *run
-	n      int // how many of them are in the slip
-	most   int // how many may run
+	pod       *pod
+	handshake *wire.Handshake
+	choice    balance.Choice
+	steps     *run
+	n         int // number of steps in the slip
+	maxSteps  int // maximum number of steps that may run
 
 	request egress.Request
 	extra   [3]event.Attribute
 	limits  []byte
 	outcome wire.Outcome
-	parsed  bool  // outcome was parsed from the answer
-	wrong   error // with the outcome
+	parsed  bool  // whether the outcome header has been parsed
+	wrong   error // why the outcome is invalid, or nil
 	report  balance.Report
 }
 
@@ -109,7 +108,7 @@ var attempts = sync.Pool{New: func() any {
 const loadHeader = "endpoint-load-metrics"
 
 func (a *attempt) free() {
-	a.pods, a.plan, a.run, a.pod, a.told, a.steps, a.wrong = nil, nil, nil, nil, nil, nil, nil
+	a.pods, a.plan, a.run, a.pod, a.handshake, a.steps, a.wrong = nil, nil, nil, nil, nil, nil, nil
 	a.choice = balance.Choice{}
 	a.tries, a.again, a.full, a.given, a.deadline = 0, false, nil, nil, time.Time{}
 	clear(a.exclude)
@@ -120,13 +119,13 @@ func (a *attempt) free() {
 	attempts.Put(a)
 }
 
-// choose picks a pod, preferring pods that hold most of the steps. It returns false if none has room.
+// choose picks a pod, preferring those that host the most steps. It returns false if no pod can take the event.
 func (a *attempt) choose() bool {
 	a.pod = nil
 	size := a.run.Event.Size()
 	for i := range a.plan.runs {
 		r := &a.plan.runs[i]
-		if len(r.calls) < a.least {
+		if len(r.calls) < a.minSteps {
 			break
 		}
 		for range maxTries {
@@ -136,11 +135,11 @@ func (a *attempt) choose() bool {
 			}
 			d := (*r.set.holders.Load())[c.Replica()]
 			if d != nil {
-				told := d.usable.Load()
-				if told != nil && !fits(told, a.run.Event) {
-					a.pods.tellRoom(d, told, size)
-				} else if told != nil && (told.Chooses || !a.plan.chooses) && (told.Carries || a.run.Carry == "") {
-					a.pod, a.told, a.choice, a.vacated, a.given = d, told, c, d.vacated.Load(), nil
+				handshake := d.usable.Load()
+				if handshake != nil && !fits(handshake, a.run.Event) {
+					a.pods.logTooLarge(d, handshake, size)
+				} else if handshake != nil && (handshake.Chooses || !a.plan.chooses) && (handshake.Carries || a.run.Carry == "") {
+					a.pod, a.handshake, a.choice, a.vacated, a.given = d, handshake, c, d.vacated.Load(), nil
 					a.take(r)
 					return true
 				}
@@ -152,14 +151,14 @@ func (a *attempt) choose() bool {
 	return false
 }
 
-// take chooses how many steps of r are in the slip, and may run.
+// take selects r, and decides how many of its steps go into the slip and how many may run.
 func (a *attempt) take(r *run) {
 	a.steps, a.n = r, len(r.calls)
 	if !a.plan.chooses {
 		a.n = min(a.n, a.run.Most)
 	}
 	a.n = a.plan.fit(a.n)
-	a.most = min(a.n, a.run.Most)
+	a.maxSteps = min(a.n, a.run.Most)
 }
 
 func (a *attempt) pick(s *set, size int64) (balance.Choice, bool) {
@@ -169,20 +168,20 @@ func (a *attempt) pick(s *set, size int64) (balance.Choice, bool) {
 	return s.Pick(a.run.Key, a.exclude...)
 }
 
-// fits reports whether a sidecar takes an event.
+// fits reports whether e is within the size limits of the sidecar that sent h.
 func fits(h *wire.Handshake, e *event.Event) bool {
 	size := e.Size()
 	return size <= int64(h.Inline) || (h.Claims && size <= h.MaxEventBytes)
 }
 
-// tellRoom logs that an event is too large for a pod, once for each pod, and how to mend that.
-func (p *Pods) tellRoom(d *pod, told *wire.Handshake, size int64) {
+// logTooLarge logs, once per pod, that an event is too large for the pod's sidecar, and how to fix that.
+func (p *Pods) logTooLarge(d *pod, handshake *wire.Handshake, size int64) {
 	if d.full.Swap(true) {
 		return
 	}
-	most, mend := told.MaxEventBytes, "nothing: that is the largest event that a sidecar takes"
-	if !told.Claims {
-		most, mend = int64(told.Inline), "give the pod a memory volume, and its sidecar --claims=FOLDER; where the controller adds the sidecar, "+
+	most, mend := handshake.MaxEventBytes, "nothing: that is the largest event that a sidecar takes"
+	if !handshake.Claims {
+		most, mend = int64(handshake.Inline), "give the pod a memory volume, and its sidecar --claims=FOLDER; where the controller adds the sidecar, "+
 			"the annotation sidestep.dev/claims does both"
 	}
 	p.logger.Warn("an event is too large for a pod's sidecar; its steps are called by their addresses",
@@ -195,7 +194,7 @@ func (a *attempt) exchange(ctx context.Context) (channel.PodResult, bool) {
 	a.steps.set.used.Store(time.Now().Unix())
 	if err := a.prepare(ctx); err != nil {
 		a.choice.Done(balance.Outcome{})
-		if ctx.Err() == nil && !errors.Is(err, errToken) { // without a token the plain call fails with that error
+		if ctx.Err() == nil && !errors.Is(err, errToken) { // the direct call will report a token error itself
 			a.pods.logger.Error("no slip for a chain; its steps are called by their addresses", "pod", a.pod.ID, "error", err)
 		}
 		return channel.PodResult{}, true // other pods would not do better
@@ -207,7 +206,7 @@ func (a *attempt) exchange(ctx context.Context) (channel.PodResult, bool) {
 	a.read(&got)
 	if a.wrong != nil {
 		a.done(balance.Failed, &got)
-		a.pods.suspend(a.pod, a.told)
+		a.pods.suspend(a.pod, a.handshake)
 		return a.lost(a.wrong), true
 	}
 	res, ran := a.result(&got)
@@ -220,14 +219,13 @@ func (a *attempt) exchange(ctx context.Context) (channel.PodResult, bool) {
 	return res, ran
 }
 
-// send makes the request, and gives it up if the pod shows no sign of life.
+// send sends the request, and abandons it if the pod stops responding.
 func (a *attempt) send(ctx context.Context) egress.Result {
 	timeout := timeoutOf(a.steps.calls[:a.n], max(0, a.run.Budget)) + slack
 	a.request.Quiet = a.pods.quiet
 	switch {
 	case a.pod.OnDemand:
-		// Knative Serving is in between, which passes on the first sign of life alone. It
-		// answers itself if the pod has gone.
+		// Knative Serving forwards only the first heartbeat, so rely on the timeout. Serving itself answers if the pod is gone.
 		a.request.Quiet = timeout
 	case a.pod.proxied.Load():
 		a.request.Quiet = timeout
@@ -240,22 +238,22 @@ func (a *attempt) send(ctx context.Context) egress.Result {
 
 // prepare fills in the request.
 func (a *attempt) prepare(ctx context.Context) error {
-	slip, err := a.plan.header(ctx, a.pod, a.told.Pod, a.steps, a.n, a.run.WantsAnswer)
-	for errors.Is(err, wire.ErrLarge) && a.n > a.least {
-		a.n-- // tokens are long
-		a.plan.most.Store(int32(a.n))
-		slip, err = a.plan.header(ctx, a.pod, a.told.Pod, a.steps, a.n, a.run.WantsAnswer)
+	slip, err := a.plan.header(ctx, a.pod, a.handshake.Pod, a.steps, a.n, a.run.WantsAnswer)
+	for errors.Is(err, wire.ErrLarge) && a.n > a.minSteps {
+		a.n-- // long tokens can overflow the slip, so drop the last step
+		a.plan.maxSteps.Store(int32(a.n))
+		slip, err = a.plan.header(ctx, a.pod, a.handshake.Pod, a.steps, a.n, a.run.WantsAnswer)
 	}
 	if err != nil {
 		return err
 	}
 	limits := wire.Limits{Room: a.run.Room, SpillAfter: a.spillAfter(), Budget: max(0, a.run.Budget), Traced: a.run.Traced, Carry: a.run.Carry}
 	limits.Stepwise = slices.ContainsFunc(a.steps.calls[1:a.n], func(c call) bool { return c.step.Subscriber.Early == egress.EarlyNever })
-	if a.most = min(a.most, a.n); a.most < a.n {
-		limits.Steps = a.most
+	if a.maxSteps = min(a.maxSteps, a.n); a.maxSteps < a.n {
+		limits.Steps = a.maxSteps
 	}
 	if a.run.Spilled != "" {
-		limits.Wait = limits.Budget // it has waited already, and it is its turn somewhere
+		limits.Wait = limits.Budget // a busy pod has already returned this event, so let it queue in the next pod
 	}
 	a.limits = limits.Append(a.limits[:0])
 	a.extra[0] = event.Attribute{Name: wire.SlipHeader, Value: slip}
@@ -268,7 +266,7 @@ func (a *attempt) prepare(ctx context.Context) error {
 	return nil
 }
 
-// spillAfter returns how long the chain may wait for a place within the pod.
+// spillAfter returns how long the chain may wait for a slot within the pod.
 func (a *attempt) spillAfter() time.Duration {
 	limit := max(0, a.run.Budget)
 	size := a.run.Event.Size()

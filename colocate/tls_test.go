@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// certified returns what gives a sidecar on loopback a new certificate, and that in PEM.
+// certified creates a loopback certificate. It returns a function that configures a sidecar with it, and its PEM encoding.
 func certified(t testing.TB) (configure func(*sidecar.Config), certificate string) {
 	t.Helper()
 	key, public, err := sidecar.MakeCertificate(netip.MustParseAddr("127.0.0.1"))
@@ -51,7 +51,7 @@ func (w *fixture) serveTLS(i int) {
 	target.URL, target.CACerts = s.URL+"/"+s.name, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
 }
 
-// recording is what has passed a relay, both ways.
+// recording holds the bytes that passed through a relay in both directions.
 type recording struct {
 	mu   sync.Mutex
 	seen []byte
@@ -167,10 +167,10 @@ func TestASidecarWithAnotherCertificateIsNotUsed(t *testing.T) {
 	p := w.podWithTLS("p")
 	_, p.Certificate = certified(t)
 	await.For(w.t, "the handshake fails for the certificate", func() bool {
-		_, err := newHandshaker().ask(t.Context(), newPod(*p), patience)
+		_, err := newHandshaker().ask(t.Context(), newPod(*p), testTimeout)
 		if err == nil {
 			t.Fatal("the handshake succeeded")
 		}
-		return strings.Contains(err.Error(), "certificate") // on a busy machine it may time out first
+		return strings.Contains(err.Error(), "certificate") // on a busy machine the handshake may time out first
 	})
 }

@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// A run whose pods are all full waits in a queue. Each chain of this process that ends in a pod wakes the first run
-// that can use the pod. Chains of other processes end unseen, so a run also looks again when its pods' pause is over.
+// A Run call whose pods are all busy waits in a queue. When a chain of this process ends in a pod, it wakes the first waiter that
+// can use that pod. Other processes' chains end unnoticed, so a waiter also retries when a pod's pause expires.
 
-// lookAgain stands in for the pause of a pod that has refused a run, if that pause has ended already.
-const lookAgain = 20 * time.Millisecond
+// pollInterval is how long to wait after a busy pod's refusal if the pod's pause has already expired.
+const pollInterval = 20 * time.Millisecond
 
-// waitingRuns is the queue.
+// waitingRuns is the queue of Run calls that wait for a free slot.
 type waitingRuns struct {
 	mu   sync.Mutex
 	runs []*attempt
 }
 
-// chainEnded gives the place of a chain to a waiting run.
+// chainEnded offers the slot that a chain has freed in d to the first waiter that can use it.
 func (p *Pods) chainEnded(d *pod) {
 	w := &p.waiting
 	w.mu.Lock()
@@ -36,10 +36,10 @@ func (p *Pods) chainEnded(d *pod) {
 	d.vacated.Add(1)
 }
 
-// resume ends the pause of a pod in the run's sets. It returns false if the pod is in none of them.
+// resume ends d's pause in all replica sets that the attempt can use. It returns false if d is in none of them.
 func (a *attempt) resume(d *pod) (found bool) {
 	for i := range a.plan.runs {
-		if r := &a.plan.runs[i]; len(r.calls) >= a.least && (*r.set.holders.Load())[d.ID] == d {
+		if r := &a.plan.runs[i]; len(r.calls) >= a.minSteps && (*r.set.holders.Load())[d.ID] == d {
 			r.set.Resume(d.ID)
 			found = true
 		}
@@ -47,12 +47,12 @@ func (a *attempt) resume(d *pod) (found bool) {
 	return found
 }
 
-// wait waits for a place, if one is to be had soon. An event that was given back
-// does not wait: the store is quicker.
+// wait waits for a slot if one is expected soon, and reports whether to try again. An event that a busy pod has returned does not
+// wait, because storing it is faster.
 func (a *attempt) wait(ctx context.Context) bool {
 	pause, full, first := a.nextFree(), a.full, a.deadline.IsZero()
 	if full != nil {
-		pause = cmp.Or(pause, lookAgain)
+		pause = cmp.Or(pause, pollInterval)
 	}
 	if a.run.Spilled != "" || pause == 0 {
 		return false
@@ -81,18 +81,18 @@ func (a *attempt) wait(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// nextFree returns the shortest pause among the run's pods; 0 if none has one.
+// nextFree returns the shortest remaining pause among the attempt's pods, or 0 if none is paused.
 func (a *attempt) nextFree() (soonest time.Duration) {
 	for _, r := range a.plan.runs {
-		if d := r.set.NextFree(); len(r.calls) >= a.least && d > 0 && (soonest == 0 || d < soonest) {
+		if d := r.set.NextFree(); len(r.calls) >= a.minSteps && d > 0 && (soonest == 0 || d < soonest) {
 			soonest = d
 		}
 	}
 	return soonest
 }
 
-// enqueue puts the run into the queue; a run that has waited before keeps its turn. It returns false instead if
-// a place has become free since the run looked, which no later chain may announce.
+// enqueue adds the attempt to the queue, at the front if it has waited before. If a slot has become free since the last try,
+// enqueue returns false instead, because the wake-up for that slot would never come.
 func (a *attempt) enqueue(full *pod, first bool) bool {
 	w := &a.pods.waiting
 	w.mu.Lock()
@@ -100,7 +100,7 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	case given != nil && a.resume(given): // a refusal from before that chain's end has paused the pod again
+	case given != nil && a.resume(given): // a stale refusal paused the pod again after it woke us
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):
 		return false
@@ -121,6 +121,6 @@ func (a *attempt) dequeue() {
 	if i := slices.Index(w.runs, a); i >= 0 {
 		w.runs = slices.Delete(w.runs, i, i+1)
 	} else {
-		<-a.woken // at the same moment
+		<-a.woken // a wake-up raced with this call, so drain it
 	}
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// longPauses makes each refusal of a sidecar ask for a pause of an hour, so that only a wake-up ends it.
+// longPauses is a Sender that sets Retry-After to an hour on every refusal, so that only a wake-up can end the pause.
 type longPauses struct {
 	egress.Sender
 	refusals, chains atomic.Int32
-	refused          func() // is called before the dispatcher hears of a refusal
+	refused          func() // called before the dispatcher sees a refusal
 }
 
 func (s *longPauses) Send(ctx context.Context, r *egress.Request, f egress.Format, timeout time.Duration) egress.Result {
@@ -29,7 +29,7 @@ func (s *longPauses) Send(ctx context.Context, r *egress.Request, f egress.Forma
 		s.chains.Add(1)
 		return got
 	}
-	got.RetryAfter, got.Fields[1] = time.Hour, "" // the load report would shorten it
+	got.RetryAfter, got.Fields[1] = time.Hour, "" // drop the load report, which would shorten the pause
 	s.refusals.Add(1)
 	s.refused()
 	return got
@@ -57,7 +57,7 @@ func TestARunThatWaitsForAFullPodIsWoken(t *testing.T) {
 			}
 			await.For(w.t, "a run is refused", func() bool { return sender.refusals.Load() > 0 })
 			close(enough)
-			w.told(1)
+			w.awaitReported(1)
 			close(ended)
 			w.settled()
 			if got := int(sender.chains.Load()); got != events {
@@ -67,7 +67,7 @@ func TestARunThatWaitsForAFullPodIsWoken(t *testing.T) {
 	}
 }
 
-// runWith implements channel.Pods: it shows each run to a function, and leaves the steps to their addresses.
+// runWith implements channel.Pods. It passes each PodRun to the function, and lets the engine call the steps directly.
 type runWith func(*channel.PodRun)
 
 func (f runWith) Run(_ context.Context, r *channel.PodRun) channel.PodResult {
@@ -75,8 +75,8 @@ func (f runWith) Run(_ context.Context, r *channel.PodRun) channel.PodResult {
 	return channel.PodResult{}
 }
 
-// The pod has refused another run while its last chain ran, but that refusal is heard only after the chain's end.
-// The test takes the steps of Run itself, as nothing outside can come between a run's waking and its choice.
+// The pod refuses another run while its last chain is running, but the refusal arrives only after that chain has ended. The test
+// drives the stages of Run by hand, because it has to act between a run's wake-up and its choice of a pod.
 func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -84,8 +84,8 @@ func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
 	var gotPlace atomic.Bool
 	w.force(runWith(func(r *channel.PodRun) {
 		plan := w.pods.plan(r.Chain, r.AttemptTimeout)
-		woken := &attempt{pods: w.pods, plan: plan, run: r, least: 2, woken: make(chan struct{}, 1)}
-		other := &attempt{pods: w.pods, plan: plan, run: r, least: 2}
+		woken := &attempt{pods: w.pods, plan: plan, run: r, minSteps: 2, woken: make(chan struct{}, 1)}
+		other := &attempt{pods: w.pods, plan: plan, run: r, minSteps: 2}
 		if !woken.choose() || !other.choose() {
 			return
 		}
@@ -109,7 +109,7 @@ func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
 func TestARunGetsItsPodWheneverThePauseEnds(t *testing.T) {
 	t.Parallel()
 	for looks := range int64(4) {
-		var left atomic.Int64 // looks at the clock until it jumps past the pause
+		var left atomic.Int64 // clock reads left before the clock jumps past the pause
 		left.Store(math.MaxInt64)
 		began := time.Now()
 		w := newFixture(t, "a", "b")
@@ -121,7 +121,7 @@ func TestARunGetsItsPodWheneverThePauseEnds(t *testing.T) {
 		}})
 		var ran atomic.Int64
 		w.force(runWith(func(r *channel.PodRun) {
-			refused := &attempt{pods: w.pods, plan: w.pods.plan(r.Chain, r.AttemptTimeout), run: r, least: 2}
+			refused := &attempt{pods: w.pods, plan: w.pods.plan(r.Chain, r.AttemptTimeout), run: r, minSteps: 2}
 			if refused.choose() {
 				refused.choice.Done(balance.Outcome{Result: balance.Saturated})
 				left.Store(looks)
@@ -137,7 +137,7 @@ func TestARunGetsItsPodWheneverThePauseEnds(t *testing.T) {
 	}
 }
 
-// balanceWith replaces the fixture's Pods. It comes before force.
+// balanceWith replaces the fixture's Pods. Call it before force.
 func (w *fixture) balanceWith(sender egress.Sender, c balance.Config) {
 	w.t.Helper()
 	w.pods.Close()

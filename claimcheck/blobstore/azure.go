@@ -12,9 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Azure opens a container of the storage account that the environment names
-// (AZURE_STORAGE_ACCOUNT, AZURE_STORAGE_KEY and their like). Blocks that nobody
-// committed vanish by themselves after a week.
+// Azure opens a container in the storage account given by the environment (AZURE_STORAGE_ACCOUNT, AZURE_STORAGE_KEY and so on).
+// Azure deletes uncommitted blocks after a week.
 func Azure(ctx context.Context, container string) (claimcheck.Store, error) {
 	service, err := azureblob.NewServiceURL(azureblob.NewDefaultServiceURLOptions())
 	if err != nil {

@@ -6,11 +6,11 @@
 //	                                                  '--> beyond blob.Bucket: listing uploads
 //	                                                       that nobody ended
 //
-// Goroutines: one for each part on its way to S3, which ends before Put does. The S3
-// client has two per connection, which end with Close.
+// Each part being uploaded to S3 has a goroutine, which ends before Put returns. The S3 client has two goroutines per connection,
+// which end on Close.
 //
 // # Decisions
 //
-// Uploads to S3 are made here, with one reused part of 5 MiB each. The library's transfer manager took 165 MiB for
-// four uploads at once, and 82 MiB with its lowest limits.
+// This package implements S3 uploads itself, with one reused 5 MiB part per upload. The SDK's transfer manager used 165 MiB for
+// four concurrent uploads, and 82 MiB with its lowest limits.
 package blobstore

@@ -15,8 +15,7 @@ import (
 // gcsPart is how many bytes of an object the client library buffers before it sends them.
 const gcsPart = 16 << 20
 
-// GCS opens a bucket of Google Cloud Storage with the credentials of the
-// environment. Uploads that nobody ended vanish by themselves after a week.
+// GCS opens a Google Cloud Storage bucket with credentials from the environment. GCS deletes unfinished uploads after a week.
 func GCS(ctx context.Context, bucket string) (claimcheck.Store, error) {
 	credentials, err := gcp.DefaultCredentials(ctx)
 	if err != nil {

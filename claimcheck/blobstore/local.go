@@ -8,13 +8,13 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/filestore"
 )
 
-// File is filestore.Open, which needs no client of S3.
+// File calls filestore.Open. Call that directly to avoid linking the S3 client.
 func File(dir string) (claimcheck.Store, error) { return filestore.Open(dir) }
 
-// SyncedFile is filestore.OpenSynced.
+// SyncedFile calls filestore.OpenSynced.
 func SyncedFile(dir string) (claimcheck.Store, error) { return filestore.OpenSynced(dir) }
 
-// Memory keeps payloads in this process's memory, for tests: nothing bounds it.
+// Memory returns an unbounded in-memory store, for tests.
 func Memory() claimcheck.Store {
 	return &store{bucket: memblob.OpenBucket(nil), options: plain()}
 }

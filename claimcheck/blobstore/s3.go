@@ -24,11 +24,10 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// S3Config says where a bucket is. Bucket is required.
+// S3Config locates an S3 bucket. Bucket is required.
 type S3Config struct {
 	Bucket string
-	// Prefix is a folder in the bucket that all objects are in, without slashes at its
-	// ends; "" if the whole bucket is ours.
+	// Prefix is the folder for all objects, without leading or trailing slashes. If empty, the store uses the entire bucket.
 	Prefix string
 	// Region defaults to the environment's region, or else us-east-1.
 	Region string
@@ -38,8 +37,7 @@ type S3Config struct {
 	// CredentialsFile and Profile say where to look for credentials: by default in the environment,
 	// and in the AWS SDK's other sources.
 	CredentialsFile, Profile string
-	// CredentialsAge is how long credentials from the file are used before it is read again, as they
-	// may have been rotated. 0: 30 s.
+	// CredentialsAge is how often the credentials file is reread, to pick up rotated keys; 30 s if zero.
 	CredentialsAge time.Duration
 	// PartSize is how much of an upload is sent, and held in memory, at a time:
 	// at least, and by default, 5 MiB. An object has at most 10,000 parts.
@@ -48,7 +46,7 @@ type S3Config struct {
 
 const minPart = 5 << 20
 
-// S3 opens a bucket. It does not ask the server for it.
+// S3 opens a bucket, without checking that it exists.
 func S3(ctx context.Context, c S3Config) (claimcheck.Store, error) {
 	if c.Bucket == "" {
 		return nil, errors.New("S3 payload store: bucket is missing")
@@ -73,9 +71,9 @@ func S3(ctx context.Context, c S3Config) (claimcheck.Store, error) {
 	}, nil
 }
 
-// s3Client makes a client and the connections it uses.
+// s3Client returns an S3 client and its HTTP transport.
 func s3Client(ctx context.Context, c S3Config) (*s3.Client, *http.Transport, error) {
-	// The SDK's own kind: it adds the certificates that AWS_CA_BUNDLE names.
+	// Use the SDK's own client type, so that the SDK adds the certificates from AWS_CA_BUNDLE.
 	buildable := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
 		t.MaxIdleConnsPerHost = 64
 	})
@@ -86,7 +84,7 @@ func s3Client(ctx context.Context, c S3Config) (*s3.Client, *http.Transport, err
 				o.MaxAttempts, o.MaxBackoff = 3, time.Second
 			})
 		}),
-		// Not every server knows the newer checksums, and we have our own.
+		// Not every server supports the newer checksums, and claimcheck verifies payloads itself.
 		config.WithRequestChecksumCalculation(aws.RequestChecksumCalculationWhenRequired),
 		config.WithResponseChecksumValidation(aws.ResponseChecksumValidationWhenRequired),
 	}
@@ -95,7 +93,7 @@ func s3Client(ctx context.Context, c S3Config) (*s3.Client, *http.Transport, err
 	}
 	if c.CredentialsFile != "" {
 		options = append(options, config.WithSharedCredentialsFiles([]string{c.CredentialsFile}))
-		if _, err := c.credentials(ctx); err == nil { // otherwise leave the file to the SDK
+		if _, err := c.credentials(ctx); err == nil { // if we cannot read keys from the file, the SDK handles it
 			options = append(options, config.WithCredentialsProvider(aws.NewCredentialsCache(aws.CredentialsProviderFunc(c.credentials))))
 		}
 	}
@@ -153,17 +151,15 @@ func hasCode(code string) func(error) bool {
 	}
 }
 
-// uploads finds unfinished multipart uploads. The server keeps their parts, and they are in no
-// listing of objects.
+// uploads finds unfinished multipart uploads. The server keeps their parts, but omits them from object listings.
 type uploads struct {
 	client *s3.Client
 	bucket string
-	folder string // before all names, with a slash at its end; "" for none
+	folder string // prefix of all names, ending in a slash; may be empty
 }
 
-// uploadMark divides an object's name from the upload's id. ValidName refuses
-// it, so that no object has such a name.
-const uploadMark = "#"
+// uploadSeparator separates the object name from the upload id. ValidName rejects it, so it occurs in no real object's name.
+const uploadSeparator = "#"
 
 func (u *uploads) list(ctx context.Context, prefix string) iter.Seq2[claimcheck.Object, error] {
 	return func(yield func(claimcheck.Object, error) bool) {
@@ -176,7 +172,7 @@ func (u *uploads) list(ctx context.Context, prefix string) iter.Seq2[claimcheck.
 			}
 			for _, up := range out.Uploads {
 				o := claimcheck.Object{
-					Name:     strings.TrimPrefix(aws.ToString(up.Key), u.folder) + uploadMark + aws.ToString(up.UploadId),
+					Name:     strings.TrimPrefix(aws.ToString(up.Key), u.folder) + uploadSeparator + aws.ToString(up.UploadId),
 					Modified: aws.ToTime(up.Initiated), Partial: true,
 				}
 				if !yield(o, nil) {
@@ -192,7 +188,7 @@ func (u *uploads) list(ctx context.Context, prefix string) iter.Seq2[claimcheck.
 }
 
 func (u *uploads) discard(ctx context.Context, name string) (bool, error) {
-	name, id, ok := strings.Cut(name, uploadMark)
+	name, id, ok := strings.Cut(name, uploadSeparator)
 	if !ok {
 		return false, nil
 	}

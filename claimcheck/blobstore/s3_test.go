@@ -33,7 +33,7 @@ func openS3(t *testing.T, c blobstore.S3Config) claimcheck.Store {
 	return s
 }
 
-// credentialsFile is one of the kind that kubectl would mount from a Secret.
+// credentialsFile writes a credentials file like one mounted from a Kubernetes Secret.
 func credentialsFile(t *testing.T, srv *s3server.Server) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "credentials")
@@ -52,7 +52,7 @@ func TestS3(t *testing.T) {
 		Credentials: credentials.NewStaticCredentialsProvider(srv.AccessKey, srv.SecretKey, ""),
 	})
 	var buckets atomic.Int64
-	var bucket string // that was opened last
+	var bucket string // the most recently opened bucket
 	storetest.Run(t, storetest.Harness{
 		Open: func(t *testing.T) claimcheck.Store {
 			bucket = fmt.Sprintf("claims-%d", buckets.Add(1))
@@ -80,7 +80,7 @@ func TestS3(t *testing.T) {
 	})
 }
 
-// A file is replaced by one with other keys, as a Secret's is.
+// The credentials file is replaced with new keys, as happens when a Secret is updated.
 func TestS3CredentialsAreReadAnew(t *testing.T) {
 	srv := s3server.Start(t)
 	file := credentialsFile(t, srv)

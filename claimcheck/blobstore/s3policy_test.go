@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest/s3server"
 )
 
-// rights are a policy as S3 has it.
+// rights is an S3 policy document.
 type rights struct {
 	Version   string
 	Statement []statement
@@ -34,7 +34,7 @@ type statement struct {
 	Resource  string
 }
 
-// documentedRights are those on the page about permissions, for the user guest.
+// documentedRights returns the policy from the manual's permissions page, for the user guest.
 func documentedRights(t *testing.T) rights {
 	t.Helper()
 	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "permissions.md"))
@@ -53,7 +53,7 @@ func documentedRights(t *testing.T) rights {
 	return r
 }
 
-// without is r without an action.
+// without returns a copy of r with one action removed.
 func (r rights) without(action string) rights {
 	r.Statement = slices.Clone(r.Statement)
 	for i, s := range r.Statement {
@@ -62,10 +62,10 @@ func (r rights) without(action string) rights {
 	return r
 }
 
-// guest may do what the bucket's policy says, see hack/s3.
+// guest is a user whose only permissions come from the bucket policy. See hack/s3.
 const guest = "guest"
 
-// admin may do everything on a server.
+// admin returns a client with full access to the server.
 func admin(srv *s3server.Server) *s3.Client {
 	return s3.New(s3.Options{
 		Region: "us-east-1", BaseEndpoint: aws.String(srv.URL), UsePathStyle: true,
@@ -86,7 +86,7 @@ func grant(t *testing.T, srv *s3server.Server, r rights) {
 	}
 }
 
-// What the page about permissions allows is enough, and none of it too much.
+// The documented permissions are sufficient, and each of them is necessary.
 func TestTheDocumentedPolicyIsWhatS3Needs(t *testing.T) {
 	srv := s3server.Start(t)
 	asGuest := *srv
@@ -123,7 +123,7 @@ func TestTheDocumentedPolicyIsWhatS3Needs(t *testing.T) {
 	}
 }
 
-// useAll does all that a store is for, and leaves nothing.
+// useAll exercises every store operation, and cleans up afterwards.
 func useAll(ctx context.Context, s claimcheck.Store) error {
 	for name, size := range map[string]int64{"small": 10, "large": 6 * mib} {
 		if err := s.Put(ctx, name, random(1, size)); err != nil {

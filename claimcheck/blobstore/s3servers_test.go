@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/storetest/s3server"
 )
 
-// likeGoogle is an S3 server behind a front that does what Google's does: it changes
-// Accept-Encoding before the signature is checked, and refuses Amazon's newer checksums.
+// likeGoogle puts a proxy that imitates Google Cloud Storage in front of srv. The proxy changes Accept-Encoding before the
+// signature is checked, and refuses Amazon's newer checksums.
 func likeGoogle(t *testing.T, srv *s3server.Server) (endpoint string) {
 	t.Helper()
 	to, err := url.Parse(srv.URL)
@@ -27,7 +27,7 @@ func likeGoogle(t *testing.T, srv *s3server.Server) (endpoint string) {
 	}
 	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(to)
-		r.Out.Host = r.In.Host // which is signed
+		r.Out.Host = r.In.Host // the Host header is signed
 		r.Out.Header.Set("Accept-Encoding", r.In.Header.Get("Accept-Encoding")+",gzip(gfe)")
 	}}
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -53,7 +53,7 @@ func TestAServerMayChangeAcceptEncoding(t *testing.T) {
 	}
 }
 
-// Stores in two folders of a bucket, and what else is there, do not see each other.
+// Stores in two folders of one bucket see neither each other's objects nor the rest of the bucket.
 func TestAFolderOfABucket(t *testing.T) {
 	srv := s3server.Start(t)
 	_, err := admin(srv).PutObject(t.Context(), &s3.PutObjectInput{
@@ -67,7 +67,7 @@ func TestAFolderOfABucket(t *testing.T) {
 		s := openS3(t, blobstore.S3Config{Bucket: "claims", Prefix: folder, Endpoint: srv.URL, CredentialsFile: credentialsFile(t, srv)})
 		defer s.Close()
 		if folder == "a" {
-			// One that nobody ended, and that is another's.
+			// Start an unfinished upload outside the stores' folders.
 			_, err := admin(srv).CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: aws.String("claims"), Key: aws.String("other/half")})
 			if err != nil {
 				t.Fatal(err)
@@ -115,7 +115,7 @@ func TestAFolderOfABucket(t *testing.T) {
 	}
 }
 
-// imitation opens the bucket of a server that answers as handle does.
+// imitation opens a store on a fake S3 server that answers with handle.
 func imitation(t *testing.T, handle http.HandlerFunc) claimcheck.Store {
 	t.Helper()
 	server := httptest.NewServer(handle)
@@ -126,7 +126,7 @@ func imitation(t *testing.T, handle http.HandlerFunc) claimcheck.Store {
 	return s
 }
 
-// A proxy says 404 while it has no route to the server.
+// A proxy answers 404 while it has no route to the server.
 func TestOnlyS3ItselfSaysThatAnObjectIsMissing(t *testing.T) {
 	for body, want := range map[string]error{
 		"<Error><Code>NoSuchKey</Code></Error>": claimcheck.ErrNotFound,
@@ -143,7 +143,7 @@ func TestOnlyS3ItselfSaysThatAnObjectIsMissing(t *testing.T) {
 	}
 }
 
-// Backblaze B2 answers so.
+// The fake server imitates Backblaze B2, which rejects conditional writes.
 func TestAServerThatRefusesTheConditionOfACreateSaysSo(t *testing.T) {
 	s := imitation(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("If-None-Match") != "" {

@@ -9,18 +9,17 @@ import (
 
 const acceptEncoding = "Accept-Encoding"
 
-// leaveEncodingUnsigned keeps Accept-Encoding out of the signature. The client library would sign
-// it, and Google's servers, like some proxies, change it on the way: all requests would be refused
-// with SignatureDoesNotMatch. No server wants it signed.
+// leaveEncodingUnsigned keeps Accept-Encoding out of the signature. The SDK would sign the header, but Google's servers and some
+// proxies rewrite it, so all requests would fail with SignatureDoesNotMatch. No server requires it to be signed.
 func leaveEncodingUnsigned(stack *middleware.Stack) error {
 	if _, ok := stack.Finalize.Get("Signing"); !ok {
-		return nil // it is not sent, or not signed
+		return nil // this request is not sent, or not signed
 	}
 	before := middleware.FinalizeMiddlewareFunc("TakeEncodingAway", withHeader(func(r *smithyhttp.Request) {
 		r.Header.Del(acceptEncoding)
 	}))
 	after := middleware.FinalizeMiddlewareFunc("GiveEncodingBack", withHeader(func(r *smithyhttp.Request) {
-		r.Header.Set(acceptEncoding, "identity") // or Go asks for gzip, and payloads have other lengths
+		r.Header.Set(acceptEncoding, "identity") // otherwise Go requests gzip, which changes payload lengths
 	}))
 	if err := stack.Finalize.Insert(before, "Signing", middleware.Before); err != nil {
 		return err

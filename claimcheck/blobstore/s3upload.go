@@ -18,10 +18,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// Objects are uploaded by ourselves rather than by the client library's manager of transfers. That
-// one reads 16 MiB before it sends any of it, and then holds two parts more, all of them made anew
-// for each object: four at once took 165 MiB. Here the memory of an upload is one part, made of
-// chunks that are used again, and read-ahead chunks, which all uploads of a store share.
+// This file replaces the SDK's transfer manager, which reads 16 MiB before sending anything, then holds two more parts, and
+// allocates all of this for every object: four concurrent uploads used 165 MiB. Here an upload holds one part, built from pooled
+// chunks. All uploads of a store also share a few spare chunks for reading ahead.
 //
 //	src --> chunk chunk ...                part n+1: as far as there are spare chunks
 //	        chunk chunk chunk chunk ... --> part n: being sent, maybe again
@@ -39,14 +38,14 @@ const contentType = "application/octet-stream"
 type uploader struct {
 	*uploads
 	partSize int64
-	spare    chan struct{} // holds one for each spare chunk in use
+	spare    chan struct{} // semaphore: one element per spare chunk in use
 }
 
 func newUploader(u *uploads, partSize int64) *uploader {
 	return &uploader{uploads: u, partSize: partSize, spare: make(chan struct{}, spareChunks)}
 }
 
-// put uploads src, in one request if it is less than a part. When it returns, src is not read any more.
+// put uploads src, in a single request if src is smaller than a part. It does not read src after returning.
 func (u *uploader) put(ctx context.Context, name string, src io.Reader) error {
 	up := &upload{uploader: u, ctx: ctx, key: u.folder + name, src: src}
 	defer up.next.free()
@@ -69,7 +68,7 @@ func (u *uploader) put(ctx context.Context, name string, src io.Reader) error {
 	return nil
 }
 
-// create puts a small object unless its name is taken. A server says 409 while another request is taking it.
+// create puts a small object unless it already exists. A server answers 409 while another request is creating the same name.
 func (u *uploads) create(ctx context.Context, name string, data []byte) error {
 	_, err := u.client.PutObject(ctx, &s3.PutObjectInput{
 		Bucket: &u.bucket, Key: aws.String(u.folder + name), ContentType: aws.String(contentType), Body: bytes.NewReader(data), IfNoneMatch: aws.String("*"),
@@ -87,21 +86,20 @@ func (u *uploads) create(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-// upload is an object on its way. Its methods are called by one goroutine; send
-// starts another for as long as a part is being sent.
+// upload is the state of one object's upload. Only one goroutine calls its methods; send starts another for each part.
 type upload struct {
 	*uploader
-	ctx context.Context // of the call of Put
+	ctx context.Context // the context of the Put call
 	key string
 	src io.Reader
 
 	id    *string
 	parts []types.CompletedPart
-	next  part // being read
-	ended bool // next is the last part
+	next  part // the part being read from src
+	ended bool // whether src is exhausted
 
-	sent   chan sent // the result of the part being sent; nil if none is
-	spared int       // spare chunks that next has
+	sent   chan sent // receives the result of the part in flight; nil if no part is in flight
+	spared int       // number of spare chunks used by the part being read
 }
 
 type sent struct {
@@ -109,7 +107,7 @@ type sent struct {
 	err  error
 }
 
-// all sends one part after the other, and reads the next one meanwhile.
+// all sends the parts in order, reading the next part while the previous part is in flight.
 func (up *upload) all() error {
 	for {
 		if len(up.parts) == maxParts {
@@ -123,7 +121,7 @@ func (up *upload) all() error {
 		if err := errors.Join(err, up.wait()); err != nil {
 			return err
 		}
-		if up.next.size == 0 { // it ended with the part before
+		if up.next.size == 0 { // src ended exactly at a part boundary
 			return nil
 		}
 	}
@@ -231,10 +229,10 @@ func (up *upload) complete() error {
 	return err
 }
 
-// abortTime is how long the server may take to forget an upload. If that fails, a sweep finds the upload.
+// abortTime is the timeout for aborting an upload. If the abort fails, a later sweep removes the upload.
 const abortTime = 10 * time.Second
 
-// abort makes the server forget the parts, also when the upload has no time left.
+// abort makes the server discard the uploaded parts, even if the upload's context has ended.
 func (up *upload) abort() error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(up.ctx), abortTime)
 	defer cancel()
@@ -250,7 +248,7 @@ type part struct {
 	size   int64
 }
 
-// body yields the part; the client seeks in it, to sign it and to send it again.
+// body returns a reader for the part. It is seekable, because the S3 client rewinds it for signing and retries.
 func (p *part) body() io.ReadSeeker { return io.NewSectionReader(p, 0, p.size) }
 
 // ReadAt implements io.ReaderAt.
@@ -267,7 +265,7 @@ func (p *part) ReadAt(to []byte, at int64) (int, error) {
 	return n, nil
 }
 
-// free gives the memory back. The client has let go of a body when its call has returned, even with an error.
+// free returns the chunks to the pool. This is safe once the S3 call has returned, even with an error.
 func (p *part) free() {
 	for _, c := range p.chunks {
 		storeio.Buffers.Put(c)

@@ -46,8 +46,7 @@ func wantObject(t *testing.T, s claimcheck.Store, name string, want io.Reader) {
 	}
 }
 
-// faultyPart is an S3 server that refuses an upload's second part as often as told,
-// after it has seen a part of it.
+// faultyPart puts a proxy in front of srv that rejects an upload's second part midway, the given number of times.
 func faultyPart(t *testing.T, srv *s3server.Server, refusals int64) (endpoint string, refused *atomic.Int64) {
 	t.Helper()
 	to, err := url.Parse(srv.URL)
@@ -56,7 +55,7 @@ func faultyPart(t *testing.T, srv *s3server.Server, refusals int64) (endpoint st
 	}
 	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(to)
-		r.Out.Host = r.In.Host // which is signed
+		r.Out.Host = r.In.Host // the Host header is signed
 	}}
 	refused = new(atomic.Int64)
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -98,7 +97,7 @@ func TestS3UploadThatFailsLeavesNothing(t *testing.T) {
 	}
 }
 
-// Parts that end where an object does, and parts that are no whole number of chunks.
+// The cases cover objects that end at a part boundary, and part sizes that are not a multiple of the chunk size.
 func TestS3SizesAroundParts(t *testing.T) {
 	srv := s3server.Start(t)
 	for _, partSize := range []int64{5 * mib, 5*mib + 77} {
@@ -118,18 +117,18 @@ func TestS3SizesAroundParts(t *testing.T) {
 	}
 }
 
-// gauge looks at the heap every MiB: at what is in use, as each look collects the rest.
+// gauge samples the live heap after every MiB. It runs the garbage collector before each sample.
 type gauge struct {
-	mu    sync.Mutex
-	most  uint64
-	since int
+	mu       sync.Mutex
+	maxBytes uint64
+	since    int
 }
 
 func (g *gauge) look() uint64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	g.most = max(g.most, m.HeapAlloc)
+	g.maxBytes = max(g.maxBytes, m.HeapAlloc)
 	return m.HeapAlloc
 }
 
@@ -151,8 +150,7 @@ func (w *watched) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// What four uploads hold at once: a part each, what they may read ahead, and a
-// little for the client.
+// Four concurrent uploads may use one part each, plus the shared read-ahead chunks and a little for the client.
 func TestS3UploadsAtOnceTakeLittleMemory(t *testing.T) {
 	const uploads, size = 4, 40 * mib
 	const limit = uploads*5*mib + 10*mib
@@ -170,7 +168,7 @@ func TestS3UploadsAtOnceTakeLittleMemory(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if grown := int64(g.most) - int64(base); grown > limit {
+	if grown := int64(g.maxBytes) - int64(base); grown > limit {
 		t.Errorf("the heap grew by %d MiB, want at most %d", grown/mib, limit/mib)
 	}
 	for i := range byte(uploads) {

@@ -28,16 +28,15 @@ type store struct {
 	create func(ctx context.Context, name string, data []byte) error
 	// part is the memory that a Put takes.
 	part int64
-	// partials yields uploads that nobody ended, which the bucket does not list.
+	// partials yields unfinished uploads, which the bucket does not list.
 	partials func(ctx context.Context, prefix string) iter.Seq2[claimcheck.Object, error]
-	// discard deletes such an upload, and reports whether name belongs to an upload.
+	// discard deletes an unfinished upload. It returns false if name does not refer to one.
 	discard func(ctx context.Context, name string) (bool, error)
-	// gone reports whether an error is of a bucket that is missing, rather than of
-	// an object in it.
+	// gone reports whether an error means that the bucket itself is missing, not just an object.
 	gone func(error) bool
-	// certain reports whether the error of a read has come from the bucket's server, and not from a proxy before it.
+	// certain reports whether a read's not-found error came from the bucket's server, not from a proxy in front of it.
 	certain func(error) bool
-	// closed frees the resources that closing the bucket does not.
+	// closed is called by Close to free resources that the bucket does not own.
 	closed func()
 }
 
@@ -66,7 +65,7 @@ func (s *store) Put(ctx context.Context, name string, r io.Reader) error {
 	src := &storeio.Source{Ctx: ctx, Reader: r}
 	if err := s.put(ctx, name, src); err != nil {
 		if src.Err != nil {
-			return src.Err // the reader's fault, or the caller's wish
+			return src.Err // the caller's reader failed, or its context ended
 		}
 		return storeio.Unavailable(ctx, "put", name, err)
 	}
@@ -107,14 +106,13 @@ func (s *store) Create(ctx context.Context, name string, data []byte) (err error
 	return storeio.Unavailable(ctx, "create", name, err)
 }
 
-// undoTime is how long an upload has to end in order when its context has
-// ended.
+// undoTime is the grace period in which an upload can clean up after its context has ended.
 const undoTime = 10 * time.Second
 
 func (s *store) uploadInOrder(ctx context.Context, name string, src *storeio.Source) error {
 	inner, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	// src fails at its next read when ctx has ended; this is for a server that hangs.
+	// Once ctx ends, the next read of src fails and stops the upload. The timer is only needed if the server hangs.
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(undoTime):
@@ -139,7 +137,7 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 	}
 	r, err := s.bucket.NewRangeReader(ctx, name, offset, length, nil)
 	if err != nil {
-		if s.missing(err) && (s.certain == nil || length == 0 || s.certain(err)) { // for no bytes it is a HEAD, whose answer has no text
+		if s.missing(err) && (s.certain == nil || length == 0 || s.certain(err)) { // length 0 uses HEAD, whose response has no error code
 			return nil, fmt.Errorf("open %q: %w", name, claimcheck.ErrNotFound)
 		}
 		return nil, storeio.Unavailable(ctx, "open", name, err)
@@ -212,7 +210,7 @@ func (s *store) Close() error {
 	return err
 }
 
-// missing reports whether an object is not there.
+// missing reports whether err means that the object does not exist.
 func (s *store) missing(err error) bool {
 	return gcerrors.Code(err) == gcerrors.NotFound && (s.gone == nil || !s.gone(err))
 }
@@ -226,7 +224,7 @@ type reader struct {
 
 func (r *reader) Read(p []byte) (int, error) {
 	n, err := r.r.Read(p)
-	if err != nil && err != io.EOF { // as above
+	if err != nil && err != io.EOF { // not errors.Is: a wrapped io.EOF is a failure
 		err = storeio.Unavailable(r.ctx, "read", r.name, err)
 	}
 	return n, err

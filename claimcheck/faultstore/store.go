@@ -1,5 +1,4 @@
-// Package faultstore wraps any claimcheck.Store, for tests: its calls fail when a
-// plan says so, and are counted.
+// Package faultstore wraps a claimcheck.Store for tests. It counts calls, and injects the failures that a Plan returns.
 //
 //	Checkroom --> Store: plan? --> error
 //	                     '-- none --> the store inside
@@ -15,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Op is a call of a Store; Read is a call of a reader that Open returned.
+// Op names a Store method. Read stands for a read from a reader that Open returned.
 type Op string
 
 // The calls that can fail.
@@ -27,8 +26,7 @@ const (
 	List   Op = "list"
 )
 
-// Plan returns the error with which a call about an object fails, or nil. It may block, and is
-// called by many goroutines at once.
+// Plan returns the error to inject into an operation on the named object, or nil. It may block, and is called concurrently.
 type Plan func(op Op, name string) error
 
 // Store is a claimcheck.Store with a Plan.
@@ -42,27 +40,27 @@ type Store struct {
 
 var _ claimcheck.Store = (*Store)(nil)
 
-// New wraps a store. Close closes it, too.
+// New wraps inner. Closing the wrapper also closes inner.
 func New(inner claimcheck.Store) *Store {
 	return &Store{Store: inner, calls: map[Op]int{}}
 }
 
-// SetPlan replaces the plan; nil is none.
+// SetPlan replaces the plan. A nil plan injects no failures.
 func (s *Store) SetPlan(p Plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.plan, s.down = p, nil
 }
 
-// Down has every call fail with err, until it is nil. Only that lets the look for new notices fail, which is not counted
-// either.
+// Down makes every call fail with err, until Down(nil) is called. Unlike a Plan, it also fails the background poll for new
+// notices. Calls never counts that poll.
 func (s *Store) Down(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.plan, s.down = func(Op, string) error { return err }, err
 }
 
-// Calls returns how many calls of an operation there were.
+// Calls returns how often op was called.
 func (s *Store) Calls(op Op) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,7 +95,7 @@ func (s *Store) Overwrite(ctx context.Context, name string, change func([]byte) 
 func (s *Store) do(op Op, name string) error {
 	s.mu.Lock()
 	p := s.plan
-	if op == Open && name == "notices-version" { // a dispatcher reads it in the background, at any time
+	if op == Open && name == "notices-version" { // a dispatcher polls this object in the background, at any time
 		defer s.mu.Unlock()
 		return s.down
 	}
@@ -117,7 +115,7 @@ func (s *Store) Put(ctx context.Context, name string, r io.Reader) error {
 	return s.Store.Put(ctx, name, r)
 }
 
-// Create implements claimcheck.Creator. To a Plan it is a Put.
+// Create implements claimcheck.Creator. The Plan sees the call as a Put.
 func (s *Store) Create(ctx context.Context, name string, data []byte) error {
 	if err := s.do(Put, name); err != nil {
 		return err

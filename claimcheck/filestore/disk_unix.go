@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// isFull reports whether the disk takes no more, or no more of this user or in this file.
+// isFull reports whether err means a full disk, an exceeded user quota, or a file that is too large.
 func isFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG)
 }
@@ -20,7 +20,7 @@ func (system) SyncFolder(path string) error {
 	}
 	err = f.Sync()
 	if errors.Is(err, syscall.EINVAL) {
-		err = nil // this file system has no such thing, and keeps names as safe as it can
+		err = nil // this file system does not support syncing a directory
 	}
 	return errors.Join(err, f.Close())
 }

@@ -6,12 +6,11 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// isFull reports whether the disk takes no more, or no more of this user.
+// isFull reports whether err means a full disk or an exceeded user quota.
 func isFull(err error) bool {
 	return errors.Is(err, windows.ERROR_DISK_FULL) || errors.Is(err, windows.ERROR_HANDLE_DISK_FULL) ||
 		errors.Is(err, windows.ERROR_DISK_QUOTA_EXCEEDED)
 }
 
-// SyncFolder has nothing to do, since Windows cannot sync a folder: a name that was just given may
-// be lost with the power.
+// SyncFolder does nothing, because Windows cannot sync a folder. A power failure may therefore lose a recent rename.
 func (system) SyncFolder(string) error { return nil }

@@ -1,5 +1,5 @@
-// Package filestore keeps payloads in a folder, which processes may share. An object is a file. It is
-// written under a temporary name beside its own and then renamed, so nobody reads half of it.
+// Package filestore keeps payloads in a folder, which processes may share. Each object is a file that is written under a
+// temporary name and then renamed, so readers never see a partial object.
 package filestore
 
 import (
@@ -26,8 +26,8 @@ const partialSuffix = ".tmp"
 // folderMode is the permissions of new payload folders.
 const folderMode = 0o700
 
-// Open keeps payloads in a folder, which is made if it is missing. Payloads outlive every process,
-// but a loss of power may take the payloads of the last seconds. See OpenSynced.
+// Open returns a store in the folder dir, which it creates if needed. Payloads survive a process crash, but a power failure may
+// lose those written in the last few seconds. See OpenSynced.
 func Open(dir string) (claimcheck.Store, error) {
 	f, err := openFolder(dir, unsyncedDisk{})
 	if err != nil {
@@ -101,7 +101,7 @@ func openAt(path string, offset int64) (*os.File, error) {
 	}
 	info, err := file.Stat()
 	if err == nil && info.IsDir() {
-		err = fs.ErrNotExist // a folder is no object
+		err = fs.ErrNotExist // a folder does not count as an object
 	}
 	if err == nil && offset != 0 {
 		_, err = file.Seek(offset, io.SeekStart)
@@ -112,7 +112,7 @@ func openAt(path string, offset int64) (*os.File, error) {
 	return file, nil
 }
 
-// reader wraps the errors of a file as a store's.
+// reader converts file read errors to the errors of a claimcheck.Store.
 type reader struct {
 	io.Closer
 	from io.Reader
@@ -168,8 +168,8 @@ func (f *folder) Close() error { return nil }
 
 func (f *folder) path(name string) string { return filepath.Join(f.dir, filepath.FromSlash(name)) }
 
-// missing reports whether an object is gone. If the folder itself is missing, as when a volume is not
-// mounted, its objects are only out of reach.
+// missing reports whether err means that an object does not exist. If the store's folder itself is missing, as with an unmounted
+// volume, its objects count as unavailable instead.
 func (f *folder) missing(err error) bool { return errors.Is(err, fs.ErrNotExist) && f.check() == nil }
 
 func fault(ctx context.Context, op, name string, err error) error {
@@ -212,7 +212,7 @@ func (f *folder) walk(prefix string) iter.Seq2[claimcheck.Object, error] {
 // folder of notes may have millions.
 const folderBatch = 1024
 
-// walkFolder calls visit for everything below a folder that is no folder, until it fails.
+// walkFolder calls visit for every non-directory entry below dir, and stops at the first error.
 func walkFolder(dir string, visit func(path string, d fs.DirEntry) error) error {
 	entries, err := os.Open(dir)
 	if err == nil {
@@ -231,7 +231,7 @@ func walkFolder(dir string, visit func(path string, d fs.DirEntry) error) error 
 			}
 		}
 	}
-	if errors.Is(err, io.EOF) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // the latter have no objects
+	if errors.Is(err, io.EOF) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // a missing folder counts as empty
 		return nil
 	}
 	return err

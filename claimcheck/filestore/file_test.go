@@ -26,7 +26,7 @@ func file(t *testing.T, dir string) claimcheck.Store {
 }
 
 func TestFile(t *testing.T) {
-	var dir string // of the store that was opened last
+	var dir string // folder of the most recently opened store
 	storetest.Run(t, storetest.Harness{
 		Open: func(t *testing.T) claimcheck.Store {
 			dir = filepath.Join(t.TempDir(), "claims")
@@ -35,7 +35,7 @@ func TestFile(t *testing.T) {
 		Down: func(t *testing.T) claimcheck.Store {
 			mount := filepath.Join(t.TempDir(), "mount")
 			s := file(t, mount)
-			// What a folder on a volume becomes that is no longer mounted.
+			// Simulate a volume that is no longer mounted.
 			if err := os.RemoveAll(mount); err != nil {
 				t.Fatal(err)
 			}
@@ -80,7 +80,7 @@ func (f lookFunc) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// Somebody tidies up, and removes what was empty for a moment.
+// A cleanup job may remove a folder that is briefly empty.
 func TestAFolderThatWasRemovedIsMadeAnew(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

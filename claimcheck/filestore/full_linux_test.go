@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// zeros yields n of them.
+// zeros returns a reader of n zero bytes.
 func zeros(n int64) io.Reader { return io.LimitReader(zero{}, n) }
 
 type zero struct{}
@@ -35,7 +35,7 @@ func TestAFullDiskIsErrFullAndLeavesNothing(t *testing.T) {
 	if err := s.Put(t.Context(), "a/small", strings.NewReader("small")); err != nil {
 		t.Fatal(err)
 	}
-	for range 3 { // what a failed put took is given back
+	for range 3 { // each failed put must free the space that it used
 		if err := s.Put(t.Context(), "a/large", zeros(8<<20)); !errors.Is(err, claimcheck.ErrFull) {
 			t.Errorf("got %v, want ErrFull", err)
 		}

@@ -18,15 +18,14 @@ import (
 
 var errPower = errors.New("the power is gone")
 
-// powered is a disk whose power can go. It keeps what a disk has to keep then: of a file
-// what was written before it was synced, of a folder the names that were there when it was.
+// powered is a disk that can simulate a power failure. Only synced file contents and synced directory entries survive.
 type powered struct {
 	system
-	left  int                          // calls until the power goes; negative: it stays
-	data  map[string]*bytes.Buffer     // what reached the disk of a file, by its path
-	names map[string]map[string]string // by folder: a name, and the path that the file was made at
-	made  map[string]string            // the path that a file was made at, by the one that it has
-	// What it forgets to do, so that the test can tell.
+	left  int                          // calls until the power fails; negative for never
+	data  map[string]*bytes.Buffer     // synced content of each file, by path
+	names map[string]map[string]string // synced entries of each folder: name to the file's original path
+	made  map[string]string            // maps a file's current path to its original path
+	// These disable file syncs and folder syncs, to prove that the test detects a missing sync.
 	noSync, noNames bool
 }
 
@@ -90,12 +89,12 @@ func (p *powered) SyncFolder(path string) error {
 	return nil
 }
 
-// entries are the names in a folder now; "" stands for a folder.
+// entries maps the current names in a folder to each file's original path, or to "" for a subfolder.
 func (p *powered) entries(path string) map[string]string {
 	all := map[string]string{}
 	found, err := os.ReadDir(path)
 	if err != nil {
-		panic(err) // the test's own folder
+		panic(err) // unexpected, as the test created this folder
 	}
 	for _, e := range found {
 		all[e.Name()] = p.made[filepath.Join(path, e.Name())]
@@ -128,8 +127,8 @@ func (f *poweredFile) Sync() error {
 	return nil
 }
 
-// restore makes below to what is on the disk when the power comes back. With all, names
-// got there that nobody synced: a disk may write what it likes, when it likes.
+// restore copies what survived the power failure to another folder. If all is true, unsynced directory entries survive too,
+// because a disk may write them at any time.
 func (p *powered) restore(t *testing.T, from, to string, all bool) {
 	t.Helper()
 	names := maps.Clone(p.names[from])
@@ -151,9 +150,8 @@ func (p *powered) restore(t *testing.T, from, to string, all bool) {
 	}
 }
 
-// putUntilTheLights puts payloads until the power goes, and returns those of which Put
-// said that they are stored, and all.
-func putUntilTheLights(t *testing.T, dir string, p *powered) (stored, all map[string]string) {
+// putUntilPowerFails puts payloads until the power fails. It returns the payloads whose Put succeeded, and all payloads.
+func putUntilPowerFails(t *testing.T, dir string, p *powered) (stored, all map[string]string) {
 	t.Helper()
 	stored = map[string]string{}
 	all = map[string]string{
@@ -178,7 +176,7 @@ func putUntilTheLights(t *testing.T, dir string, p *powered) (stored, all map[st
 	return stored, all
 }
 
-// faults are what is wrong with the payloads in dir.
+// faults describes what is wrong with the payloads in dir.
 func faults(t *testing.T, dir string, stored, all map[string]string) (wrong []string) {
 	t.Helper()
 	for name, want := range all {
@@ -196,12 +194,12 @@ func faults(t *testing.T, dir string, stored, all map[string]string) (wrong []st
 	return wrong
 }
 
-// cut runs puts with the power going after so many calls, and returns what is wrong then.
+// cut runs puts until p's power fails, and returns the faults found afterwards.
 func cut(t *testing.T, p *powered, all bool) (wrong []string, complete bool) {
 	t.Helper()
 	root, after := t.TempDir(), t.TempDir()
 	dir := filepath.Join(root, "data", "claims")
-	stored, every := putUntilTheLights(t, dir, p)
+	stored, every := putUntilPowerFails(t, dir, p)
 	p.restore(t, root, after, all)
 	return faults(t, filepath.Join(after, "data", "claims"), stored, every), len(stored) == len(every)
 }
@@ -222,7 +220,7 @@ func TestWhatASyncedFolderHasStoredSurvivesALossOfPowerAtAnyMoment(t *testing.T)
 	}
 }
 
-// The test above must see what is not synced.
+// This checks that the power failure simulation detects a missing sync.
 func TestLossOfPowerTakesWhatWasNotSynced(t *testing.T) {
 	t.Parallel()
 	data, names := newPowered(-1), newPowered(-1)
@@ -235,7 +233,7 @@ func TestLossOfPowerTakesWhatWasNotSynced(t *testing.T) {
 	}
 }
 
-// A disk that cannot sync has not stored anything.
+// Put must not report success if the sync failed.
 func TestPutFailsWhereSyncDoes(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -287,7 +285,7 @@ func TestAnObjectIsNotMissingAfterItsReplacementHasFailed(t *testing.T) {
 	r.Close()
 }
 
-// withoutLinks is a file system such as exFAT.
+// withoutLinks is a file system without hard links, such as exFAT.
 type withoutLinks struct{ system }
 
 func (withoutLinks) Link(from, to string) error {

@@ -27,7 +27,7 @@ func syncedFile(dir string, d fileSystem) (claimcheck.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Sync the names of the folder and of the parents that were made for it.
+	// Sync the directory entries of the folder, and of any parents that were created for it.
 	for path := s.dir; path != there; {
 		path = filepath.Dir(path)
 		if err := d.SyncFolder(path); err != nil && !errors.Is(err, fs.ErrPermission) {
@@ -50,37 +50,36 @@ func above(dir string) string {
 	return dir
 }
 
-// fileSystem is the file system calls of a writer. Tests replace it to cut its power.
+// fileSystem abstracts a writer's file system calls. Tests replace it to simulate power failures.
 type fileSystem interface {
-	// MakeFolder makes a folder whose parent is there. An existing folder is no error.
+	// MakeFolder creates a folder whose parent exists. An existing folder is not an error.
 	MakeFolder(path string) error
-	// Create makes a file that is not there yet.
+	// Create creates a file, which must not exist yet.
 	Create(path string) (diskFile, error)
 	Rename(from, to string) error
-	// Link gives a file a second name, and fails if that is taken.
+	// Link creates a hard link, and fails if the new name exists.
 	Link(from, to string) error
 	Remove(path string) error
-	// SyncFolder writes the names in a folder to the disk, and not the files.
+	// SyncFolder flushes a folder's directory entries to disk, but not the contents of its files.
 	SyncFolder(path string) error
 }
 
-// diskFile is written to.
+// diskFile is a file that is open for writing.
 type diskFile interface {
 	io.WriteCloser
-	// Sync writes the file's content to the disk, and not its name.
+	// Sync flushes the file's content to disk, but not its directory entry.
 	Sync() error
 }
 
-// writer writes files in an order that leaves either all of one or nothing, whenever
-// the power goes:
+// writer writes files so that a power failure at any point leaves either the complete file or no file:
 //
 //	x.123.tmp: write, sync --> rename to x --> sync the folder --> Put returns
 type writer struct {
 	dir  string
 	disk fileSystem
-	// named are the folders whose own names are on the disk. Others may have made
-	// them, and not have synced them yet.
-	named sync.Map
+	// synced is the set of folders whose directory entries are known to be on disk. It is not enough that a folder exists:
+	// another writer may have created it and not synced it yet.
+	synced sync.Map
 }
 
 func (s *writer) put(path string, src *storeio.Source) error {
@@ -93,28 +92,28 @@ func (s *writer) put(path string, src *storeio.Source) error {
 		return errors.Join(err, s.remove(part))
 	}
 	err = s.disk.SyncFolder(filepath.Dir(path))
-	if err != nil && noFormer != nil { // a replaced object must not go missing
+	if err != nil && noFormer != nil { // undo only a new object: a replaced object must never go missing
 		return errors.Join(err, s.remove(path))
 	}
 	return err
 }
 
-// putNew is put, but fails with fs.ErrExist if the file is there.
+// putNew is like put, but fails with fs.ErrExist if the file exists.
 func (s *writer) putNew(path string, src *storeio.Source) error {
 	part, err := s.write(path, src)
 	if err != nil {
 		return err
 	}
-	if err = s.disk.Link(part, path); errors.Is(err, syscall.EPERM) { // so Linux says that a file system has no hard links
+	if err = s.disk.Link(part, path); errors.Is(err, syscall.EPERM) { // Linux returns EPERM if the file system has no hard links
 		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	}
 	if err := errors.Join(err, s.remove(part)); err != nil {
 		return err
 	}
-	return s.disk.SyncFolder(filepath.Dir(path)) // after an error the file stays: others may have read it
+	return s.disk.SyncFolder(filepath.Dir(path)) // keep the file even if the sync fails: others may have read it
 }
 
-// write returns the temporary name of a new file beside path.
+// write copies src to a new temporary file next to path, and returns the file's name.
 func (s *writer) write(path string, src *storeio.Source) (part string, _ error) {
 	part = path + "." + strconv.FormatUint(rand.Uint64(), 16) + partialSuffix
 	f, err := s.create(part)
@@ -143,7 +142,7 @@ func (s *writer) create(path string) (diskFile, error) {
 		if again || !errors.Is(err, fs.ErrNotExist) {
 			return f, err
 		}
-		s.named.Clear() // somebody has removed the folder
+		s.synced.Clear() // somebody has removed the folder
 	}
 }
 
@@ -155,9 +154,9 @@ func (s *writer) remove(path string) error {
 	return nil
 }
 
-// makeFolder makes a folder below s.dir, with its parents, and syncs their names.
+// makeFolder creates a folder below s.dir, with its parents, and syncs their directory entries.
 func (s *writer) makeFolder(path string) error {
-	if _, ok := s.named.Load(path); ok || path == s.dir {
+	if _, ok := s.synced.Load(path); ok || path == s.dir {
 		return nil
 	}
 	parent := filepath.Dir(path)
@@ -170,11 +169,11 @@ func (s *writer) makeFolder(path string) error {
 	if err := s.disk.SyncFolder(parent); err != nil {
 		return err
 	}
-	s.named.Store(path, nil)
+	s.synced.Store(path, nil)
 	return nil
 }
 
-// system is the disk of the operating system.
+// system implements fileSystem with the operating system's calls.
 type system struct{}
 
 func (system) MakeFolder(path string) error {
@@ -185,10 +184,10 @@ func (system) MakeFolder(path string) error {
 }
 
 func (system) Create(path string) (diskFile, error) {
-	// Others may read it if the folder lets them.
+	// The file mode is permissive, so the folder's permissions decide who may read the file.
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 	if err != nil {
-		return nil, err // not a diskFile that is a nil *os.File
+		return nil, err // avoid returning a nil *os.File in a non-nil interface
 	}
 	return f, nil
 }
@@ -197,7 +196,7 @@ func (system) Rename(from, to string) error { return os.Rename(from, to) }
 func (system) Link(from, to string) error   { return os.Link(from, to) }
 func (system) Remove(path string) error     { return os.Remove(path) }
 
-// unsyncedDisk leaves it to the operating system when data reaches the disk.
+// unsyncedDisk never syncs, so the operating system decides when data reaches the disk.
 type unsyncedDisk struct{ system }
 
 func (unsyncedDisk) MakeFolder(path string) error { return os.MkdirAll(path, folderMode) }

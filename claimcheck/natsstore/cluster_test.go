@@ -58,7 +58,7 @@ func replicated(t *testing.T) (claimcheck.Store, func()) {
 			emptied = cluster[1]
 		}
 		emptied.Empty(t)
-		// The leader takes a replica for current until it hears otherwise, so its files are looked at too.
+		// The leader considers a replica current until it learns otherwise, so check the replica's files too.
 		await.For(t, "the refill", func() error {
 			if emptied.Bytes("OBJ_claims") < 24<<20 {
 				return fmt.Errorf("%s lacks the payloads", emptied.Address)

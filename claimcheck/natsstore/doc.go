@@ -5,24 +5,23 @@
 //	                 -- Open -> entry, then chunk by chunk: the next message of the object's subject
 //	                 -- List -> entries; then chunks that have none
 //
-// A range begins with the kth chunk. It is at least k messages after the first
-// one in the stream, and a consumer made there tells how many chunks follow:
-// the few that came before the wanted one are skipped.
+// A range read has to find chunk k, which is at least k messages after the first chunk in the stream. A consumer created at that
+// sequence reports how many chunks remain, which shows how many still have to be skipped.
 //
-// List asks for the entries of all objects, for any prefix: JetStream knows them by their encoded names only.
-// So the millions of names of deduplicate are no objects: see once.go.
+// List reads the entries of all objects whatever the prefix, because JetStream indexes them only by their encoded names.
+// Deduplication notes, which can number in the millions, are therefore not stored as objects: see once.go.
 //
-// Only the stream's leader says that something is missing, which entry is the present one, and where a list ends: see
+// Only the stream's leader is trusted to report that something is missing, which entry is current, and where a listing ends: see
 // leader.go and scan.go.
 //
-// Goroutines: only the NATS client's, which end with the call they serve. The connection is the caller's.
+// The only goroutines are the NATS client's, and they end with the call that they serve. The caller owns the connection.
 //
 // # Decisions
 //
-// Objects are written and read here, in the library's format. The library's Put can leak a goroutine and keeps the
-// chunks of a cancelled upload. Its Get reads a whole object for the last byte, and ends after 5 s without a
-// deadline.
+// This package reads and writes objects itself, in the client library's format. The library's Put can leak a goroutine, and keeps
+// the chunks of a cancelled upload. Its Get reads an entire object to reach the last byte, and times out after 5 s if the context
+// has no deadline.
 //
-// Buckets keep allow_direct, which lets any replica answer: chunks are read so, and running dispatchers of older releases
-// could read nothing without it.
+// Buckets keep allow_direct, which lets any replica answer. Chunk reads use it, and running dispatchers of older releases need it
+// for every read.
 package natsstore

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// clocksDiffer is how far the clocks of server and client may be apart.
-	clocksDiffer = 10 * time.Second
-	// electionTime is how long a cluster must have been without the bucket before it is made anew: a newly
-	// elected leader may not know all streams yet.
+	// maxClockSkew is the tolerated difference between the server's clock and the client's.
+	maxClockSkew = 10 * time.Second
+	// electionTime is how long the bucket must be missing from a cluster before it is recreated. A newly elected leader may not
+	// know all streams yet.
 	electionTime = 3 * time.Second
 )
 
-// emptied makes the bucket anew if the server has lost all its data, and returns nil if there is a bucket now. If the server
-// still has other old streams, it may have skipped a damaged bucket at its start: then emptied returns an error, so that
-// people can restore the bucket.
-func (s *store) emptied(ctx context.Context) error {
+// recreateIfEmptied recreates the bucket if the server has lost all its data, and returns nil if the bucket now exists. A server
+// that still has other old streams may have skipped a damaged bucket at startup. In that case the result is an error, so that an
+// operator can restore the bucket.
+func (s *store) recreateIfEmptied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	s.making.Lock()
@@ -40,7 +40,7 @@ func (s *store) emptied(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if other.CachedInfo().Created.Before(time.Unix(0, s.seen.Load()).Add(-clocksDiffer)) {
+		if other.CachedInfo().Created.Before(time.Unix(0, s.seen.Load()).Add(-maxClockSkew)) {
 			return fmt.Errorf("the server has stream %s still, and not that of the bucket: restore it, or delete and make the bucket", name)
 		}
 	}

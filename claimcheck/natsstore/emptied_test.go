@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// run starts a server on a port (-1: any) and a folder of its own, and returns the port.
+// run starts a server with a new data folder, and returns it with its port. Port -1 picks a free port.
 func run(t *testing.T, port int) (s *server.Server, at int) {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: port, JetStream: true, StoreDir: t.TempDir(), NoLog: true, NoSigs: true})
@@ -54,7 +54,7 @@ func TestABucketIsMadeAnewWhenTheServerHasLostAll(t *testing.T) {
 	if err := put("before"); err != nil {
 		t.Fatal(err)
 	}
-	s.seen.Add(-int64(time.Minute)) // so long ago, with all that clocks may differ
+	s.seen.Add(-int64(time.Minute)) // backdate the last contact by more than the allowed clock skew
 	stop(srv)
 	run(t, port)
 	await.For(t, "a put after the loss", func() error {
@@ -68,11 +68,11 @@ func TestABucketIsMadeAnewWhenTheServerHasLostAll(t *testing.T) {
 		t.Errorf("open what is lost: %v", err)
 	}
 
-	// A server that has other streams may have passed over this one.
+	// A server that still has other streams may have skipped a damaged bucket at startup.
 	if _, err := s.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "other"}); err != nil {
 		t.Fatal(err)
 	}
-	s.seen.Add(int64(time.Minute)) // these streams were there long before
+	s.seen.Add(int64(time.Minute)) // make the existing streams look much older than the last contact
 	if err := s.js.DeleteStream(t.Context(), "OBJ_claims"); err != nil {
 		t.Fatal(err)
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// The client library reads a bucket from any replica. One that lags, or refills an empty volume, lacks messages and has
-// deleted ones. So only the stream's leader says what is there and what is not.
+// The client library reads a bucket from any replica. A replica that lags, or is refilling an empty volume, may lack new messages
+// and still have deleted ones. So this package asks the stream's leader whether a message exists.
 
-// query selects one message of the bucket's stream: the last one of a subject, or the first one from a sequence on.
+// query selects one message in the bucket's stream: the last message of a subject, or the first at or after a sequence.
 type query struct {
 	Last string `json:"last_by_subj,omitempty"`
 	Next string `json:"next_by_subj,omitempty"`
@@ -28,7 +28,7 @@ type message struct {
 	Sequence uint64    `json:"seq"`
 	Data     []byte    `json:"data"`
 	Time     time.Time `json:"time"`
-	size     int64     // of Data, also where that is left out
+	size     int64     // length of the data, even if Data was not fetched
 }
 
 // get returns the message that the leader has for a query, or claimcheck.ErrNotFound.
@@ -38,7 +38,7 @@ func (s *store) get(ctx context.Context, q query) (*message, error) {
 	}
 	m, err := s.askLeader(ctx, q)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		if why := s.emptied(ctx); why != nil {
+		if why := s.recreateIfEmptied(ctx); why != nil {
 			err = errors.Join(err, why)
 		} else {
 			m, err = s.askLeader(ctx, q)
@@ -57,7 +57,7 @@ func (s *store) get(ctx context.Context, q query) (*message, error) {
 	return m, err
 }
 
-// askLeader asks a second time if no answer comes soon: during an election nobody answers.
+// askLeader sends q to the stream's leader. It retries once after a short timeout, because no server answers during an election.
 func (s *store) askLeader(ctx context.Context, q query) (m *message, err error) {
 	request, err := json.Marshal(q)
 	if err != nil {

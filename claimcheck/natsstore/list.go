@@ -12,11 +12,10 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// partialPrefix begins the names of chunks without an entry. ValidName refuses
-// it, so that no object has such a name.
+// partialPrefix begins the names under which List reports orphaned chunks. ValidName rejects it, so no real object has it.
 const partialPrefix = "#"
 
-// entry returns the subject of the message that makes chunks an object.
+// entry returns the subject of an object's entry, the metadata message that is written after its chunks.
 func (s *store) entry(name string) string {
 	return "$O." + s.bucket + ".M." + base64.URLEncoding.EncodeToString([]byte(name))
 }
@@ -25,8 +24,7 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	if err := s.reachable(); err != nil {
 		return err
 	}
-	// List the chunks first: an object that is complete by the time its entry is read is then not
-	// taken for partial.
+	// List the chunks before the entries, so that an upload that completes in between is not reported as partial.
 	orphans, err := s.subjects(ctx, prefix)
 	if err != nil {
 		return err
@@ -47,7 +45,7 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	return s.listMessages(ctx, prefix, yield)
 }
 
-// subjects returns the subjects of all chunks. Chunks have no name, so there are none for a prefix.
+// subjects returns the subjects of all chunks. Chunks carry no object name, so a non-empty prefix matches none of them.
 func (s *store) subjects(ctx context.Context, prefix string) (map[string]uint64, error) {
 	if prefix != "" {
 		return nil, nil
@@ -77,7 +75,7 @@ func (s *store) partials(ctx context.Context, orphans map[string]uint64, yield f
 	for subject := range orphans {
 		last, err := s.get(ctx, query{Last: subject})
 		if errors.Is(err, claimcheck.ErrNotFound) {
-			continue // deleted meanwhile
+			continue // the chunks were deleted after they were listed
 		}
 		if err != nil {
 			return err

@@ -10,13 +10,14 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A note of claimcheck.IsOnceNote is no object of the bucket, but a single message in its stream. As an object it would
-// cost the server two subjects, and every list of payloads, links or notices would have to read it.
+// A note that matches claimcheck.IsOnceNote is stored as a single message in the bucket's stream, not as an object. An object
+// would cost the server two subjects, and every listing of payloads, links or notices would have to read it.
 
-// isMessage leaves out names with a dot, which may not be valid in a subject.
+// isMessage reports whether name is stored as a single message. Names with a dot are not, as they may be invalid in a subject.
 func isMessage(name string) bool { return claimcheck.IsOnceNote(name) && !strings.Contains(name, ".") }
 
-// messageSubject has one more part than that of chunks, so that no list takes it for a partial object.
+// messageSubject returns a note's subject. It has one more token than a chunk subject, so that List does not mistake the note for
+// a partial object.
 func (s *store) messageSubject(name string) string { return s.chunks("once." + name) }
 
 func (s *store) putMessage(ctx context.Context, name string, r io.Reader) error {

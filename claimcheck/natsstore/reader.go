@@ -32,7 +32,7 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 }
 
 const (
-	// openTries is how often Open begins anew, each time because a Put has ended.
+	// openTries limits how often Open starts over because a concurrent Put replaced the object.
 	openTries = 256
 	// seekTries is how many consumers one seek may make.
 	seekTries = 24
@@ -41,7 +41,7 @@ const (
 // errReplaced says that a Put has deleted the chunks that were being read.
 var errReplaced = fmt.Errorf("%w: the object was replaced while it was read", claimcheck.ErrUnavailable)
 
-// openObject reads the first chunk at once, so that a Put cannot take a small object from its reader.
+// openObject fetches the first chunk immediately, so that a later Put cannot break the read of a single-chunk object.
 func (s *store) openObject(ctx context.Context, name string, offset, length int64) (*reader, error) {
 	info, entry, err := s.info(ctx, name)
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *store) openObject(ctx context.Context, name string, offset, length int6
 	if info.Opts != nil {
 		r.size = int64(info.Opts.ChunkSize)
 	}
-	// Chunks of other writers may be of any size.
+	// Seek only in objects with our chunk sizes. Other writers may produce chunks of any size.
 	if ours := r.size == smallChunk || r.size == largeChunk; ours && offset >= r.size {
 		if err := r.seek(uint64(offset/r.size), uint64(info.Chunks), entry); err != nil {
 			return nil, err
@@ -68,16 +68,16 @@ func (s *store) openObject(ctx context.Context, name string, offset, length int6
 	return r, r.fetch()
 }
 
-// reader asks for one chunk at a time.
+// reader fetches an object one chunk at a time.
 type reader struct {
 	s     *store
 	ctx   context.Context
 	name  string
 	nuid  string
-	size  int64  // of each chunk but the last
-	next  uint64 // stream sequence from which on to look for the next chunk
-	skip  int64  // bytes that come before the wanted ones
-	left  int64  // wanted bytes that have not been handed out
+	size  int64  // size of every chunk except the last
+	next  uint64 // stream sequence at which the search for the next chunk starts
+	skip  int64  // bytes to discard before the requested range
+	left  int64  // bytes of the requested range not yet returned
 	chunk []byte // the unread part of the current chunk
 }
 
@@ -107,8 +107,8 @@ func (r *reader) fetch() error {
 	return nil
 }
 
-// message returns the first chunk at seq or after it. Chunks never change, so any replica that has one may give it, which
-// spares the leader's encoding.
+// message returns the first chunk at or after seq. Chunks never change, so it tries a direct read from any replica first, which
+// avoids the cost of the leader's JSON encoding.
 func (r *reader) message(seq uint64) (*message, error) {
 	if err := r.s.reachable(); err != nil {
 		return nil, err
@@ -137,18 +137,17 @@ func (r *reader) whyGone() error {
 	return fmt.Errorf("%w: its chunks are lost", claimcheck.ErrNotFound)
 }
 
-// seek goes to the kth of n chunks, or to one before it. entry is the sequence of the object's entry.
+// seek positions the reader at chunk k of n, or at an earlier chunk. entry is the stream sequence of the object's entry.
 func (r *reader) seek(k, n, entry uint64) error {
 	first, err := r.message(1)
 	if err != nil {
 		return err
 	}
 	at, index := first.Sequence, uint64(0)
-	if entry == at+n { // no other message is among them
+	if entry == at+n { // the chunks are contiguous in the stream
 		at, index = at+k, k
 	}
-	// Each step is as far as it can be without going too far: every chunk takes
-	// at least one message of the stream.
+	// Advance one sequence number per chunk still to skip. This cannot overshoot, because each chunk takes up one message.
 	for tries := 0; index < k && tries < seekTries; tries++ {
 		to := at + k - index
 		switch pending, certain, err := r.pending(to); {
@@ -168,8 +167,8 @@ func (r *reader) seek(k, n, entry uint64) error {
 	return nil
 }
 
-// pending returns how many chunks there are at seq or after it. The servers choose the replica that counts, and only the
-// leader's count is certain.
+// pending returns the number of chunks at or after seq. The cluster chooses the replica that counts them, and certain reports
+// whether that replica was the leader.
 func (r *reader) pending(seq uint64) (n uint64, certain bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.ctx, r.s.timeout)
 	defer cancel()
@@ -177,7 +176,7 @@ func (r *reader) pending(seq uint64) (n uint64, certain bool, _ error) {
 		FilterSubject: r.s.chunks(r.nuid),
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: seq,
 		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1,
-		InactiveThreshold: time.Minute, // in case we die before the next lines
+		InactiveThreshold: time.Minute, // cleans up if we die before deleting the consumer
 	})
 	if err != nil {
 		return 0, false, fault(err)

@@ -13,25 +13,25 @@ import (
 )
 
 const (
-	// scanBatch is how many messages a scan asks for at a time, and scanPause how long its reader may take for them.
+	// scanBatch is how many messages a scan fetches at a time. scanPause is how long the caller may take to process a batch.
 	scanBatch = 1024
 	scanPause = 10 * time.Minute
 	// scanAlone is how many messages a scan asks the leader for, one by one, before it tries another consumer.
 	scanAlone = 256
 )
 
-// scan shows the messages of some subjects in their order. A consumer brings them fast, but may be on a replica that has
-// only the older ones. So the leader says where the scan ends, and gives the messages that the consumer has not.
+// scan passes the messages of some subjects to show, in order. It reads through a consumer, which is fast but may be on a lagging
+// replica. The leader therefore determines where the scan ends, and supplies the messages that the consumer lacks.
 type scan struct {
 	s        *store
 	subjects string
-	sizeOnly bool // the data is not needed
+	sizeOnly bool // fetch only the size of each message, not its data
 	show     func(*message) error
 
-	next, last uint64 // sequences of the stream
+	next, last uint64 // stream sequences of the next and the last message to scan
 }
 
-// run ends with the first error of show.
+// run performs the scan. It stops at the first error that c.show returns.
 func (c *scan) run(ctx context.Context) error {
 	m, err := c.s.get(ctx, query{Last: c.subjects})
 	if err != nil {
@@ -64,7 +64,7 @@ func (c *scan) take(m *message) error {
 	return c.show(m)
 }
 
-// fromConsumer shows messages until the consumer has no more, fails or loses one. None of that is an error.
+// fromConsumer scans through a new consumer until the consumer runs dry, fails or skips a message. These cases are not errors.
 func (c *scan) fromConsumer(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, c.s.timeout)
 	defer cancel()
@@ -75,7 +75,7 @@ func (c *scan) fromConsumer(ctx context.Context) error {
 	if err != nil {
 		return context.Cause(ctx)
 	}
-	defer func() { _ = c.s.stream.DeleteConsumer(context.WithoutCancel(ctx), consumer.CachedInfo().Name) }() // else the server does
+	defer func() { _ = c.s.stream.DeleteConsumer(context.WithoutCancel(ctx), consumer.CachedInfo().Name) }() // on failure, it expires
 	for seen := uint64(0); c.next <= c.last && ctx.Err() == nil; {
 		batch := fetch(consumer)
 		if len(batch) == 0 {
@@ -86,7 +86,7 @@ func (c *scan) fromConsumer(ctx context.Context) error {
 			if seen++; err != nil || about.Sequence.Consumer != seen {
 				return nil
 			}
-			size, _ := strconv.ParseInt(m.Headers().Get(nats.MsgSize), 10, 64) // the server writes it in place of the data
+			size, _ := strconv.ParseInt(m.Headers().Get(nats.MsgSize), 10, 64) // the server sets this header when it omits the data
 			if err := c.take(&message{m.Subject(), about.Sequence.Stream, m.Data(), about.Timestamp, size + int64(len(m.Data()))}); err != nil {
 				return err
 			}
@@ -95,7 +95,7 @@ func (c *scan) fromConsumer(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// fetch takes a whole batch, so that no goroutine of the client is left if the scan stops.
+// fetch drains an entire batch, so that no client goroutine leaks if the scan stops early.
 func fetch(consumer jetstream.Consumer) (all []jetstream.Msg) {
 	batch, err := consumer.FetchNoWait(scanBatch)
 	if err != nil {

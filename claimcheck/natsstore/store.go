@@ -20,33 +20,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
-// Config says where the objects are and, if there is no such bucket yet, how to
-// make it. Bucket is required.
+// Config names the bucket, and describes how to create it if it is missing. Bucket is required.
 type Config struct {
 	Bucket string
-	// Replicas of each message; 1 if zero.
+	// Replicas is the number of copies of each message; 1 if zero.
 	Replicas int
-	// MaxBytes limits the bucket. 0: only the account's limit applies.
+	// MaxBytes limits the bucket's size. If zero, only the account's limit applies.
 	MaxBytes int64
-	// AccountLimits: the account says how much it may keep, and its user may ask for that
-	// ($JS.API.INFO).
+	// AccountLimits makes Space query the account's storage limit. The NATS user needs access to $JS.API.INFO.
 	AccountLimits bool
-	// Dir is a folder on the disk of a server in this process, or "". It tells how much room there is.
+	// Dir optionally names a folder on the disk of an embedded server. Space uses it to measure free disk space.
 	Dir string
-	// Timeout of one request to the server; 5 s if zero. An upload or a download
-	// takes as long as it must.
+	// Timeout limits each request to the server; 5 s if zero. It does not limit an entire upload or download.
 	Timeout time.Duration
-	// Existing has a bucket that is missing be an error instead of being made.
+	// Existing makes Open fail if the bucket is missing, instead of creating it.
 	Existing bool
 }
 
 // Sizes of an object's chunks.
 const (
-	// smallChunk is well below the 1 MiB that a server takes by default.
+	// smallChunk is well below a server's default message limit of 1 MiB.
 	smallChunk = 256 << 10
-	// largeChunk is for servers that take larger messages, as the store that comes with Sidestep does. It
-	// syncs each message to its disk, which takes longer than to write 256 KiB. A payload of 1 MiB fits into
-	// one chunk together with its trailer.
+	// largeChunk is used with servers that accept larger messages, such as Sidestep's bundled store. That server syncs each
+	// message to disk, which takes longer than writing 256 KiB. A 1 MiB payload and its trailer fit into one large chunk.
 	largeChunk = 1<<20 + 1<<10
 )
 
@@ -69,7 +65,7 @@ type store struct {
 	seen    atomic.Int64 // when the bucket last answered, in nanoseconds
 
 	making  sync.Mutex // guards missing
-	missing time.Time  // since when the bucket is
+	missing time.Time  // when the bucket was first found missing
 }
 
 var (
@@ -78,8 +74,8 @@ var (
 	_ claimcheck.Spacious  = (*store)(nil)
 )
 
-// Space implements claimcheck.Spacious. A bucket without a bound of its own has the room that
-// its account has, if that may be asked, or else any.
+// Space implements claimcheck.Spacious. It uses the first of these that applies: the bucket's own limit, the disk of Config.Dir,
+// or the account's limit if Config.AccountLimits is set. Otherwise space is unlimited.
 func (s *store) Space(ctx context.Context) (used, free int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -87,9 +83,9 @@ func (s *store) Space(ctx context.Context) (used, free int64, err error) {
 	if err != nil {
 		return 0, 0, fmt.Errorf("see how full bucket %q is: %w", s.bucket, fault(err))
 	}
-	if most := info.Config.MaxBytes; most > 0 {
+	if maxBytes := info.Config.MaxBytes; maxBytes > 0 {
 		used = int64(info.State.Bytes)
-		return used, most - used, nil
+		return used, maxBytes - used, nil
 	}
 	if s.config.Dir != "" {
 		return disk.Space(s.config.Dir)
@@ -104,13 +100,12 @@ func (s *store) Space(ctx context.Context) (used, free int64, err error) {
 	if account.Limits.MaxStore <= 0 {
 		return 0, math.MaxInt64, nil
 	}
-	copies := int64(max(1, info.Config.Replicas)) // the account counts all of them
+	copies := int64(max(1, info.Config.Replicas)) // the account's usage includes every replica
 	used = int64(account.Store)
 	return used / copies, (account.Limits.MaxStore - used) / copies, nil
 }
 
-// Open opens the bucket, and makes it if it is missing. The caller keeps the connection, and closes
-// it after the store.
+// Open opens the bucket, creating it if needed. The caller owns conn, and closes it after closing the store.
 func Open(ctx context.Context, conn *nats.Conn, c Config) (claimcheck.Store, error) {
 	if c.Timeout <= 0 {
 		c.Timeout = 5 * time.Second
@@ -207,7 +202,7 @@ func (s *store) info(ctx context.Context, name string) (*jetstream.ObjectInfo, u
 	if err := json.Unmarshal(m.Data, info); err != nil {
 		return nil, 0, fault(jetstream.ErrBadObjectMeta)
 	}
-	if info.Deleted { // by the client library
+	if info.Deleted { // a tombstone left by the client library's Delete
 		return nil, 0, claimcheck.ErrNotFound
 	}
 	return info, m.Sequence, nil
@@ -222,7 +217,7 @@ func (s *store) streamName() string { return "OBJ_" + s.bucket }
 
 func (s *store) chunks(nuid string) string { return "$O." + s.bucket + ".C." + nuid }
 
-// reachable spares the wait for an answer when there is no connection.
+// reachable returns an error while the client is disconnected, so that callers fail fast instead of timing out.
 func (s *store) reachable() error {
 	if !s.conn.IsConnected() {
 		return fmt.Errorf("%w: %w", claimcheck.ErrUnavailable, nats.ErrDisconnected)
@@ -230,7 +225,7 @@ func (s *store) reachable() error {
 	return nil
 }
 
-// The server's codes for having no room.
+// JetStream error codes that mean the server is out of space.
 const (
 	codeAccountFull           = 10002
 	codeInsufficientResources = 10023
@@ -239,7 +234,7 @@ const (
 	codeStoreFailed           = 10077
 )
 
-// fault converts the client's error to a Store's. Unknown errors count as unavailable.
+// fault wraps a NATS client error in claimcheck.ErrFull or, by default, claimcheck.ErrUnavailable.
 func fault(err error) error {
 	var api *jetstream.APIError
 	switch {

@@ -35,7 +35,7 @@ func startServer(t *testing.T) *server.Server {
 	return startServerWith(t, 0)
 }
 
-// startServerWith starts a server that takes messages of so many bytes, 0 for 1 MiB.
+// startServerWith starts a server with the given message size limit; 0 means 1 MiB.
 func startServerWith(t *testing.T, maxPayload int32) *server.Server {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{
@@ -87,7 +87,7 @@ func testStore(t *testing.T, srv *server.Server, replicated func(*testing.T) (cl
 	t.Helper()
 	conn := connect(t, srv)
 	var buckets atomic.Int64
-	var bucket string // that was opened last
+	var bucket string // the most recently opened bucket
 	storetest.Run(t, storetest.Harness{
 		Open: func(t *testing.T) claimcheck.Store {
 			bucket = fmt.Sprintf("claims-%d", buckets.Add(1))
@@ -102,7 +102,7 @@ func testStore(t *testing.T, srv *server.Server, replicated func(*testing.T) (cl
 			return s
 		},
 		Interrupt: func(t *testing.T, _ claimcheck.Store, _ string) {
-			// A chunk without an entry. The answer is the stream's, when it has it.
+			// Write a chunk without an entry. The request returns once the stream has stored it.
 			if _, err := conn.RequestWithContext(t.Context(), "$O."+bucket+".C.TORN", []byte("torn")); err != nil {
 				t.Fatal(err)
 			}
@@ -130,7 +130,7 @@ func TestAFullBucketIsErrFullAndLeavesNothing(t *testing.T) {
 	}
 }
 
-// Each message costs a server that syncs its writes one wait for the disk.
+// On a server that syncs its writes, each message costs one disk sync.
 func TestAnObjectIsInFewMessagesWhereTheyMayBeLarge(t *testing.T) {
 	const size = 5 << 20
 	data := make([]byte, size)
@@ -168,8 +168,7 @@ func TestAnObjectIsInFewMessagesWhereTheyMayBeLarge(t *testing.T) {
 	}
 }
 
-// What we write is an object store's object, that other tools can read, and the
-// other way round.
+// Other NATS tools can read our objects, and we can read theirs.
 func TestObjectsAreThoseOfTheClientLibrary(t *testing.T) {
 	conn := connect(t, startServer(t))
 	s := open(t, conn, natsstore.Config{Bucket: "claims"})
@@ -214,7 +213,7 @@ func TestManyNamesAreListedOnceEachWhileSomeAreDeletedAndSomeGetLost(t *testing.
 		}
 		lost := 0
 		for info := range stream.ListConsumers(t.Context()).Info() {
-			if c, err := stream.Consumer(t.Context(), info.Name); err == nil { // only the one that is pulled
+			if c, err := stream.Consumer(t.Context(), info.Name); err == nil { // succeeds only for a pull consumer
 				if _, err := c.Next(); err == nil {
 					lost++
 				}
@@ -249,7 +248,7 @@ func TestManyNamesAreListedOnceEachWhileSomeAreDeletedAndSomeGetLost(t *testing.
 	}
 }
 
-// The server has stored the entry, and its answer is lost. The old chunks are no object any more, so the new ones must stay.
+// The server stores the new entry, but its ack is lost. The entry now points to the new chunks, so they must not be deleted.
 func TestAPutWithoutAnAnswerLeavesAWholeObject(t *testing.T) {
 	srv := startServer(t)
 	conn := connect(t, srv)

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// inFlight is how many bytes of an upload may be on their way: some chunks.
+// inFlight limits the unacknowledged bytes of one upload.
 const inFlight = 2 * largeChunk
 
 // PutMemory implements claimcheck.Buffering.
@@ -26,12 +26,11 @@ func (s *store) PutMemory(length int64) int64 {
 	if length < 0 {
 		return inFlight
 	}
-	return min(max(3*length, smallChunk), inFlight) // of one chunk: its buffer, and the smaller one before
+	return min(max(3*length, smallChunk), inFlight) // while a buffer grows, the old and the new one both exist
 }
 
-// upload writes an object in the format of the client library's Put, which any NATS tool can read.
-// It does not use that Put, which leaves a goroutine behind now and then (nats.go 1.55,
-// jetstream.resetPendingAcksOnReconnect), and the chunks of an upload whose context ends.
+// upload writes an object in the client library's format, which any NATS tool can read. It avoids the library's Put, which
+// sometimes leaks a goroutine (nats.go 1.55, jetstream.resetPendingAcksOnReconnect) and leaves chunks behind when cancelled.
 func (s *store) upload(ctx context.Context, name string, r io.Reader) error {
 	former, _, err := s.info(ctx, name)
 	if err != nil && !errors.Is(err, claimcheck.ErrNotFound) {
@@ -77,7 +76,7 @@ type uploader struct {
 	s      *store
 	ctx    context.Context
 	id     string
-	chunk  int // bytes of each but the last
+	chunk  int // size of every chunk except the last
 	slots  []slot
 	size   uint64
 	chunks uint32
@@ -85,8 +84,7 @@ type uploader struct {
 	mustBeNew bool
 }
 
-// slot is a chunk on its way: the client may send it again, so it has a buffer
-// to itself until it is acknowledged.
+// slot holds a chunk in flight. The client may resend the chunk, so its buffer is not reused until it is acknowledged.
 type slot struct {
 	buffer []byte
 	ack    jetstream.PubAckFuture
@@ -105,7 +103,7 @@ func (u *uploader) run(name string, r io.Reader) error {
 		return err
 	}
 	err := u.complete(name, digest())
-	// After any other error the entry may be there, and need its chunks. If it is not, they are swept.
+	// Delete the chunks only if the entry was definitely not stored. Otherwise keep them: a sweep removes orphaned chunks.
 	if errors.Is(err, claimcheck.ErrExists) || errors.Is(err, claimcheck.ErrFull) {
 		u.undo(name)
 	}
@@ -150,8 +148,7 @@ func (u *uploader) undo(name string) {
 	_ = u.s.purge(u.ctx, name, u.s.chunks(u.id))
 }
 
-// fill reads a whole chunk unless r ends: with chunks of equal size, Open can compute which chunk
-// has an offset.
+// fill reads a full chunk unless r ends. Equal chunk sizes let Open compute which chunk contains an offset.
 func (u *uploader) fill(s *slot, r io.Reader) (n int, more bool, err error) {
 	for n < u.chunk {
 		if u.ctx.Err() != nil {
@@ -172,20 +169,20 @@ func (u *uploader) fill(s *slot, r io.Reader) (n int, more bool, err error) {
 	return n, true, nil
 }
 
-// largeBuffers have had chunks that are acknowledged. After a failure the client may still use a buffer.
+// largeBuffers pools the buffers of acknowledged chunks. After a failure a buffer is not pooled, as the client may still use it.
 var largeBuffers sync.Pool
 
-// grow makes the buffer larger, up to most bytes: many objects are smaller than a large chunk.
-func (s *slot) grow(most int) {
-	if s.buffer == nil && most == largeChunk {
+// grow enlarges the buffer, up to maxBytes. Buffers start small, because many objects are smaller than a large chunk.
+func (s *slot) grow(maxBytes int) {
+	if s.buffer == nil && maxBytes == largeChunk {
 		if used, ok := largeBuffers.Get().(*[largeChunk]byte); ok {
 			s.buffer = used[:]
 			return
 		}
 	}
 	size := max(2*len(s.buffer), smallChunk)
-	if 2*size > most {
-		size = most
+	if 2*size > maxBytes {
+		size = maxBytes
 	}
 	larger := make([]byte, size)
 	copy(larger, s.buffer)
@@ -226,7 +223,7 @@ func (u *uploader) wait(slot *slot) error {
 	}
 }
 
-// complete writes the entry that makes the chunks an object.
+// complete writes the object's entry (its metadata message), which makes the object visible.
 func (u *uploader) complete(name string, digest []byte) error {
 	info, err := json.Marshal(&jetstream.ObjectInfo{
 		ObjectMeta: jetstream.ObjectMeta{Name: name, Opts: &jetstream.ObjectMetaOptions{ChunkSize: uint32(u.chunk)}},
@@ -239,7 +236,7 @@ func (u *uploader) complete(name string, digest []byte) error {
 	return u.s.replace(u.ctx, u.s.entry(name), info, u.mustBeNew)
 }
 
-// replace stores the only message of a subject. If it must be new and is not, the error is claimcheck.ErrExists.
+// replace stores data as the only message of a subject. With mustBeNew, it returns claimcheck.ErrExists if a message exists.
 func (s *store) replace(ctx context.Context, subject string, data []byte, mustBeNew bool) error {
 	if err := s.reachable(); err != nil {
 		return err
@@ -262,7 +259,7 @@ func (s *store) replace(ctx context.Context, subject string, data []byte, mustBe
 	return fault(err)
 }
 
-// The server's codes for an entry that is there, and for an entry that its replicas are storing.
+// JetStream error codes for an entry that already exists, and for an entry that is still being replicated.
 const (
 	codeWrongLastSequence = 10071
 	codeEntryInFlight     = 10164

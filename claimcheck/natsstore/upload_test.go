@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
-// The library checks the digest, which the Checkroom has made.
+// The NATS client library verifies the digest that the Checkroom computed.
 func TestEachWayIntoTheStoreMakesTheSameObject(t *testing.T) {
 	must := func(err error) {
 		t.Helper()

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/stores"
 )
 
-// A store in memory. A folder is "file:///var/lib/claims", a bucket "s3://bucket?region=eu-west-1".
+// This example uses an in-memory store. For a folder use "file:///var/lib/claims", and for S3 "s3://bucket?region=eu-west-1".
 func Example() {
 	ctx := context.Background()
 	store, err := stores.Open(ctx, "mem://", stores.Options{})

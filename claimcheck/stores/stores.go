@@ -1,5 +1,4 @@
-// Package stores opens a claimcheck.Store by its URL, as it stands in the
-// configuration:
+// Package stores opens a claimcheck.Store from its URL in the configuration:
 //
 //	file:///var/lib/claims                               a folder, made if missing; see FolderURL
 //	mem://                                               this process's memory, for tests
@@ -23,16 +22,15 @@ import (
 	"github.com/sidestep-dev/sidestep/with/s3"
 )
 
-// ErrURL: the URL is not one of a store.
+// ErrURL means that a URL is not a valid store URL.
 var ErrURL = payloadstores.ErrURL
 
-// Options for Open.
+// Options configures Open.
 type Options struct {
 	// NATS is the connection for nats:// URLs without a url parameter. The caller
 	// closes it, after the store.
 	NATS *nats.Conn
-	// Existing has a folder or bucket that is missing be an error,
-	// claimcheck.ErrUnavailable, instead of being made.
+	// Existing makes Open return claimcheck.ErrUnavailable for a missing folder or bucket, instead of creating it.
 	Existing bool
 	// Sync makes payloads in a folder survive a loss of power, at the price of a sync for each. It
 	// has no effect on other stores.
@@ -47,21 +45,21 @@ func Open(ctx context.Context, rawURL string, o Options) (claimcheck.Store, erro
 	return payloadstores.OpenURL(ctx, rawURL, payloadstores.URLOptions{NATS: o.NATS, Existing: o.Existing, Sync: o.Sync, Buckets: s3.Open})
 }
 
-// ID names the place that a URL leads to: other credentials, or another part size, do not make it another store.
+// ID returns the id of the store at a URL. URLs that differ only in credentials or part size have the same id.
 func ID(rawURL string) (string, error) { return payloadstores.ID(rawURL) }
 
-// FolderURL is the URL of a folder with an absolute path: for C:\claims it is file:///C:/claims.
+// FolderURL returns the store URL for an absolute folder path, such as file:///C:/claims for C:\claims.
 func FolderURL(path string) string { return payloadstores.FolderURL(path) }
 
 // NeedsNATS reports whether Open needs Options.NATS for a URL.
 func NeedsNATS(rawURL string) bool { return payloadstores.NeedsNATS(rawURL) }
 
-// TakesCredentials reports whether a URL may be given a file with credentials, and has none.
+// TakesCredentials reports whether a URL supports a credentials file and does not name one yet.
 func TakesCredentials(rawURL string) bool { return payloadstores.TakesCredentials(rawURL) }
 
-// WithCredentials is a URL of the same store, with the credentials in a file.
+// WithCredentials returns a URL for the same store that reads its credentials from file.
 func WithCredentials(rawURL, file string) string { return payloadstores.WithCredentials(rawURL, file) }
 
-// WithAccountLimits is a URL of the same store, which asks its JetStream account how much room there is. The URL of
-// a store that is not on the connection of Options is returned as it is.
+// WithAccountLimits returns a URL for the same store that makes the store query its JetStream account for free space. A URL that
+// does not use Options.NATS is returned unchanged.
 func WithAccountLimits(rawURL string) string { return payloadstores.WithAccountLimits(rawURL) }

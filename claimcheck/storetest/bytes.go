@@ -37,7 +37,7 @@ func payloadBytes(t *testing.T, seed uint64, n int64) []byte {
 
 func put(t *testing.T, s claimcheck.Store, name string, data []byte) {
 	t.Helper()
-	// Only Read, as it is with a request's body.
+	// Hide every method except Read, to mimic a request body.
 	if err := s.Put(t.Context(), name, struct{ io.Reader }{bytes.NewReader(data)}); err != nil {
 		t.Fatal(err)
 	}
@@ -180,8 +180,8 @@ func closeEarly(t *testing.T, h Harness) {
 	wantBytes(t, s, "x", 0, -1, data)
 }
 
-// bigObject is the size of the object that must pass through in constant memory. heapLimit is that
-// memory: the parts of an upload, and a server in this process.
+// bigObject is the size of an object that must be streamed in constant memory. heapLimit is the allowed heap growth, which covers
+// an upload's parts and an in-process server.
 const (
 	bigObject = 160 * mib
 	heapLimit = 48 * mib
@@ -216,7 +216,7 @@ func constantMemory(t *testing.T, h Harness) {
 
 func sameSum(a, b hash.Hash) bool { return bytes.Equal(a.Sum(nil), b.Sum(nil)) }
 
-// meter looks at the heap every 8 MiB.
+// meter is a reader that samples the heap size after every 8 MiB.
 type meter struct {
 	base, peak int64
 	r          io.Reader

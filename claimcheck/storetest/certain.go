@@ -14,14 +14,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Callers make final answers of what a store lacks: a link is over, a name is free, a payload is lost or may be swept. So
-// a store that cannot be sure has to say ErrUnavailable.
+// Callers draw final conclusions from a missing object: a link has expired, a name is free, a payload is lost or may be swept. A
+// store that is not sure whether an object exists must therefore return ErrUnavailable.
 
-// readers is how many goroutines read beside a disturbance.
+// readers is the number of goroutines that readWhile starts.
 const readers = 4
 
-// readWhile calls look again and again from several goroutines, until work has returned or look reports an error.
-func readWhile(t *testing.T, work func(), look func(round int) error) {
+// readWhile calls check repeatedly from several goroutines, until work returns or check fails.
+func readWhile(t *testing.T, work func(), check func(round int) error) {
 	t.Helper()
 	var done atomic.Bool
 	var rounds atomic.Int64
@@ -31,7 +31,7 @@ func readWhile(t *testing.T, work func(), look func(round int) error) {
 	for range readers {
 		all.Go(func() {
 			for !done.Load() {
-				if err := look(int(rounds.Add(1))); err != nil && !done.Swap(true) {
+				if err := check(int(rounds.Add(1))); err != nil && !done.Swap(true) {
 					t.Error(err)
 				}
 			}
@@ -61,7 +61,7 @@ func replacedWhileRead(t *testing.T, h Harness) {
 				least := byte(stored.Load())
 				got, err := read(t.Context(), s, c.name, 0, -1)
 				switch {
-				case errors.Is(err, claimcheck.ErrUnavailable) && c.size > mib: // its old bytes may go while they are read
+				case errors.Is(err, claimcheck.ErrUnavailable) && c.size > mib: // allowed: the old version may be deleted mid-read
 				case err != nil:
 					return err
 				case len(got) != c.size || bytes.Count(got, got[:1]) != c.size:
@@ -84,7 +84,7 @@ func refilled(t *testing.T, h Harness) {
 	store := func(name string, data []byte) {
 		await.Through(t, claimcheck.ErrUnavailable, name, func() error { return s.Put(t.Context(), name, bytes.NewReader(data)) })
 	}
-	// Two payloads that are written at once lie among each other, so that a range has to be searched for.
+	// Write two payloads concurrently, so that their chunks interleave and a range read has to search.
 	large := payloadBytes(t, 1, 12*mib)
 	var both sync.WaitGroup
 	payloads, errs := []string{"payload/a", "payload/b"}, make([]error, 2)
@@ -107,7 +107,7 @@ func refilled(t *testing.T, h Harness) {
 		store(name, []byte(name))
 	}
 	var certain atomic.Int64
-	look := func(round int) (err error) {
+	check := func(round int) (err error) {
 		switch ctx := t.Context(); round % 8 {
 		case 0:
 			err = hasObjects(ctx, s, len(notes)+2)
@@ -126,11 +126,11 @@ func refilled(t *testing.T, h Harness) {
 		certain.Add(1)
 		return err
 	}
-	readWhile(t, refill, look)
+	readWhile(t, refill, check)
 	round, before := 0, certain.Load()
 	await.For(t, "answers after the refill", func() bool {
 		round++
-		if err := look(round); err != nil {
+		if err := check(round); err != nil {
 			t.Fatal(err)
 		}
 		return certain.Load() >= before+16
@@ -145,7 +145,7 @@ func hasBytes(ctx context.Context, s claimcheck.Store, name string, from int64, 
 	return err
 }
 
-// hasObjects does not count the objects of readsItsWrites.
+// hasObjects returns an error unless s lists the wanted number of objects, ignoring those written by readsItsWrites.
 func hasObjects(ctx context.Context, s claimcheck.Store, want int) error {
 	got := 0
 	for o, err := range s.List(ctx, "") {

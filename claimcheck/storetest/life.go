@@ -67,7 +67,7 @@ func cancelledPut(t *testing.T, h Harness) {
 	}
 }
 
-// once is an empty reader that calls a function on the way.
+// once is an empty reader that calls a function when it is read.
 type once func()
 
 func (f once) Read([]byte) (int, error) {
@@ -117,7 +117,7 @@ func deleteTwice(t *testing.T, h Harness) {
 func listAll(t *testing.T, h Harness) {
 	s := h.open(t)
 	before := time.Now().Add(-time.Hour)
-	const n = 1_050 // more than a page
+	const n = 1_050 // more than one page of a listing
 	var wg sync.WaitGroup
 	for w := range 8 {
 		wg.Go(func() {
@@ -233,7 +233,7 @@ func unavailable(t *testing.T, h Harness) {
 			t.Errorf("%s: got %v, want ErrUnavailable", op, err)
 		}
 	}
-	// More than any client would hold back until Put's end.
+	// The payload is larger than any client's buffer, so Put has to contact the server before it has read everything.
 	check("put", s.Put(t.Context(), "x", payload(1, 24*mib)))
 	_, err := read(t.Context(), s, "x", 0, -1)
 	check("open", err)
@@ -281,7 +281,7 @@ func created(t *testing.T, h Harness) {
 	}
 }
 
-// onceNote is a name that a store may keep in a way of its own.
+// onceNote matches claimcheck.IsOnceNote, so a store may keep it differently from other objects.
 const onceNote = "note/ns/" + claimcheck.OncePrefix + "1"
 
 func onceNotes(t *testing.T, h Harness) {
@@ -315,7 +315,7 @@ func createdAs(t *testing.T, s claimcheck.Store, name string) {
 	if !ok {
 		t.Skip("the store is no Creator")
 	}
-	for range 2 { // also after the object was deleted
+	for range 2 { // the second round checks that a deleted name can be created again
 		errs := make([]error, 8)
 		var all sync.WaitGroup
 		for i := range errs {

@@ -12,16 +12,15 @@ type Harness struct {
 	Open func(t *testing.T) claimcheck.Store
 	// Down makes a store that cannot be reached.
 	Down func(t *testing.T) claimcheck.Store
-	// Interrupt leaves in s, a store made by Open, the leftovers of a Put of name whose process was killed.
+	// Interrupt simulates a process that was killed during a Put of name, by creating its leftovers in s. s comes from Open.
 	Interrupt func(t *testing.T, s claimcheck.Store, name string)
-	// Replicated makes an empty store with several replicas. refill has one of them lose all its data, and returns when
-	// it has that again.
+	// Replicated creates an empty store with several replicas. refill wipes one replica, and returns once it has caught up.
 	Replicated func(t *testing.T) (s claimcheck.Store, refill func())
-	// InMemory: the objects themselves are on the heap.
+	// InMemory is true if the store keeps its objects on the heap. The memory test is then skipped.
 	InMemory bool
 }
 
-// Run tests a kind of store.
+// Run runs the conformance suite against the stores that h creates.
 func Run(t *testing.T, h Harness) {
 	t.Helper()
 	for _, test := range []struct {
@@ -54,7 +53,7 @@ func Run(t *testing.T, h Harness) {
 	}
 }
 
-// open makes a store that is closed with the test.
+// open creates a store that is closed when the test ends.
 func (h Harness) open(t *testing.T) claimcheck.Store {
 	t.Helper()
 	s := h.Open(t)

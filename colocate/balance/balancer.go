@@ -13,19 +13,17 @@ type Config struct {
 	// Policy chooses among the replicas of a set; LeastRequest if zero. See
 	// SetPolicy.
 	Policy Policy
-	// Zone is where this process runs; replicas in it are preferred. Empty: no
-	// zone is. See SetZone.
+	// Zone is this process's zone, whose replicas are preferred. If empty, no zone is preferred. See SetZone.
 	Zone string
-	// Outlier says when a replica that fails is left out, and for how long.
+	// Outlier configures when a failing replica is ejected, and for how long.
 	Outlier Outlier
-	// MaxRetryAfter caps how long a saturated replica is left out, even if it asked for longer; 1s if zero.
+	// MaxRetryAfter caps how long a saturated replica is skipped, even if it asked for longer; 1s if zero.
 	MaxRetryAfter time.Duration
-	// RoundTrip and BytesPerSecond stand for the network to a pod until they
-	// were measured; 1ms and 100e6 if zero.
+	// RoundTrip and BytesPerSecond are the assumed latency and bandwidth to a pod until measured; 1ms and 100e6 if zero.
 	RoundTrip      time.Duration
 	BytesPerSecond float64
-	// Ejected is told when a replica is left out because it failed, and for how
-	// long; may be nil. It must return quickly and not call back.
+	// Ejected, if not nil, is called when a failing replica is ejected for d. It must return quickly, and must not call into this
+	// package.
 	Ejected func(replica string, d time.Duration)
 	// Now is the clock; time.Now if nil.
 	Now func() time.Time
@@ -73,7 +71,7 @@ func or[T comparable](v, otherwise T) T {
 	return v
 }
 
-// Balancer knows the pods of a process. It is safe for concurrent use.
+// Balancer tracks the load of all pods that a process uses. It is safe for concurrent use.
 type Balancer struct {
 	cfg    Config
 	epoch  time.Time
@@ -81,10 +79,10 @@ type Balancer struct {
 	zone   atomic.Pointer[string]
 
 	mu   sync.Mutex
-	pods map[string]*pod // by id, for as long as a set has them
+	pods map[string]*pod // the pods that are in at least one set, keyed by id
 }
 
-// New returns a Balancer that knows no pod yet.
+// New returns a Balancer without pods.
 func New(c Config) (*Balancer, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -106,14 +104,13 @@ func (b *Balancer) SetPolicy(p Policy) error {
 	return nil
 }
 
-// SetZone says where this process runs. A set goes by it from its next Update on.
+// SetZone sets this process's zone. It takes effect for each set at the set's next Update.
 func (b *Balancer) SetZone(zone string) { b.zone.Store(&zone) }
 
-// now returns the time since the Balancer was made. All times in this package are such, as they fit
-// into an atomic.
+// now returns the time since the Balancer was created. This package stores all times as such offsets, which fit in an atomic.
 func (b *Balancer) now() time.Duration { return b.cfg.Now().Sub(b.epoch) }
 
-// acquire returns the pod of an id for one more set.
+// acquire returns the pod with the given id, creating it if needed, and increments its reference count.
 func (b *Balancer) acquire(id string) *pod {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -129,7 +126,7 @@ func (b *Balancer) acquire(id string) *pod {
 	return p
 }
 
-// release forgets a pod that no set has any more.
+// release decrements p's reference count, and forgets p when no set contains it.
 func (b *Balancer) release(p *pod) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

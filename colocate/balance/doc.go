@@ -11,20 +11,18 @@
 //	                      failures: left out for a while            (outlier)
 //	                      503 at the door: left out for a moment    (saturated)
 //
-// A [Balancer] knows the pods of this process; a [Set] is the pods that hold the same steps. A
-// pod's statistics are shared by its sets, while failures count for each set by itself: one step
-// that is broken says nothing of the others.
+// A [Balancer] tracks all pods that this process uses. A [Set] is a group of pods that host the same steps. A pod's load
+// statistics are shared by its sets, but failures are counted per set, because one broken step says nothing about the others.
 //
-// An event that was given back in the middle of a chain goes where it is likely
-// to run soonest ([Set.HandOff]), and how long it may wait before that comes
-// from the same knowledge ([Set.SpillAfter]).
+// When a busy pod returns an event in the middle of a chain, [Set.HandOff] picks the pod that is likely to run it soonest.
+// [Set.SpillAfter] uses the same estimates to decide how long an event may wait before it is returned.
 //
 // There is no goroutine in this package, and no I/O.
 //
 // # Decisions
 //
-// An event leaves a busy pod if the likely gain is as long as the hand-over, or as four transfers if that is less:
-// large payloads take bandwidth from others, and waits are estimates. In simulations at 30 to 90 % load, always
-// staying, always leaving and choosing before each step were no better. Leaving only for a free place fails when all
-// chains enter by one pod.
+// An event leaves a busy pod only if the expected saving exceeds the duration of the hand-off, or of four payload transfers if
+// that is less. The margin exists because large payloads take bandwidth from others, and waits are estimates. In simulations at
+// 30 to 90 % load, always staying, always leaving and choosing a pod before each step were no better. Leaving only for a free
+// slot fails when all chains start in one pod.
 package balance

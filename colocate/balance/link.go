@@ -2,8 +2,7 @@ package balance
 
 import "time"
 
-// alpha is the weight of a new value in every moving average: the last ten or
-// so count.
+// alpha is the weight of a new value in the moving averages, which therefore reflect roughly the last ten values.
 const alpha = 0.1
 
 // average is an exponentially weighted moving average.
@@ -26,14 +25,14 @@ const (
 	manyBytes = 64 << 10
 )
 
-// link is the network between this process and a pod, in seconds.
+// link estimates the network latency and bandwidth between this process and a pod. Times are in seconds.
 type link struct {
-	roundTrip, perByte float64 // assumed, until measured
+	roundTrip, perByte float64 // start at the configured values, and then follow the measurements
 	measuredTrip       average
-	measuredRate       average // of seconds per byte, whose mean predicts a transfer's time
+	measuredRate       average // seconds per byte, because the mean of that predicts transfer time
 }
 
-// learn takes the part of an exchange that the pod did not have the chain.
+// learn updates the estimates from one request. overhead is the request's duration minus the time spent in the pod.
 func (l *link) learn(overhead time.Duration, bytes int64) {
 	s := max(0, overhead.Seconds())
 	switch {

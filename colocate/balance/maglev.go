@@ -1,8 +1,7 @@
 package balance
 
-// Sizes of a lookup table: primes, so that every step through a table visits
-// all of it. The paper wants a hundred entries for each replica, for shares
-// that differ by 1% at most.
+// Lookup table sizes are prime, so that any stride visits every entry. The Maglev paper recommends 100 entries per replica, which
+// keeps the replicas' shares within 1% of each other.
 const (
 	smallTable = 4099
 	largeTable = 65537
@@ -15,10 +14,9 @@ func tableSize(replicas int) int {
 	return largeTable
 }
 
-// newTable makes the lookup table of Maglev ("Maglev: A Fast and Reliable Software Network Load
-// Balancer", NSDI 2016, section 3.4): each replica has an order of its own of all entries, and they
-// take turns at claiming the next free one of theirs. A replica that leaves frees its entries; the
-// other replicas' entries mostly stay.
+// newTable builds a Maglev lookup table ("Maglev: A Fast and Reliable Software Network Load Balancer", NSDI 2016, section 3.4).
+// Each replica has its own permutation of the entries, and the replicas take turns claiming their next free entry. When a replica
+// leaves, most entries of the other replicas stay the same.
 func newTable(cs []candidate, size int) []uint32 {
 	if len(cs) == 0 {
 		return nil
@@ -44,8 +42,7 @@ func newTable(cs []candidate, size int) []uint32 {
 	}
 }
 
-// hash computes FNV-1a, mixed. It is the same in every process, so that all of them give a key to
-// the same replica.
+// hash computes FNV-1a followed by mix. It is deterministic, so that all processes map a key to the same replica.
 func hash(s string) uint64 {
 	h := uint64(14695981039346656037)
 	for i := range len(s) {

@@ -9,27 +9,25 @@ import (
 	"time"
 )
 
-// Outlier says when a replica that fails is left out ("ejected"), and for how long. It works like Envoy's
-// outlier detection, from the results of chains and without probes. The zero value has the defaults.
+// Outlier configures when a failing replica is ejected, and for how long. Like Envoy's outlier detection, it uses the results of
+// real requests instead of probes. The zero value selects the defaults.
 type Outlier struct {
-	// ConsecutiveFailures eject a replica; 5 if zero, never if negative.
+	// ConsecutiveFailures is the number of failures in a row that ejects a replica; 5 if zero, disabled if negative.
 	ConsecutiveFailures int
 	// Interval is how often success rates are compared; 10s if zero.
 	Interval time.Duration
-	// MinRequests is how many chains a replica must have ended within an
-	// interval, and MinReplicas how many such replicas there must be, for rates
-	// to be compared; 100 and 5 if zero.
+	// Success rates are compared only if at least MinReplicas replicas (5 if zero) have each finished at least MinRequests chains
+	// (100 if zero) in the interval.
 	MinRequests, MinReplicas int
-	// Deviations is by how many standard deviations a success rate must be below
-	// the mean to eject its replica; 1.9 if zero, never if negative.
+	// Deviations is how many standard deviations below the mean a replica's success rate must be for it to be ejected; 1.9 if
+	// zero, disabled if negative.
 	Deviations float64
-	// BaseTime is how long a replica is left out for the first time; with each
-	// further time in a row it is BaseTime more, up to MaxTime. 30s and 5min if
-	// zero.
+	// BaseTime is the length of a replica's first ejection. Each consecutive ejection lasts BaseTime longer, up to MaxTime. The
+	// defaults are 30s and 5min.
 	BaseTime, MaxTime time.Duration
-	// MaxShare of a set's replicas may be left out at once, and never the last one; 0.5 if zero. If
-	// the share gets larger because other replicas have gone, none is left out: it is then more
-	// likely that all are well and something between is not, and a chance is better than none.
+	// MaxShare is the largest fraction of a set's replicas that may be ejected at once; 0.5 if zero. The last replica is never
+	// ejected. If removing other replicas pushes the fraction above MaxShare, all ejections are ignored: the fault is then more
+	// likely in the network, and trying is better than failing.
 	MaxShare float64
 }
 
@@ -58,11 +56,11 @@ func (o *Outlier) setDefaults() {
 	o.MaxShare = or(o.MaxShare, 0.5)
 }
 
-// health is how a member did lately.
+// health tracks a member's recent successes and failures.
 type health struct {
-	until       atomic.Int64 // time.Duration: ejected until then
-	consecutive atomic.Int32 // failures
-	ok, ended   atomic.Int32 // in this interval
+	until       atomic.Int64 // end of the ejection, as a Balancer.now value
+	consecutive atomic.Int32 // failures in a row
+	ok, ended   atomic.Int32 // successful and total chains in the current interval
 
 	// Guarded by sweep.mu.
 	times int // ejections in a row; each healthy interval takes one off
@@ -70,15 +68,15 @@ type health struct {
 
 func (h *health) ejected(now time.Duration) bool { return h.until.Load() > int64(now) }
 
-// sweep compares success rates from time to time, and ejects.
+// sweep holds a set's state for outlier detection.
 type sweep struct {
-	next    atomic.Int64 // time.Duration: when to compare again
-	ejected atomic.Int64 // time.Duration: until then some member is left out
+	next    atomic.Int64 // when success rates are next compared, as a Balancer.now value
+	ejected atomic.Int64 // when the last ejection ends, as a Balancer.now value
 
 	mu sync.Mutex
 }
 
-// account records the end of a chain that says something about the replica's health.
+// account records a chain's success or failure, and ejects members if needed.
 func (s *Set) account(m *member, now time.Duration, ok bool) {
 	h, cfg := &m.health, &s.b.cfg.Outlier
 	h.ended.Add(1)
@@ -95,7 +93,7 @@ func (s *Set) account(m *member, now time.Duration, ok bool) {
 	}
 }
 
-// eject leaves a member out, if as many may be.
+// eject ejects m, unless that would exceed Outlier.MaxShare.
 func (s *Set) eject(m *member, now time.Duration) {
 	s.sweep.mu.Lock()
 	defer s.sweep.mu.Unlock()
@@ -115,7 +113,7 @@ func (s *Set) eject(m *member, now time.Duration) {
 	}
 	h.until.Store(int64(now + d))
 	s.sweep.ejected.Store(max(s.sweep.ejected.Load(), int64(now+d)))
-	// It comes back on probation: the next failure ejects it, a success clears it.
+	// The member returns on probation: one more failure ejects it again, and a success resets the count.
 	h.consecutive.Store(int32(max(0, cfg.ConsecutiveFailures-1)))
 	if s.b.cfg.Ejected != nil {
 		s.b.cfg.Ejected(m.id, d)
@@ -156,7 +154,8 @@ func spread(vs []float64) (mean, deviation float64) {
 	return mean, math.Sqrt(deviation)
 }
 
-// panics reports whether more replicas are ejected than allowed, because others have gone.
+// panics reports whether ejections must be ignored (Envoy's "panic mode"), because the set has shrunk and too many of the
+// remaining replicas are ejected.
 func (s *Set) panics(st *state, now time.Duration) bool {
 	if s.sweep.ejected.Load() <= int64(now) {
 		return false
@@ -174,7 +173,7 @@ func countEjected(t *tier, now time.Duration) (n int) {
 	return n
 }
 
-// mayEject returns how many of n replicas may be left out at once: always one of two or more, and never all.
+// mayEject returns how many of n replicas may be ejected at once: never all of them, but otherwise at least one.
 func mayEject(n int, share float64) int {
 	return min(max(1, int(share*float64(n))), n-1)
 }

@@ -14,13 +14,11 @@ import (
 // ErrReport is wrapped by every error of [ParseReport].
 var ErrReport = errors.New("load report")
 
-// ParseReport reads the value of [Header] into r, whose Steps it reuses. Names
-// in r are parts of header. The TEXT form is read without allocating.
+// ParseReport parses the value of [Header] into r, reusing r.Steps. The names in r are substrings of header. Parsing the TEXT
+// form does not allocate.
 //
-// Metrics that are not ours are passed over. A number of ours that is not
-// finite, negative or beyond its bound, a metric that comes twice, and more of
-// anything than the bounds allow make the whole report an error: a pod that is
-// wrong about one number is not believed about the next. r is then empty.
+// Unknown metrics are ignored. The entire report is rejected, and r left empty, if it exceeds a limit or if a Sidestep metric is
+// duplicated, negative, too large or not finite. A pod that gets one number wrong is not trusted about the others.
 func ParseReport(header string, r *Report) error {
 	p := parser{r: r}
 	r.Elapsed, r.Steps = 0, r.Steps[:0]
@@ -35,8 +33,8 @@ func ParseReport(header string, r *Report) error {
 // parser collects the metrics of one report.
 type parser struct {
 	r       *Report
-	elapsed bool            // it was said
-	have    [MaxSteps]field // which numbers of r.Steps were said
+	elapsed bool            // whether the elapsed metric was seen
+	have    [MaxSteps]field // bit set of the fields seen, for each of r.Steps
 }
 
 func (p *parser) parse(header string) error {
@@ -87,7 +85,7 @@ func (p *parser) json(body string) error {
 	}
 	for _, metrics := range []map[string]json.RawMessage{report.Snake, report.Camel} {
 		for _, name := range slices.Sorted(maps.Keys(metrics)) {
-			// So have its numbers: 0.5 and "0.5".
+			// Protobuf's JSON form allows a number to be quoted: 0.5 or "0.5".
 			if err := p.metric(name, strings.Trim(string(metrics[name]), `"`)); err != nil {
 				return err
 			}
@@ -96,7 +94,7 @@ func (p *parser) json(body string) error {
 	return nil
 }
 
-// metric takes one named metric.
+// metric parses one named metric into the report.
 func (p *parser) metric(name, value string) error {
 	rest, our := strings.CutPrefix(name, ours)
 	if !our {
@@ -111,7 +109,7 @@ func (p *parser) metric(name, value string) error {
 	}
 	dot := strings.LastIndexByte(rest, '.')
 	if dot < 0 {
-		return nil // of a later version
+		return nil // ignore metrics added by later versions
 	}
 	i := slices.IndexFunc(fields[:], func(f fieldName) bool { return f.name == rest[dot+1:] })
 	if i < 0 {
@@ -138,8 +136,7 @@ func (p *parser) metric(name, value string) error {
 	}
 }
 
-// step finds a step by its name, or makes it. The metrics of a step mostly come
-// one after the other, so the last one is looked at first.
+// step returns the index of the named step, adding it if needed. It searches backwards, as a step's metrics are usually adjacent.
 func (p *parser) step(name string) (int, error) {
 	steps := p.r.Steps
 	for i := len(steps) - 1; i >= 0; i-- {
@@ -169,11 +166,11 @@ func (p *parser) time(to *time.Duration, name, value string) error {
 	return err
 }
 
-// number reads a number from 0 to most. NaN is in no range.
-func number(name, value string, most float64) (float64, error) {
+// number parses a number between 0 and maxValue. It rejects NaN.
+func number(name, value string, maxValue float64) (float64, error) {
 	v, err := strconv.ParseFloat(value, 64)
-	if err != nil || !(v >= 0 && v <= most) {
-		return 0, fmt.Errorf("has %.80s:%.40s, want a number from 0 to %g", name, value, most)
+	if err != nil || !(v >= 0 && v <= maxValue) {
+		return 0, fmt.Errorf("has %.80s:%.40s, want a number from 0 to %g", name, value, maxValue)
 	}
 	return v, nil
 }

@@ -11,16 +11,16 @@ import (
 // pod holds a pod's statistics, which all its sets share.
 type pod struct {
 	id   string
-	sets int // that have it; guarded by Balancer.mu
+	sets int // number of sets that contain the pod; guarded by Balancer.mu
 
 	// Pick reads these without a lock.
-	own    atomic.Int64  // our chains that are there now
-	others atomic.Uint64 // float64: chains of others, by its last report
-	fades  atomic.Int64  // time.Duration: how quickly a report loses its worth
-	seen   atomic.Int64  // time.Duration: when the last report came
+	own    atomic.Int64  // this process's chains currently in the pod
+	others atomic.Uint64 // float64 bits: other processes' chains, according to the last report
+	fades  atomic.Int64  // time.Duration: time constant with which a report's weight decays
+	seen   atomic.Int64  // when the last report arrived, as a Balancer.now value
 
 	mu      sync.Mutex
-	ownThen int64 // our chains when the last report came
+	ownThen int64 // this process's chains in the pod when the last report arrived
 	steps   []Load
 	elapsed average // seconds that a chain takes, network included
 	link    link
@@ -54,8 +54,7 @@ func (p *pod) learn(now, elapsed time.Duration, o *Outcome) {
 	p.seen.Store(int64(now))
 }
 
-// store keeps a copy of a step's load. Beyond MaxSteps names new ones are not
-// taken: a pod has no reason to change its steps' names.
+// store saves a copy of a step's load. It ignores new names beyond MaxSteps, since a pod has no reason to rename its steps.
 func (p *pod) store(s *Load) {
 	if old := p.step(s.Step); old != nil {
 		name := old.Step
@@ -78,7 +77,7 @@ func (p *pod) step(name string) *Load {
 	return nil
 }
 
-// load returns how many chains are there, as far as we know.
+// load estimates the number of chains in the pod.
 func (p *pod) load(now time.Duration) float64 {
 	own := float64(p.own.Load())
 	others := math.Float64frombits(p.others.Load())
@@ -88,7 +87,7 @@ func (p *pod) load(now time.Duration) float64 {
 	return own + others*p.worth(now)
 }
 
-// worth returns how much the last report still says about the load of others, from 1 down to 0.
+// worth returns the weight of the last report, which decays from 1 to 0 as the report ages.
 func (p *pod) worth(now time.Duration) float64 {
 	fades := p.fades.Load()
 	if fades == 0 {

@@ -6,16 +6,15 @@ import "fmt"
 type Policy uint8
 
 const (
-	// LeastRequest draws two replicas and takes the replica with fewer chains for its weight. It
-	// counts our chains, and other processes' chains as last reported.
+	// LeastRequest picks two replicas at random, and chooses the one with fewer chains relative to its weight. It counts this
+	// process's chains, and other processes' chains as last reported.
 	LeastRequest Policy = iota
-	// RoundRobin takes one after the other.
+	// RoundRobin chooses the replicas in turn.
 	RoundRobin
-	// Weighted takes turns by the declared weights, smoothly: a replica's turns are spread among the
-	// other replicas' turns.
+	// Weighted is smooth weighted round robin: replicas get turns in proportion to their weights, evenly interleaved.
 	Weighted
-	// Maglev gives a key to the same replica for as long as it is there, for every process in every
-	// zone; weights do not count. A chain without a key goes by LeastRequest.
+	// Maglev is consistent hashing: all processes, in any zone, map a key to the same replica while that replica exists. Weights
+	// are ignored. A chain without a key uses LeastRequest.
 	Maglev
 )
 

@@ -12,47 +12,44 @@ const Header = "Endpoint-Load-Metrics"
 const (
 	// MaxReportBytes bounds the header's value.
 	MaxReportBytes = 8 << 10
-	// MaxSteps is how many steps one report may speak of.
+	// MaxSteps is the maximum number of steps in one report.
 	MaxSteps = 64
 	// MaxStepName bounds a step's name, in bytes.
 	MaxStepName = 64
-	// MaxCount bounds the numbers of chains in flight, in a queue and allowed.
+	// MaxCount is the maximum value of Load.InFlight, Load.Queue and Load.Limit.
 	MaxCount = 1 << 20
-	// MaxTime bounds every time in a report.
+	// MaxTime is the maximum of any duration in a report.
 	MaxTime = time.Hour
 )
 
 // Report is the load report that a pod sends with each answer.
 type Report struct {
-	// Elapsed is how long the pod had the chain that it answers, from the request's last byte to the
-	// answer's first; 0 if it does not say. The rest of the exchange's time is the network's.
+	// Elapsed is the time that the chain spent in the pod, from the last byte of the request to the first byte of the answer; 0
+	// if not reported. The rest of the request's duration is network time.
 	Elapsed time.Duration
-	// Steps are the loads of the pod's steps, without the chain that is answered.
+	// Steps holds the load of each step in the pod, excluding the chain being answered.
 	Steps []Load
 }
 
 // Load is the reported load of one step. A pod has limits for each of its steps, so one number for
 // the pod would say little.
 type Load struct {
-	// Step is its name within the pod: ASCII letters, digits, "-", "_", ".".
+	// Step is the step's name within the pod: ASCII letters, digits, "-", "_" and ".".
 	Step string
-	// InFlight are running now, Queue wait for a place, and Limit may run at
-	// once; a Limit of 0 is not known.
+	// InFlight counts running calls, and Queue the calls waiting for a slot. Limit is the number of slots; 0 if unknown.
 	InFlight, Queue, Limit int
-	// ServiceTime is how long it runs once it has a place, on average; 0 is not
-	// known.
+	// ServiceTime is the average duration of a call, excluding its wait for a slot; 0 if unknown.
 	ServiceTime time.Duration
 }
 
-// Names of our metrics: sidestep.elapsed and sidestep.<step>.<field>, in the
-// map of named metrics, as ORCA has no field for any of them.
+// ORCA has no standard fields for our metrics, so they are named metrics: sidestep.elapsed and sidestep.<step>.<field>.
 const (
 	namedMetrics = "named_metrics."
 	ours         = "sidestep."
 	elapsedName  = "elapsed"
 )
 
-// field is one number of a Load.
+// field identifies one numeric field of a Load.
 type field uint8
 
 const (
@@ -72,8 +69,7 @@ var fields = [...]fieldName{{inFlight, "in_flight"}, {queue, "queue"}, {limit, "
 // AppendText appends a report as the TEXT form of ORCA. Steps whose names are not valid, and steps
 // beyond MaxSteps, are left out. It allocates only to grow dst.
 //
-// ORCA's text writes "name=value" and Envoy reads "name:value" only: this writes Envoy's form, and
-// [ParseReport] takes both.
+// ORCA specifies "name=value", but Envoy reads only "name:value". AppendText writes Envoy's form; [ParseReport] accepts both.
 func AppendText(dst []byte, r *Report) []byte {
 	dst = append(dst, "TEXT "...)
 	first := true
@@ -146,8 +142,7 @@ func (r *Report) metrics(f func(named bool, step, name string, v float64)) {
 	}
 }
 
-// utilization is the share of its places that the fullest step uses or waits for. We have no use
-// for it; other readers of ORCA have.
+// utilization returns the busiest step's running and waiting calls, divided by its slots. Only other ORCA readers use it.
 func (r *Report) utilization() (most float64) {
 	for i := range r.Steps {
 		if s := &r.Steps[i]; s.Limit > 0 {
@@ -157,7 +152,7 @@ func (r *Report) utilization() (most float64) {
 	return most
 }
 
-// validStep reports whether a name can be part of a metric's name in both forms.
+// validStep reports whether name can be part of a metric name in both the TEXT and the JSON form.
 func validStep(name string) bool {
 	if name == "" || len(name) > MaxStepName {
 		return false

@@ -87,7 +87,7 @@ func FuzzParseReport(f *testing.F) {
 				t.Errorf("beyond bounds: %+v", s)
 			}
 		}
-		// What we write of it, we read.
+		// A parsed report must parse again after it is re-encoded.
 		var again Report
 		if err := ParseReport(string(AppendText(nil, &r)), &again); err != nil && len(AppendText(nil, &r)) <= MaxReportBytes {
 			t.Errorf("write and read: %v", err)

@@ -11,29 +11,26 @@ import (
 type Replica struct {
 	// ID names the pod in all sets.
 	ID string
-	// Zone is where it runs; empty if that is not known.
+	// Zone is the pod's zone; empty if unknown.
 	Zone string
-	// Weight is its declared share of the work beside the other members; 1 if it
-	// is not positive.
+	// Weight is the pod's share of the work relative to the other members; 1 if not positive.
 	Weight int
 	// Steps maps the step names that callers pass to SpillAfter and HandOff to the names in the
 	// replica's reports. A step that is missing has the same name in both. The map must not change.
 	Steps map[string]string
 }
 
-// Set is the replicas that hold the same steps of a chain. It is safe for
-// concurrent use. Close it when it is no longer needed.
+// Set is a group of replicas that host the same steps of a chain. It is safe for concurrent use. Close it when done.
 type Set struct {
 	b     *Balancer
-	turn  atomic.Uint64 // of RoundRobin and Weighted
+	turn  atomic.Uint64 // turn counter for RoundRobin and Weighted
 	state atomic.Pointer[state]
 	sweep sweep
 
 	mu sync.Mutex // serializes Update
 }
 
-// state is the replicas of a set at one time. It is not changed once it is
-// published.
+// state is a snapshot of a set's replicas. It is immutable once published.
 type state struct {
 	all, near *tier // near: the replicas in our zone, or nil
 }
@@ -43,7 +40,7 @@ type member struct {
 	*pod
 	names     atomic.Pointer[map[string]string] // see Replica.Steps
 	health    health
-	saturated atomic.Int64 // time.Duration: left out until then
+	saturated atomic.Int64 // the member is skipped as busy until this Balancer.now value
 }
 
 // NewSet returns a set of replicas.
@@ -54,8 +51,7 @@ func (b *Balancer) NewSet(replicas ...Replica) *Set {
 	return s
 }
 
-// Update replaces the replicas. Replicas that stay keep their statistics; of two with the same ID
-// the first counts.
+// Update replaces the replicas. Replicas that remain keep their statistics. If an ID occurs twice, the first entry wins.
 func (s *Set) Update(replicas []Replica) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,13 +85,13 @@ func (s *Set) Update(replicas []Replica) {
 	}
 }
 
-// Close gives up all replicas.
+// Close releases all replicas.
 func (s *Set) Close() { s.Update(nil) }
 
-// Pick chooses the replica that gets a chain, but none of exclude. It is false when there is none:
-// all are excluded, left out or gone; NextFree tells when one will be back. Only Maglev uses key.
+// Pick chooses a replica for a chain, skipping the IDs in exclude. It returns false if no replica is available; NextFree then
+// reports when a saturated replica will be back. Only Maglev uses key.
 //
-// Done of the Choice must be called exactly once.
+// The caller must call Choice.Done exactly once.
 func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	st, now, policy := s.state.Load(), s.b.now(), Policy(s.b.policy.Load())
 	q := query{set: s, now: now, exclude: exclude, panics: s.panics(st, now)}
@@ -107,7 +103,7 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	case m == nil:
 		m = st.all.pick(policy, key, &q)
 	case m.wait("", now) > 0:
-		// It makes us wait. Another zone is worth it when that is quicker.
+		// The chain would have to wait in the nearby replica. Use another zone if that is faster.
 		if far := st.all.pick(policy, key, &q); far != m && far.delay(now) < m.delay(now) {
 			m = far
 		}
@@ -115,8 +111,7 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	return q.choose(m)
 }
 
-// NextFree returns how long it takes until a replica is back that was saturated at the door; 0 if
-// none is left out for that reason.
+// NextFree returns the time until the first saturated replica can be picked again, or 0 if none is saturated.
 func (s *Set) NextFree() time.Duration {
 	st, now := s.state.Load(), s.b.now()
 	var soonest time.Duration
@@ -128,19 +123,19 @@ func (s *Set) NextFree() time.Duration {
 	return soonest
 }
 
-// Resume ends the pause of a saturated replica: the caller knows that it has a free place.
+// Resume ends the pause of a saturated replica. Call it when the replica is known to have a free slot.
 func (s *Set) Resume(replica string) {
 	if m := s.state.Load().all.find(replica); m != nil {
 		m.saturated.Store(0)
 	}
 }
 
-// query is one Pick: which members it may return.
+// query determines which members one Pick may return.
 type query struct {
 	set     *Set
 	now     time.Duration
 	exclude []string
-	panics  bool // ejections do not count
+	panics  bool // whether to ignore ejections; see Set.panics
 }
 
 // allows reports whether a member may be picked.
@@ -158,7 +153,7 @@ func (q *query) choose(m *member) (Choice, bool) {
 	return Choice{q.set, m, q.now}, true
 }
 
-// Choice is a replica that got a chain.
+// Choice is the replica that was chosen for one chain.
 type Choice struct {
 	set    *Set
 	member *member
@@ -172,31 +167,28 @@ func (c Choice) Replica() string { return c.member.id }
 type Result uint8
 
 const (
-	// Abandoned tells nothing: the caller gave up before there was an answer.
+	// Abandoned means that the caller gave up before there was an answer. It does not affect the pod's health.
 	Abandoned Result = iota
-	// Succeeded is any answer of the sidecar but a 503: completed chains and spilled chains.
+	// Succeeded means that the sidecar answered with anything but 503, whether the chain completed or stopped early.
 	Succeeded
-	// Failed: unreachable, cut short, not an answer of the sidecar; or a spill
-	// because a step could not be reached.
+	// Failed means that the pod or one of its steps was unreachable, or the answer was truncated or not from the sidecar.
 	Failed
-	// Saturated: 503 at the door. It is not a failure.
+	// Saturated means that the pod refused the chain with 503 because it is busy. This does not count as a failure.
 	Saturated
 )
 
 // Outcome is how a chain ended in a pod.
 type Outcome struct {
 	Result Result
-	// RetryAfter is the pause that a saturated pod asked for. Its report may tell more precisely when
-	// it will have a place; the shorter one counts.
+	// RetryAfter is the pause that a saturated pod asked for. If Report predicts a free slot sooner, the pause is shortened.
 	RetryAfter time.Duration
 	// Report is the answer's load report, or nil. It is not kept.
 	Report *Report
-	// Bytes were exchanged, in both directions together.
+	// Bytes is the combined size of the request and the answer.
 	Bytes int64
 }
 
-// Done takes the chain off the replica, and learns from how it ended. The time
-// since Pick counts as the time that the chain took.
+// Done records that the chain has ended, and updates the replica's statistics. The time since Pick is the chain's duration.
 func (c Choice) Done(o Outcome) {
 	now, m := c.set.b.now(), c.member
 	m.own.Add(-1)

@@ -13,7 +13,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// clock is a time that a test sets.
+// clock is a fake clock.
 type clock struct {
 	mu sync.Mutex
 	t  time.Time
@@ -55,7 +55,7 @@ func replicas(n int) (rs []Replica) {
 	return rs
 }
 
-// pick picks n times, each chain ending at once, and counts.
+// pick calls Pick n times, ending each chain immediately, and returns the number of picks per replica.
 func pick(t *testing.T, s *Set, n int, key func(i int) string, exclude ...string) map[string]int {
 	t.Helper()
 	got := map[string]int{}
@@ -93,7 +93,7 @@ func TestWeightedSharesByWeight(t *testing.T) {
 	if got["a"] != 500 || got["b"] != 300 || got["c"] != 100 {
 		t.Errorf("got %v, want 5:3:1", got)
 	}
-	// Smoothly: nobody has more than two turns in a row.
+	// The schedule is smooth: no replica gets more than two turns in a row.
 	row, last := 0, ""
 	for range 90 {
 		c, _ := s.Pick("")
@@ -113,7 +113,7 @@ func TestLeastRequestAvoidsTheBusyOne(t *testing.T) {
 	s := b.NewSet(replicas(4)...)
 	defer s.Close()
 	var held []Choice
-	for range 400 { // none ends
+	for range 400 { // none of these chains ends
 		c, ok := s.Pick("")
 		if !ok {
 			t.Fatal("nobody")
@@ -144,7 +144,7 @@ func TestLeastRequestHeedsWhatAPodReportsOfOthers(t *testing.T) {
 	if got["pod-0"] != 0 {
 		t.Errorf("a pod that is busy with others' chains got %d of 20", got["pod-0"])
 	}
-	k.pass(time.Hour) // by then the report says nothing
+	k.pass(time.Hour) // let the report go stale
 	if got := pick(t, s, 200, noKey); got["pod-0"] < 50 {
 		t.Errorf("long after it was busy the pod got %d of 200", got["pod-0"])
 	}
@@ -318,15 +318,15 @@ func TestAnEventIsHandedToWhoHasTheStepSoonest(t *testing.T) {
 	if d := s.SpillAfter("b", "resize", 1000, limit); d != limit {
 		t.Errorf("in the least busy pod an event is given back after %v", d)
 	}
-	// At 100 MB/s the way takes 40 ms for this one, of 1 s that is won.
+	// At 100 MB/s, moving 2 MB out and in takes 40 ms, and saves 1 s of waiting.
 	if d := s.SpillAfter("a", "resize", 2e6, limit); d != 0 {
 		t.Errorf("an event of 2 MB waits for %v", d)
 	}
-	// And 0.4 s for this one, which would win 0.6 s, after as long.
+	// Moving 20 MB takes 0.4 s. The net saving of 0.6 s is less than the required margin.
 	if d := s.SpillAfter("a", "resize", 20e6, limit); d != limit {
 		t.Errorf("an event of 20 MB is given back after %v", d)
 	}
-	// Not if the way there takes longer than the wait.
+	// An event stays if moving it takes longer than waiting.
 	if d := s.SpillAfter("a", "resize", 1<<30, limit); d != limit {
 		t.Errorf("an event of 1 GiB is given back after %v", d)
 	}
@@ -395,7 +395,7 @@ func TestConfigThatCannotBe(t *testing.T) {
 	}
 }
 
-// What a report does not speak of is idle, whatever the one before it said.
+// A step that is missing from a report counts as idle, whatever the previous report said.
 func TestAStepThatIsNotReportedIsIdle(t *testing.T) {
 	b, _ := newBalancer(t, Config{})
 	s := b.NewSet()

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// meanAndP99 of times, in milliseconds.
+// meanAndP99 returns the mean and the 99th percentile of ds, in milliseconds.
 func meanAndP99(ds []time.Duration) (mean, p99 float64) {
 	ds = slices.Sorted(slices.Values(ds))
 	for _, d := range ds {
@@ -16,17 +16,16 @@ func meanAndP99(ds []time.Duration) (mean, p99 float64) {
 	return mean, float64(ds[len(ds)*99/100]) / 1e6
 }
 
-// A simulated experiment: two pods with both steps, the second of which costs ten
-// times the first, and a load on them that the dispatcher does not route. Time is
-// simulated, so what comes out is the same on every machine. Pinned: all chains
-// enter by one pod, which gets twice its share.
+// This simulates two pods that each host two steps, with background load that the dispatcher does not route. The second step
+// costs ten times as much as the first. Time is simulated, so the results are the same on every machine. In the pinned cases all
+// chains start in one pod, which gets twice its share.
 func TestChainsAreNeverWorseOffThanWithTheBetterOfStayingAndLeaving(t *testing.T) {
 	if raceEnabled {
 		t.Skip("each history has one goroutine: the race detector finds nothing, slowly; make simulate runs it")
 	}
 	const (
 		seeds     = 6
-		tolerance = 1.12 // of means of a few thousand chains, and of their p99
+		tolerance = 1.12 // allows for noise in the mean and p99 of a few thousand chains
 		ofIdeal   = 1.5
 	)
 	loads := []float64{.3, .6, .8, .9}
@@ -34,25 +33,25 @@ func TestChainsAreNeverWorseOffThanWithTheBetterOfStayingAndLeaving(t *testing.T
 		loads = loads[2:3]
 	}
 	for _, base := range []experiment{
-		{places: 1},
-		{places: 4},
-		{places: 16},
-		{places: 1, pinned: true},
-		{places: 4, pinned: true},
-		{places: 4, dist: "det"},
-		{places: 4, predict: true},
-		{places: 4, predict: true, pinned: true},
-		// The talk's payloads, behind links of 1 Gbit/s.
-		{places: 4, payload: 1 << 20, rate: 125e6, cost: 100 * time.Millisecond},
-		{places: 4, payload: 4 << 20, rate: 125e6, cost: 300 * time.Millisecond},
-		{places: 4, payload: 16 << 20, rate: 125e6, cost: time.Second},
-		{places: 4, payload: 16 << 20, rate: 125e6, cost: time.Second, pinned: true},
+		{slots: 1},
+		{slots: 4},
+		{slots: 16},
+		{slots: 1, pinned: true},
+		{slots: 4, pinned: true},
+		{slots: 4, dist: "det"},
+		{slots: 4, predict: true},
+		{slots: 4, predict: true, pinned: true},
+		// Large payloads over 1 Gbit/s links.
+		{slots: 4, payload: 1 << 20, rate: 125e6, cost: 100 * time.Millisecond},
+		{slots: 4, payload: 4 << 20, rate: 125e6, cost: 300 * time.Millisecond},
+		{slots: 4, payload: 16 << 20, rate: 125e6, cost: time.Second},
+		{slots: 4, payload: 16 << 20, rate: 125e6, cost: time.Second, pinned: true},
 	} {
 		for _, load := range loads {
 			e := base
 			e.load, e.background, e.cost, e.oneWay, e.chains = load, .4, or(e.cost, 10*time.Millisecond), 250*time.Microsecond, 4000
 			name := fmt.Sprintf("%d places, pinned %t, %s, predict %t, %d MiB, load %.0f%%",
-				e.places, e.pinned, e.dist, e.predict, e.payload>>20, 100*load)
+				e.slots, e.pinned, e.dist, e.predict, e.payload>>20, 100*load)
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				var mean, p99 [compared]float64
@@ -70,12 +69,12 @@ func TestChainsAreNeverWorseOffThanWithTheBetterOfStayingAndLeaving(t *testing.T
 					idealP99 += p / seeds
 				}
 				t.Logf("mean, p99 in ms: local %.1f %.1f, the other pod %.1f %.1f, anew %.1f %.1f, ours %.1f %.1f, ideal %.1f %.1f",
-					mean[alwaysLocal], p99[alwaysLocal], mean[alwaysRemote], p99[alwaysRemote], mean[anew], p99[anew],
+					mean[alwaysLocal], p99[alwaysLocal], mean[alwaysRemote], p99[alwaysRemote], mean[perStep], p99[perStep],
 					mean[balanced], p99[balanced], idealMean, idealP99)
-				if best := min(mean[alwaysLocal], mean[alwaysRemote], mean[anew]); mean[balanced] > tolerance*best {
+				if best := min(mean[alwaysLocal], mean[alwaysRemote], mean[perStep]); mean[balanced] > tolerance*best {
 					t.Errorf("mean of %.1f ms, the best of the others has %.1f", mean[balanced], best)
 				}
-				if best := min(p99[alwaysLocal], p99[alwaysRemote], p99[anew]); p99[balanced] > tolerance*best {
+				if best := min(p99[alwaysLocal], p99[alwaysRemote], p99[perStep]); p99[balanced] > tolerance*best {
 					t.Errorf("p99 of %.1f ms, the best of the others has %.1f", p99[balanced], best)
 				}
 				if load == .8 && e.payload == 0 && p99[balanced] > ofIdeal*idealP99 {
@@ -86,7 +85,7 @@ func TestChainsAreNeverWorseOffThanWithTheBetterOfStayingAndLeaving(t *testing.T
 	}
 }
 
-// Each dispatcher knows of the others' chains only what pods report of them, now and then.
+// Each dispatcher learns about the others' chains only from the pods' occasional load reports.
 func TestSeveralDispatchersServeManyPodsNearlyAsWellAsOneQueueWould(t *testing.T) {
 	if raceEnabled {
 		t.Skip("as above")
@@ -94,7 +93,7 @@ func TestSeveralDispatchersServeManyPodsNearlyAsWellAsOneQueueWould(t *testing.T
 	const load = .9
 	for _, tt := range []struct {
 		pods, dispatchers int
-		ofIdeal           float64 // at most, of the mean and of the p99
+		ofIdeal           float64 // maximum ratio to a single shared queue, for mean and p99
 	}{
 		{5, 1, 1.12},
 		{5, 3, 1.17},
@@ -105,7 +104,7 @@ func TestSeveralDispatchersServeManyPodsNearlyAsWellAsOneQueueWould(t *testing.T
 		t.Run(fmt.Sprintf("%d pods, %d dispatchers", tt.pods, tt.dispatchers), func(t *testing.T) {
 			t.Parallel()
 			e := experiment{
-				load: load, pods: tt.pods, fronts: tt.dispatchers, places: 4,
+				load: load, pods: tt.pods, fronts: tt.dispatchers, slots: 4,
 				cost: 10 * time.Millisecond, oneWay: 250 * time.Microsecond, chains: 20_000,
 			}
 			w := e.workload(1)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// workload is a random history: the same for all that are compared.
+// workload is a random sequence of chains. All compared policies get the same workload.
 type workload struct {
 	ours, background []chain
 }
@@ -18,19 +18,19 @@ type chain struct {
 }
 
 type experiment struct {
-	load       float64 // of the capacity of all
-	background float64 // share of the load
-	places     int     // per pod and step
+	load       float64 // fraction of the total capacity of all pods
+	background float64 // fraction of the load that the dispatcher does not route
+	slots      int     // per pod and step
 	cost       time.Duration
 	oneWay     time.Duration
 	payload    int64
-	rate       float64 // bytes/s, 0 infinite
+	rate       float64 // bytes per second; 0 means unlimited
 	chains     int
 	pinned     bool
 	dist       string
 	predict    bool
 	pods       int // 2 if zero
-	fronts     int // dispatchers, 1 if zero
+	fronts     int // number of dispatchers; 1 if zero
 }
 
 func (e *experiment) size() int { return or(e.pods, 2) }
@@ -47,7 +47,7 @@ func exp(r *rand.Rand, mean time.Duration, dist string) time.Duration {
 
 func (e *experiment) workload(seed uint64) *workload {
 	r := rand.New(rand.NewPCG(seed, 1))
-	rate := e.load * float64(e.size()*e.places) / float64(e.cost) // chains per ns
+	rate := e.load * float64(e.size()*e.slots) / float64(e.cost) // chains per ns
 	gen := func(n int, rate float64, until time.Duration) (cs []chain) {
 		var at float64
 		if rate == 0 {
@@ -91,7 +91,7 @@ type job struct {
 	step       int
 	gen        uint32
 	waiting    bool
-	spill      bool // came back
+	spill      bool // whether the pod returned the job to the dispatcher
 	handed     bool
 	spillAfter time.Duration
 	choice     Choice
@@ -101,25 +101,25 @@ type job struct {
 }
 
 type station struct {
-	places, busy, waiting int
-	queue                 []*job
-	service               average
+	slots, busy, waiting int
+	queue                []*job
+	service              average
 }
 
 type simPod struct {
 	steps   [2]station
-	in, out time.Duration // link busy until
+	in, out time.Duration // when each direction of the link becomes free
 }
 
 const (
 	alwaysLocal = iota
 	alwaysRemote
 	balanced
-	anew // the pod is chosen anew before each step
+	perStep // a pod is chosen again before each step
 	compared
 )
 
-// front is a dispatcher.
+// front is a simulated dispatcher.
 type front struct {
 	chains, last *Set
 }
@@ -188,7 +188,7 @@ func (e *experiment) run(w *workload, policy int, seed uint64) ([]time.Duration,
 	var replicas []Replica
 	for i := range e.size() {
 		p := &simPod{}
-		p.steps[0].places, p.steps[1].places = e.places, e.places
+		p.steps[0].slots, p.steps[1].slots = e.slots, e.slots
 		s.pods = append(s.pods, p)
 		replicas = append(replicas, Replica{ID: "p" + strconv.Itoa(i)})
 	}
@@ -237,7 +237,7 @@ func (s *sim) handle(ev event) {
 		switch {
 		case s.e.pinned:
 			c, _ = j.front.chains.Pick("", "p1")
-		case s.policy == anew:
+		case s.policy == perStep:
 			c, _ = j.front.last.HandOff(steps[0], s.e.payload)
 		default:
 			c, _ = j.front.chains.Pick("")
@@ -255,7 +255,7 @@ func (s *sim) handle(ev event) {
 		switch {
 		case j.step == 2:
 			s.leave(j)
-		case (s.policy == alwaysRemote || s.policy == anew) && !j.bg:
+		case (s.policy == alwaysRemote || s.policy == perStep) && !j.bg:
 			j.spill = true
 			s.leave(j)
 		default:
@@ -279,7 +279,7 @@ func (s *sim) handle(ev event) {
 		s.spills++
 		j.spill, j.handed = false, true
 		exclude := []string{j.choice.Replica()}
-		if s.policy == anew {
+		if s.policy == perStep {
 			exclude = nil
 		}
 		c, ok := j.front.last.HandOff(steps[1], s.e.payload, exclude...)
@@ -304,13 +304,13 @@ func (s *sim) bytes() int64 { return max(1024, 2*s.e.payload) }
 
 func (s *sim) place(j *job) {
 	st := &s.pods[j.pod].steps[j.step]
-	if st.busy < st.places {
+	if st.busy < st.slots {
 		st.busy++
 		s.push(s.now+j.costs[j.step], finishStep, j)
 		return
 	}
 	if j.step == 1 && !j.bg && !j.handed {
-		expected := time.Duration(float64(st.waiting+1) * st.service.v / float64(st.places) * 1e9)
+		expected := time.Duration(float64(st.waiting+1) * st.service.v / float64(st.slots) * 1e9)
 		if j.spillAfter == 0 || s.e.predict && expected > j.spillAfter {
 			j.spill = true
 			s.leave(j)
@@ -327,7 +327,7 @@ func (s *sim) place(j *job) {
 }
 
 func (s *sim) next(st *station) {
-	for len(st.queue) > 0 && st.busy < st.places {
+	for len(st.queue) > 0 && st.busy < st.slots {
 		j := st.queue[0]
 		st.queue = st.queue[1:]
 		if !j.waiting {
@@ -349,16 +349,16 @@ func (s *sim) leave(j *job) {
 	j.report.Steps = j.report.Steps[:0]
 	for i := range p.steps {
 		st := &p.steps[i]
-		j.report.Steps = append(j.report.Steps, Load{steps[i], st.busy, st.waiting, st.places, time.Duration(st.service.v * 1e9)})
+		j.report.Steps = append(j.report.Steps, Load{steps[i], st.busy, st.waiting, st.slots, time.Duration(st.service.v * 1e9)})
 	}
 	s.push(s.link(&p.out)+s.e.oneWay, answer, j)
 }
 
-// ideal is one queue for each step, and all servers.
+// ideal simulates the best case, in which all pods serve one shared queue per step.
 func (e *experiment) ideal(w *workload) []time.Duration {
 	s := &sim{e: e}
 	p := &simPod{}
-	p.steps[0].places, p.steps[1].places = e.size()*e.places, e.size()*e.places
+	p.steps[0].slots, p.steps[1].slots = e.size()*e.slots, e.size()*e.slots
 	var extra time.Duration
 	if e.rate > 0 {
 		extra = time.Duration(float64(e.payload) / e.rate * 1e9)

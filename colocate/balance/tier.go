@@ -2,13 +2,12 @@ package balance
 
 import "sync"
 
-// tier is a group of replicas that are equally near: the replicas of our zone, or all. It is not
-// changed once it is made.
+// tier is an immutable group of replicas: either those in this process's zone, or all of them.
 type tier struct {
 	candidates []candidate
 	byID       map[string]*member
-	schedule   func() []uint32 // of Weighted; made when it is first needed
-	maglev     func() []uint32 // of Maglev, too
+	schedule   func() []uint32 // turn order for Weighted; built lazily
+	maglev     func() []uint32 // lookup table for Maglev; built lazily
 	tableSize  int
 }
 
@@ -17,7 +16,7 @@ type candidate struct {
 	weight int
 }
 
-// newTier makes the tier that follows old.
+// newTier builds the tier that replaces old, which may be nil.
 func newTier(cs []candidate, old *tier) *tier {
 	t := &tier{candidates: cs, byID: make(map[string]*member, len(cs))}
 	for _, c := range cs {
@@ -25,7 +24,7 @@ func newTier(cs []candidate, old *tier) *tier {
 	}
 	t.tableSize = tableSize(len(cs))
 	if old != nil {
-		// A table of another size maps nearly all keys anew, so it never shrinks.
+		// Never shrink the table, because changing its size remaps nearly all keys.
 		t.tableSize = max(t.tableSize, old.tableSize)
 	}
 	t.schedule = sync.OnceValue(func() []uint32 { return newSchedule(cs) })
@@ -54,7 +53,7 @@ func (t *tier) pick(p Policy, key string, q *query) *member {
 	return t.leastRequest(q)
 }
 
-// scan returns the first allowed member from i on, or nil.
+// scan returns the first allowed member starting at index i, or nil.
 func (t *tier) scan(i int, q *query) *member {
 	n := len(t.candidates)
 	for k := range n {
@@ -65,10 +64,9 @@ func (t *tier) scan(i int, q *query) *member {
 	return nil
 }
 
-// leastRequest compares two members that are drawn at random and takes the one with less to do for
-// its weight. Two are enough to keep the longest queue short, and, unlike the least of all, they do
-// not send every process that has the same report to the same replica. Only where the chain would
-// have to wait, more are asked.
+// leastRequest draws two members at random, and returns the one with less load for its weight. Two are enough to keep queues
+// short, whereas always taking the least loaded member would send all processes to the same replica. More members are compared
+// only if the chain would have to wait.
 func (t *tier) leastRequest(q *query) *member {
 	m := t.leastOfTwo(q)
 	if m == nil || m.wait("", q.now) == 0 {
@@ -84,7 +82,7 @@ func (t *tier) leastOfTwo(q *query) *member {
 	i := (r >> 32) * n >> 32
 	j := i + 1 + (r&0xffffffff)*(n-1)>>32
 	a, b := t.from(i, n, nil, q), t.from(j, n, nil, q)
-	if a == b { // one of them was not allowed
+	if a == b { // skipping a disallowed member led both draws to the same candidate
 		b = t.from(j, n, a, q)
 	}
 	switch {
@@ -99,27 +97,26 @@ func (t *tier) leastOfTwo(q *query) *member {
 	return a.member
 }
 
-// from returns the first allowed candidate from i on other than but, or nil.
-func (t *tier) from(i, n uint64, but *candidate, q *query) *candidate {
+// from returns the first allowed candidate starting at index i, or nil. It never returns except.
+func (t *tier) from(i, n uint64, except *candidate, q *query) *candidate {
 	for k := range n {
-		if c := &t.candidates[(i+k)%n]; c != but && q.allows(c.member) {
+		if c := &t.candidates[(i+k)%n]; c != except && q.allows(c.member) {
 			return c
 		}
 	}
 	return nil
 }
 
-// less reports whether a has less to do than b, with one chain more.
+// less reports whether a would have less load per weight than b, if each got one more chain.
 func (q *query) less(a, b *candidate) bool {
 	return (a.load(q.now)+1)*float64(b.weight) < (b.load(q.now)+1)*float64(a.weight)
 }
 
-// retries is how often another member is drawn by chance when the policy's is
-// not allowed, before they are searched. Going to the next one would give it
-// the share of two.
+// retries is the number of pseudo-random draws for an allowed member, before falling back to a linear scan. Scanning right away
+// would double the share of a disallowed member's neighbour.
 const retries = 4
 
-// inTurn takes turns by a schedule, or, if there is none, in order.
+// inTurn returns the next allowed member according to schedule, or in plain round-robin order if schedule is nil.
 func (t *tier) inTurn(schedule []uint32, q *query) *member {
 	turn := q.set.turn.Add(1) - 1
 	at := func(k uint64) int {
@@ -138,8 +135,7 @@ func (t *tier) inTurn(schedule []uint32, q *query) *member {
 	return t.scan(at(turn), q)
 }
 
-// byKey looks the key up, and with another hash of it again when its member is
-// not allowed.
+// byKey looks up key in the Maglev table. If the member is not allowed, it rehashes and tries again.
 func (t *tier) byKey(key string, q *query) *member {
 	table, h := t.maglev(), hash(key)
 	for range retries {

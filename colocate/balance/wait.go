@@ -5,16 +5,15 @@ import (
 	"time"
 )
 
-// How quickly a report loses its worth: with the time that chains take, as that
-// is how quickly a queue changes, within bounds.
+// A report's weight decays with a time constant of fadesAfter chain durations, clamped between minFade and maxFade. Chain
+// duration is the unit because it determines how fast a queue changes.
 const (
 	fadesAfter = 10
 	minFade    = 10 * time.Millisecond
 	maxFade    = 10 * time.Second
 )
 
-// wait returns how long a new chain has to wait for a place at a step. If step is empty, it returns
-// the longest wait of all steps.
+// wait estimates how long a new chain would wait for a slot at step. If step is empty, it returns the longest wait of all steps.
 func (p *pod) wait(step string, now time.Duration) time.Duration {
 	return seconds(p.waitSeconds(step, now))
 }
@@ -35,7 +34,7 @@ func (p *pod) waitSeconds(step string, now time.Duration) float64 {
 	return longest
 }
 
-// expect returns the wait at a step of which we have a report.
+// expect estimates the wait at a step, in seconds, from its last reported load.
 func (p *pod) expect(s *Load, now time.Duration) float64 {
 	if s.Limit == 0 {
 		return 0
@@ -58,16 +57,17 @@ func (p *pod) delay(now time.Duration) float64 {
 	return wait + p.link.roundTrip
 }
 
-// dearness caps the time that a hand-over must save, in transfers of its payload.
-const dearness = 4
+// maxMarginTransfers caps the time that a hand-off must save to be worthwhile, as a multiple of the payload's transfer time.
+const maxMarginTransfers = 4
 
-// SpillAfter returns how long a chain in a replica may wait for a place at a step before it is
-// given back. It returns 0 if the expected wait is longer than a hand-over to another replica: the
-// transfer of payload bytes out and in, plus the wait there. A transfer takes bandwidth from other
-// chains, and waits are only estimates, so the larger the payload the more time a hand-over must
-// save, up to its own cost again. Otherwise it returns limit: having waited is no reason to join
-// the end of a longer queue. (A simulation compared shorter waits, and waits that grow with the
-// estimate; both make chains change pods for nothing when all pods are equally busy.)
+// SpillAfter returns how long a chain may wait for a slot at a replica's step before the pod returns it to the dispatcher.
+//
+// It returns 0 if a hand-off to another replica would be clearly faster. A hand-off costs the transfer of payload bytes out and
+// in, plus the wait there. Transfers use bandwidth and waits are only estimates, so a hand-off must win by a margin that grows
+// with the payload, up to the hand-off's own cost.
+//
+// Otherwise it returns limit. In simulations, shorter waits and waits that grow with the estimate both made chains change pods
+// needlessly when all pods were equally busy.
 func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duration, exclude ...string) time.Duration {
 	st, now := s.state.Load(), s.b.now()
 	here := st.all.find(replica)
@@ -81,15 +81,14 @@ func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duratio
 	}
 	out, in := here.transfer(payload), other.transfer(payload)
 	handOver := out + there
-	if here.waitSeconds(here.reported(step), now) > handOver+min(handOver, dearness*(out+in)) {
+	if here.waitSeconds(here.reported(step), now) > handOver+min(handOver, maxMarginTransfers*(out+in)) {
 		return 0
 	}
 	return limit
 }
 
-// HandOff chooses the replica that is likely to run a step soonest, for an event that a pod without
-// room has given back. It returns false if there is no replica besides exclude. Done of the Choice
-// must be called exactly once.
+// HandOff chooses the replica that is likely to run step soonest, for an event that a busy pod has returned. It returns false if
+// no replica outside exclude is available. The caller must call Choice.Done exactly once.
 func (s *Set) HandOff(step string, payload int64, exclude ...string) (Choice, bool) {
 	st, now := s.state.Load(), s.b.now()
 	q := query{set: s, now: now, exclude: exclude, panics: s.panics(st, now)}
@@ -100,9 +99,9 @@ func (s *Set) HandOff(step string, payload int64, exclude ...string) (Choice, bo
 // sample bounds how many replicas are compared.
 const sample = 8
 
-// soonest returns the member, other than but, that would have the step running first, and in
-// how many seconds. If there is none, that time is infinite.
-func (q *query) soonest(t *tier, but *member, step string, payload int64) (*member, float64) {
+// soonest returns the member that would start the step first, and the delay in seconds. It never returns except. If no member is
+// available, it returns nil and infinity.
+func (q *query) soonest(t *tier, except *member, step string, payload int64) (*member, float64) {
 	n := len(t.candidates)
 	from := 0
 	if n > sample {
@@ -112,7 +111,7 @@ func (q *query) soonest(t *tier, but *member, step string, payload int64) (*memb
 	first := math.Inf(1)
 	for k, seen := 0, 0; k < n && seen < sample; k++ {
 		m := t.candidates[(from+k)%n].member
-		if m == but || !q.allows(m) {
+		if m == except || !q.allows(m) {
 			continue
 		}
 		seen++
@@ -131,7 +130,7 @@ func (m *member) reported(step string) string {
 	return step
 }
 
-// arrival returns in how many seconds a payload that we send now gets its place at the step.
+// arrival estimates the seconds until a payload that is sent now would get a slot at step.
 func (m *member) arrival(step string, payload int64, now time.Duration) float64 {
 	wait := m.waitSeconds(m.reported(step), now)
 	p := m.pod
@@ -146,7 +145,7 @@ func (p *pod) transfer(payload int64) float64 {
 	return p.link.transfer(payload)
 }
 
-// leaveOut returns how long a member stays out that was saturated at the door.
+// leaveOut returns how long to skip a member that refused a chain because it was saturated.
 func (s *Set) leaveOut(m *member, now time.Duration, o *Outcome) time.Duration {
 	d := min(max(o.RetryAfter, 0), s.b.cfg.MaxRetryAfter)
 	if o.Report != nil {

@@ -1,12 +1,11 @@
 package balance
 
-// maxSchedule bounds the turns in a schedule. Weights whose sum is larger are
-// scaled down; none loses its last turn.
+// maxSchedule limits the length of a schedule. Weights with a larger sum are scaled down, but never below 1.
 const maxSchedule = 4096
 
-// newSchedule lists whose turn it is, by smooth weighted round robin as nginx does it: each turn each
-// replica's credit grows by its weight, and the replica with the most pays the sum of all weights for it.
-// The order repeats after that many turns, so it is made once, and a pick is one look-up without a lock.
+// newSchedule computes the order of turns with nginx's smooth weighted round robin. On each turn, every replica's credit grows by
+// its weight, and the replica with the most credit is chosen and pays the sum of all weights. The order is periodic, so it is
+// computed once, and a pick is a lock-free lookup.
 func newSchedule(cs []candidate) []uint32 {
 	weights := scaled(cs)
 	sum := 0
@@ -27,7 +26,7 @@ func newSchedule(cs []candidate) []uint32 {
 	return schedule
 }
 
-// scaled returns the weights, without their common divisor, and with a sum of about maxSchedule at most.
+// scaled returns the weights divided by their greatest common divisor, and scaled down to a sum of at most about maxSchedule.
 func scaled(cs []candidate) []int {
 	weights := make([]int, len(cs))
 	divisor, sum := 0, 0.0

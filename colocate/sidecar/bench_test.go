@@ -18,9 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// BenchmarkChain is one exchange with a sidecar whose steps answer at once, all in
-// one process: what a hop costs beside the step itself. With net/http's server,
-// as an alternative that was not taken, the rest is the same code.
+// BenchmarkChain measures the overhead of a hop, with an in-process sidecar whose steps answer immediately. For comparison, it
+// also runs the same code behind net/http's server.
 func BenchmarkChain(b *testing.B) {
 	for _, steps := range []int{1, 5} {
 		for _, server := range []string{"fasthttp", "nethttp"} {
@@ -33,13 +32,13 @@ func BenchmarkChain(b *testing.B) {
 	}
 }
 
-// BenchmarkShed is an exchange in which a chain is turned away.
+// BenchmarkShed measures a request that the sidecar refuses.
 func BenchmarkShed(b *testing.B) {
 	s, send := benchmarkSidecar(b, 1, false)
 	for s.steps[0].try() {
 	}
 	defer func() {
-		for len(s.steps[0].places) > 0 {
+		for len(s.steps[0].slots) > 0 {
 			s.steps[0].leave()
 		}
 	}()
@@ -81,8 +80,7 @@ func benchmarkChain(b *testing.B, steps, clients int, netHTTP bool) {
 	})
 }
 
-// benchmarkSidecar serves a chain of so many steps, and sends an event of 1 KiB to
-// it as a dispatcher does.
+// benchmarkSidecar starts a sidecar with the given number of steps. send posts a 1 KiB event to it, as a dispatcher would.
 func benchmarkSidecar(b *testing.B, steps int, netHTTP bool) (s *Sidecar, send func() egress.Result) {
 	b.Helper()
 	port := benchmarkStep(b)
@@ -116,11 +114,11 @@ func benchmarkSidecar(b *testing.B, steps int, netHTTP bool) (s *Sidecar, send f
 	}
 	extra := []event.Attribute{{Name: wire.SlipHeader, Value: header}, {Name: wire.LimitsHeader, Value: "1;budget=1000000"}}
 	return s, func() egress.Result {
-		return client.Send(b.Context(), &egress.Request{Target: target, Event: e, Extra: extra}, egress.Binary, patience)
+		return client.Send(b.Context(), &egress.Request{Target: target, Event: e, Extra: extra}, egress.Binary, testTimeout)
 	}
 }
 
-// benchmarkStep answers each event with itself.
+// benchmarkStep starts a step that echoes each event.
 func benchmarkStep(b *testing.B) (port uint16) {
 	b.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -159,7 +157,7 @@ func serveBenchmark(b *testing.B, srv *Server, l net.Listener, netHTTP bool) {
 	})
 }
 
-// netHTTPServer serves small events that go well.
+// netHTTPServer serves chains with net/http. It handles only small events and successful chains.
 type netHTTPServer struct{ *Server }
 
 func (n *netHTTPServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {

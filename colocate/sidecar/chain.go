@@ -15,50 +15,50 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// chain is the chain of one request. Only the goroutine that serves the request uses it.
+// chain is the state of one request's chain of steps. Only the goroutine that serves the request uses it.
 type chain struct {
 	s      *Sidecar
 	slip   *slip
 	limits wire.Limits
 	keys   wire.Keys
-	owner  string // of its files; "" if there is no folder for them
+	owner  string // identifies the chain's files in the spool; "" without a claims folder
 	began  time.Time
 
 	position
-	placed  bool // there is a place for the event at its step
+	hasSlot bool // whether the chain holds a slot at its next step
 	waited  time.Duration
-	reading time.Duration // until all data had come, if there is much
+	reading time.Duration // time spent receiving a large event; 0 for a small one
 
-	entered []byte // the event that entered the last step, if the slip wants it
-	charged int64  // bytes of memory charged, without the replies'
+	entered []byte // the last step's encoded input, if the slip asks for it
+	charged int64  // bytes charged to the memory budget, excluding replies
 	replies budget.Replies
 
 	relay    relay
-	mark     *mark // nil while event is whole
-	stepwise bool  // no step reads an answer while it comes
+	marker   *marker // nil unless the current event was streamed without being kept
+	stepwise bool    // disables streaming an answer to the next step
 
 	outcome wire.Outcome
-	ran     [4]wire.Timing // outcome.Ran's first backing array
-	chosen  [4]uint8       // order's first backing array
+	ran     [4]wire.Timing // initial backing array of outcome.Ran
+	chosen  [4]uint8       // initial backing array of order
 }
 
-// position is how far a chain has come.
+// position records a chain's progress.
 type position struct {
-	at, end int // among the steps that run: the index that event enters, and the first index not to run
-	// event enters the step at; at the end it is the final one. It is kept until the step has answered completely.
+	at, end int // index of the next step to run, and of the first step not to run
+	// event is the next step's input, or the final event once the chain has ended. It is kept until the step has fully answered.
 	event *event.Event
-	first bool    // event is still the request's event
-	order []uint8 // the steps so far, by their index in the slip, if the answers choose them
-	scope string  // of the event's run; "" if an older dispatcher has sent it
+	first bool    // whether event is still the one from the request
+	order []uint8 // slip indexes of the steps chosen so far; only used with Slip.Choose
+	scope string  // idempotency scope of the event's run; "" if an older dispatcher sent the event
 
 	tracing bool
-	trace   event.Trace // of the last hop, if tracing
+	trace   event.Trace // trace context of the last hop; valid if tracing is set
 }
 
-// next returns the step that the event enters.
+// next returns the step to call at position p.
 func (c *chain) next(p *position) *call { return &c.slip.calls[c.index(p)] }
 
-// index returns the place in the slip of the step that the event enters.
+// index returns the slip index of the step to call at position p.
 func (c *chain) index(p *position) int {
 	if c.slip.Choose {
 		return int(p.order[p.at])
@@ -66,7 +66,7 @@ func (c *chain) index(p *position) int {
 	return p.at
 }
 
-// advance goes on with a step's answer: an event for the next step, or nothing, which ends the chain.
+// advance moves p past the step that answered with reply. A nil reply ends the chain.
 func (c *chain) advance(p *position, reply *event.Event) {
 	if reply != nil && c.limits.Carry != "" {
 		reply = reply.Inherit(p.event, c.limits.Carry)
@@ -82,7 +82,7 @@ func (c *chain) advance(p *position, reply *event.Event) {
 	}
 }
 
-// follow finds the step that wants the previous step's answer, or ends the chain.
+// follow selects the first unvisited step whose conditions match the current event. If there is none, it ends the chain.
 func (c *chain) follow(p *position) {
 	for i := range c.slip.calls {
 		if plain.All(c.slip.calls[i].If, p.event) && !slices.Contains(p.order, uint8(i)) {
@@ -97,8 +97,7 @@ func (c *chain) follow(p *position) {
 // and runs the chain again.
 var errLost = errors.New("the event was lost in the pod")
 
-// run calls the steps in order until the chain has ended or has to be given back. An error
-// means that there is nothing to answer with.
+// run calls the steps in order until the chain completes or has to return to the dispatcher. On error there is no outcome to send.
 func (c *chain) run(ctx context.Context) error {
 	defer c.abort()
 	for c.at < c.end {
@@ -137,11 +136,10 @@ func (c *chain) run(ctx context.Context) error {
 	return nil
 }
 
-// mayCall checks everything that can keep the event from entering the step, and takes a place
-// there. It returns 0 if the step may be called.
+// mayCall takes a slot at the step and returns 0, or returns the reason why the chain must stop before the step.
 func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	if c.relay.early != nil {
-		return 0 // decided when the answer began to come
+		return 0 // relay.Offer made these checks when it started the call
 	}
 	wait := c.s.MaxWait
 	switch {
@@ -162,21 +160,21 @@ func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 			return wire.TooLarge
 		}
 	}
-	if call.step.isAway(ctx, &c.s.dialer) {
-		return c.away(call.step.errAway())
+	if call.step.isDown(ctx, &c.s.dialer) {
+		return c.away(call.step.errDown())
 	}
-	if !c.placed {
+	if !c.hasSlot {
 		start := time.Now()
 		if !call.step.wait(ctx, wait) {
 			return wire.Overload
 		}
-		c.placed = true
+		c.hasSlot = true
 		c.waited = time.Since(start)
 	}
 	return 0
 }
 
-// risk returns the work that would be lost with the pod. To move data is not work.
+// risk returns how much processing time would be lost if the pod died now. Time spent transferring data does not count.
 func (c *chain) risk(now time.Time) time.Duration {
 	return now.Sub(c.began) - c.reading - c.outcome.Moved
 }
@@ -186,19 +184,18 @@ func (c *chain) needsCheckpoint(p *position, risk time.Duration) bool {
 	return c.limits.Budget >= 0 && risk >= c.limits.Budget || time.Until(p.event.DeliverAt()) > 0
 }
 
-// away spills the event because the step takes no connections or the pod is being stopped. It
-// can go on elsewhere.
+// away records that the step accepts no connections or the pod is stopping. The returned reason lets another pod take over.
 func (c *chain) away(why error) wire.Reason {
 	c.outcome.Seen = wire.Seen{Away: true, Error: why.Error()}
 	return wire.Overload
 }
 
-// wantsEntered reports whether the present event must be sent back together with the final one.
+// wantsEntered reports whether the event at p is the last step's input and must be returned along with the final event.
 func (c *chain) wantsEntered(p *position) bool {
 	return c.slip.Entering && p.at == len(c.slip.calls)-1
 }
 
-// enter keeps the event that enters the last step. It returns false if the event is too large.
+// enter saves the last step's input event. It returns false if the event is too large.
 func (c *chain) enter() bool {
 	if c.event.Payload != nil || len(c.event.Data) > wire.MaxEntering {
 		return false
@@ -207,15 +204,15 @@ func (c *chain) enter() bool {
 	return len(c.entered) <= wire.MaxEntering
 }
 
-// call makes one attempt. It gives the place back.
+// call makes one attempt at a step, and releases the step's slot.
 func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timing) {
 	t := wire.Timing{Wait: c.waited}
 	c.waited = 0
 	start := time.Now()
 	res, link := c.send(ctx, call, start)
-	t.Took = time.Since(start) - res.Waited // until there was a place for it
+	t.Took = time.Since(start) - res.Waited // exclude time spent waiting for a slot
 	c.outcome.Moved += res.Moved
-	c.placed = false
+	c.hasSlot = false
 	call.step.leave()
 	if res.Status != 0 {
 		call.step.learn(t.Took)
@@ -234,8 +231,8 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 	return res, t
 }
 
-// send sends the event to the step, or completes the attempt that has begun early. link stands for the data, if the
-// step gets it by reference.
+// send sends the event to the step, or finishes the early attempt if one is in progress. If the step gets the data by reference,
+// link is the file's URL.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
 	e, extra := c.traced(), call.extra // advances the trace: an early attempt has advanced only a copy
 	if c.relay.early != nil {
@@ -269,7 +266,7 @@ func (c *chain) request(l *relay, e *event.Event, extra []event.Attribute) *egre
 // wantsFiles reports whether a step of the chain gets large events as files.
 func (c *chain) wantsFiles() bool { return c.s.Claims != "" && c.slip.reference }
 
-// unwanted reports whether the step's answer goes nowhere.
+// unwanted reports whether the answer of the step at p will be discarded.
 func (c *chain) unwanted(p *position) bool { return c.slip.Discard && p.at == len(c.slip.calls)-1 }
 
 // traced begins a hop, and returns the event with the trace context that the step gets.
@@ -283,16 +280,16 @@ func (p *position) traced() *event.Event {
 	}
 	p.trace = p.trace.Next()
 	if own, ok := p.event.Trace(); ok && own.TraceID != p.trace.TraceID {
-		return p.event // the step before has begun another trace
+		return p.event // the previous step started a new trace
 	}
 	return p.event.WithTrace(p.trace)
 }
 
-// failed gives the event back with the details of the failed attempt.
+// failed ends the chain at the failed step, and records the attempt's details in the outcome.
 func (c *chain) failed(ctx context.Context, st *step, res egress.Result, t wire.Timing) {
 	if errors.Is(res.Err, egress.ErrDial) {
 		// Nothing was sent: there was no attempt.
-		st.gone()
+		st.markDown()
 		c.spill(c.away(res.Err))
 		return
 	}
@@ -303,10 +300,10 @@ func (c *chain) failed(ctx context.Context, st *step, res egress.Result, t wire.
 	case wire.Status:
 		c.outcome.Seen.Status, c.outcome.Seen.RetryAfter, c.outcome.Seen.Body = res.Status, res.RetryAfter, res.Body
 	case wire.Unreachable:
-		// A container that ends closes its idle connections. If an event was sent just then, it
-		// is not known whether the step has read it.
+		// A container closes its idle connections when it exits. If the event was sent at that moment, the step may or may not
+		// have read it.
 		if !st.listens(ctx, &c.s.dialer) {
-			st.gone()
+			st.markDown()
 			c.outcome.Seen.Ended = true
 		}
 	}
@@ -326,7 +323,7 @@ func reasonOf(res egress.Result) wire.Reason {
 	return wire.Unreachable
 }
 
-// spill ends the chain in front of the step at which it stands.
+// spill stops the chain before its next step, so that the event returns to the dispatcher.
 func (c *chain) spill(reason wire.Reason) {
 	c.outcome.Kind, c.outcome.Reason, c.outcome.Step = wire.Spilled, reason, c.at
 	c.outcome.Order = c.order
@@ -337,7 +334,7 @@ func (c *chain) spill(reason wire.Reason) {
 	}
 }
 
-// begin counts the chain.
+// begin records the start time, and assigns the id under which the chain owns files.
 func (c *chain) begin() {
 	c.began = time.Now()
 	c.outcome.Ran = c.ran[:0]
@@ -346,12 +343,12 @@ func (c *chain) begin() {
 	}
 }
 
-// close releases the chain's place, memory and files. The answer was sent, or never will be.
+// close releases the chain's slot, memory and files. It is called once the answer has been sent or abandoned.
 func (c *chain) close() {
-	if c.placed {
+	if c.hasSlot {
 		c.next(&c.position).step.leave()
 	}
-	c.dropMark()
+	c.dropMarker()
 	c.s.memory.Release(c.charged + c.replies.Held())
 	c.s.spool.release(c.owner)
 	c.s.chains.Add(-1)

@@ -35,7 +35,7 @@ func TestTheStepsRunInOrder(t *testing.T) {
 	}
 }
 
-// The steps behind the first one run as the answers say, each once at most.
+// After the first step, each answer selects the next step. No step runs twice.
 func TestAnAnswerChoosesTheNextStep(t *testing.T) {
 	t.Parallel()
 	typed := func(eventType string) *stepServer {
@@ -59,7 +59,7 @@ func TestAnAnswerChoosesTheNextStep(t *testing.T) {
 			t.Errorf("order %v, and type %s at the end; want %s and %s", got.Order, got.event.Type, order, answered)
 		}
 	}
-	check(noLimits, wire.Completed, 0, 0, 3, "[0 2 1]", "a") // for the first step, which has run
+	check(noLimits, wire.Completed, 0, 0, 3, "[0 2 1]", "a") // the last answer matches step 0, which has already run
 	two := noLimits
 	two.Steps = 2
 	check(two, wire.Completed, 0, 0, 2, "[0 2]", "b")
@@ -67,7 +67,7 @@ func TestAnAnswerChoosesTheNextStep(t *testing.T) {
 	none.Budget = 0
 	check(none, wire.Spilled, wire.Checkpoint, 1, 1, "[0 2]", "c")
 	p.slip.Steps[2].If[0].Value = "d"
-	check(noLimits, wire.Completed, 0, 0, 1, "[0]", "c") // nobody wants it here
+	check(noLimits, wire.Completed, 0, 0, 1, "[0]", "c") // no step in the pod matches type c
 }
 
 func TestAStepIsCalledAsADispatcherCallsIt(t *testing.T) {
@@ -145,7 +145,7 @@ func hangUpStep(t *testing.T, write string) *stepServer {
 	})
 }
 
-// nobody is a step of which only the port is left.
+// nobody returns a step on whose port nothing listens.
 func nobody(t *testing.T) *stepServer {
 	t.Helper()
 	a, err := freeport.Address()
@@ -157,19 +157,18 @@ func nobody(t *testing.T) *stepServer {
 
 const answerHead = "HTTP/1.1 200 OK\r\nCe-Specversion: 1.0\r\nCe-Id: 1\r\nCe-Source: /s\r\nCe-Type: t\r\n"
 
-// Whatever a step does, the event that entered it comes back whole, with what was
-// seen.
+// However a step fails, the sidecar returns the step's complete input, with the details of the failure.
 func TestTroubleGivesTheEventBackFromBeforeTheStep(t *testing.T) {
 	t.Parallel()
 	hangs := func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // or the server does not see that we hang up
+		_, _ = io.Copy(io.Discard, r.Body) // net/http notices a disconnect only after the body is read
 		<-r.Context().Done()
 	}
 	tests := []struct {
 		name   string
 		step   func(*testing.T) *stepServer
 		reason wire.Reason
-		seen   wire.Seen // without Timing; Error is a part of the text
+		seen   wire.Seen // Timing is ignored, and Error is matched as a substring
 	}{
 		{
 			"503", func(t *testing.T) *stepServer {
@@ -242,7 +241,7 @@ func TestTroubleGivesTheEventBackFromBeforeTheStep(t *testing.T) {
 			before, after, step := newStepServer(t, nil), newStepServer(t, nil), tt.step(t)
 			p := newPod(t, nil, before, step, after)
 			if tt.reason == wire.Timeout {
-				p.slip.Steps[1].Timeout = time.Second // the dial is part of it
+				p.slip.Steps[1].Timeout = time.Second // the timeout includes the dial
 			}
 			check := func(got *answer) {
 				t.Helper()
@@ -254,7 +253,7 @@ func TestTroubleGivesTheEventBackFromBeforeTheStep(t *testing.T) {
 			got := p.post("x", noLimits)
 			got.want(t, wire.Spilled, tt.reason, 1, 1, fmt.Sprintf("x>%d", before.port))
 			check(got)
-			// At the head of the chain whoever posted has the event.
+			// If the first step fails, the event is not returned, because the client already has it.
 			first := noLimits
 			first.Start = 1
 			got = p.post("x", first)
@@ -267,8 +266,8 @@ func TestTroubleGivesTheEventBackFromBeforeTheStep(t *testing.T) {
 	}
 }
 
-// A container that ends takes no more connections, while the sidecar and other steps go
-// on: an event that it has not seen goes elsewhere, and the pod takes no new chains.
+// One step's container exits while the sidecar and the other steps keep running. An event that the step has not seen goes to
+// another pod, and this pod accepts no new chains.
 func TestAStepThatIsAwayIsNoFailure(t *testing.T) {
 	t.Parallel()
 	before, away, after := newStepServer(t, nil), nobody(t), newStepServer(t, nil)
@@ -293,7 +292,7 @@ func TestAStepThatIsAwayIsNoFailure(t *testing.T) {
 	if n := before.calls.Load(); n != 1 {
 		t.Errorf("the step before it was called %d times, want once", n)
 	}
-	// It comes back, as a container that is started again does.
+	// The step listens again, like a restarted container.
 	listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", away.port))
 	if err != nil {
 		t.Fatal(err)
@@ -306,8 +305,7 @@ func TestAStepThatIsAwayIsNoFailure(t *testing.T) {
 	await.For(p.t, "chains run again", func() bool { return p.post("x", noLimits).Kind == wire.Completed })
 }
 
-// Whoever writes to a connection that was kept, and whose step has just ended, cannot tell
-// whether the step has seen it.
+// If a step exits just as an event is written to a keep-alive connection, the sidecar cannot tell whether the step saw it.
 func TestAStepThatEndsIsToldFromOneThatHangsUp(t *testing.T) {
 	t.Parallel()
 	before, step := newStepServer(t, nil), newStepServer(t, nil)
@@ -336,13 +334,13 @@ func TestTheEventThatEnteredTheLastStepComesWithItsAnswer(t *testing.T) {
 	if want := fmt.Sprintf("x>%d", a.port); got.entered == nil || string(got.entered.Data) != want || got.entered.Get("ext") != "e" {
 		t.Errorf("entered %+v, want %q", got.entered, want)
 	}
-	// One that came with the request does not go back.
+	// The last step's input is not returned if it is the request's own event.
 	l := noLimits
 	l.Start = 1
 	if got = p.post("x", l); got.entered != nil {
 		t.Errorf("entered %+v", got.entered)
 	}
-	// A step that is not the slip's last is not asked about.
+	// No input is returned if the chain stops before the slip's last step.
 	l = noLimits
 	l.Steps = 1
 	got = p.post("x", l)
@@ -377,7 +375,7 @@ func TestAnAnswerThatGoesNowhereIsNotSentBack(t *testing.T) {
 	p.post("x", l).want(t, wire.Completed, 0, 0, 1, fmt.Sprintf("x>%d", a.port))
 }
 
-// Whatever the last step says beside its 2xx, it has run, and nobody reads it.
+// If the last step's answer will be discarded, any 2xx counts as success, whatever its content.
 func TestWhatNobodyWantsToHearIsNoFailure(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("x", DefaultInline+1)

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// withClaims gives a sidecar a folder, and little memory for one event.
+// withClaims returns a new claims folder, and a function that configures a sidecar with that folder and little memory.
 func withClaims(t *testing.T, further ...func(*Config)) (string, func(*Config)) {
 	t.Helper()
 	dir := t.TempDir()
@@ -29,10 +29,10 @@ func withClaims(t *testing.T, further ...func(*Config)) (string, func(*Config)) 
 	}
 }
 
-// littleMemory is too little to keep a large event in.
+// littleMemory is a memory budget that is too small for a large event.
 const littleMemory = 1 << 20
 
-// someClaims is for who does not look into the folder.
+// someClaims is withClaims for tests that do not need the folder's path.
 func someClaims(t *testing.T, further ...func(*Config)) func(*Config) {
 	t.Helper()
 	_, claims := withClaims(t, further...)
@@ -48,7 +48,7 @@ func TestALargeEventPassesThroughAsAFile(t *testing.T) {
 	for range 2 {
 		p.post(large, noLimits).want(t, wire.Completed, 0, 0, 2, fmt.Sprintf("%s>%d>%d", large, a.port, b.port))
 	}
-	// In chunks, of which nobody says how many come.
+	// Send the event with chunked encoding, so that its length is unknown.
 	got, err := p.do(p.request(t.Context(), io.MultiReader(strings.NewReader(large)), noLimits))
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +57,7 @@ func TestALargeEventPassesThroughAsAFile(t *testing.T) {
 	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 0 })
 }
 
-// As in a Knative Service, which has no folder.
+// The sidecar has no claims folder, as in a Knative Service.
 func TestALargeEventStaysInMemoryWhileThereIsRoom(t *testing.T) {
 	t.Parallel()
 	a, b := newStepServer(t, nil), newStepServer(t, nil)
@@ -89,7 +89,7 @@ func TestALargeEventComesBackWholeFromBeforeAStepThatFails(t *testing.T) {
 	p.post(large, noLimits).want(t, wire.Spilled, wire.TooLarge, 1, 1, fmt.Sprintf("%s>%d", large, a.port))
 	p.slip.Entering = false
 	p.post(large, noLimits).want(t, wire.Spilled, wire.Status, 1, 1, fmt.Sprintf("%s>%d", large, a.port))
-	// Half an answer, after the answer has begun to be a file.
+	// The step hangs up mid-answer, after the sidecar has started writing the answer to a file.
 	h := hangUpStep(t, answerHead+"Content-Length: 1000000\r\n\r\n"+large)
 	p2 := newPod(t, someClaims(t), a, h)
 	p2.post(large, noLimits).want(t, wire.Spilled, wire.Unreachable, 1, 1, fmt.Sprintf("%s>%d", large, a.port))
@@ -130,7 +130,7 @@ func TestALargeEventIsNotTakenWhereThereIsNoRoom(t *testing.T) {
 				t.Fatal(err)
 			}
 			got.want(t, wire.Spilled, wire.TooLarge, 0, 0, "-")
-			// An answer that does not fit: the event that entered the step is kept.
+			// If an answer does not fit, the step's input is preserved.
 			p.post("x", noLimits).want(t, wire.Spilled, wire.TooLarge, 0, 0, "-")
 			l := noLimits
 			l.Steps = 1
@@ -142,14 +142,13 @@ func TestALargeEventIsNotTakenWhereThereIsNoRoom(t *testing.T) {
 	}
 }
 
-// referred is a request that a step was handed by reference.
+// referred records a request in which a step got its payload by reference.
 type referred struct {
 	path, claim, data string
 	length            int64
 }
 
-// refStep reads what it is handed by reference, and answers as f says: with a
-// dataref, and with data.
+// refStep starts a step that reads its payload by reference, and answers with the dataref and data that f returns.
 func refStep(t *testing.T, seen chan<- referred, f func(r referred) (ref, data string)) *stepServer {
 	t.Helper()
 	return newStepServer(t, func(w http.ResponseWriter, r *http.Request) {
@@ -212,8 +211,8 @@ func TestAStepThatWishesGetsAFileAndMayAnswerWithOne(t *testing.T) {
 			t.Errorf("step %d: %s, claim %q, %d bytes in the body, %.20q", i, r.path, r.claim, r.length, r.data)
 		}
 	}
-	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 1 }) // the folder sub
-	// What is small is handed over by value.
+	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 1 }) // only the folder "sub" remains
+	// A small payload is delivered by value.
 	l := noLimits
 	l.Start, l.Steps = 2, 1
 	p.post(other[:800], l)
@@ -240,8 +239,7 @@ func TestAFileThatAStepAnsweredWithLeavesThePodByValue(t *testing.T) {
 	l.Steps = 1
 	p.post("x", l).want(t, wire.Completed, 0, 0, 1, large)
 	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 0 })
-	// A step that did not ask for files has no business with them: what it says
-	// is passed on.
+	// If a step does not take payloads by reference, its dataref is passed on unresolved.
 	p.slip.Steps[0].Reference = false
 	got := p.post("x", l)
 	got.want(t, wire.Completed, 0, 0, 1, "")
@@ -253,7 +251,7 @@ func TestAFileThatAStepAnsweredWithLeavesThePodByValue(t *testing.T) {
 	}
 }
 
-// What a step names is not opened unless it is its own plain file in the folder.
+// The sidecar opens a dataref only if it names a regular file in the claims folder that no other chain owns.
 func TestAStepCannotReachOutOfTheFolder(t *testing.T) {
 	t.Parallel()
 	dir, claims := withClaims(t)
@@ -283,7 +281,7 @@ func TestAStepCannotReachOutOfTheFolder(t *testing.T) {
 	ref := make(chan string, 1)
 	step := refStep(t, nil, func(referred) (string, string) { return <-ref, "" })
 	p := newPod(t, claims, step)
-	write(filepath.Join(dir, spoolPrefix+"of-another-chain"), large) // after the sweep
+	write(filepath.Join(dir, spoolPrefix+"of-another-chain"), large) // created after the startup sweep, so it stays
 	p.slip.Steps[0].Reference = true
 	for _, bad := range []string{
 		dir + "/../" + filepath.Base(outside) + "/secret", dir + "/folder/../../x", dir + "/./mine", dir + "//mine", dir + "/", dir + "/.",
@@ -298,7 +296,7 @@ func TestAStepCannotReachOutOfTheFolder(t *testing.T) {
 			t.Errorf("%s: %+v", bad, got.Seen)
 		}
 	}
-	// Elsewhere is none of our business: it is passed on, and not opened.
+	// A dataref that points outside the folder is passed on, and not opened.
 	for _, other := range []string{"file://" + secret, "file://elsewhere" + dir + "/mine", "https://example.com" + dir + "/mine", "file:///etc/passwd", dir + "/mine", ":"} {
 		ref <- other
 		got := p.post("x", noLimits)
@@ -315,7 +313,7 @@ func TestAStepCannotReachOutOfTheFolder(t *testing.T) {
 	must(os.Remove(filepath.Join(dir, spoolPrefix+"of-another-chain")))
 }
 
-// Many steps copy the attributes of what they were sent, and the file's URL with them.
+// Many steps copy their input's attributes into their answer, including the file's URL.
 func TestAFileOfTheFolderIsNotNamedBesideData(t *testing.T) {
 	t.Parallel()
 	dir, claims := withClaims(t)
@@ -334,7 +332,7 @@ func TestAFileOfTheFolderIsNotNamedBesideData(t *testing.T) {
 			}
 		})
 	}
-	// What came with the event was there before: also a path in the folder, which is not taken in.
+	// A dataref that the client set is left alone, even if it points into the claims folder.
 	theirs := "file://" + filepath.Join(dir, "of a client")
 	p := newPod(t, claims, refStep(t, nil, func(referred) (string, string) { return theirs, "" }))
 	p.slip.Steps[0].Reference = true
@@ -379,8 +377,7 @@ func TestAClientThatGoesWhileALargeAnswerComesLeavesNothing(t *testing.T) {
 	p.nothingLeft()
 }
 
-// A file that is gone is an event that is lost in the pod: there is no outcome,
-// and the dispatcher runs the chain anew.
+// If a chain's file is deleted, the event is lost in the pod. There is no outcome, so the dispatcher runs the chain again.
 func TestAChainWhoseFileWasDeletedHasNoOutcome(t *testing.T) {
 	t.Parallel()
 	dir, claims := withClaims(t)

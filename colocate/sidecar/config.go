@@ -15,46 +15,42 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// Config of a Sidecar. Pod and Allow are required.
+// Config configures a Sidecar. Pod and Allow are required.
 type Config struct {
 	// Pod is the id that slips must be bound to: the pod's UID, or an id that is new with each process.
 	Pod string
-	// Namespace is the pod's; "": slips of any will do.
+	// Namespace is the pod's namespace. If empty, slips for any namespace are accepted.
 	Namespace string
-	// Allow are the steps that may be called, and no slip can add to them.
+	// Allow lists the ports of the steps that may be called. A slip cannot extend this list.
 	Allow []Port
-	// Names are steps, ports of Allow, that are called without a slip, too: by a path that
-	// begins with the name. This is how the steps of a Knative Service are called.
+	// Names maps step names to ports in Allow. A named step can also be called without a slip, at a path that begins with its
+	// name. This is how the steps of a Knative Service are called.
 	Names map[string]uint16
-	// Certificate is shown to clients that begin with TLS; others are served without. nil: there is no TLS.
+	// Certificate, if not nil, enables TLS. Plain HTTP is still served on the same port.
 	Certificate *tls.Certificate
-	// MaxInFlight bounds the calls to one step that are under way. 0: 64.
+	// MaxInFlight limits the concurrent calls to each step; 64 if zero.
 	MaxInFlight int
-	// MaxChains bounds the chains in the pod, including waiting chains. 0: 1024.
+	// MaxChains limits the chains in the pod, including waiting chains; 1024 if zero.
 	MaxChains int
-	// MaxWait bounds the wait for a place at a step that is not the first of its
-	// chain; a request can only ask for less. 0: 10 s.
+	// MaxWait limits how long a chain waits for a slot at a step; 10 s if zero. A request can only lower it.
 	MaxWait time.Duration
-	// Inline is the size up to which an event's data is always kept in memory. 0: 256 KiB.
+	// Inline is the size up to which an event's data is always kept in memory; 256 KiB if zero.
 	Inline int
-	// Memory bounds the bytes of events in memory. Answers of steps may go
-	// beyond it for a while; then no chain begins. An event of more than Inline may have an
-	// eighth of it, while half of it is free. 0: 64 MiB.
+	// Memory is the budget in bytes for events in memory; 64 MiB if zero. Answers of steps may exceed it briefly, and no new
+	// chain starts meanwhile. An event larger than Inline may use up to an eighth of the budget, as long as half is free.
 	Memory int64
-	// Claims is the folder for payloads that do not fit into memory; the steps see it under the same
-	// path. "": chains with larger events end.
+	// Claims is the folder for payloads that do not fit in memory. The steps must see it at the same path. If empty, a chain
+	// stops when its event does not fit.
 	Claims string
-	// ClaimBytes limits the total size of the files in Claims. 0: 1 GiB.
+	// ClaimBytes limits the total size of the files in Claims; 1 GiB if zero.
 	ClaimBytes int64
-	// MaxEventBytes bounds the data of one event. 0: 5 GiB.
+	// MaxEventBytes limits the data of one event; 5 GiB if zero.
 	MaxEventBytes int64
-	// KeepAlive is how often a request that is under way is shown that it is.
-	// 0: 10 s.
+	// KeepAlive is the interval between heartbeats (102 Processing) while a chain runs; 10 s if zero.
 	KeepAlive time.Duration
-	// Idle is called when nothing has run for some seconds after something had.
-	// nil: nothing is.
+	// Idle, if not nil, is called once whenever the sidecar has become idle for a few seconds.
 	Idle func()
-	// Logger gets failures. nil: nothing is logged.
+	// Logger logs failures. If nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -73,10 +69,10 @@ const (
 // MaxPorts bounds Config.Allow.
 const MaxPorts = 64
 
-// Port is a step's, on the pod's loopback address.
+// Port is a step's port on the pod's loopback address.
 type Port struct {
 	Number uint16
-	// IPv6: it listens on ::1, and not on 127.0.0.1.
+	// IPv6 is true if the step listens on ::1 instead of 127.0.0.1.
 	IPv6 bool
 }
 

@@ -12,53 +12,51 @@ import (
 	"time"
 )
 
-// How a connection is looked after.
 const (
 	// writeTimeout limits one write of an answer.
 	writeTimeout = time.Minute
 	// lingerFor and lingerBytes limit how much of a refused body is read and discarded.
 	lingerFor   = 2 * time.Second
 	lingerBytes = 64 << 20
-	// tellTimeout limits the write of an informational response. It has a few
-	// bytes: there is room for them unless nobody reads.
-	tellTimeout = time.Second
+	// heartbeatTimeout limits the write of a 102 response. Such a small write blocks only if the client has stopped reading.
+	heartbeatTimeout = time.Second
 )
 
 // errGone ends a chain whose client has closed the connection.
 var errGone = errors.New("the client has gone")
 
-// conn is a dispatcher's connection. fasthttp reads and writes it; while a
-// chain runs, which is when fasthttp does neither, the watch does.
+// conn is a connection from a dispatcher. While a chain runs, fasthttp does not use the connection, so the watch can check it and
+// send heartbeats.
 type conn struct {
 	net.Conn
-	raw   syscall.RawConn // nil: it cannot be watched
+	raw   syscall.RawConn // nil if disconnects cannot be detected
 	watch *watch
 
-	// ctx ends with the connection. All its requests share it, which saves the steps' client the
-	// work of watching a new context for each.
+	// ctx is cancelled when the connection closes. All requests on the connection share it, so that the egress client does not
+	// have to watch a new context for each.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
 	// linger is set if the client may still send a body that nobody will read.
 	linger atomic.Bool
 
-	mu    sync.Mutex
-	busy  bool      // a chain runs
-	tell  bool      // the client understands informational responses
-	began time.Time // when the chain did
-	seen  time.Time // when the client last had a sign of life, or the chain began
+	mu         sync.Mutex
+	busy       bool      // whether a chain is running
+	heartbeats bool      // whether to send heartbeats; the client must support 1xx responses
+	began      time.Time // when the chain started
+	seen       time.Time // time of the last heartbeat, or of the chain's start
 }
 
 // begin makes the watch monitor the connection until end is called.
-func (c *conn) begin(tell bool) {
+func (c *conn) begin(heartbeats bool) {
 	c.mu.Lock()
-	c.busy, c.tell, c.began = true, tell, time.Now()
+	c.busy, c.heartbeats, c.began = true, heartbeats, time.Now()
 	c.seen = c.began
 	c.mu.Unlock()
 	c.watch.wake()
 }
 
-// end makes the watch leave the connection alone, from when end has returned.
+// end stops the monitoring. Once it returns, the watch no longer touches the connection.
 func (c *conn) end() {
 	c.mu.Lock()
 	c.busy = false
@@ -70,8 +68,7 @@ func (c *conn) Close() error {
 	c.watch.remove(c)
 	c.cancel(errGone)
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && c.linger.Swap(false) {
-		// To close it now would reset it, and the client might lose the
-		// answer that tells why (RFC 9112, 9.6).
+		// Closing with unread data would reset the connection, and the client might lose the response (RFC 9112, 9.6).
 		if half.CloseWrite() == nil && c.Conn.SetReadDeadline(time.Now().Add(lingerFor)) == nil {
 			_, _ = io.CopyN(io.Discard, c.Conn, lingerBytes)
 		}
@@ -79,8 +76,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// Write implements net.Conn. Each write has a deadline, and the whole answer has none, as it may
-// be large.
+// Write implements net.Conn. The deadline applies to each write, not to the entire answer, which may be large.
 func (c *conn) Write(p []byte) (int, error) {
 	if err := c.Conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return 0, err
@@ -88,22 +84,22 @@ func (c *conn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// look cancels the chain if the client has gone, and else shows the client now and then that it
-// still runs. busy reports whether a chain runs.
-func (c *conn) look(now time.Time, tellAfter time.Duration) (busy bool) {
+// poll cancels the chain if the client has disconnected, and otherwise sends a heartbeat if one is due. It reports whether a
+// chain is running.
+func (c *conn) poll(now time.Time, heartbeatInterval time.Duration) (busy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.busy {
 		return false
 	}
-	if now.Sub(c.began) < watchEvery {
-		return true // most chains are over by the next look
+	if now.Sub(c.began) < watchInterval {
+		return true // most chains finish before the next poll
 	}
 	if c.hungUp() {
 		c.cancel(errGone)
 		return true
 	}
-	if c.tell && now.Sub(c.seen) >= tellAfter {
+	if c.heartbeats && now.Sub(c.seen) >= heartbeatInterval {
 		c.seen = now
 		if !c.process() {
 			c.cancel(errGone)
@@ -123,7 +119,7 @@ func (c *conn) hungUp() (gone bool) {
 		n, _, err := syscall.Recvfrom(int(fd), b[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
 		case err == nil:
-			// With TLS an alert comes before the end, and nothing else is sent while a chain runs.
+			// With TLS, pending data must be the closing alert, because a client sends nothing else while a chain runs.
 			optional, _ := c.Conn.(*optionalTLS)
 			gone = n == 0 || optional != nil && optional.encrypted != nil
 		case errors.Is(err, syscall.EAGAIN), errors.Is(err, syscall.EINTR):
@@ -136,21 +132,21 @@ func (c *conn) hungUp() (gone bool) {
 
 var processing = []byte("HTTP/1.1 102 Processing\r\n\r\n")
 
-// process sends an informational response.
+// process sends a "102 Processing" heartbeat, and reports whether the write succeeded.
 func (c *conn) process() bool {
-	if c.Conn.SetWriteDeadline(time.Now().Add(tellTimeout)) != nil {
+	if c.Conn.SetWriteDeadline(time.Now().Add(heartbeatTimeout)) != nil {
 		return false
 	}
 	_, err := c.Conn.Write(processing)
 	return err == nil
 }
 
-// listener makes conns.
+// listener wraps each accepted connection in a conn, and registers it with the watch.
 type listener struct {
 	net.Listener
 	watch *watch
-	base  context.Context // parent of the contexts of its connections
-	tls   *tls.Config     // nil: none
+	base  context.Context // parent context of all connections
+	tls   *tls.Config     // nil disables TLS
 	once  sync.Once
 	err   error
 }
@@ -172,7 +168,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// Close may be called again.
+// Close is idempotent.
 func (l *listener) Close() error {
 	l.once.Do(func() { l.err = l.Listener.Close() })
 	return l.err

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// counts are since the process began.
+// counts holds the metrics counters, which are cumulative since the process started.
 type counts struct {
 	calls, passed, completed, busy, gone, refused, lost, reruns atomic.Uint64
 	spilled                                                     [wire.NotMine + 1]atomic.Uint64
@@ -63,7 +63,7 @@ func (s *Sidecar) metrics() string {
 	b.WriteString("# HELP sidestep_sidecar_step_calls Calls of a step under way, and those that wait.\n" +
 		"# TYPE sidestep_sidecar_step_calls gauge\n")
 	for _, st := range s.steps {
-		fmt.Fprintf(&b, "sidestep_sidecar_step_calls{port=%q,state=\"running\"} %d\n", st.name, len(st.places))
+		fmt.Fprintf(&b, "sidestep_sidecar_step_calls{port=%q,state=\"running\"} %d\n", st.name, len(st.slots))
 		fmt.Fprintf(&b, "sidestep_sidecar_step_calls{port=%q,state=\"waiting\"} %d\n", st.name, st.waiting.Load())
 	}
 	return b.String()

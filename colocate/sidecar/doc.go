@@ -6,7 +6,7 @@
 //	POST event, slip, limits --> Verifier: signed, for this pod, not expired,
 //	                             |         ports that are allowed
 //	                             v
-//	 <-- 503, busy ------------- a place at the first step? memory?
+//	 <-- 503, busy ------------- a slot at the first step? memory?
 //	                             |
 //	                             |   +---------------------------------+
 //	                             v   v                                 |
@@ -19,40 +19,36 @@
 //	 <-- 200, outcome, event --- completed: the last answer, or none
 //	                             spilled: the event entering k, and why
 //
-// It has no broker, no secret and no state. Package egress interprets a step's answer, as in the
-// dispatcher, and all trouble is given back to the dispatcher. Only files in the folder for claims
-// outlive a process, and the next process deletes the files that it names as its own.
+// A sidecar has no broker, no secret and no state. Package egress interprets a step's answer, as in the dispatcher, and every
+// failure is left to the dispatcher to handle. Only files in the claims folder outlive a process. At startup, a sidecar deletes
+// the files there that have its name prefix.
 //
 // # Payloads
 //
-// Data up to Config.Inline is in memory. Larger data is in memory too while half of Config.Memory
-// is free, and else, or if a step may have it by reference, in a file of the folder for claims,
-// which belongs to its chain and goes with it. A step that the slip says may have it by reference
-// is given the file's URL as dataref, and may answer with the URL of a file that it wrote there:
-// that file then belongs to the chain and gets another name. No such URL leaves in an answer, not
-// beside data either. A dataref set by a client or another step is passed on untouched.
+// Data up to Config.Inline stays in memory. So does larger data while half of Config.Memory is free, unless a step takes it by
+// reference. Otherwise the data goes to a file in the claims folder, which is deleted when its chain ends. A step that takes data
+// by reference gets the file's URL in the dataref attribute. It may answer with the URL of a file that it wrote to the folder,
+// which the chain then takes over and renames. Such URLs never leave the pod in an answer, even alongside data. A dataref set by
+// a client or another step is passed on unchanged.
 //
-// In a chain without references the next step may read a large answer while it comes: see relay.go.
+// In a chain without references, a large answer may be streamed to the next step: see relay.go.
 //
 // # Goroutines
 //
-// A Server has one for each connection (fasthttp's, which ends with it), and one to watch the
-// connections on which a chain runs (watch.run); Shutdown awaits both. The client of the steps has
-// one, which Close awaits. Keys.Watch runs in its caller's.
+// A Server has fasthttp's goroutine for each connection, and one that watches connections with a running chain (watch.run).
+// Shutdown waits for them. The client that calls steps has one, which Close waits for. Keys.Watch runs in the caller's goroutine.
 //
 // # Decisions
 //
-//   - The server is fasthttp's: a chain of five steps takes 152 µs, against 228 with net/http. It does not notice a
-//     client that has gone, so one goroutine peeks at the connections of long chains every 25 ms.
-//   - Each event has a connection of its own. Several over one connection gained neither throughput nor processor
-//     time.
-//   - A pod that is ending turns chains away with the reason "overload", which sends dispatchers of all versions to
-//     another pod. A native sidecar gets SIGTERM last, so it also learns of the end from a step that refuses a
-//     connection.
-//   - The readiness probe checks the steps only where they have names, as in a Knative Service: a pod that was
-//     started for an event must not get it before its steps listen.
-//   - A step may refer only to a regular file beneath the folder for claims, without a link on the way.
-//   - Steps with an https address are called on loopback with their host name as SNI, and their certificates are not
-//     checked: the pod is authenticated, and nobody is between two containers.
-//   - A sidecar makes no spans, as an exporter would be several times its size.
+//   - The server uses fasthttp: a chain of five steps takes 152 µs, against 228 µs with net/http. fasthttp does not notice when a
+//     client disconnects, so one goroutine peeks at the connections of long chains every 25 ms.
+//   - A connection carries one event at a time. Multiplexing improved neither throughput nor CPU time.
+//   - A terminating pod refuses chains with the reason "overload", which makes dispatchers of all versions try another pod. A
+//     native sidecar gets SIGTERM last, so it also treats a step that refuses connections as a sign of termination.
+//   - The readiness probe checks the steps only if they have names, as in a Knative Service. A pod that was started for an event
+//     must not receive it before its steps are listening.
+//   - A step may refer only to a regular file beneath the claims folder, with no symbolic link in the path.
+//   - Steps with an https address are called on loopback, with their host name as SNI. Their certificates are not checked,
+//     because the pod is already authenticated and nobody can intercept traffic between its containers.
+//   - A sidecar emits no spans, because an exporter would multiply the size of its binary.
 package sidecar

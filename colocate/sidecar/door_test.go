@@ -22,9 +22,9 @@ import (
 // gate is a step that holds its calls until it is told to answer them.
 type gate struct {
 	*stepServer
-	entered chan string   // the data of a call that has come
-	open    chan struct{} // one for each that may go
-	gone    chan struct{} // one for each whose caller has hung up
+	entered chan string   // receives the data of each arriving call
+	open    chan struct{} // each value lets one call answer
+	gone    chan struct{} // receives a value whenever a caller hangs up
 }
 
 func newGate(t *testing.T) *gate {
@@ -48,13 +48,13 @@ func receive[T any](t *testing.T, c <-chan T, what string) (v T) {
 	t.Helper()
 	select {
 	case v = <-c:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatalf("it does not come to be: %s", what)
 	}
 	return v
 }
 
-// background posts, and yields what came of it.
+// background posts an event in a goroutine, and returns a channel for the answer.
 func (p *pod) background(data string, l wire.Limits) <-chan *answer {
 	p.t.Helper()
 	c := make(chan *answer, 1)
@@ -77,7 +77,7 @@ func TestAChainIsTurnedAwayAtTheDoorWhileTheFirstStepIsFull(t *testing.T) {
 	a, b := p.background("a", noLimits), p.background("b", noLimits)
 	receive(t, g.entered, "a call")
 	receive(t, g.entered, "a call")
-	for range 3 { // on a connection that is kept
+	for range 3 { // repeat on a keep-alive connection
 		got := p.post("c", noLimits)
 		got.want(t, wire.Busy, wire.Overload, 0, 0, "-")
 		if got.status != http.StatusServiceUnavailable || got.header.Get("Retry-After") != "1" || got.Seen.RetryAfter != time.Second {
@@ -119,7 +119,7 @@ func TestAChainWaitsInTheMiddleForAsLongAsItMay(t *testing.T) {
 	p.post("x", l).want(t, wire.Spilled, wire.Overload, 1, 1, entering)
 	l.SpillAfter = 20 * time.Millisecond
 	p.post("x", l).want(t, wire.Spilled, wire.Overload, 1, 1, entering)
-	// One that waits gets the place that comes free.
+	// A waiting chain gets the next free slot.
 	b := p.background("x", noLimits)
 	waiting := p.steps[1]
 	await.For(p.t, "one waits", func() bool { return waiting.waiting.Load() == 1 })
@@ -134,7 +134,7 @@ func TestAChainWaitsInTheMiddleForAsLongAsItMay(t *testing.T) {
 	}
 }
 
-// What a busy pod has given back may wait in this one, in turn with what is in it.
+// An event that another busy pod has returned may wait in this pod, in the same queue as the chains already there.
 func TestAChainThatIsHandedOverWaitsAtTheDoor(t *testing.T) {
 	t.Parallel()
 	g := newGate(t)
@@ -144,7 +144,7 @@ func TestAChainThatIsHandedOverWaitsAtTheDoor(t *testing.T) {
 	l := noLimits
 	l.Wait = 20 * time.Millisecond
 	p.post("x", l).want(t, wire.Spilled, wire.Overload, 0, 0, "-")
-	l.Wait = patience
+	l.Wait = testTimeout
 	b := p.background("b", l)
 	await.For(p.t, "one waits", func() bool { return p.steps[0].waiting.Load() == 1 })
 	p.post("c", noLimits).want(t, wire.Busy, wire.Overload, 0, 0, "-")
@@ -236,7 +236,7 @@ func TestARequestThatIsCancelledCancelsItsStep(t *testing.T) {
 	p.post("x", noLimits).want(t, wire.Completed, 0, 0, 3, fmt.Sprintf("x>%d>gate>%d", first.port, last.port))
 }
 
-// A chain that waits for a place must not take it when nobody wants its answer.
+// A chain that is cancelled while it waits must not take a slot.
 func TestARequestThatIsCancelledWhileItWaitsCallsNothing(t *testing.T) {
 	t.Parallel()
 	first, g := newStepServer(t, nil), newGate(t)
@@ -342,7 +342,7 @@ func TestDrainingGivesBackWhatRuns(t *testing.T) {
 	}
 	ended := make(chan error, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		ended <- p.server.Shutdown(ctx)
 	}()
@@ -378,7 +378,7 @@ func TestDrainingEndsWhatDoesNotEnd(t *testing.T) {
 	receive(t, done, "the end of the request")
 }
 
-// get asks for one of the other paths.
+// get sends a GET request to the sidecar.
 func (p *pod) get(path string) *answer {
 	p.t.Helper()
 	resp, err := p.client.Get(p.url + path)

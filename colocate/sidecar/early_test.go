@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// refusingEarly answers the header of a request with 413, and resets the connection.
+// refusingEarly answers 413 without reading the request body, and resets the connection.
 func refusingEarly(length string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		c, _, err := http.NewResponseController(w).Hijack()
@@ -37,7 +37,7 @@ func TestAnEarlyRefusalOfALargeEventIsPassedBack(t *testing.T) {
 	for _, length := range []string{"Content-Length: 9\r\n", ""} {
 		p := newPod(t, withNames(), newStepServer(t, refusingEarly(length)))
 		for i := range 30 {
-			r := client.Send(t.Context(), &egress.Request{Target: &egress.Target{URL: p.url + "/a"}, Event: e}, egress.Binary, patience)
+			r := client.Send(t.Context(), &egress.Request{Target: &egress.Target{URL: p.url + "/a"}, Event: e}, egress.Binary, testTimeout)
 			if r.Status != 413 || string(r.Body) != "too large" {
 				t.Fatalf("call %d without a slip, %q: status %d, %q, %v", i, length, r.Status, r.Body, r.Err)
 			}
@@ -84,7 +84,7 @@ func TestInAStepwiseChainNoStepGetsHalfAnAnswer(t *testing.T) {
 	}
 }
 
-// A step that must not run twice may be called again only after such a 503.
+// A step that must not run twice may be retried only if the 503 says that the request was not sent.
 func TestASidecarSaysWhenItHasNotPassedARequestOn(t *testing.T) {
 	t.Parallel()
 	busy := newStepServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
@@ -95,7 +95,7 @@ func TestASidecarSaysWhenItHasNotPassedARequestOn(t *testing.T) {
 	defer client.Close()
 	e := &event.Event{SpecVersion: "1.0", ID: "1", Source: "/s", Type: "t"}
 	for path, want := range map[string]bool{"/a": false, "/b": true} {
-		r := client.Send(t.Context(), &egress.Request{Target: &egress.Target{URL: p.url + path}, Event: e, Once: true}, egress.Binary, patience)
+		r := client.Send(t.Context(), &egress.Request{Target: &egress.Target{URL: p.url + path}, Event: e, Once: true}, egress.Binary, testTimeout)
 		if r.Status != http.StatusServiceUnavailable || errors.Is(r.Err, egress.ErrNotSent) != want {
 			t.Errorf("%s: status %d, %v", path, r.Status, r.Err)
 		}

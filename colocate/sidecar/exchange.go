@@ -24,8 +24,7 @@ import (
 // overhead is roughly the memory that a request needs besides its data.
 const overhead = 4 << 10
 
-// maxStructured bounds an event that comes in structured mode, as it must be in
-// memory to be read: egress has the same bound.
+// maxStructured limits the size of a structured-mode event, which has to be parsed in memory. egress has the same limit.
 const maxStructured = 8 << 20
 
 // refusal says why a request was refused, and with which status.
@@ -44,7 +43,7 @@ func (r *refusal) Error() string { return r.err.Error() }
 
 // serveChain runs one chain:
 //
-//	slip good? --> steps there? place at the first? memory? --> read the event --> run --> answer
+//	slip good? --> steps there? slot at the first? memory? ---> read the event --> run --> answer
 //	   | no             | no                                       | no room
 //	   v                v                                          v
 //	  403              503                                        spilled, before the first step
@@ -52,7 +51,7 @@ func (s *Server) serveChain(ctx *fasthttp.RequestCtx) {
 	h := &ctx.Request.Header
 	header := h.Peek(wire.SlipHeader)
 	if len(header) == 0 {
-		say(ctx, http.StatusBadRequest, "want a slip in the header "+wire.SlipHeader)
+		respond(ctx, http.StatusBadRequest, "want a slip in the header "+wire.SlipHeader)
 		return
 	}
 	slip, err := s.s.verifier.Verify(view(header))
@@ -90,39 +89,38 @@ func (s *Server) serveChain(ctx *fasthttp.RequestCtx) {
 	s.runChain(ctx, c)
 }
 
-// absent returns an error if a step of the chain is not there, or if the pod is ending. A
-// sidecar is stopped after the steps beside it, so a missing step may be the first sign.
+// absent returns an error if a step of the chain is not listening, or the pod is terminating. A sidecar is stopped after the
+// pod's steps, so a missing step may be the first sign of termination.
 func (s *Server) absent(ctx context.Context, c *chain) error {
 	if s.s.draining.Load() {
 		return errStopping
 	}
 	for i := c.at; i < c.end; i++ {
-		if st := c.slip.calls[i].step; st.isAway(ctx, &s.s.dialer) {
-			return st.errAway()
+		if st := c.slip.calls[i].step; st.isDown(ctx, &s.s.dialer) {
+			return st.errDown()
 		}
 	}
 	return nil
 }
 
-// admit takes the memory that a chain needs to begin, and its place at the first step. It takes
-// no place yet if the event is so large that the place would be empty for long, or if the event
-// may wait for one.
+// admit reserves a chain's initial memory and a slot at its first step, and returns false if the pod is busy. The slot is taken
+// later if the request may wait for one, or if the event is so large that the slot would sit idle during the upload.
 func (s *Server) admit(c *chain, length int64) bool {
 	if s.s.chains.Add(1) > int64(s.s.MaxChains) || s.s.draining.Load() {
 		s.s.chains.Add(-1)
 		return false
 	}
 	first := c.next(&c.position).step
-	c.placed = first.try()
-	if !c.placed && c.limits.Wait <= 0 {
+	c.hasSlot = first.try()
+	if !c.hasSlot && c.limits.Wait <= 0 {
 		s.s.chains.Add(-1)
 		return false
 	}
 	if length < 0 || length > int64(s.s.Inline) {
 		length = int64(s.s.Inline)
-		if c.placed {
+		if c.hasSlot {
 			first.leave()
-			c.placed = false
+			c.hasSlot = false
 		}
 	}
 	if n := length + overhead; s.s.memory.TryAcquire(n) {
@@ -130,7 +128,7 @@ func (s *Server) admit(c *chain, length int64) bool {
 		c.begin()
 		return true
 	}
-	if c.placed {
+	if c.hasSlot {
 		first.leave()
 	}
 	s.s.chains.Add(-1)
@@ -139,7 +137,7 @@ func (s *Server) admit(c *chain, length int64) bool {
 
 func (s *Server) runChain(ctx *fasthttp.RequestCtx, c *chain) {
 	defer func() {
-		if !ctx.Response.IsBodyStream() { // else sending.Close does it
+		if !ctx.Response.IsBodyStream() { // for a streamed answer, sending.Close closes the chain
 			c.close()
 		}
 	}()
@@ -160,7 +158,7 @@ func (s *Server) runChain(ctx *fasthttp.RequestCtx, c *chain) {
 		c.reading = time.Since(c.began)
 	}
 	conn.begin(h11(ctx))
-	defer conn.end() // the answer is written later
+	defer conn.end() // fasthttp writes the answer only after the handler returns
 	if err := c.run(conn.ctx); err != nil {
 		s.hangUp(ctx, err)
 		return
@@ -228,8 +226,8 @@ func (s *Server) store(life context.Context, c *chain, e *event.Event, in event.
 	return e, nil
 }
 
-// readHead reads a body as far as it belongs into memory, and reports whether there
-// is more. A body that breaks off is an error, which fasthttp does not tell.
+// readHead reads the part of a body that is kept in memory, and reports whether more follows. Unlike fasthttp, it treats a
+// truncated body as an error.
 func readHead(body io.Reader, length int64, inline int) (head []byte, more bool, err error) {
 	if length >= 0 && length <= int64(inline) {
 		head = make([]byte, length)
@@ -243,7 +241,7 @@ func readHead(body io.Reader, length int64, inline int) (head []byte, more bool,
 	return head, len(head) > inline, err
 }
 
-// fields yields strings that alias the request: event.FromHTTP copies the strings that it keeps.
+// fields iterates over request headers without copying them. That is safe because event.FromHTTP copies what it keeps.
 type fields fasthttp.RequestHeader
 
 func (f *fields) all(yield func(string, string) bool) {
@@ -256,14 +254,14 @@ func (f *fields) all(yield func(string, string) bool) {
 
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// scratch has buffers for the values of headers.
+// scratch pools buffers for header values.
 var scratch = sync.Pool{New: func() any { return new([]byte) }}
 
-// head writes the part of an answer that each has.
+// head counts the outcome, and sets the headers that every answer has: the outcome and the load report.
 func (s *Server) head(ctx *fasthttp.RequestCtx, o *wire.Outcome, elapsed time.Duration) {
 	s.s.counts.outcome(o)
 	if o.Reason == wire.TooLarge && o.Seen.Error != "" {
-		s.tellRoom(o.Seen.Error)
+		s.logNoSpace(o.Seen.Error)
 	}
 	buf, _ := scratch.Get().(*[]byte)
 	defer scratch.Put(buf)
@@ -275,8 +273,8 @@ func (s *Server) head(ctx *fasthttp.RequestCtx, o *wire.Outcome, elapsed time.Du
 	h.SetBytesV(reportHeader, *buf)
 }
 
-// retryAfter of a busy sidecar, in seconds: it is not known when there will be a
-// place, and another pod is the better choice.
+// retryAfter is a busy sidecar's Retry-After, in seconds. The sidecar cannot predict when a slot will be free, and the client is
+// better off trying another pod.
 const retryAfter = 1
 
 func (s *Server) busy(ctx *fasthttp.RequestCtx) {
@@ -287,48 +285,46 @@ func (s *Server) busy(ctx *fasthttp.RequestCtx) {
 	ctx.Response.Header.Set("retry-after", fmt.Sprint(retryAfter))
 }
 
-// away answers that waiting for a place is useless. It sends no Retry-After, as dispatchers
-// that do not know wire.Seen.Away would wait for that long.
+// away refuses a chain because a step is down or the pod is stopping. It omits Retry-After, because dispatchers that predate
+// wire.Seen.Away would wait for this pod in vain.
 func (s *Server) away(ctx *fasthttp.RequestCtx, why error) {
 	linger(ctx)
 	ctx.SetStatusCode(http.StatusServiceUnavailable)
 	s.head(ctx, &wire.Outcome{Kind: wire.Busy, Reason: wire.Overload, Seen: wire.Seen{Away: true, Error: why.Error()}}, 0)
 }
 
-// fasthttpReads is the most of a body that nobody has read that fasthttp reads and
-// forgets; on more it closes the connection.
+// fasthttpReads is the largest unread request body that fasthttp drains. For a larger body it closes the connection.
 const fasthttpReads = 256 << 10
 
-// linger handles the connection after answers that do not wait for the end of the body.
+// linger is for answers sent before the request body was read. If the body is too large to drain, it arranges a lingering close.
 func linger(ctx *fasthttp.RequestCtx) {
 	if n := ctx.Request.Header.ContentLength(); n >= 0 && n <= fasthttpReads {
 		return
 	}
-	ctx.SetConnectionClose() // so that the client does not use it again
+	ctx.SetConnectionClose() // keep the client from reusing the connection
 	if c, ok := ctx.Conn().(*conn); ok {
 		c.linger.Store(true)
 	}
 }
 
-// refuse answers that nothing was done, and why. at is the first step of the chain, if that is
-// known.
+// refuse answers that no step was run, and why. at is the index of the chain's first step, if known.
 func (s *Server) refuse(ctx *fasthttp.RequestCtx, at int, r *refusal) {
 	if r.reason == wire.NotMine {
 		s.s.counts.refused.Add(1)
 		s.complain(ctx.RemoteAddr(), r.err)
 	}
 	linger(ctx)
-	say(ctx, r.status, r.err.Error())
+	respond(ctx, r.status, r.err.Error())
 	s.head(ctx, &wire.Outcome{Kind: wire.Spilled, Step: at, Reason: r.reason, Seen: wire.Seen{Error: r.err.Error()}}, 0)
 }
 
-// complainEvery limits how often refused chains are logged: a dispatcher with a wrong key sends many.
-const complainEvery = 10 * time.Second
+// logInterval limits how often refused chains are logged, because a dispatcher with a wrong key sends many.
+const logInterval = 10 * time.Second
 
-// due reports whether complainEvery has passed since last, and sets that to now if so.
+// due reports whether logInterval has passed since the time in last, and if so sets last to now.
 func due(last *atomic.Int64) bool {
 	now, before := time.Now().UnixNano(), last.Load()
-	return now-before >= int64(complainEvery) && last.CompareAndSwap(before, now)
+	return now-before >= int64(logInterval) && last.CompareAndSwap(before, now)
 }
 
 func (s *Server) complain(client net.Addr, err error) {
@@ -337,16 +333,16 @@ func (s *Server) complain(client net.Addr, err error) {
 	}
 }
 
-// tellRoom logs that there was no room for an event, and which settings give more.
-func (s *Server) tellRoom(why string) {
+// logNoSpace logs that an event did not fit in the pod, and which settings provide more space.
+func (s *Server) logNoSpace(why string) {
 	if due(&s.crowded) {
 		s.s.Logger.Warn("no room for an event in this pod; its steps are called by their addresses", "error", why,
 			"mend", "give the sidecar --claims=FOLDER in a memory volume, or a larger volume and --claim-bytes")
 	}
 }
 
-// hangUp answers a chain that has no outcome, and without our header, so that the dispatcher does
-// not take the answer for an outcome.
+// hangUp answers a chain that has no outcome with a 500, and closes the connection. It omits the outcome header, so that the
+// dispatcher treats the chain as lost.
 func (s *Server) hangUp(ctx *fasthttp.RequestCtx, err error) {
 	if errors.Is(err, errLost) {
 		s.s.counts.lost.Add(1)
@@ -355,10 +351,10 @@ func (s *Server) hangUp(ctx *fasthttp.RequestCtx, err error) {
 		s.s.counts.gone.Add(1)
 	}
 	ctx.SetConnectionClose()
-	say(ctx, http.StatusInternalServerError, err.Error())
+	respond(ctx, http.StatusInternalServerError, err.Error())
 }
 
-// answer sends the outcome and the event. A large event is sent from a stream, which closes the chain.
+// answer sends the outcome and the event. A large event is streamed, and closing the stream closes the chain.
 func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 	ctx.SetStatusCode(http.StatusOK)
 	e := c.event
@@ -379,11 +375,10 @@ func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 	switch {
 	case stream != nil:
 	case len(data) > s.s.Inline:
-		// Its memory counts until it is sent.
+		// Stream the data, so that it stays charged to the memory budget until it is sent.
 		stream, length = io.NopCloser(bytes.NewReader(data)), int64(len(data))
 	default:
-		// The chain's memory counts as long as the chain: fasthttp has the data
-		// until it is sent, which is no longer than its buffers are.
+		// Small data is released from the memory budget when the handler returns. fasthttp holds it only as long as its own buffers.
 		ctx.Response.SetBodyRaw(before(c.entered, data))
 		return
 	}
@@ -404,25 +399,25 @@ func before(first, data []byte) []byte {
 	return append(first, data...)
 }
 
-// sending is an answer on its way.
+// sending is the body stream of an answer.
 type sending struct {
 	io.Reader
 	file  io.Closer
 	chain *chain
 }
 
-// WriteTo implements io.WriterTo, as fasthttp reads in parts of 4 KiB.
+// WriteTo implements io.WriterTo, because fasthttp would otherwise read only 4 KiB at a time.
 func (s *sending) WriteTo(w io.Writer) (int64, error) { return copyTo(w, s.Reader) }
 
-// copyTo copies in parts that are large enough for loopback, or without a copy if the data is in memory.
+// copyTo copies r to w with a buffer that is large enough for loopback. Data that is already in memory is written directly.
 func copyTo(w io.Writer, r io.Reader) (_ int64, err error) {
-	defer panics.AsError(&err) // fasthttp would hide it
+	defer panics.AsError(&err) // fasthttp would swallow a panic
 	buf, _ := copyBuffers.Get().(*[copyBuffer]byte)
 	defer copyBuffers.Put(buf)
 	return io.CopyBuffer(struct{ io.Writer }{w}, r, buf[:])
 }
 
-// Close ends the chain: the answer is sent, or was given up.
+// Close closes the chain, once the answer has been sent or abandoned.
 func (s *sending) Close() error {
 	if s.chain == nil {
 		return nil

@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// patience bounds every wait for something that must happen.
-const patience = 20 * time.Second
+// testTimeout limits every wait for something that must happen.
+const testTimeout = 20 * time.Second
 
 // pod is a sidecar and the steps beside it, all on loopback.
 type pod struct {
@@ -32,7 +32,7 @@ type pod struct {
 	server *Server
 	url    string
 	signer *wire.Signer
-	slip   *wire.Slip // what is posted with
+	slip   *wire.Slip // the slip sent with each request
 	client *http.Client
 	served chan error
 }
@@ -50,15 +50,14 @@ func keyPair(name string) (ed25519.PublicKey, ed25519.PrivateKey) {
 	return public, private
 }
 
-// newPod starts a sidecar for steps, with a slip for all of them in order. When the
-// test ends, it must have given back all that it took.
+// newPod starts a sidecar with a slip for all steps in order. At cleanup it checks that the sidecar has leaked nothing.
 func newPod(t *testing.T, configure func(*Config), steps ...*stepServer) *pod {
 	t.Helper()
 	c := Config{Pod: podUID, Namespace: namespace}
 	slip := &wire.Slip{Pod: podUID, Namespace: namespace}
 	for i, s := range steps {
 		c.Allow = append(c.Allow, Port{Number: s.port})
-		slip.Steps = append(slip.Steps, wire.Step{UID: fmt.Sprint("uid-", i), Port: s.port, Path: "/", Namespace: "flows", Timeout: patience})
+		slip.Steps = append(slip.Steps, wire.Step{UID: fmt.Sprint("uid-", i), Port: s.port, Path: "/", Namespace: "flows", Timeout: testTimeout})
 	}
 	if configure != nil {
 		configure(&c)
@@ -67,7 +66,7 @@ func newPod(t *testing.T, configure func(*Config), steps ...*stepServer) *pod {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.dialer.Timeout = patience // a busy machine must not make a step look dead
+	s.dialer.Timeout = testTimeout // a busy machine must not make a step look dead
 	public, private := keyPair("dispatcher")
 	if err := s.Trust([]ed25519.PublicKey{public}); err != nil {
 		t.Fatal(err)
@@ -88,7 +87,7 @@ func newPod(t *testing.T, configure func(*Config), steps ...*stepServer) *pod {
 func (p *pod) stop() {
 	p.t.Helper()
 	p.client.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := p.server.Shutdown(ctx); err != nil {
 		p.t.Errorf("shutdown: %v", err)
@@ -100,13 +99,13 @@ func (p *pod) stop() {
 	p.Close()
 }
 
-// nothingLeft: what chains took must be given back.
+// nothingLeft checks that the chains have released all their resources.
 func (p *pod) nothingLeft() {
 	p.t.Helper()
 	await.For(p.t, "all is given back", func() bool { return p.chains.Load() == 0 && p.memory.Used() == 0 && p.spool.used.Load() == 0 })
 	for _, s := range p.steps {
-		if len(s.places) != 0 || s.waiting.Load() != 0 {
-			p.t.Errorf("step %s: %d places are taken, %d wait", s.name, len(s.places), s.waiting.Load())
+		if len(s.slots) != 0 || s.waiting.Load() != 0 {
+			p.t.Errorf("step %s: %d places are taken, %d wait", s.name, len(s.slots), s.waiting.Load())
 		}
 	}
 	if p.Claims != "" {
@@ -118,7 +117,7 @@ func (p *pod) nothingLeft() {
 	}
 }
 
-// claims lists the folder for claims.
+// claims lists the files in the claims folder.
 func (p *pod) claims() (names []string) {
 	p.t.Helper()
 	entries, err := os.ReadDir(p.Claims)
@@ -133,15 +132,14 @@ func (p *pod) claims() (names []string) {
 	return names
 }
 
-// stepServer is a step.
+// stepServer is an HTTP server that acts as a step.
 type stepServer struct {
 	port  uint16
 	calls atomic.Int64
-	Close func() // ends it, and its connections
+	Close func() // stops the server and closes its connections
 }
 
-// newStepServer starts a step. A handler of nil answers what it was sent, with its
-// port at the end of the data.
+// newStepServer starts a step. If h is nil, the step echoes each event, with its port appended to the data.
 func newStepServer(t *testing.T, h http.HandlerFunc) *stepServer {
 	t.Helper()
 	s := new(stepServer)
@@ -193,17 +191,17 @@ func asEvent(w http.ResponseWriter) {
 	h.Set("Content-Type", "text/plain")
 }
 
-// answer is what came of a post.
+// answer is the sidecar's parsed response.
 type answer struct {
 	status int
 	header http.Header
 	body   string
 	wire.Outcome
-	event   *event.Event // with its data, if the outcome has one
+	event   *event.Event // the returned event with its data, or nil
 	entered *event.Event
 }
 
-// post sends an event with the slip and limits given; header are further fields.
+// post sends an event with the pod's slip and the limits l. header holds extra header names and values.
 func (p *pod) post(data string, l wire.Limits, header ...string) *answer {
 	p.t.Helper()
 	a, err := p.try(context.Background(), data, l, header...)
@@ -283,8 +281,7 @@ func pairs(h http.Header) iter.Seq2[string, string] {
 	}
 }
 
-// want checks an outcome; event is the data of the event that it must have, "-" if
-// it must have none.
+// want checks the outcome. data is the expected data of the returned event, or "-" if no event is expected.
 func (a *answer) want(t *testing.T, kind wire.Kind, reason wire.Reason, at, ran int, data string) {
 	t.Helper()
 	if a.Kind != kind || a.Reason != reason || a.Step != at || len(a.Ran) != ran {

@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// FuzzDataref: whatever a step says, nothing outside the folder is read, moved or
-// deleted, and nothing of another chain's.
+// FuzzDataref checks that no dataref can read, move or delete a file that is outside the folder or belongs to another chain.
 func FuzzDataref(f *testing.F) {
 	const inside, secret = "inside the folder", "outside of it"
 	base := f.TempDir()

@@ -17,17 +17,15 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// Keys are files of public keys that slips may be signed with: PEM blocks of
-// type PUBLIC KEY with Ed25519 keys, one or more to a file.
+// Keys loads the public keys that verify slips. Each file has one or more Ed25519 keys, as PEM blocks of type PUBLIC KEY.
 type Keys struct {
-	// Files are read in order. At least one.
+	// Files are the paths of the key files, which are read in order. At least one is required.
 	Files []string
-	// Every is how often they are read again. 0: 5 s.
+	// Every is how often Watch rereads the files; 5 s if zero.
 	Every time.Duration
-	// Await lets Load succeed while a file is not there yet: then nobody is
-	// trusted.
+	// Await lets Load succeed if a file does not exist yet. No key is trusted until it does.
 	Await bool
-	// Trust takes the keys.
+	// Trust is called with the keys whenever they change.
 	Trust func([]ed25519.PublicKey) error
 	// Logger gets the errors that occur after the first successful read.
 	Logger *slog.Logger
@@ -36,7 +34,7 @@ type Keys struct {
 	awaiting bool
 }
 
-// maxKeyFile bounds a file, in bytes.
+// maxKeyFile is the maximum size of a key file, in bytes.
 const maxKeyFile = 64 << 10
 
 // Load reads the files, and calls Trust with the keys if anything has changed.
@@ -75,8 +73,7 @@ func (k *Keys) Load() error {
 	return nil
 }
 
-// Watch loads the files again and again until ctx ends. While they cannot be read
-// the former keys stay.
+// Watch reloads the files periodically until ctx ends. If a reload fails, the previous keys stay in use.
 func (k *Keys) Watch(ctx context.Context) {
 	every := k.Every
 	if every == 0 {
@@ -118,8 +115,7 @@ func readFile(name string) ([]byte, error) {
 	return b, nil
 }
 
-// parseKeys reads PEM blocks. Anything else than public keys is an error, above all
-// a private one: it has no business in a pod.
+// parseKeys parses PEM-encoded public keys. Any other block is an error, especially a private key, which must not be in a pod.
 func parseKeys(b []byte) ([]ed25519.PublicKey, error) {
 	var keys []ed25519.PublicKey
 	for {

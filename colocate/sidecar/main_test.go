@@ -8,8 +8,7 @@ import (
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m,
-		// One sleeps for 10 s before it sees that its server has ended, the
-		// other keeps the date for the process.
+		// fasthttp's worker cleaner sleeps for 10 s before it notices a shutdown, and its date updater never exits.
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }

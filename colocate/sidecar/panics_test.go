@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// panicAtDial has the sidecar panic when it first connects to the step.
+// panicAtDial makes the sidecar panic when it first connects to the step.
 func (p *pod) panicAtDial(s *stepServer) {
 	var over atomic.Bool
 	p.Sidecar.client.Close()

@@ -21,11 +21,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// ownPaths is how the paths of the sidecar itself begin, which never name a step.
+// ownPaths is the prefix of the sidecar's own endpoints. Such a path never names a step.
 const ownPaths = "/.sidestep/"
 
-// passNamed passes a request on to the step that its path names: "/resize/small" is "/small"
-// of the step resize.
+// passNamed proxies a request to the step that its path names: "/resize/small" goes to the path "/small" of step resize.
 func (s *Server) passNamed(ctx *fasthttp.RequestCtx, path string) {
 	name, rest, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	if st := s.s.byName[name]; st != nil {
@@ -33,15 +32,15 @@ func (s *Server) passNamed(ctx *fasthttp.RequestCtx, path string) {
 		return
 	}
 	linger(ctx)
-	say(ctx, http.StatusNotFound, fmt.Sprintf("%.128q begins with no step's name; those of this pod are /%s",
+	respond(ctx, http.StatusNotFound, fmt.Sprintf("%.128q begins with no step's name; those of this pod are /%s",
 		path, strings.Join(slices.Sorted(maps.Keys(s.s.byName)), ", /")))
 }
 
-// passer passes requests on that have no slip. Connections to steps are its own: how
-// long an answer may take is the client's affair.
+// passer proxies requests that have no slip. It has its own connections to the steps, because the client decides how long an
+// answer may take.
 type passer struct {
-	kept *http.Transport // on kept connections
-	once *http.Transport // each request on a connection of its own
+	kept *http.Transport // reuses connections
+	once *http.Transport // opens a new connection for each request
 }
 
 func newPasser(s *Sidecar) *passer {
@@ -61,20 +60,18 @@ func newPasser(s *Sidecar) *passer {
 	return &passer{kept, once}
 }
 
-// way returns the transport for a request. Events for a step that must not run twice come on a connection
-// of their own, and go on to the step in the same way: if a kept connection to it breaks, nobody can tell
-// whether the step has seen the event.
-func (p *passer) way(h *fasthttp.RequestHeader) *http.Transport {
+// transport selects the transport for a request. Events for a step that must not run twice arrive with "Connection: close", and
+// are forwarded on a new connection too. If a reused connection broke, nobody could tell whether the step saw the event.
+func (p *passer) transport(h *fasthttp.RequestHeader) *http.Transport {
 	if h.ConnectionClose() {
 		return p.once
 	}
 	return p.kept
 }
 
-// pass hands a request to a step, and passes its answer back as it is: this is how a step is called
-// that has no address but its pod's.
+// pass proxies a request to a step, and returns the answer unchanged. It serves steps that can only be reached through the sidecar.
 //
-//	POST /resize --> a place at the step? --> 127.0.0.1:9101 POST /
+//	POST /resize --> a slot at the step? ---> 127.0.0.1:9101 POST /
 //	                    | 503                    | 503 if nobody is there: nothing was sent
 //	                                             | 502 if there is no answer
 func (s *Server) pass(ctx *fasthttp.RequestCtx, st *step, path string) {
@@ -103,14 +100,14 @@ func (s *Server) pass(ctx *fasthttp.RequestCtx, st *step, path string) {
 			ctx.SetConnectionClose()
 		}
 		if errors.Is(err, panics.ErrInternal) {
-			say(ctx, http.StatusInternalServerError, panics.ErrInternal.Error())
+			respond(ctx, http.StatusInternalServerError, panics.ErrInternal.Error())
 			return
 		}
 		if dial := (*net.OpError)(nil); errors.As(err, &dial) && dial.Op == "dial" {
-			notSent(ctx, st.errAway().Error())
+			notSent(ctx, st.errDown().Error())
 			return
 		}
-		say(ctx, http.StatusBadGateway, fmt.Sprintf("the step at port %s does not answer: %v", st.name, err))
+		respond(ctx, http.StatusBadGateway, fmt.Sprintf("the step at port %s does not answer: %v", st.name, err))
 	}
 }
 
@@ -119,21 +116,21 @@ func (s *Server) full(ctx *fasthttp.RequestCtx) {
 	notSent(ctx, "all places are taken")
 }
 
-// notSent refuses a request that the step has not seen, so that it may come again even if the step must not run twice.
+// notSent refuses a request and marks it as unseen by the step, so that it can be retried even if the step must not run twice.
 func notSent(ctx *fasthttp.RequestCtx, why string) {
-	say(ctx, http.StatusServiceUnavailable, why)
+	respond(ctx, http.StatusServiceUnavailable, why)
 	ctx.Response.Header.Set(egress.NotSentHeader, "true")
 	ctx.Response.Header.Set("Retry-After", fmt.Sprint(retryAfter))
 }
 
-// passing is one request that is passed on, until its answer is sent.
+// passing is the state of one proxied request, until its answer is sent.
 type passing struct {
 	server *Server
 	step   *step
 	conn   *conn
 	began  time.Time
 	body   *borrowed
-	answer io.ReadCloser // nil: there is none yet
+	answer io.ReadCloser // nil until the step answers
 	once   sync.Once
 }
 
@@ -142,7 +139,7 @@ func (p *passing) send(ctx *fasthttp.RequestCtx, path string) error {
 	if err != nil {
 		return err
 	}
-	res, err := p.server.passer.way(&ctx.Request.Header).RoundTrip(req)
+	res, err := p.server.passer.transport(&ctx.Request.Header).RoundTrip(req)
 	if err != nil {
 		return plainError(err)
 	}
@@ -168,8 +165,8 @@ func (p *passing) send(ctx *fasthttp.RequestCtx, path string) error {
 	return nil
 }
 
-// refusalText is the body of a refusal, which a reset ends like an orderly close: a step that has not read the whole
-// request resets the connection by closing it.
+// refusalText is the body of an error response. It treats a connection reset as EOF, because a step that closes the connection
+// without reading the entire request causes a reset.
 type refusalText struct{ io.ReadCloser }
 
 func (r refusalText) Read(p []byte) (int, error) {
@@ -199,7 +196,7 @@ func (p *passing) request(ctx *fasthttp.RequestCtx, path string) (*http.Request,
 	req.Header.Del("Host")
 	req.Header.Del("Content-Length")
 	if req.Header.Get("User-Agent") == "" {
-		req.Header.Set("User-Agent", "") // none, instead of this library's
+		req.Header.Set("User-Agent", "") // suppress net/http's default User-Agent
 	}
 	if n := h.ContentLength(); n != 0 && p.body.from != nil {
 		req.Body, req.ContentLength = io.NopCloser(p.body), int64(max(n, -1))
@@ -231,34 +228,33 @@ func plainError(err error) error {
 	return err
 }
 
-// Read implements io.Reader: the answer's body.
+// Read reads the body of the step's answer.
 func (p *passing) Read(b []byte) (int, error) { return p.answer.Read(b) }
 
-// WriteTo implements io.WriterTo, as fasthttp reads in parts of 4 KiB.
+// WriteTo implements io.WriterTo, because fasthttp would otherwise read only 4 KiB at a time.
 func (p *passing) WriteTo(w io.Writer) (int64, error) { return copyTo(w, p.answer) }
 
-// SupportsBodyWriteTo implements fasthttp.BodyWriterTo: an answer of unknown length is written so, too.
+// SupportsBodyWriteTo implements fasthttp.BodyWriterTo, so that WriteTo is also used for answers of unknown length.
 func (p *passing) SupportsBodyWriteTo() bool { return true }
 
-// Close ends the request: the answer is sent, or was given up.
+// Close releases the request's resources, once the answer has been sent or abandoned.
 func (p *passing) Close() (err error) {
 	p.once.Do(func() {
 		if p.answer != nil {
 			err = p.answer.Close()
 		}
 		if !p.body.finished() {
-			// Somebody may be waiting for more of it; the connection is of no further use.
+			// Interrupt any blocked read of the request body. The connection cannot be reused anyway.
 			_ = p.conn.SetReadDeadline(time.Unix(1, 0))
 		}
-		p.body.giveBack()
+		p.body.release()
 		p.step.leave()
 		p.server.s.chains.Add(-1)
 	})
 	return err
 }
 
-// borrowed is the body of a request, of which nothing is read any more once it was given
-// back: the transport's goroutine may outlive the answer.
+// borrowed wraps a request body so that reads fail after release. The transport's goroutine may outlive the request.
 type borrowed struct {
 	mu   sync.Mutex
 	from io.Reader
@@ -269,7 +265,7 @@ type borrowed struct {
 var errGivenBack = errors.New("the request is over")
 
 func (b *borrowed) Read(p []byte) (n int, err error) {
-	defer panics.AsError(&err) // this is the transport's goroutine
+	defer panics.AsError(&err) // a panic in the transport's goroutine would end the process
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.back {
@@ -280,7 +276,7 @@ func (b *borrowed) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// finished reports whether the body was read completely. It is false while a Read is under way.
+// finished reports whether the body was read completely. It returns false while a Read is in progress.
 func (b *borrowed) finished() bool {
 	if !b.mu.TryLock() {
 		return false
@@ -289,18 +285,18 @@ func (b *borrowed) finished() bool {
 	return b.end
 }
 
-func (b *borrowed) giveBack() {
+func (b *borrowed) release() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.back = true
 }
 
-// stepsAnswer returns an error unless every named step takes connections: a pod that was
-// started for an event must not be sent it sooner.
+// stepsAnswer returns an error unless every named step accepts connections. A pod that was started for an event must not receive
+// the event before then.
 func (s *Sidecar) stepsAnswer(ctx context.Context) error {
 	for name, st := range s.byName {
 		if !st.listens(ctx, &s.dialer) {
-			return fmt.Errorf("step %s: %w", name, st.errAway())
+			return fmt.Errorf("step %s: %w", name, st.errDown())
 		}
 	}
 	return nil

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// withNames calls the steps a, b, ... by these names.
+// withNames gives the steps the names a, b, and so on.
 func withNames(edit ...func(*Config)) func(*Config) {
 	return func(c *Config) {
 		c.Names = make(map[string]uint16)
@@ -92,8 +92,8 @@ func TestARequestWithoutASlipIsPassedOnAsItIs(t *testing.T) {
 	}
 }
 
-// A kept connection may end just as an event is written to it: an event for a step that must not run twice
-// would be a dead letter that no step has seen.
+// A keep-alive connection may close just as an event is written to it. For a step that must not run twice, the event would then
+// become a dead letter although the step never saw it.
 func TestARequestOnAConnectionOfItsOwnIsPassedOnInOne(t *testing.T) {
 	t.Parallel()
 	from := make(chan string, 1)
@@ -146,14 +146,14 @@ func TestWhatNamesNoStepIsNotPassedOn(t *testing.T) {
 	if n := step.calls.Load(); n != 0 {
 		t.Errorf("the step was called %d times", n)
 	}
-	// Without names nothing is.
+	// A sidecar without named steps proxies nothing.
 	plain := newPod(t, nil, step)
 	if res, _ := plain.ask(t.Context(), http.MethodPost, "/a", http.NoBody); res.StatusCode != http.StatusBadRequest {
 		t.Errorf("without names: %d", res.StatusCode)
 	}
 }
 
-// What is passed on is not kept: it may be as large as it likes, and come while it goes.
+// Proxied bodies are streamed, not buffered, so they can be of any size.
 func TestLargeBodiesArePassedOnBothWays(t *testing.T) {
 	t.Parallel()
 	step := newStepServer(t, func(w http.ResponseWriter, r *http.Request) {
@@ -172,7 +172,7 @@ func TestLargeBodiesArePassedOnBothWays(t *testing.T) {
 func TestAStepMayAnswerBeforeItHasReadAll(t *testing.T) {
 	t.Parallel()
 	step := newStepServer(t, func(w http.ResponseWriter, _ *http.Request) {
-		http.NewResponseController(w).EnableFullDuplex() // else the library reads what the step does not
+		http.NewResponseController(w).EnableFullDuplex() // otherwise net/http drains the unread body
 		w.WriteHeader(http.StatusRequestEntityTooLarge)
 		io.WriteString(w, "too large")
 	})
@@ -183,7 +183,7 @@ func TestAStepMayAnswerBeforeItHasReadAll(t *testing.T) {
 			t.Errorf("answered %d %q", res.StatusCode, b)
 		}
 	}
-	// A body of which no more comes holds up nobody.
+	// A stalled request body does not delay the answer.
 	pipe, end := io.Pipe()
 	defer end.Close()
 	if res, _ := p.ask(t.Context(), http.MethodPost, "/a", pipe); res.StatusCode != http.StatusRequestEntityTooLarge {
@@ -201,7 +201,7 @@ func TestAnswersWithoutABodyArePassedBack(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 	})
 	p := newPod(t, withNames(), step)
-	for range 2 { // on the same connection
+	for range 2 { // the second request reuses the connection
 		if res, b := p.ask(t.Context(), http.MethodPost, "/a", strings.NewReader("x")); res.StatusCode != http.StatusNoContent || len(b) > 0 {
 			t.Errorf("answered %d %q", res.StatusCode, b)
 		}
@@ -268,7 +268,7 @@ func TestPlacesCountForWhatIsPassedOn(t *testing.T) {
 	}
 }
 
-// A pod is ready when its steps are: one that was started for an event is sent it then.
+// A pod is ready only when its steps listen, because a pod that was started for an event receives it as soon as it is ready.
 func TestAPodIsReadyWhenItsStepsAnswer(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -360,7 +360,7 @@ func TestALargeAnswerIsPassedOnInLargeParts(t *testing.T) {
 		if res.StatusCode != http.StatusOK || len(b) != size {
 			t.Errorf("got %d and %d bytes", res.StatusCode, len(b))
 		}
-		// A read returns what has come so far: that may be less than the buffer, but is more than 4 KiB.
+		// Each write forwards whatever has arrived, which may be less than the buffer but averages well over 4 KiB.
 		if n := w.n.Load() - before; n > size/(16<<10) {
 			t.Errorf("length %q: %d writes, of %d bytes on average", length, n, size/n)
 		}

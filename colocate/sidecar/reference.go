@@ -29,7 +29,7 @@ func (f *file) link() string {
 // "" if the payload has to be handed over by value.
 func byReference(e *event.Event, extra []event.Attribute) (*event.Event, string, []event.Attribute) {
 	f, ok := e.Payload.(*file)
-	if !ok || e.Get(dataref) != "" { // a client's own is not ours to replace
+	if !ok || e.Get(dataref) != "" { // never replace a dataref that the client set
 		return e, "", extra
 	}
 	link := f.link()
@@ -39,21 +39,21 @@ func byReference(e *event.Event, extra []event.Attribute) (*event.Event, string,
 	return referring, link, append(append([]event.Attribute(nil), extra...), claim)
 }
 
-// resolve takes in the file that a step's answer refers to, on behalf of a chain. No reference to a
-// file of the folder leaves in an answer. A dataref that refers to something else, or came with the
-// event, is left as it is. Errors are the step's, ErrReply, or ErrPayloadFull.
+// resolve replaces a reply's dataref to a file in the claims folder with that file's data, which the chain then owns. References
+// to the folder therefore never leave the pod. A dataref that points elsewhere, or was already in the sent event, is left alone.
+// The error wraps ErrReply if the step is at fault, and otherwise ErrPayloadFull.
 func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*event.Event, error) {
 	ref := reply.Get(dataref)
-	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // a client's own
+	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // the last case is a dataref that the client set
 		return reply, nil
 	}
 	name, ours := s.within(ref)
 	switch {
 	case !ours && ref != link:
 		return reply, nil
-	case reply.Size() > 0: // attributes copied, data of its own: the file is nobody else's affair
+	case reply.Size() > 0: // the step sent its own data and merely copied the dataref
 		return without(reply, reply.Payload, reply.Data), nil
-	case ref == link: // it was passed on unchanged
+	case ref == link: // the step passed the payload on unchanged
 		return without(reply, sent.Payload, nil), nil
 	}
 	if err := s.check(name); err != nil {
@@ -72,7 +72,7 @@ func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*e
 	return without(reply, f, nil), nil
 }
 
-// without returns e with its data in place of the dataref.
+// without returns a copy of e without the dataref attribute, and with the given payload or data.
 func without(e *event.Event, p event.Payload, data []byte) *event.Event {
 	c := *e
 	c.Payload, c.Data, c.Attributes = p, data, nil
@@ -84,8 +84,7 @@ func without(e *event.Event, p event.Payload, data []byte) *event.Event {
 	return &c
 }
 
-// within returns the path within the folder that a dataref names, and false if it names none. It
-// looks at the text alone.
+// within returns a dataref's path relative to the claims folder, or false if it points elsewhere. It does not access the disk.
 func (s *spool) within(ref string) (name string, ours bool) {
 	u, err := url.Parse(ref)
 	if err != nil || !strings.EqualFold(u.Scheme, "file") || (u.Host != "" && u.Host != "localhost") {
@@ -100,9 +99,8 @@ var (
 	errOurs    = errors.New("it belongs to another chain")
 )
 
-// check refuses paths that a step has no reason to write: with dots, through a link, or of our own
-// files. The folder is shared with the steps, so its content may change after the check. So the
-// file is later opened within the root, and checked again.
+// check rejects paths that contain "." or "..", pass through a symbolic link, or name the sidecar's own files. The steps can
+// change the folder after this check, so the file is later opened through s.root and checked again.
 func (s *spool) check(name string) error {
 	if !filepath.IsLocal(name) || path.Clean(name) != name || name == "." {
 		return errPath
@@ -125,8 +123,7 @@ func (s *spool) check(name string) error {
 	return nil
 }
 
-// adopt moves a step's file to a name of ours, so that no other answer can refer to it. A small
-// one is read into memory and deleted.
+// adopt renames a step's file to a spool name, so that no other answer can refer to it. A small file is read and deleted.
 func (s *spool) adopt(owner, name string) (*file, []byte, error) {
 	before, err := s.root.Lstat(name)
 	if err != nil {
@@ -157,7 +154,7 @@ func (s *spool) take(f *file) (data []byte, err error) {
 	if !info.Mode().IsRegular() {
 		return nil, errRegular
 	}
-	// Should it be exchanged for a pipe just now, opening it must not hang.
+	// O_NONBLOCK keeps the open from hanging if the file has just been replaced with a pipe.
 	r, err := s.root.OpenFile(f.name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, withoutPath(err)
@@ -171,8 +168,8 @@ func (s *spool) take(f *file) (data []byte, err error) {
 		return nil, errRegular
 	}
 	f.size = opened.Size()
-	if f.size > s.most {
-		return nil, fmt.Errorf("%w: a file of %d bytes, at most %d are taken", event.ErrPayloadFull, f.size, s.most)
+	if f.size > s.maxBytes {
+		return nil, fmt.Errorf("%w: a file of %d bytes, at most %d are taken", event.ErrPayloadFull, f.size, s.maxBytes)
 	}
 	if f.size > int64(s.inline) {
 		return nil, s.reserve(f, f.size)
@@ -187,7 +184,7 @@ func (s *spool) take(f *file) (data []byte, err error) {
 	return data, nil
 }
 
-// withoutPath returns an error without the file's new name, which says nothing to the step.
+// withoutPath strips the file name from an error, because the spool's name for the file means nothing to the step.
 func withoutPath(err error) error {
 	var p *fs.PathError
 	if errors.As(err, &p) {

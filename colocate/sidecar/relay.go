@@ -10,28 +10,28 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// As in a dispatcher, the next step may read a large answer while it comes (egress.Stream). An answer that is too large
-// for memory is not kept then. So the chain keeps the last whole event, and goes back to it if the answer is needed
-// after all:
+// As in a dispatcher, a large answer may be streamed to the next step (egress.Stream). If the answer is too large for memory, no
+// copy of it is kept. The chain therefore keeps the last complete event, and restarts from there if the answer turns out to be
+// needed:
 //
 //	whole event --> step 1 ~~> step 2 ~~> step 3 fails
 //	     '--------> step 1 --> file --> step 2 --> file --> step 3     once more, keeping each event
 
 // relay is the egress.Relay of one attempt.
 type relay struct {
-	*budget.Replies // of the attempt
+	*budget.Replies // accounts for the memory of the attempt's answer
 
 	ctx  context.Context
-	c    *chain // only for its fields that never change: an early attempt has a goroutine of its own
+	c    *chain // use only its immutable fields: an early attempt runs in its own goroutine
 	from position
-	risk time.Duration // the work of the steps before
+	risk time.Duration // processing time of the earlier steps; see chain.risk
 
-	early *earlyAttempt // that reads the step's answer; nil for nearly all
+	early *earlyAttempt // the attempt to which this step's answer is streamed; usually nil
 }
 
-// earlyAttempt is an attempt that has begun before its event was complete. It has a place at its step.
+// earlyAttempt is an attempt that started before its input had fully arrived. It holds a slot at its step.
 type earlyAttempt struct {
-	relay // for its own answer
+	relay // streams this attempt's answer to the next step
 
 	stream *egress.Stream
 }
@@ -46,7 +46,7 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 		return
 	}
 	call := c.next(&to)
-	if call.Format != egress.Binary || call.step.isAway(l.ctx, &c.s.dialer) || !call.step.try() {
+	if call.Format != egress.Binary || call.step.isDown(l.ctx, &c.s.dialer) || !call.step.try() {
 		return
 	}
 	traced := to.traced()
@@ -64,7 +64,7 @@ func (c *chain) finish() egress.Result {
 	return res
 }
 
-// abort ends the early attempts, if there are any. They do not count.
+// abort cancels any early attempts. They do not count as attempts at their steps.
 func (c *chain) abort() {
 	for e := c.relay.early; e != nil; e = e.early {
 		res := e.stream.Abort()
@@ -78,41 +78,41 @@ func (c *chain) abort() {
 	c.relay.early = nil
 }
 
-// mark is the last position whose event is whole, while the events after it are not kept.
-type mark struct {
+// marker is the position from which a chain can restart: the last one whose event was kept in full.
+type marker struct {
 	position
-	ran int // steps that had run before it
+	ran int // number of steps that had run before this position
 }
 
-// leaveEvent lets go of the event that a step has answered with reply, unless the chain may have to go back to it.
+// leaveEvent frees a step's input once the step has answered with reply, unless the chain may have to restart from that input.
 // from is the position before the attempt.
 func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
-	case passed && c.mark == nil:
-		c.mark = &mark{from, len(c.outcome.Ran)}
-		c.s.memory.Force(int64(len(from.event.Data))) // c.replies counts the last two events alone
+	case passed && c.marker == nil:
+		c.marker = &marker{from, len(c.outcome.Ran)}
+		c.s.memory.Force(int64(len(from.event.Data))) // charge it here, as c.replies counts only the last two events
 		return
-	case !passed && c.mark != nil:
-		c.s.spool.drop(c.owner, c.dropMark().event.Payload)
+	case !passed && c.marker != nil:
+		c.s.spool.drop(c.owner, c.dropMarker().event.Payload)
 	}
 	if p := from.event.Payload; reply == nil || reply.Payload != p {
 		c.s.spool.drop(c.owner, p)
 	}
 }
 
-func (c *chain) dropMark() *mark {
-	m := c.mark
-	if c.mark = nil; m != nil {
+func (c *chain) dropMarker() *marker {
+	m := c.marker
+	if c.marker = nil; m != nil {
 		c.s.memory.Release(int64(len(m.event.Data)))
 	}
 	return m
 }
 
-// again prepares the repeat of an attempt that does not count, or whose event was not kept. From here on each
-// event is whole before its step gets it.
+// again rewinds the chain to repeat an attempt that does not count, or whose input was not kept. It turns off streaming for the
+// rest of the chain.
 func (c *chain) again(from position) {
 	c.position, c.stepwise = from, true
-	if m := c.dropMark(); m != nil {
+	if m := c.dropMarker(); m != nil {
 		c.position, c.outcome.Ran = m.position, c.outcome.Ran[:m.ran]
 		c.replies.Came(int64(len(c.event.Data)))
 		c.s.counts.reruns.Add(1)

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// relayed is larger than the buffers of two sockets, so that a step which does not read holds up its writer.
+// relayed is a payload that exceeds two socket buffers, so that a step that does not read blocks the writer.
 var relayed = strings.Repeat("0123456789abcde", 1<<20)
 
 // withEachMemory runs a test in a sidecar with enough memory for relayed, and in a sidecar without.
@@ -29,7 +29,7 @@ func withEachMemory(t *testing.T, test func(t *testing.T, kept bool, memory func
 	}
 }
 
-// inHalves is a step that answers with relayed, and calls between in the middle of that.
+// inHalves returns a step that answers with the relayed payload, and calls between halfway through.
 func inHalves(between func()) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(io.Discard, r.Body); err != nil {
@@ -43,7 +43,7 @@ func inHalves(between func()) http.HandlerFunc {
 	}
 }
 
-// reader is a step that expects relayed, and counts the requests that were whole and that broke off.
+// reader is a step that expects the relayed payload, and counts complete and truncated requests.
 type reader struct {
 	whole, cut atomic.Int32
 	began      chan struct{} // gets a value when a request's first MiB has come
@@ -77,7 +77,7 @@ func (s *reader) await(t *testing.T) func() {
 	return func() {
 		select {
 		case <-s.began:
-		case <-time.After(patience / 2):
+		case <-time.After(testTimeout / 2):
 			t.Error("the next step does not read while the one before writes")
 		}
 	}
@@ -113,7 +113,7 @@ func TestTheWholeEventComesBackFromAStepThatReadEarlyAndFailed(t *testing.T) {
 		failing := newReader().step(t, 0, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
 		p := newPod(t, someClaims(t, memory), newStepServer(t, answerer("small")), first, newReader().step(t, 0, inHalves(func() {})), failing)
 		p.post("x", noLimits).want(t, wire.Spilled, wire.Status, 3, 3, relayed)
-		// On a busy machine a reader may fall behind at once, and then its event is kept after all.
+		// On a busy machine the reading step may fall behind immediately, in which case its input is buffered after all.
 		if n := first.calls.Load(); n > 2 || kept && n > 1 {
 			t.Errorf("the step after the last whole event ran %d times", n)
 		}
@@ -160,7 +160,7 @@ func TestAFullFolderGivesTheEventBackFromBeforeTheAnswer(t *testing.T) {
 	}
 }
 
-// The step has one place, and has it until its first answer is complete.
+// The step has a single slot, which stays taken until its first answer is complete.
 func TestAStepWithOnePlaceMayRunTwiceInAChain(t *testing.T) {
 	withEachMemory(t, func(t *testing.T, _ bool, memory func(*Config)) {
 		twice := newStepServer(t, inHalves(func() {}))

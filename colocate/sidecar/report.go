@@ -6,17 +6,15 @@ import (
 	"time"
 )
 
-// reportHeader is the header of a load report in the format of ORCA, and maxReport
-// bounds its value, in bytes: see colocate/balance, which reads it.
+// reportHeader carries a load report in ORCA format, of at most maxReport bytes. Package colocate/balance parses it.
 const (
 	reportHeader = "endpoint-load-metrics"
 	maxReport    = 8 << 10
 )
 
-// appendReport appends the loads of all steps, without the answered chain, whose place was released
-// already. elapsed is how long the pod had the chain, 0 for none. Zeros are left out, and the busy
-// steps come first: should there be more than the header has room for, the steps left out are idle,
-// which is how a reader treats them.
+// appendReport appends the load of all steps. The answered chain is not included, as its slot is already released. elapsed is the
+// chain's time in the pod, or 0 without a chain. Zero values are omitted. Busy steps come first, because the report may be cut
+// off at maxReport, and readers treat missing steps as idle.
 //
 //	TEXT application_utilization:0.25,named_metrics.sidestep.elapsed:0.00031,
 //	named_metrics.sidestep.9101.limit:64,named_metrics.sidestep.9101.in_flight:16,...
@@ -27,17 +25,17 @@ func (s *Sidecar) appendReport(dst []byte, elapsed time.Duration) []byte {
 	if elapsed > 0 {
 		dst = appendSeconds(append(dst, ",named_metrics.sidestep.elapsed:"...), elapsed.Seconds())
 	}
-	var told [MaxPorts]bool // meanwhile one may become busy, or idle
+	var reported [MaxPorts]bool // a step may become busy or idle between the two passes
 	for _, busyOnly := range [...]bool{true, false} {
 		for i, st := range s.steps {
 			if len(dst)-start > maxReport-256 {
 				break
 			}
-			inFlight, queue := len(st.places), st.waiting.Load()
-			if told[i] || busyOnly && inFlight == 0 && queue == 0 {
+			inFlight, queue := len(st.slots), st.waiting.Load()
+			if reported[i] || busyOnly && inFlight == 0 && queue == 0 {
 				continue
 			}
-			told[i] = true
+			reported[i] = true
 			dst = st.appendLoad(dst, inFlight, queue)
 		}
 	}
@@ -45,7 +43,7 @@ func (s *Sidecar) appendReport(dst []byte, elapsed time.Duration) []byte {
 }
 
 func (s *step) appendLoad(dst []byte, inFlight int, queue int64) []byte {
-	dst = strconv.AppendInt(s.metric(dst, "limit:"), int64(cap(s.places)), 10)
+	dst = strconv.AppendInt(s.metric(dst, "limit:"), int64(cap(s.slots)), 10)
 	if inFlight > 0 {
 		dst = strconv.AppendInt(s.metric(dst, "in_flight:"), int64(inFlight), 10)
 	}
@@ -63,7 +61,7 @@ func (s *step) metric(dst []byte, name string) []byte {
 	return append(append(dst, '.'), name...)
 }
 
-// appendSeconds writes microseconds as seconds: the last digit is enough.
+// appendSeconds appends s seconds with microsecond precision.
 func appendSeconds(dst []byte, s float64) []byte {
 	us := int64(min(max(s, 0), 3600) * 1e6)
 	dst = append(strconv.AppendInt(dst, us/1e6, 10), '.')
@@ -73,11 +71,11 @@ func appendSeconds(dst []byte, s float64) []byte {
 	return dst
 }
 
-// utilization returns the share of its places that the fullest step uses or waits for.
+// utilization returns the busiest step's running and waiting calls, divided by its slots.
 func (s *Sidecar) utilization() (most float64) {
 	for _, st := range s.steps {
-		used := float64(int64(len(st.places)) + st.waiting.Load())
-		most = max(most, used/float64(cap(st.places)))
+		used := float64(int64(len(st.slots)) + st.waiting.Load())
+		most = max(most, used/float64(cap(st.slots)))
 	}
 	return most
 }

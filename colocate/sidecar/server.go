@@ -21,20 +21,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// Bounds on a client of a Server.
+// Limits on a Server's clients.
 const (
 	headerTimeout = 10 * time.Second
 	bodyTimeout   = 5 * time.Minute
 	idleTimeout   = 2 * time.Minute
-	// leastConns: more connections than chains, but not so many that they alone
-	// use up the memory.
-	leastConns = 512
-	// maxHeaderBytes has room for a slip beside an event's attributes. It is also the memory that a
-	// connection needs.
+	// minConns is the floor of the connection limit. The limit must exceed the number of chains, but not by so much that
+	// connections alone exhaust memory.
+	minConns = 512
+	// maxHeaderBytes fits a slip plus an event's attributes. Each connection has a buffer of this size.
 	maxHeaderBytes = event.HeaderRoom + wire.MaxSlipBytes
 )
 
-// Paths besides the paths of package wire.
+// Paths of the probes and metrics. The protocol's paths are in package wire.
 const (
 	healthPath  = "/.sidestep/healthz"
 	readyPath   = "/.sidestep/readyz"
@@ -53,21 +52,21 @@ type Server struct {
 	stop   chan struct{}
 
 	complained atomic.Int64 // when a refusal was last logged, in Unix ns
-	crowded    atomic.Int64 // and an event without room
+	crowded    atomic.Int64 // when an event that did not fit was last logged, in Unix ns
 
 	mu       sync.Mutex
-	listener net.Listener // being served
+	listener net.Listener // set by Serve
 	stopped  bool
 	watching sync.WaitGroup
 }
 
-// NewServer makes a Server.
+// NewServer returns a Server for s.
 func NewServer(s *Sidecar) *Server {
 	srv := &Server{s: s, watch: newWatch(s.KeepAlive, s.Idle), passer: newPasser(s), stop: make(chan struct{})}
 	srv.base, srv.abort = context.WithCancelCause(context.Background())
 	srv.fast = fasthttp.Server{
 		Handler: srv.serve,
-		// A body is read when there is a place and memory for it, and no sooner.
+		// Stream request bodies, so that a body is read only after its chain has been admitted.
 		StreamRequestBody:            true,
 		MaxRequestBodySize:           1,
 		DisablePreParseMultipartForm: true,
@@ -76,7 +75,7 @@ func NewServer(s *Sidecar) *Server {
 			return fasthttp.RequestConfig{ReadTimeout: bodyTimeout}
 		},
 		IdleTimeout:           idleTimeout,
-		Concurrency:           max(leastConns, 2*s.MaxChains),
+		Concurrency:           max(minConns, 2*s.MaxChains),
 		ReadBufferSize:        maxHeaderBytes,
 		NoDefaultServerHeader: true,
 		NoDefaultContentType:  true,
@@ -92,8 +91,8 @@ type debugLog struct{ *slog.Logger }
 
 func (l debugLog) Printf(format string, args ...any) { l.Debug(fmt.Sprintf(format, args...)) }
 
-// Serve takes connections until Shutdown, and then returns nil; at once if
-// Shutdown came first. It closes l, and may be called once.
+// Serve accepts connections until Shutdown, and then returns nil. If Shutdown was already called, it returns immediately. It
+// closes l, and must be called at most once.
 func (s *Server) Serve(l net.Listener) error {
 	wrapped := &listener{Listener: socket.Clients(l, s.s.Logger), watch: s.watch, base: s.base, tls: serverTLS(s.s.Certificate)}
 	defer wrapped.Close()
@@ -120,12 +119,11 @@ func (s *Server) Serve(l net.Listener) error {
 	return err
 }
 
-// errStopping is why a chain ends that did not within the time for draining.
+// errStopping is the reason given for chains that are refused or cancelled during shutdown.
 var errStopping = errors.New("the sidecar is being stopped")
 
-// Shutdown first refuses new chains and waits for the running chains, which end before their next
-// step; new chains are told to go elsewhere meanwhile. When ctx ends the steps that still run are
-// cancelled, and that is the error. Then it closes all connections.
+// Shutdown refuses new chains, so that they go to other pods, and waits for running chains to stop before their next step. If ctx
+// ends first, it cancels the running steps and returns an error. Finally it closes all connections.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.s.Drain()
 	err := s.drained(ctx)
@@ -135,7 +133,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	l := s.listener
 	s.mu.Unlock()
 	if l != nil {
-		l.Close() // first: a dispatcher whose chain is cut asks at once whether the pod is still there
+		l.Close() // close before aborting: a dispatcher whose chain is cut off immediately probes the pod
 	}
 	s.abort(errStopping)
 	// The remaining requests have been cancelled, and end at once.
@@ -163,15 +161,15 @@ func (s *Server) drained(ctx context.Context) error {
 	return nil
 }
 
-// contain turns a panic into a 500: fasthttp would let it end the process. The answer has no outcome, so a dispatcher
-// runs the chain anew. It must be deferred.
+// contain turns a panic into a 500, because fasthttp would let it end the process. The answer has no outcome, so the dispatcher
+// runs the chain again. contain must be deferred.
 func (s *Server) contain(ctx *fasthttp.RequestCtx) {
 	if v := recover(); v != nil {
 		err := panics.Caught(s.s.Logger, v)
-		ctx.Response.Reset() // this closes a body, and with it its chain
+		ctx.Response.Reset() // closes any body stream, which closes its chain
 		linger(ctx)
 		ctx.SetConnectionClose()
-		say(ctx, http.StatusInternalServerError, err.Error())
+		respond(ctx, http.StatusInternalServerError, err.Error())
 	}
 }
 
@@ -187,28 +185,28 @@ func (s *Server) serve(ctx *fasthttp.RequestCtx) {
 		s.serveChain(ctx)
 	case !ctx.IsGet() && !ctx.IsHead():
 		ctx.Response.Header.Set("Allow", "GET, HEAD, POST")
-		say(ctx, http.StatusMethodNotAllowed, "want POST for a chain, or GET")
+		respond(ctx, http.StatusMethodNotAllowed, "want POST for a chain, or GET")
 	case path == wire.HandshakePath:
 		s.shakeHands(ctx)
 	case path == healthPath:
-		say(ctx, http.StatusOK, "ok")
+		respond(ctx, http.StatusOK, "ok")
 	case path == readyPath && s.s.draining.Load():
-		say(ctx, http.StatusServiceUnavailable, "stopping")
+		respond(ctx, http.StatusServiceUnavailable, "stopping")
 	case path == readyPath:
 		if err := s.s.stepsAnswer(ctx); err != nil {
-			say(ctx, http.StatusServiceUnavailable, err.Error())
+			respond(ctx, http.StatusServiceUnavailable, err.Error())
 			return
 		}
-		say(ctx, http.StatusOK, "ok")
+		respond(ctx, http.StatusOK, "ok")
 	case path == metricsPath:
-		say(ctx, http.StatusOK, s.s.metrics())
+		respond(ctx, http.StatusOK, s.s.metrics())
 	default:
-		say(ctx, http.StatusNotFound, "want POST for a chain, or GET of "+wire.HandshakePath+", "+healthPath+", "+
+		respond(ctx, http.StatusNotFound, "want POST for a chain, or GET of "+wire.HandshakePath+", "+healthPath+", "+
 			readyPath+" or "+metricsPath)
 	}
 }
 
-func say(ctx *fasthttp.RequestCtx, status int, text string) {
+func respond(ctx *fasthttp.RequestCtx, status int, text string) {
 	ctx.SetStatusCode(status)
 	ctx.SetContentType("text/plain; charset=utf-8")
 	ctx.Response.Header.Set("X-Content-Type-Options", "nosniff")
@@ -216,13 +214,13 @@ func say(ctx *fasthttp.RequestCtx, status int, text string) {
 }
 
 func (s *Server) shakeHands(ctx *fasthttp.RequestCtx) {
-	if !s.s.trusting.Load() { // nobody could have anything run here
-		say(ctx, http.StatusServiceUnavailable, "no key is trusted yet")
+	if !s.s.trusting.Load() { // without a trusted key, every slip would be refused
+		respond(ctx, http.StatusServiceUnavailable, "no key is trusted yet")
 		return
 	}
 	body, err := json.Marshal(s.s.handshake())
 	if err != nil {
-		say(ctx, http.StatusInternalServerError, err.Error())
+		respond(ctx, http.StatusInternalServerError, err.Error())
 		return
 	}
 	ctx.SetContentType("application/json")

@@ -17,27 +17,26 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// defaultTimeout limits an attempt where the slip does not.
+// defaultTimeout is the attempt timeout for steps that have none in the slip.
 const defaultTimeout = 10 * time.Minute
 
-// stepDialTimeout limits the check whether a step takes connections.
+// stepDialTimeout is the timeout for checking whether a step accepts connections.
 const stepDialTimeout = 250 * time.Millisecond
 
-// Sidecar runs chains in its pod. Make it with New; Server serves it. Its methods
-// may be called from any goroutine.
+// Sidecar runs chains in its pod. Create it with New, and serve it with a Server. It is safe for concurrent use.
 type Sidecar struct {
 	Config
 	client   *egress.Client
 	verifier *wire.Verifier[*slip]
 	spool    *spool
 	memory   *budget.Budget
-	steps    []*step // as in Config.Allow
+	steps    []*step // in the order of Config.Allow
 	byName   map[string]*step
 	dialer   net.Dialer
 	chains   atomic.Int64
-	next     atomic.Uint64 // numbers chains
+	next     atomic.Uint64 // counter for chain ids
 	draining atomic.Bool
-	trusting atomic.Bool // there is a key that slips may be signed with
+	trusting atomic.Bool // whether at least one key is trusted
 	counts   counts
 }
 
@@ -45,7 +44,7 @@ type Sidecar struct {
 type slip struct {
 	*wire.Slip
 	calls     []call
-	reference bool // of some call
+	reference bool // whether any step takes payloads by reference
 }
 
 // call is a step of a slip.
@@ -57,7 +56,7 @@ type call struct {
 	timeout time.Duration
 }
 
-// New makes a Sidecar that trusts nobody yet. Close frees it.
+// New returns a Sidecar that accepts no slips until Trust is called. The caller must Close it.
 func New(c Config) (*Sidecar, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -86,7 +85,7 @@ func New(c Config) (*Sidecar, error) {
 	return s, nil
 }
 
-// Close frees the Sidecar's resources. No request may be under way.
+// Close frees the Sidecar's resources. No request may be in flight.
 func (s *Sidecar) Close() {
 	s.client.Close()
 	s.spool.close()
@@ -101,16 +100,16 @@ func (s *Sidecar) Trust(keys []ed25519.PublicKey) error {
 	return nil
 }
 
-// Drain refuses new chains. Running chains give their event back before their next step.
+// Drain refuses new chains. Running chains stop before their next step, and return their event to the dispatcher.
 func (s *Sidecar) Drain() { s.draining.Store(true) }
 
-// Chains returns how many chains are under way.
+// Chains returns the number of chains in flight.
 func (s *Sidecar) Chains() int { return int(s.chains.Load()) }
 
 // errPort refuses a slip with a port that is not in Config.Allow.
 var errPort = errors.New("a port that is not allowed here")
 
-// prepare makes a slip ready. It is called once for each slip with a valid signature.
+// prepare resolves a slip's steps to local targets. It is called once for each slip with a valid signature.
 func (s *Sidecar) prepare(w *wire.Slip) (*slip, error) {
 	p := &slip{Slip: w, calls: make([]call, len(w.Steps))}
 	for i := range w.Steps {

@@ -18,21 +18,20 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Names in the claims folder that are ours. Everything else there is the steps'.
+// File names that the sidecar reserves in the claims folder. All other files there belong to the steps.
 const (
 	spoolPrefix = "sidestep-spool-"
 	lockName    = "sidestep-lock"
 )
 
-// spool keeps the data of events that does not fit into memory, as files that
-// belong to a chain each. It is the event.PayloadStore of the calls to steps. Its
-// methods may be called from any goroutine.
+// spool stores event data that does not fit in memory as files, each owned by one chain. It is the event.PayloadStore for calls
+// to steps, and is safe for concurrent use.
 type spool struct {
-	inline int
-	most   int64 // bytes of one event
-	limit  int64 // bytes of all
+	inline   int
+	maxBytes int64 // maximum size of one event
+	limit    int64 // maximum total size of all files
 
-	root *os.Root // nil: there is no folder
+	root *os.Root // nil if no claims folder is configured
 	dir  string
 	lock *os.File
 	name string // the name prefix of this process's files
@@ -40,17 +39,17 @@ type spool struct {
 	used atomic.Int64
 
 	mu    sync.Mutex
-	files map[string][]*file // by owner
+	files map[string][]*file // keyed by chain.owner
 }
 
 var _ event.PayloadStore = (*spool)(nil)
 
-// errNoSpool: there is no folder. It is the pod's affair and not the step's.
+// errNoSpool means that no claims folder is configured. It wraps ErrPayloadFull, so that the step is not blamed.
 var errNoSpool = fmt.Errorf("%w: there is no folder for claims", event.ErrPayloadFull)
 
 // openSpool opens the folder, and deletes the leftovers of a dead process.
 func openSpool(c *Config) (*spool, error) {
-	s := &spool{inline: c.Inline, most: c.MaxEventBytes, limit: c.ClaimBytes, files: make(map[string][]*file)}
+	s := &spool{inline: c.Inline, maxBytes: c.MaxEventBytes, limit: c.ClaimBytes, files: make(map[string][]*file)}
 	if c.Claims == "" {
 		return s, nil
 	}
@@ -85,8 +84,7 @@ func (s *spool) begin() (err error) {
 	return nil
 }
 
-// sweep deletes files of our naming: there is no other process that they could belong to. Only
-// regular files are deleted.
+// sweep deletes the regular files named with spoolPrefix. This process holds the lock, so they must be leftovers.
 func (s *spool) sweep() error {
 	dir, err := s.root.Open(".")
 	if err != nil {
@@ -111,7 +109,7 @@ func (s *spool) sweep() error {
 	}
 }
 
-// close frees the folder. No chain may be under way.
+// close releases the folder. No chain may be in flight.
 func (s *spool) close() {
 	if s.root != nil {
 		s.lock.Close()
@@ -123,33 +121,33 @@ func (s *spool) close() {
 func (s *spool) Threshold() int { return s.inline }
 
 // Limit implements event.PayloadStore.
-func (s *spool) Limit() int64 { return s.most }
+func (s *spool) Limit() int64 { return s.maxBytes }
 
-// copyBuffer is large enough for a read from loopback to be worth its while.
+// copyBuffer is the size of a copy buffer, large enough to make reads from loopback efficient.
 const copyBuffer = 256 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copyBuffer]byte) }}
 
-// unwanted is in the place of the owner of answers that nobody wants: they are not kept.
+// unwanted is a placeholder owner for answers that will be discarded. Store refuses to store them.
 const unwanted = "-"
 
-// Store implements event.PayloadStore. in.Owner is the chain: the file is there until release. Data
-// above the Limit fails with ErrPayloadFull too: the event is not to blame if this pod has no room.
+// Store implements event.PayloadStore. The file exists until release is called for in.Owner, the chain. Data larger than Limit
+// also fails with ErrPayloadFull, because the pod's lack of space is not the event's fault.
 func (s *spool) Store(_ context.Context, in event.Incoming) (event.Payload, error) {
 	switch {
 	case in.Owner == unwanted:
 		return nil, event.ErrPayloadTooLarge
 	case s.root == nil:
 		return nil, errNoSpool
-	case in.Length > s.most:
-		return nil, fmt.Errorf("%w: an event of %d bytes, at most %d are taken", event.ErrPayloadFull, in.Length, s.most)
+	case in.Length > s.maxBytes:
+		return nil, fmt.Errorf("%w: an event of %d bytes, at most %d are taken", event.ErrPayloadFull, in.Length, s.maxBytes)
 	}
 	f, w, err := s.create(in.Owner)
 	if err != nil {
 		return nil, full(err)
 	}
-	room := &room{spool: s, f: f, w: w, left: s.most}
-	err = room.fill(in)
+	writer := &spoolWriter{spool: s, f: f, w: w, left: s.maxBytes}
+	err = writer.fill(in)
 	if closed := w.Close(); err == nil && closed != nil {
 		err = full(closed)
 	}
@@ -165,7 +163,7 @@ func (s *spool) Store(_ context.Context, in event.Incoming) (event.Payload, erro
 
 func (s *spool) create(owner string) (*file, *os.File, error) {
 	f := &file{spool: s, name: fmt.Sprintf("%s%d", s.name, s.next.Add(1))}
-	// The steps may run as another user.
+	// The file is world-readable, because the steps may run as another user.
 	w, err := s.root.OpenFile(f.name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, nil, err
@@ -219,11 +217,11 @@ func (s *spool) remove(owner string, f *file) {
 }
 
 func (s *spool) delete(f *file) {
-	_ = s.root.Remove(f.name) // a step may have done so
+	_ = s.root.Remove(f.name) // a step may have deleted the file already
 	s.used.Add(-f.reserved)
 }
 
-// reserve takes n bytes of the folder.
+// reserve charges n more bytes for f to the folder's size limit.
 func (s *spool) reserve(f *file, n int64) error {
 	if s.used.Add(n) > s.limit {
 		s.used.Add(-n)
@@ -233,15 +231,15 @@ func (s *spool) reserve(f *file, n int64) error {
 	return nil
 }
 
-// room is a file that is being written.
-type room struct {
+// spoolWriter writes a spool file, and enforces the size limits.
+type spoolWriter struct {
 	spool *spool
 	f     *file
 	w     *os.File
-	left  int64 // bytes that an event may still have
+	left  int64 // bytes left until the event reaches its size limit
 }
 
-func (r *room) fill(in event.Incoming) error {
+func (r *spoolWriter) fill(in event.Incoming) error {
 	// Reserve the announced length before anything is written.
 	if in.Length > 0 {
 		if err := r.spool.reserve(r.f, in.Length); err != nil {
@@ -262,10 +260,10 @@ func (r *room) fill(in event.Incoming) error {
 	return err
 }
 
-func (r *room) Write(p []byte) (int, error) {
+func (r *spoolWriter) Write(p []byte) (int, error) {
 	n := int64(len(p))
 	if n > r.left {
-		return 0, fmt.Errorf("%w: an event of more than %d bytes", event.ErrPayloadFull, r.spool.most)
+		return 0, fmt.Errorf("%w: an event of more than %d bytes", event.ErrPayloadFull, r.spool.maxBytes)
 	}
 	if over := r.f.size + n - r.f.reserved; over > 0 {
 		if err := r.spool.reserve(r.f, over); err != nil {
@@ -280,7 +278,7 @@ func (r *room) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// full marks an error as one of the folder, and not of the step.
+// full wraps err in ErrPayloadFull, so that the claims folder is blamed instead of the step.
 func full(err error) error { return fmt.Errorf("%w: %w", event.ErrPayloadFull, err) }
 
 // file is a payload in the folder.
@@ -298,17 +296,16 @@ func (f *file) Open(context.Context) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", event.ErrPayloadGone, err)
 	}
-	return &whole{file: r, left: f.size}, nil
+	return &sizedReader{file: r, left: f.size}, nil
 }
 
-// whole yields the bytes that a file had when it was taken in, no more and no
-// fewer: a step may write to it still.
-type whole struct {
+// sizedReader reads exactly the size that a file had when the spool took it over, because a step may still modify the file.
+type sizedReader struct {
 	file *os.File
 	left int64
 }
 
-func (w *whole) Read(p []byte) (int, error) {
+func (w *sizedReader) Read(p []byte) (int, error) {
 	if w.left == 0 {
 		return 0, io.EOF
 	}
@@ -325,4 +322,4 @@ func (w *whole) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (w *whole) Close() error { return w.file.Close() }
+func (w *sizedReader) Close() error { return w.file.Close() }

@@ -12,29 +12,29 @@ import (
 // step is a port that may be called. It takes a limited number of calls at a time; further calls
 // wait, first come first served.
 type step struct {
-	name    string // the step's name in reports
-	address string
-	places  chan struct{} // one for each call under way
-	waiting atomic.Int64
-	service atomic.Uint64 // float64: seconds that a call takes, on average
-	away    atomic.Int64  // Unix ns until which the step counts as away; 0: it is there
+	name      string // the step's name in reports
+	address   string
+	slots     chan struct{} // semaphore: one element per call in flight
+	waiting   atomic.Int64
+	service   atomic.Uint64 // float64 bits: average duration of a call, in seconds
+	downUntil atomic.Int64  // Unix ns until which the step counts as down; 0 if it is up
 }
 
-func newStep(p Port, name string, most int) *step {
-	return &step{name: name, address: p.Address(), places: make(chan struct{}, most)}
+func newStep(p Port, name string, maxInFlight int) *step {
+	return &step{name: name, address: p.Address(), slots: make(chan struct{}, maxInFlight)}
 }
 
-// try takes a place if there is one and nobody waits for it.
+// try takes a slot without blocking, and reports whether it got one.
 func (s *step) try() bool {
 	select {
-	case s.places <- struct{}{}:
+	case s.slots <- struct{}{}:
 		return true
 	default:
 		return false
 	}
 }
 
-// wait takes a place within d; false: there was none, or ctx has ended.
+// wait waits up to d for a slot and takes it. It returns false on timeout, or if ctx ends.
 func (s *step) wait(ctx context.Context, d time.Duration) bool {
 	if s.try() {
 		return true
@@ -47,7 +47,7 @@ func (s *step) wait(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
-	case s.places <- struct{}{}:
+	case s.slots <- struct{}{}:
 		return true
 	case <-t.C:
 	case <-ctx.Done():
@@ -55,31 +55,30 @@ func (s *step) wait(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// awayFor is how long a step is not called after it took no connection. The next caller then
-// checks it again.
-const awayFor = 250 * time.Millisecond
+// downFor is how long a step is skipped after a failed dial. The next caller then probes it again.
+const downFor = 250 * time.Millisecond
 
-// gone is called when the step took no connection.
-func (s *step) gone() { s.away.Store(time.Now().Add(awayFor).UnixNano()) }
+// markDown records that the step did not accept a connection.
+func (s *step) markDown() { s.downUntil.Store(time.Now().Add(downFor).UnixNano()) }
 
-// isAway reports whether the step takes no connections, as far as is known.
-func (s *step) isAway(ctx context.Context, d *net.Dialer) bool {
-	until := s.away.Load()
+// isDown reports whether the step is known to refuse connections. It probes the step again once downFor has passed.
+func (s *step) isDown(ctx context.Context, d *net.Dialer) bool {
+	until := s.downUntil.Load()
 	if until == 0 {
 		return false
 	}
 	now := time.Now()
-	if now.UnixNano() < until || !s.away.CompareAndSwap(until, now.Add(awayFor).UnixNano()) {
-		return true // or another caller is checking it
+	if now.UnixNano() < until || !s.downUntil.CompareAndSwap(until, now.Add(downFor).UnixNano()) {
+		return true // too early to probe, or another caller is probing
 	}
 	if !s.listens(ctx, d) {
 		return true
 	}
-	s.away.Store(0)
+	s.downUntil.Store(0)
 	return false
 }
 
-func (s *step) errAway() error { return fmt.Errorf("the step at port %s takes no connections", s.name) }
+func (s *step) errDown() error { return fmt.Errorf("the step at port %s takes no connections", s.name) }
 
 // listens reports whether the step takes connections.
 func (s *step) listens(ctx context.Context, d *net.Dialer) bool {
@@ -91,8 +90,8 @@ func (s *step) listens(ctx context.Context, d *net.Dialer) bool {
 	return true
 }
 
-// leave gives a place back.
-func (s *step) leave() { <-s.places }
+// leave releases a slot.
+func (s *step) leave() { <-s.slots }
 
 // weight is a new call's weight in the average.
 const weight = 1. / 16

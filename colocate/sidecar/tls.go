@@ -43,7 +43,7 @@ func MakeCertificate(ip netip.Addr) (key, certificate []byte, err error) {
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), nil
 }
 
-// serverTLS returns nil without a certificate.
+// serverTLS returns the server's TLS configuration, or nil if there is no certificate.
 func serverTLS(c *tls.Certificate) *tls.Config {
 	if c == nil {
 		return nil
@@ -51,17 +51,17 @@ func serverTLS(c *tls.Certificate) *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{*c}, MinVersion: tls.VersionTLS13, NextProtos: []string{"http/1.1"}}
 }
 
-// optionalTLS is a connection that has TLS if the client begins with it. One port serves both, as the kubelet's
-// probes, Prometheus and older dispatchers speak plain HTTP there.
+// optionalTLS is a connection that uses TLS only if the client starts a TLS handshake. The port must also serve plain HTTP, for
+// the kubelet's probes, Prometheus and older dispatchers.
 type optionalTLS struct {
 	net.Conn
 	config *tls.Config
 	// The first Read sets these; a server reads before it does anything else.
 	in        io.Reader
-	encrypted *tls.Conn // nil: plain
+	encrypted *tls.Conn // nil for a plaintext connection
 }
 
-// tlsHandshake is the first byte of a TLS connection, and begins no HTTP request.
+// tlsHandshake is the first byte of a TLS connection. No HTTP request starts with it.
 const tlsHandshake = 0x16
 
 // Read implements net.Conn.
@@ -88,7 +88,7 @@ func (c *optionalTLS) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// CloseWrite lets conn.Close linger.
+// CloseWrite half-closes the underlying connection, which conn.Close needs for a lingering close.
 func (c *optionalTLS) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -110,7 +110,7 @@ func stepTLS(string) (*tls.Config, error) {
 	return &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}, nil
 }
 
-// urlWithTLS has the step's host name, by which its server may choose a certificate, and the port in the pod.
+// urlWithTLS builds an https URL from a step's host name and its port in the pod. The host name lets the step choose a certificate.
 func urlWithTLS(host string, port uint16, path string) string {
 	name, _, err := net.SplitHostPort(host)
 	if err != nil {

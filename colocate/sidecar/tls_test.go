@@ -33,13 +33,13 @@ func newPodWithTLS(t *testing.T, steps ...*stepServer) *pod {
 	return p
 }
 
-// The kubelet's probes, and dispatchers of an older release, know no certificate.
+// The kubelet's probes and older dispatchers use plain HTTP.
 func TestOnePortServesWithAndWithoutTLS(t *testing.T) {
 	t.Parallel()
 	p := newPodWithTLS(t, newStepServer(t, nil))
 	for _, url := range []string{p.url, strings.Replace(p.url, "https:", "http:", 1)} {
 		p.url = url
-		for range 2 { // the second one on a kept connection
+		for range 2 { // the second request reuses the connection
 			if a := p.post("x", noLimits); a.Kind != wire.Completed {
 				t.Errorf("%s: %+v", url, a)
 			}
@@ -47,7 +47,7 @@ func TestOnePortServesWithAndWithoutTLS(t *testing.T) {
 	}
 }
 
-// With TLS the end of a connection is hidden behind an alert.
+// With TLS, the sidecar sees a closing alert before it sees EOF.
 func TestARequestWithTLSThatIsCancelledCancelsItsStep(t *testing.T) {
 	t.Parallel()
 	g := newGate(t)

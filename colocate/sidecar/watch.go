@@ -6,23 +6,21 @@ import (
 	"time"
 )
 
-// How the watch works.
 const (
-	// watchEvery is how often connections are checked whose chain has run for at least as long. So
-	// a chain may run on for up to twice that after its client has gone.
-	watchEvery = 25 * time.Millisecond
+	// watchInterval is how often connections are checked. Chains younger than one interval are skipped, so a chain may continue
+	// for up to two intervals after its client has disconnected.
+	watchInterval = 25 * time.Millisecond
 	// sleepAfter is how many checks without a running chain put the watch to sleep.
 	sleepAfter = 40
-	// idleAfter is how long nothing must run for the process to be idle.
+	// idleAfter is how long the watch must sleep before it calls Config.Idle.
 	idleAfter = 5 * time.Second
 )
 
-// watch notices clients that close their connection while a chain runs. One goroutine does so for
-// all connections of a server, and sleeps while there are none. A chain that is shorter than
-// watchEvery costs nothing.
+// watch detects clients that disconnect while their chain runs. One goroutine polls all connections of a server, and sleeps while
+// no chain runs. Chains shorter than watchInterval cost nothing.
 type watch struct {
-	tellAfter time.Duration
-	idle      func()
+	heartbeatInterval time.Duration
+	idle              func()
 
 	asleep atomic.Bool
 	alarm  chan struct{}
@@ -31,11 +29,11 @@ type watch struct {
 	conns map[*conn]struct{}
 }
 
-func newWatch(tellAfter time.Duration, idle func()) *watch {
+func newWatch(heartbeatInterval time.Duration, idle func()) *watch {
 	if idle == nil {
 		idle = func() {}
 	}
-	w := &watch{tellAfter: tellAfter, idle: idle, alarm: make(chan struct{}, 1), conns: make(map[*conn]struct{})}
+	w := &watch{heartbeatInterval: heartbeatInterval, idle: idle, alarm: make(chan struct{}, 1), conns: make(map[*conn]struct{})}
 	w.asleep.Store(true)
 	return w
 }
@@ -70,7 +68,7 @@ func (w *watch) run(stop <-chan struct{}) {
 		case <-idle.C:
 			w.idle()
 		case <-w.alarm:
-			if !w.lookUntilQuiet(stop) {
+			if !w.pollUntilQuiet(stop) {
 				return
 			}
 			idle.Reset(idleAfter)
@@ -78,9 +76,9 @@ func (w *watch) run(stop <-chan struct{}) {
 	}
 }
 
-// lookUntilQuiet returns when no chain runs any more, or false if the watch was stopped.
-func (w *watch) lookUntilQuiet(stop <-chan struct{}) bool {
-	tick := time.NewTicker(watchEvery)
+// pollUntilQuiet polls the connections until no chain has run for a while. It returns false if stop is closed first.
+func (w *watch) pollUntilQuiet(stop <-chan struct{}) bool {
+	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for quiet := 0; quiet < sleepAfter; {
 		select {
@@ -88,14 +86,14 @@ func (w *watch) lookUntilQuiet(stop <-chan struct{}) bool {
 			return false
 		case now := <-tick.C:
 			quiet++
-			if w.look(now) {
+			if w.poll(now) {
 				quiet = 0
 			}
 		}
 		if quiet == sleepAfter {
 			w.asleep.Store(true)
-			// A chain that began just before found the watch awake.
-			if w.look(time.Now()) && w.asleep.CompareAndSwap(true, false) {
+			// Poll once more: a chain that has just started saw the watch awake, and sent no wake-up.
+			if w.poll(time.Now()) && w.asleep.CompareAndSwap(true, false) {
 				quiet = 0
 			}
 		}
@@ -103,8 +101,8 @@ func (w *watch) lookUntilQuiet(stop <-chan struct{}) bool {
 	return true
 }
 
-// look checks all connections, and reports whether any chain runs.
-func (w *watch) look(now time.Time) (busy bool) {
+// poll checks all connections, and reports whether any chain is running.
+func (w *watch) poll(now time.Time) (busy bool) {
 	w.mu.Lock()
 	conns := make([]*conn, 0, len(w.conns))
 	for c := range w.conns {
@@ -112,7 +110,7 @@ func (w *watch) look(now time.Time) (busy bool) {
 	}
 	w.mu.Unlock()
 	for _, c := range conns {
-		if c.look(now, w.tellAfter) {
+		if c.poll(now, w.heartbeatInterval) {
 			busy = true
 		}
 	}

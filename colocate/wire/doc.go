@@ -22,16 +22,14 @@
 // An answer without an Outcome does not come from a sidecar, regardless of its status: the pod was
 // not reached. An answer that is cut short comes from a sidecar that died.
 //
-// Events travel as CloudEvents in binary mode (structured mode where they
-// must, see event.StructuredOnly). Where an Outcome says Entering, the body
-// begins with that many bytes of another event: see [AppendEvent].
+// Events are sent as CloudEvents in binary mode, or in structured mode if required (see event.StructuredOnly). If
+// Outcome.Entering is not zero, the body begins with that many bytes of a second event: see [AppendEvent].
 //
 // # Versions
 //
-// Each header begins with the protocol's version. A sidecar answers in the version of
-// the slip; dispatchers speak Version and the one before, and learn from the
-// Handshake which to use. Fields of an Outcome and of Limits that are not known are
-// passed over; in a Slip they make it invalid, since they may restrict.
+// Each header begins with the protocol version. A sidecar answers in the slip's version. Dispatchers support Version and the
+// previous one, and learn from the Handshake which to use. Unknown fields in an Outcome or in Limits are ignored. Unknown fields
+// in a Slip make it invalid, because they might be restrictions.
 //
-// The package has no goroutines. A Signer and a Verifier may be used from any.
+// The package starts no goroutines. Signer and Verifier are safe for concurrent use.
 package wire

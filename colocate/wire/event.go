@@ -11,13 +11,12 @@ import (
 // ErrEvent is wrapped by the errors of ParseEvent.
 var ErrEvent = errors.New("invalid event in a message")
 
-// maxFields bounds the headers of an event in a message: attributes, transport
-// headers and the required ones.
+// maxFields limits the number of headers in an encoded event: attributes, transport headers and required headers.
 const maxFields = 2*event.MaxAttributes + 8
 
-// AppendEvent appends e, whose data must be in memory, in the form that precedes another event's data in
-// a body: the number of its headers, each as name and value with their lengths before them, and then its
-// data, to the end. Numbers are uvarints. The headers follow the CloudEvents HTTP binding.
+// AppendEvent encodes e so that it can precede another event's data in a body. e's data must be in memory. The encoding is the
+// number of headers, each header's length-prefixed name and value, and then the data. Numbers are uvarints. The headers follow
+// the CloudEvents HTTP binding.
 func AppendEvent(dst []byte, e *event.Event) []byte {
 	n := 0
 	data := Message(func(string, string) { n++ }, e)
@@ -29,9 +28,8 @@ func AppendEvent(dst []byte, e *event.Event) []byte {
 	return append(dst, data...)
 }
 
-// Message adds the headers of e in an answer, and returns its body as far as that
-// is in memory. Where event.StructuredOnly, that is the whole event if its data
-// is in memory, and else event.StructuredStream is the body.
+// Message calls add for each HTTP header of e, and returns the body if it is in memory. If event.StructuredOnly(e), the body is
+// the entire event; use event.StructuredStream instead when its data is not in memory.
 func Message(add func(name, value string), e *event.Event) []byte {
 	return event.AppendMessage(add, e, event.StructuredOnly(e))
 }

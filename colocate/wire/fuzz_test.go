@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What is read as a slip is written as one that is read the same.
+// Any slip that parses must survive a round trip unchanged.
 func FuzzSlip(f *testing.F) {
 	for _, s := range []*Slip{aSlip(), aChoice(), {Pod: "p", Discard: true, Steps: []Step{{UID: "u", Port: 1, Path: "/"}}}} {
 		s.Expires = epoch
@@ -29,7 +29,7 @@ func FuzzSlip(f *testing.F) {
 	})
 }
 
-// No value makes Verify accept what was not signed.
+// Verify accepts no header that was not signed.
 func FuzzVerify(f *testing.F) {
 	now := epoch
 	good := sign(f, signerAt(now, "key"), aSlip())

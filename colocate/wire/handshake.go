@@ -8,35 +8,32 @@ import (
 
 // Handshake is a sidecar's description of itself, as JSON.
 type Handshake struct {
-	// Pod is the id that slips must be bound to. Where a sidecar was not told its pod's UID it is new
-	// with each process.
+	// Pod is the id that slips must be bound to. It is the pod's UID if the sidecar knows it, and otherwise new in each process.
 	Pod string `json:"pod"`
-	// Namespace is the pod's; "": the sidecar does not know, and takes any.
+	// Namespace is the pod's namespace. If empty, the sidecar does not know it, and accepts slips for any namespace.
 	Namespace string `json:"namespace,omitempty"`
-	// Versions of the protocol, from MinVersion to Version.
+	// MinVersion and Version are the oldest and newest protocol versions that the sidecar supports.
 	MinVersion int `json:"minVersion"`
 	Version    int `json:"version"`
-	// Ports that it may call.
+	// Ports lists the ports that the sidecar may call.
 	Ports []uint16 `json:"ports"`
-	// Claims: it has a folder for payloads that do not fit into memory, and
-	// steps may take and give them by reference.
+	// Claims is true if the sidecar has a folder for large payloads, which steps may then receive and return by reference.
 	Claims bool `json:"claims"`
-	// Chooses: it knows Slip.Choose.
+	// Chooses is true if the sidecar supports Slip.Choose.
 	Chooses bool `json:"chooses,omitempty"`
-	// Carries: it knows Limits.Carry.
+	// Carries is true if the sidecar supports Limits.Carry.
 	Carries bool `json:"carries,omitempty"`
-	// Inline is the most bytes of an event's data that it keeps in memory.
-	// Without Claims larger ones should not be sent to it.
+	// Inline is the largest event data, in bytes, that the sidecar keeps in memory. Do not send more unless Claims is true.
 	Inline int `json:"inline"`
-	// MaxEventBytes is the most bytes of data that it takes.
+	// MaxEventBytes is the largest event data, in bytes, that the sidecar accepts.
 	MaxEventBytes int64 `json:"maxEventBytes"`
 }
 
 // ErrHandshake is wrapped by the errors of ParseHandshake.
 var ErrHandshake = errors.New("handshake failed")
 
-// ParseHandshake reads the body of a handshake's 200, at most MaxHandshakeBytes of
-// it. An error, ErrVersion among them, means that the sidecar cannot be used.
+// ParseHandshake parses the body of a handshake response, which may have up to MaxHandshakeBytes. Any error, including
+// ErrVersion, means that the sidecar cannot be used.
 func ParseHandshake(body []byte) (*Handshake, error) {
 	if len(body) > MaxHandshakeBytes {
 		return nil, fmt.Errorf("%w: more than %d bytes", ErrHandshake, MaxHandshakeBytes)

@@ -19,12 +19,11 @@ const (
 	SlipHeader    = "sidestep-slip"
 	LimitsHeader  = "sidestep-limits"
 	OutcomeHeader = "sidestep-outcome"
-	// ClaimHeader tells a step that the event's dataref is ours, and the size:
-	// "size=1048576".
+	// ClaimHeader tells a step that Sidestep set the event's dataref, and gives the payload's size: "size=1048576".
 	ClaimHeader = "sidestep-claim"
 )
 
-// Paths at a sidecar. A chain may be posted to any other path as well.
+// Paths that a sidecar serves. A chain may also be posted to any other path.
 const (
 	ChainPath     = "/"
 	HandshakePath = "/.sidestep/handshake"
@@ -32,12 +31,12 @@ const (
 
 // Limits on parsed input.
 const (
-	// MaxSteps of one slip.
+	// MaxSteps is the maximum number of steps in a slip.
 	MaxSteps = 64
 	// MaxSlipBytes bounds the slip header's value. Together with an event's attributes it must fit
 	// into an HTTP server's header limit.
 	MaxSlipBytes = 24 << 10
-	// MaxLimitsBytes bounds the limits header's value, beside MaxCarryBytes for the names in Limits.Carry.
+	// MaxLimitsBytes bounds the limits header's value. Limits.Carry may add up to MaxCarryBytes more.
 	MaxLimitsBytes = 256
 	MaxCarryBytes  = 768
 	// MaxOutcomeBytes bounds the outcome header's value.
@@ -50,8 +49,7 @@ const (
 	MaxTimeout = 7 * 24 * time.Hour
 )
 
-// ErrVersion: the other side speaks a version of the protocol that this one does
-// not. It is wrapped.
+// ErrVersion means that the peer uses an unsupported protocol version. It is returned wrapped.
 var ErrVersion = errors.New("protocol version")
 
 // cutVersion takes the version from the front of a header's value.
@@ -67,8 +65,8 @@ func cutVersion(value, sep string) (rest string, version int, err error) {
 	return rest, version, nil
 }
 
-// number reads a decimal number of digits alone, up to most.
-func number(s string, most int) (int, bool) {
+// number parses an unsigned decimal number that is at most maxValue.
+func number(s string, maxValue int) (int, bool) {
 	if s == "" || len(s) > 19 {
 		return 0, false
 	}
@@ -78,7 +76,7 @@ func number(s string, most int) (int, bool) {
 			return 0, false
 		}
 		d := int(s[i] - '0')
-		if n > (most-d)/10 {
+		if n > (maxValue-d)/10 {
 			return 0, false
 		}
 		n = n*10 + d

@@ -6,19 +6,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// KeysHeader has what a sidecar needs to give each step the Idempotency-Key that a dispatcher would give it:
+// KeysHeader lets a sidecar compute the same Idempotency-Key for each step as a dispatcher would:
 //
 //	sidestep-keys: <scope of the run>;<identity>.<exit>;<identity>.<exit>...
 //
-// The steps are in the order of the slip. It is a header of its own, as older sidecars refuse unknown fields in a slip. They
-// ignore this header, and their steps go without a key.
+// The steps are in slip order. The header is separate because older sidecars reject unknown fields in a slip. They ignore this
+// header, so their steps get no key.
 const KeysHeader = "sidestep-keys"
 
 // KeyStep is one step in a KeysHeader.
 type KeyStep struct {
-	// Identity names the step; "": it wants no key.
+	// Identity identifies the step. If empty, the step gets no key.
 	Identity string
-	// Exit narrows the scope of the step's answer; "": the answer has the same scope.
+	// Exit names the nested idempotency scope of the step's answer. If empty, the answer stays in the same scope.
 	Exit string
 }
 

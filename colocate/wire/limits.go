@@ -8,39 +8,34 @@ import (
 	"time"
 )
 
-// Limits are of one request. They are not signed: none makes a sidecar do more than
-// the slip and its own configuration allow.
+// Limits restricts one request. It is not signed, because it cannot make a sidecar do more than the slip and the sidecar's own
+// configuration allow.
 type Limits struct {
 	// Start is the index of the first step to run.
 	Start int
-	// Steps is how many steps to run; 0: all the rest.
+	// Steps is the number of steps to run; 0 means all remaining steps.
 	Steps int
-	// Room is the most bytes of a record that an event may become between two
-	// steps (event.RecordSize): beyond it the chain spills. 0: any number.
+	// Room is the maximum event.RecordSize of an event between two steps; 0 means no limit. A larger event stops the chain.
 	Room int
-	// SpillAfter is how long to wait for a place at a step that is not the
-	// first, to the microsecond; then the chain spills. NoLimit: for as long as
-	// the sidecar allows.
+	// SpillAfter is how long to wait for a slot at any step but the first, before returning the event to the dispatcher. It has
+	// microsecond precision. With NoLimit, only the sidecar's own limit applies.
 	SpillAfter time.Duration
-	// Wait is how long to wait for a place at the first step, to the microsecond, as
-	// far as the sidecar allows: for an event that a busy pod has given back, and
-	// which would wait nowhere else. 0: not at all, the answer is Busy.
+	// Wait is how long to wait for a slot at the first step, with microsecond precision and within the sidecar's own limit. It is
+	// set for an event that another busy pod has returned. If zero, the sidecar answers Busy instead of waiting.
 	Wait time.Duration
-	// Budget is how long the chain may have run when its next step begins, to
-	// the microsecond: the checkpoint. The time in which large data moves does not count.
-	// NoLimit: no checkpoint.
+	// Budget is the running time after which the chain stops before its next step, for a checkpoint. It has microsecond
+	// precision, and excludes time spent transferring large data. NoLimit disables checkpoints.
 	Budget time.Duration
-	// Traced means that the event's trace context belongs to the first step, and each later step gets
-	// event.Trace.Next of it. Otherwise each step gets the context that its event carries.
+	// Traced means that the first step gets the event's trace context, and each later step's context is derived with
+	// event.Trace.Next. Otherwise each step gets the context that its input event carries.
 	Traced bool
-	// Stepwise means that no step reads an answer while it comes. Older sidecars ignore it.
+	// Stepwise disables streaming an answer to the next step. Older sidecars ignore it.
 	Stepwise bool
-	// Carry names the attributes that each answer inherits from the event that its step got, with commas between
-	// them. Only for sidecars whose Handshake says Carries.
+	// Carry is a comma-separated list of attributes that each answer inherits from its step's input. It requires Handshake.Carries.
 	Carry string
 }
 
-// NoLimit is no limit.
+// NoLimit disables Limits.SpillAfter or Limits.Budget.
 const NoLimit time.Duration = -1
 
 // ErrLimits is wrapped by the errors of ParseLimits.
@@ -79,8 +74,7 @@ func (l *Limits) Append(dst []byte) []byte {
 	return dst
 }
 
-// ParseLimits reads the value of the limits header; "" has no limits. It does not
-// allocate.
+// ParseLimits parses the value of the limits header, without allocating. An empty value means no limits.
 func ParseLimits(value string) (Limits, error) {
 	l := Limits{SpillAfter: NoLimit, Budget: NoLimit}
 	if value == "" {

@@ -11,16 +11,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// Kind of an Outcome.
+// Kind classifies an Outcome.
 type Kind uint8
 
 // The kinds of outcomes.
 const (
-	// Completed: the last step has answered, or an earlier step answered without an event.
+	// Completed means that the last step answered, or an earlier step answered without an event.
 	Completed Kind = iota + 1
-	// Spilled: the chain stopped before a step, and the event entering that step comes back.
+	// Spilled means that the chain stopped before a step. That step's input returns to the dispatcher.
 	Spilled
-	// Busy: nothing was done, as there is no room. Always a 503.
+	// Busy means that the pod had no capacity and ran nothing. The status is always 503.
 	Busy
 )
 
@@ -28,29 +28,27 @@ var kinds = [...]string{Completed: "completed", Spilled: "spilled", Busy: "busy"
 
 func (k Kind) String() string { return name(kinds[:], int(k)) }
 
-// Reason of a spill.
+// Reason is why a chain stopped early.
 type Reason uint8
 
-// The reasons of spills.
+// The reasons for a Spilled outcome.
 const (
-	// Overload: no place at the step within Limits.SpillAfter. Or nobody is there to
-	// take a place: see Seen.Away.
+	// Overload means that the step had no free slot within Limits.SpillAfter, or that it is down (see Seen.Away).
 	Overload Reason = iota + 1
-	// Status: the step answered with a status that is no success, or with an invalid event.
+	// Status means that the step answered with an unsuccessful status, or with an invalid event.
 	Status
-	// Timeout: the step did not answer within its timeout.
+	// Timeout means that the step did not answer within its timeout.
 	Timeout
-	// Unreachable: the connection broke before the answer's end. Sidecars of before
-	// say so, too, if there was none: ask Outcome.Away.
+	// Unreachable means that the connection broke before the answer was complete. Older sidecars also report it when they cannot
+	// connect at all; Outcome.Away detects that case.
 	Unreachable
-	// Checkpoint: Limits.Budget is used up.
+	// Checkpoint means that Limits.Budget is used up.
 	Checkpoint
-	// TooLarge: the event entering Step is beyond Limits.Room, or the sidecar has
-	// no room for that event, for the step's answer, or for the second event that
-	// Slip.Entering asks for. The step may have run; it is not to blame. The next
-	// attempt at it should not go through a sidecar.
+	// TooLarge means that the step's input exceeds Limits.Room, or that the sidecar has no space for the input, for the answer,
+	// or for the extra event of Slip.Entering. The step may have run, but is not at fault. The next attempt should bypass the
+	// sidecar.
 	TooLarge
-	// NotMine: the slip is not for this pod, or not good. Nothing was done.
+	// NotMine means that the slip is invalid or is for another pod. No step was run.
 	NotMine
 )
 
@@ -75,33 +73,30 @@ func (r Reason) Attempted() bool { return r == Status || r == Timeout || r == Un
 // Outcome describes how a chain ended in a pod.
 type Outcome struct {
 	Kind Kind
-	// Event: the answer carries an event, the final one or the one entering
-	// Step. A Spilled without one means the event that the request had.
+	// Event is true if the answer carries an event: the final event, or the input of Step. If it is false in a Spilled outcome,
+	// the input of Step is the request's event.
 	Event bool
-	// Discarded: the last step that ran has answered with a body that is no event.
+	// Discarded is true if the last step that ran answered with a body that is not an event.
 	Discarded bool
-	// Entering is how many bytes of the body are the event that entered the
-	// last step, before the data of the final one; 0 for none.
+	// Entering is the length of the last step's encoded input, which precedes the final event's data in the body; 0 if absent.
 	Entering int
 
-	// Step is the index in the slip of the step that the event enters, if
-	// Spilled. With Slip.Choose it is how many have run.
+	// Step is the slip index of the step at which a Spilled chain stopped. With Slip.Choose it is the number of steps that ran.
 	Step   int
 	Reason Reason
 	Seen   Seen
 
-	// Ran are the steps that answered, from Limits.Start on.
+	// Ran has the timing of each step that answered, starting at Limits.Start.
 	Ran []Timing
-	// Moved is the part of the steps' time in which large data was on its way, to the microsecond.
+	// Moved is how much of the steps' time was spent transferring large data, with microsecond precision.
 	Moved time.Duration
-	// Order has the indexes in the slip of the steps that answered, and of the step that the event
-	// enters, if Spilled. It is set only for slips with Choose.
+	// Order lists the slip indexes of the steps that answered, followed by the next step if Spilled. It is set only with Slip.Choose.
 	Order []uint8
 }
 
-// Timing of a step, to the microsecond.
+// Timing is how long a step took, with microsecond precision.
 type Timing struct {
-	// Wait for a place, and then the call.
+	// Wait is the time spent waiting for a slot, and Took is the duration of the call.
 	Wait, Took time.Duration
 }
 
@@ -116,44 +111,41 @@ type Seen struct {
 	// Body is the beginning of a failing answer's body, at most MaxSeenBody
 	// bytes.
 	Body []byte
-	// Error is for people; at most MaxSeenError bytes, the rest is cut off.
+	// Error is a human-readable message, truncated to MaxSeenError bytes.
 	Error string
-	// Away: the step takes no connections, or the pod is being stopped. The step has
-	// seen nothing of the event, and to wait for it is of no use. The Reason is
-	// Overload, for which dispatchers that do not know this field go elsewhere as well.
+	// Away is true if the step accepts no connections or the pod is stopping. The step has not seen the event, and waiting is
+	// useless. The Reason is Overload, so that dispatchers that predate this field also try another pod.
 	Away bool
-	// Ended: the step has ended since it was called. It may have seen the event, or
-	// have ended before: then the call went to a connection that was kept. The Reason
-	// is Unreachable.
+	// Ended is true if the step was found to have exited after the call failed. It may have seen the event, or the call may have
+	// used a stale keep-alive connection. The Reason is Unreachable.
 	Ended bool
-	// Busy: see egress.Result.Busy.
+	// Busy is the attempt's egress.Result.Busy.
 	Busy bool
 }
 
-// Bounds of Seen, in bytes.
+// Size limits of Seen's fields, in bytes.
 const (
 	MaxSeenBody  = egress.MaxErrorBody
 	MaxSeenError = 512
 )
 
-// ErrTimeout is wrapped by Outcome.Result where the step's timeout has passed.
+// ErrTimeout is wrapped in the error from Outcome.Result if the step timed out.
 var ErrTimeout = errors.New("no answer within its timeout")
 
-// Older sidecars, which lack Seen.Away and Seen.Ended, put these texts after the URL in Seen.Error
-// if a step takes no connections: at once, or after a kept connection turned out to be closed.
+// Older sidecars lack Seen.Away and Seen.Ended, and put these texts after the URL in Seen.Error instead. oldAway means that the
+// first dial failed, and oldEnded that the redial after a closed keep-alive connection failed.
 const (
 	oldAway  = "cannot connect"
 	oldEnded = "kept connection was closed, then: cannot connect"
 )
 
-// Away reports whether the step was not called because it is not there: Seen.Away, or an older
-// sidecar's equivalent.
+// Away reports whether the step was not called because it is down, according to Seen.Away or an older sidecar's error text.
 func (o *Outcome) Away() bool { return o.Seen.Away || o.unreachable(oldAway) }
 
 // Ended reports Seen.Ended, or an older sidecar's equivalent.
 func (o *Outcome) Ended() bool { return o.Seen.Ended || o.unreachable(oldEnded) }
 
-// unreachable looks for "post to URL: TEXT"; a URL has no spaces.
+// unreachable reports whether Reason is Unreachable and Seen.Error begins "post to URL: " + text. A URL never contains ": ".
 func (o *Outcome) unreachable(text string) bool {
 	if o.Reason != Unreachable {
 		return false
@@ -162,8 +154,8 @@ func (o *Outcome) unreachable(text string) bool {
 	return strings.HasPrefix(rest, text)
 }
 
-// Result returns the attempt as egress.Client would have reported it, which decides about retries
-// and fills a dead letter. Attempts is left 0. It is of use only if Reason.Attempted.
+// Result converts the failed attempt to an egress.Result, from which the engine decides on retries and fills in a dead letter.
+// Attempts is left 0. The result is meaningful only if o.Reason.Attempted().
 func (o *Outcome) Result() egress.Result {
 	r := egress.Result{Status: o.Seen.Status, Body: o.Seen.Body, RetryAfter: o.Seen.RetryAfter, Busy: o.Seen.Busy}
 	cause := errors.New(o.Seen.Error)
@@ -275,12 +267,11 @@ func (t Timing) append(dst []byte) []byte {
 	return appendMicros(append(appendMicros(dst, t.Wait), '+'), t.Took)
 }
 
-// ErrOutcome is wrapped by the errors of ParseOutcome. A server that answers so is not a usable sidecar.
+// ErrOutcome is wrapped by the errors of ParseOutcome. A server that sends an invalid outcome is not a usable sidecar.
 var ErrOutcome = errors.New("invalid outcome")
 
-// ParseOutcome reads the value of the outcome header into o, whose Ran and Order it reuses. o does
-// not alias value afterwards. It does not allocate for a chain that completed, if these have room.
-// Where it fails o is not to be used.
+// ParseOutcome parses the value of the outcome header into o, which does not alias value afterwards. It reuses o.Ran and o.Order,
+// and does not allocate for a completed chain if they have enough capacity. After an error, o must not be used.
 func ParseOutcome(value string, o *Outcome) error {
 	*o = Outcome{Ran: o.Ran[:0], Order: o.Order[:0]}
 	if len(value) > MaxOutcomeBytes {
@@ -358,7 +349,7 @@ func (s *Seen) set(name, v string) (ok bool) {
 	case "no-room":
 		s.Busy, ok = true, true
 	default:
-		ok = true // of a later version
+		ok = true // ignore fields added by later versions
 	}
 	return ok
 }
@@ -387,7 +378,7 @@ func (o *Outcome) setRan(v string) bool {
 	return true
 }
 
-// setOrder reads which steps of a slip were chosen: each is named once.
+// setOrder parses the indexes of the chosen steps, and rejects duplicates.
 func (o *Outcome) setOrder(v string) bool {
 	if len(o.Order) > 0 {
 		return false

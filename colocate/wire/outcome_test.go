@@ -121,7 +121,7 @@ func TestWhatWasSeenIsCutToItsBounds(t *testing.T) {
 	}
 }
 
-// Whether an attempt is made again must not depend on where it was made.
+// The decision to retry must be the same whether the sidecar or the dispatcher made the attempt.
 func TestAnAttemptCountsAsIfItHadBeenMadeByTheDispatcher(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -195,7 +195,7 @@ func TestTheHotPathDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// The answers are those of sidecars that have no fields for it.
+// The answers come from older sidecars, which lack Seen.Away and Seen.Ended.
 func TestWhatASidecarOfBeforeSaysOfAStepThatIsAway(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

@@ -2,5 +2,5 @@
 
 package wire
 
-// raceEnabled: the race detector allocates on its own account.
+// raceEnabled lets tests skip allocation checks, because the race detector allocates too.
 const raceEnabled = true

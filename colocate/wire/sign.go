@@ -11,21 +11,21 @@ import (
 // Lifetime is how long a slip may be used after it was signed.
 const Lifetime = 5 * time.Minute
 
-// domain keeps a slip's signature from being valid for any other message.
+// domain is prefixed to a slip before signing, so that the signature is not valid for any other kind of message.
 const domain = "sidestep slip 1\x00"
 
 var encoding = base64.RawURLEncoding
 
-// Key names a slip to a Signer's cache.
+// Key identifies a slip in a Signer's cache.
 type Key struct {
 	// Pod is Slip.Pod.
 	Pod string
-	// Chain is the caller's name for all else that the slip depends on: the chain and the table that
-	// it is of. It must change whenever the slip would.
+	// Chain is a caller-chosen id for everything else that the slip depends on, such as the chain and its routing table. It must
+	// change whenever the slip would.
 	Chain string
 }
 
-// Signer signs slips, and caches them: a chain that runs again on the same pod costs a look-up.
+// Signer signs slips and caches them, so that running a chain again on the same pod costs only a lookup.
 type Signer struct {
 	key ed25519.PrivateKey
 	now func() time.Time
@@ -46,7 +46,7 @@ const maxSigned = 8 << 20
 // entryOverhead is roughly the memory that a cache entry needs besides its header.
 const entryOverhead = 256
 
-// NewSigner makes a Signer. There is nothing to close.
+// NewSigner returns a Signer, which does not need to be closed.
 func NewSigner(key ed25519.PrivateKey) *Signer {
 	return &Signer{key: key, now: time.Now, slips: make(map[Key]signed)}
 }
@@ -88,7 +88,7 @@ func (s *Signer) keep(k Key, e signed, now time.Time) {
 			}
 		}
 	}
-	for k, e := range s.slips { // whichever comes first
+	for k, e := range s.slips { // evict arbitrary entries until the new one fits
 		if s.bytes+size <= maxSigned {
 			break
 		}
@@ -103,10 +103,10 @@ func (s *Signer) drop(k Key, e signed) {
 	delete(s.slips, k)
 }
 
-// ErrLarge is an ErrSlip: the slip has more than MaxSlipBytes. The chain must be cut.
+// ErrLarge means that a slip exceeds MaxSlipBytes, so the chain must be shortened. It wraps ErrSlip.
 var ErrLarge = fmt.Errorf("%w: too large", ErrSlip)
 
-// Sign returns the value of the slip header, not cached. An error wraps ErrSlip.
+// Sign returns the value of the slip header, bypassing the cache. Errors wrap ErrSlip.
 func (s *Signer) Sign(slip *Slip) (string, error) {
 	if err := slip.validate(); err != nil {
 		return "", err
@@ -115,7 +115,7 @@ func (s *Signer) Sign(slip *Slip) (string, error) {
 	if c.Expires.IsZero() {
 		c.Expires = s.now().Add(Lifetime)
 	}
-	// version "." slip "." signature
+	// The header has the form <version>.<slip>.<signature>.
 	b := c.append(append(make([]byte, 0, 1024), domain...))
 	signature := ed25519.Sign(s.key, b)
 	body := b[len(domain):]

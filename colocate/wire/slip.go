@@ -10,56 +10,53 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// Slip is a chain for one pod: which of its steps to run, in order.
+// Slip is a routing slip: the list of steps that one pod is to run, in order.
 type Slip struct {
-	// Pod is the UID that the pod told in its Handshake; no other runs it.
+	// Pod is the id from the pod's Handshake. Other pods refuse the slip.
 	Pod string
-	// Namespace is the pod's.
+	// Namespace is the pod's namespace.
 	Namespace string
-	// Expires, to the second. The zero time: Lifetime after it is signed.
+	// Expires is the expiry time, in whole seconds. If zero, the slip expires Lifetime after it is signed.
 	Expires time.Time
-	// Entering: where a final event is answered, the event that entered the last step comes with it,
-	// as a dead letter sink wants that event if the reply fails. If it is too large, the chain spills
-	// before that step. An event that came with the request is not sent back.
+	// Entering asks for the last step's input to be returned with the final event, because a dead letter sink needs it if the
+	// reply fails. If the input is too large, the chain stops before that step. The request's own event is not returned.
 	Entering bool
-	// Discard: the last step's answer is not needed, and is not sent back.
+	// Discard means that the last step's answer is not needed, and is not sent back.
 	Discard bool
-	// Choose: the answers choose the steps after the first. The event goes to the step whose If it
-	// fulfils, to each once at most; where it fulfils none, the chain ends. Only for sidecars whose
-	// Handshake says Chooses.
+	// Choose routes each answer to the step whose If conditions it matches, instead of to the next step in the list. Each step
+	// runs at most once, and the chain ends when none matches. It requires Handshake.Chooses.
 	Choose bool
-	// Steps are 1 to MaxSteps, each UID once.
+	// Steps has between 1 and MaxSteps entries, with distinct UIDs.
 	Steps []Step
 }
 
-// Step is one call. The event goes there as egress.Client sends it, with
-// "Prefer: reply".
+// Step describes one call in a slip. The sidecar makes it with egress.Client, and sets "Prefer: reply".
 type Step struct {
 	// UID of the Subscription.
 	UID string
-	// Port of the pod's loopback address.
+	// Port is the step's port on the pod's loopback address.
 	Port uint16
 	// Path of the request, with the query if there is one; begins with "/".
 	Path string
-	// Host is sent as the Host header; "": the loopback address.
+	// Host is sent as the Host header. It defaults to the loopback address.
 	Host string
-	// Namespace is the Subscription's, for the Kn-Namespace header; "" for none.
+	// Namespace is the Subscription's namespace. If not empty, it is sent as the Kn-Namespace header.
 	Namespace string
-	// Authorization is that header's value, "" for none. It is a secret.
+	// Authorization, if not empty, is sent as the Authorization header. It is a secret.
 	Authorization string
-	// Timeout of the attempt; 0: the sidecar's default, 10 min.
+	// Timeout limits the attempt. If zero, the sidecar's default of 10 min applies.
 	Timeout time.Duration
-	// Reference: a payload that is not in memory is handed over as a file, and the answer may be a file, too.
+	// Reference means that the step gets a payload that is not in memory as a file, and may answer with a file.
 	Reference bool
-	// TLS: the step's address is https. Only for sidecars that are reached with TLS themselves.
+	// TLS is true if the step's address is https. It is only set for sidecars that are themselves reached over TLS.
 	TLS bool
 	// Format is the content mode in which the event is sent.
 	Format egress.Format
-	// If says which answers the step gets, where Slip.Choose is set.
+	// If lists the conditions that an answer must match to be routed to this step. It requires Slip.Choose.
 	If []plain.Condition
 }
 
-// Bounds of the parts of a slip, in bytes.
+// Size limits of a slip's fields, in bytes.
 const (
 	maxName          = 253
 	maxHost          = 261 // a DNS name and a port
@@ -67,10 +64,10 @@ const (
 	maxAuthorization = 16 << 10
 )
 
-// ErrSlip: a slip is malformed, or its parts are beyond their bounds.
+// ErrSlip means that a slip is malformed, or that a field exceeds its limit.
 var ErrSlip = errors.New("invalid slip")
 
-// Flags. An unknown one makes a slip invalid: it may restrict.
+// Flag bits of an encoded slip. An unknown flag makes the slip invalid, because it might be a restriction.
 const (
 	flagEntering = 1 << iota
 	flagDiscard
@@ -82,7 +79,7 @@ const (
 	flagTLS        = 4
 	stepFlags      = flagReference | flagStructured | flagTLS
 
-	flagNot = 1 << 6 // beside a condition's kind
+	flagNot = 1 << 6 // ORed into a condition's kind to negate the condition
 )
 
 func (s *Slip) validate() error {
@@ -142,8 +139,7 @@ func (s *Step) wrong() string {
 	return ""
 }
 
-// printable reports whether s is of ASCII without spaces: nothing that could end
-// a line of HTTP, or a word in it.
+// printable reports whether s has an allowed length and is printable ASCII without spaces, so that it cannot end an HTTP line or token.
 func printable(s string, least, most int) bool {
 	if len(s) < least || len(s) > most {
 		return false
@@ -156,7 +152,7 @@ func printable(s string, least, most int) bool {
 	return true
 }
 
-// text reports whether s is of ASCII, with spaces within.
+// text reports whether s has an allowed length and is printable ASCII without leading or trailing spaces.
 func text(s string, most int) bool {
 	if len(s) > most || (s != "" && (s[0] == ' ' || s[len(s)-1] == ' ')) {
 		return false
@@ -169,8 +165,8 @@ func text(s string, most int) bool {
 	return true
 }
 
-// IsStepName reports whether a step may be called so in a path: it is a segment as it is
-// written, and none of a sidecar's own.
+// IsStepName reports whether name can identify a step in a URL path. It must be a single segment that needs no escaping and
+// cannot collide with the sidecar's own paths.
 func IsStepName(name string) bool {
 	if name == "" || name[0] == '.' || len(name) > 63 {
 		return false
@@ -233,7 +229,7 @@ func flag(on bool, bit uint64) uint64 {
 	return 0
 }
 
-// parseSlip decodes the output of append. The slip's strings are parts of b.
+// parseSlip decodes the output of Slip.append. The slip's strings are substrings of b.
 func parseSlip(b string) (*Slip, error) {
 	r := reader{b: b}
 	s := &Slip{Pod: r.str(maxName), Namespace: r.str(maxName)}
@@ -282,7 +278,7 @@ func (r *reader) conditions() (all []plain.Condition) {
 	return all
 }
 
-// reader reads strings and numbers until something is wrong.
+// reader decodes strings and numbers from b, and sets bad on malformed input.
 type reader struct {
 	b   string
 	bad bool

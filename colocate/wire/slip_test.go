@@ -15,7 +15,7 @@ import (
 
 var epoch = time.Unix(1_700_000_000, 0)
 
-// keyPair is a pair of keys that is always the same for the same name.
+// keyPair derives a deterministic key pair from name.
 func keyPair(name string) (ed25519.PublicKey, ed25519.PrivateKey) {
 	seed := make([]byte, ed25519.SeedSize)
 	copy(seed, name)
@@ -37,7 +37,7 @@ func aSlip() *Slip {
 	}
 }
 
-// aChoice is a slip whose second step is chosen by what the first one answers.
+// aChoice returns a slip in which the first step's answer selects the second step.
 func aChoice() *Slip {
 	s := aSlip()
 	s.Entering, s.Choose = false, true
@@ -52,7 +52,7 @@ func signerAt(now time.Time, name string) *Signer {
 	return s
 }
 
-// verifierAt trusts the keys of the names given.
+// verifierAt returns a Verifier with a fake clock that trusts the named keys.
 func verifierAt(t testing.TB, now *time.Time, names ...string) *Verifier[*Slip] {
 	t.Helper()
 	v := NewVerifier("pod-1", "pics", func(s *Slip) (*Slip, error) { return s, nil })
@@ -135,7 +135,7 @@ func TestASlipThatIsNotGoodIsRefused(t *testing.T) {
 	}
 }
 
-// Every bit of a slip is under its signature.
+// The signature covers every bit of a slip.
 func TestASlipOfWhichAnyByteWasChangedIsRefused(t *testing.T) {
 	t.Parallel()
 	now := epoch

@@ -13,19 +13,18 @@ import (
 // Skew is how far the clocks of a dispatcher and a pod may differ.
 const Skew = 30 * time.Second
 
-// MaxKeys bounds the keys of a Verifier: a forged slip costs a check against
-// each.
+// MaxKeys limits the number of keys in a Verifier, because a forged slip costs one signature check per key.
 const MaxKeys = 16
 
-// Why a Verifier refuses a slip, beside ErrSlip and ErrVersion. They are wrapped.
+// Errors with which a Verifier refuses a slip, in addition to ErrSlip and ErrVersion. They may be wrapped.
 var (
 	ErrForged   = errors.New("slip is not signed by a trusted key")
 	ErrExpired  = errors.New("slip has expired")
 	ErrOtherPod = errors.New("slip is for another pod")
 )
 
-// Verifier checks slips for one pod, and caches the valid slips: a chain that runs again costs a
-// look-up. T is the caller's prepared form of a slip.
+// Verifier checks slips for one pod. It caches valid slips, so that running a chain again costs only a lookup. T is the caller's
+// prepared form of a slip.
 type Verifier[T any] struct {
 	pod, namespace string
 	prepare        func(*Slip) (T, error)
@@ -33,7 +32,7 @@ type Verifier[T any] struct {
 
 	mu    sync.RWMutex
 	keys  []ed25519.PublicKey
-	slips map[string]verified[T] // by header
+	slips map[string]verified[T] // keyed by the slip header's value
 	bytes int
 }
 
@@ -45,8 +44,8 @@ type verified[T any] struct {
 // maxVerified bounds a Verifier's cache, in bytes of header.
 const maxVerified = 2 << 20
 
-// NewVerifier makes a Verifier that trusts nobody yet. An empty namespace: any will do. prepare may
-// refuse a slip that is well signed; it is called from the goroutine that calls Verify.
+// NewVerifier returns a Verifier that trusts no key yet. An empty namespace matches any slip. prepare is called for validly
+// signed slips, in the goroutine that calls Verify, and may still refuse them.
 func NewVerifier[T any](pod, namespace string, prepare func(*Slip) (T, error)) *Verifier[T] {
 	return &Verifier[T]{
 		pod: pod, namespace: namespace, prepare: prepare, now: time.Now,
@@ -54,8 +53,7 @@ func NewVerifier[T any](pod, namespace string, prepare func(*Slip) (T, error)) *
 	}
 }
 
-// Trust replaces the keys. Slips that were good under the former ones are
-// checked again.
+// Trust replaces the trusted keys and clears the cache, so that all slips are verified again.
 func (v *Verifier[T]) Trust(keys []ed25519.PublicKey) error {
 	if len(keys) > MaxKeys {
 		return fmt.Errorf("%d keys, at most %d are taken", len(keys), MaxKeys)
@@ -135,7 +133,7 @@ func (v *Verifier[T]) check(header string, keys []ed25519.PublicKey, now time.Ti
 	return nil, ErrForged
 }
 
-// open takes a header apart. body has the domain before it.
+// open decodes a slip header. The returned body is prefixed with domain, as it was for signing.
 func open(header string) (body string, signature []byte, err error) {
 	rest, _, err := cutVersion(header, ".")
 	if err != nil {
@@ -156,7 +154,7 @@ func open(header string) (body string, signature []byte, err error) {
 	return string(b), signature, nil
 }
 
-// keep caches a slip that was valid under keys, unless others are trusted by now.
+// keep caches a slip that was verified with keys, unless the trusted keys have changed since.
 func (v *Verifier[T]) keep(header string, e verified[T], keys []ed25519.PublicKey, now time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -171,7 +169,7 @@ func (v *Verifier[T]) keep(header string, e verified[T], keys []ed25519.PublicKe
 			}
 		}
 	}
-	for h := range v.slips { // whichever comes first
+	for h := range v.slips { // evict arbitrary entries until the new one fits
 		if v.bytes+size <= maxVerified {
 			break
 		}
@@ -186,8 +184,7 @@ func (v *Verifier[T]) drop(header string) {
 	delete(v.slips, header)
 }
 
-// sameKeys reports whether two lists are one and the same, as Trust makes a new
-// one each time.
+// sameKeys reports whether a and b are the identical slice. That is enough, because Trust always allocates a new slice.
 func sameKeys(a, b []ed25519.PublicKey) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }

@@ -1,5 +1,5 @@
-// Package storeio has the code that the stores in folders and in buckets share: reading the source
-// of a Put, and wrapping errors as claimcheck.Store promises.
+// Package storeio contains the code that filestore and blobstore share: it reads the source of a Put, and wraps errors as
+// claimcheck.Store requires.
 package storeio
 
 import (
@@ -11,14 +11,14 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// CopySize is the buffer of a Put.
+// CopySize is the size of a Put's copy buffer.
 const CopySize = 256 << 10
 
-// Buffers are arrays of CopySize bytes.
+// Buffers is a pool of *[CopySize]byte.
 var Buffers = sync.Pool{New: func() any { return new([CopySize]byte) }}
 
-// Source is the reader of a Put. It remembers a failure of the caller's reader or context, which
-// is no fault of the store.
+// Source wraps the reader passed to Put. It records a failure of the caller's reader or context in Err, so that the failure is
+// not blamed on the store.
 type Source struct {
 	Ctx    context.Context
 	Reader io.Reader
@@ -62,7 +62,7 @@ func (s *Source) CopyTo(w io.Writer) error {
 func (s *Source) pass(w io.Writer, chunks claimcheck.Chunked) error {
 	for !s.ended() {
 		p, err := chunks.Next(CopySize)
-		if err == io.EOF { // as above
+		if err == io.EOF { // not errors.Is: a wrapped io.EOF is a failure
 			return nil
 		}
 		if err != nil {
@@ -78,7 +78,7 @@ func (s *Source) pass(w io.Writer, chunks claimcheck.Chunked) error {
 // onlyWriter hides ReadFrom, which would take a buffer of its own.
 type onlyWriter struct{ io.Writer }
 
-// Unavailable wraps an error that has no better name: the caller waits and tries again.
+// Unavailable wraps a non-nil err in claimcheck.ErrUnavailable, so that callers retry. If ctx has ended, it returns ctx's cause.
 func Unavailable(ctx context.Context, op, name string, err error) error {
 	switch {
 	case err == nil:

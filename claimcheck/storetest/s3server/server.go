@@ -4,7 +4,7 @@
 //	Start --> go build (in the Go build cache after the first time) --> child over a temporary folder
 //	Kill  --> SIGKILL;  Restart --> the same folder and address again
 //
-// The child ends with the test process, also if that is killed: its stdin closes.
+// The child exits when its stdin closes, so it ends with the test process even if that process is killed.
 package s3server
 
 import (
@@ -33,7 +33,7 @@ type Server struct {
 	stdin io.Closer
 }
 
-// build makes the program, once per process.
+// build compiles the server, once per process.
 var build = sync.OnceValues(func() (string, error) {
 	_, here, _, ok := runtime.Caller(0)
 	if !ok {
@@ -44,7 +44,7 @@ var build = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		cache = os.TempDir()
 	}
-	// Always the same place: then the linker has nothing to do but the first time.
+	// A fixed output path lets go build skip linking after the first time.
 	program := filepath.Join(cache, "sidestep", "s3")
 	cmd := exec.Command("go", "build", "-o", program, ".")
 	cmd.Dir = source
@@ -61,7 +61,7 @@ func Start(t testing.TB) *Server {
 		t.Skip("needs an S3 server, which takes minutes to build the first time: run it without -short")
 	}
 	s := &Server{AccessKey: "sidestep", SecretKey: "sidestep-test", dir: t.TempDir()}
-	// An address that is still free at Restart.
+	// Choose an address that will still be free when Restart needs it.
 	address, err := freeport.Address()
 	if err != nil {
 		t.Fatal(err)
@@ -71,13 +71,13 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// Restart starts it again after Kill.
+// Restart starts the server again after Kill.
 func (s *Server) Restart(t testing.TB) {
 	t.Helper()
 	s.start(t, strings.TrimPrefix(s.URL, "http://"))
 }
 
-// Kill ends it at once. Nothing happens if it has ended.
+// Kill stops the server immediately. It does nothing if the server is not running.
 func (s *Server) Kill() {
 	if s.cmd == nil {
 		return

@@ -1,38 +1,38 @@
-// Package broker has the former names of package clusterbackends.
+// Package broker contains aliases for the names that moved to package clusterbackends.
 //
 // Deprecated: use package clusterbackends.
 package broker
 
 import "github.com/sidestep-dev/sidestep/kube/clusterbackends"
 
-// The names that have moved.
+// These constants moved to package clusterbackends.
 const (
 	// StateName is clusterbackends.StateName.
 	//
-	// Deprecated: use that.
+	// Deprecated: use clusterbackends.StateName.
 	StateName = clusterbackends.StateName
 	// User is clusterbackends.User.
 	//
-	// Deprecated: use that.
+	// Deprecated: use clusterbackends.User.
 	User = clusterbackends.User
 )
 
 type (
 	// Store is clusterbackends.Store.
 	//
-	// Deprecated: use that.
+	// Deprecated: use clusterbackends.Store.
 	Store = clusterbackends.Store
-	// Servers are clusterbackends.Servers.
+	// Servers is clusterbackends.Servers.
 	//
-	// Deprecated: use that.
+	// Deprecated: use clusterbackends.Servers.
 	Servers = clusterbackends.Servers
 	// State is clusterbackends.State.
 	//
-	// Deprecated: use that.
+	// Deprecated: use clusterbackends.State.
 	State = clusterbackends.State
 )
 
 // ReadState is clusterbackends.ReadState.
 //
-// Deprecated: use that.
+// Deprecated: use clusterbackends.ReadState.
 var ReadState = clusterbackends.ReadState

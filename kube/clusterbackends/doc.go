@@ -1,5 +1,5 @@
-// Package clusterbackends opens, within a cluster, the backends and payload stores that config-sidestep
-// names: for the controller, which decides which are in effect, and for dispatchers, which follow.
+// Package clusterbackends opens the backends and payload stores that the ConfigMap config-sidestep names, from inside a cluster.
+// The controller decides which of them are in effect, and the dispatchers follow its decision.
 //
 //	config-sidestep --controller--> State (sidestep-state) --> dispatchers
 //	                     |                                        |
@@ -10,5 +10,5 @@
 //
 // # Decisions
 //
-// Secrets are read by name every 10 s, since a watch would need the right to list them.
+// Secrets are polled by name every 10 s, because a watch would need permission to list them.
 package clusterbackends

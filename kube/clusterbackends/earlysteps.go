@@ -2,9 +2,8 @@ package clusterbackends
 
 import corev1 "k8s.io/api/core/v1"
 
-// stepsBeginEarly on the ConfigMap sidestep-state says that all dispatchers can handle the record
-// of an event that another dispatcher has begun with. A dispatcher of an older release would run
-// its steps again.
+// stepsBeginEarly is an annotation on the ConfigMap sidestep-state. It means that every dispatcher can handle the record of an
+// event that another dispatcher has already started processing. An older release would run the event's steps again.
 const stepsBeginEarly = "sidestep.dev/steps-begin-early"
 
 // StepsBeginEarly reports whether steps may begin before their event is stored.
@@ -12,7 +11,7 @@ func StepsBeginEarly(state *corev1.ConfigMap) bool {
 	return state != nil && state.Annotations[stepsBeginEarly] == "true"
 }
 
-// LetStepsBeginEarly notes in the state that they may.
+// LetStepsBeginEarly records in state that steps may begin before their event is stored.
 func LetStepsBeginEarly(state *corev1.ConfigMap) {
 	if state.Annotations == nil {
 		state.Annotations = make(map[string]string)

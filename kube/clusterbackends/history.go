@@ -8,14 +8,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// historyNote on the ConfigMap sidestep-state is historyOn, or historyOff and the reason.
+// historyNote is an annotation on the ConfigMap sidestep-state. Its value is historyOn, or historyOff followed by a reason.
 const (
 	historyNote = "sidestep.dev/history"
 	historyOn   = "on"
 	historyOff  = "off: "
 )
 
-// HistoryOff returns why dispatchers are to record no runs, or "".
+// HistoryOff returns the reason why run history is off, or "" if it is on.
 func HistoryOff(state *corev1.ConfigMap) string {
 	note := state.Annotations[historyNote]
 	if note == historyOn {
@@ -24,7 +24,7 @@ func HistoryOff(state *corev1.ConfigMap) string {
 	return cmp.Or(strings.TrimPrefix(note, historyOff), "the controller has not turned it on yet")
 }
 
-// SetHistoryOff notes in the state what HistoryOff returns.
+// SetHistoryOff records in state why run history is off. An empty reason turns it on.
 func SetHistoryOff(state *corev1.ConfigMap, why string) {
 	note := historyOn
 	if why != "" {

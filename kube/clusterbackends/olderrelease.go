@@ -11,15 +11,15 @@ import (
 
 // Annotations of the ConfigMap sidestep-state.
 const (
-	// olderReleaseUntil says until when programs of an older release may run beside today's. It
-	// expires by itself, as the older release would not remove it.
+	// olderReleaseUntil holds the time until which an older release may run alongside this one. It is a deadline and not a flag,
+	// because the older release would never remove the annotation.
 	olderReleaseUntil = "sidestep.dev/older-release-until"
 	// rollbackRevision is the revision that the dispatchers' Deployment had when the older release was announced.
 	rollbackRevision = "sidestep.dev/rollback-revision"
 )
 
-// BesideOlderRelease reports whether programs of an older release run beside this one, or will soon.
-// They know no side logs, and no TLS of the store that comes with Sidestep.
+// BesideOlderRelease reports whether an older release runs alongside this one, or soon will. Such a release supports neither side
+// logs nor TLS to the built-in store.
 func BesideOlderRelease(state *corev1.ConfigMap, now time.Time) bool {
 	if state == nil {
 		return false
@@ -28,22 +28,22 @@ func BesideOlderRelease(state *corev1.ConfigMap, now time.Time) bool {
 	return err == nil && now.Before(until)
 }
 
-// AnnounceOlderRelease notes in the state that such programs may run until a time.
+// AnnounceOlderRelease records in state that an older release may run until the given time.
 func AnnounceOlderRelease(state *corev1.ConfigMap, until time.Time) {
 	metav1.SetMetaDataAnnotation(&state.ObjectMeta, olderReleaseUntil, until.UTC().Format(time.RFC3339))
 	delete(state.Annotations, stepsBeginEarly)
 	delete(state.Annotations, rollbackRevision)
 }
 
-// NoteRollbackRevision adds the revision of the dispatchers' Deployment to the announcement. Revision 0 is unknown.
+// NoteRollbackRevision records the revision of the dispatchers' Deployment when a rollback is announced. Zero means unknown.
 func NoteRollbackRevision(state *corev1.ConfigMap, revision int) {
 	if revision > 0 {
 		metav1.SetMetaDataAnnotation(&state.ObjectMeta, rollbackRevision, strconv.Itoa(revision))
 	}
 }
 
-// EndOlderRelease withdraws the announcement if the dispatchers have been rolled out twice since:
-// back to the older release, and forward again. It reports whether it did.
+// EndOlderRelease undoes AnnounceOlderRelease once the dispatchers have been rolled out twice: back to the older release, and
+// forward again. It reports whether it changed state.
 func EndOlderRelease(state *corev1.ConfigMap, revision int) bool {
 	announced, err := strconv.Atoi(state.Annotations[rollbackRevision])
 	if err != nil || revision < announced+2 {
@@ -54,8 +54,7 @@ func EndOlderRelease(state *corev1.ConfigMap, revision int) bool {
 	return true
 }
 
-// TakesPlain returns nil if this process goes on while the store speaks no TLS, like an older
-// release's store.
+// TakesPlain returns an error if this process requires TLS to the store. An older release's store does not support TLS.
 func (s *Store) TakesPlain() error {
 	if s.mayBePlain() {
 		return nil

@@ -21,35 +21,33 @@ import (
 	"github.com/sidestep-dev/sidestep/with/kafka"
 )
 
-// Store says how the store that comes with Sidestep is reached.
+// Store describes how to connect to Sidestep's built-in store.
 type Store struct {
-	// URL of its Service.
+	// URL is the address of the store's Service.
 	URL string
-	// PasswordFile holds the clients' password. Beside it are the certificates that clients trust,
-	// and whether the store has TLS by now: see store.TrustFile and store.ModeFile.
+	// PasswordFile holds the clients' password. The same directory holds the trusted certificates (store.TrustFile) and the
+	// store's current TLS mode (store.ModeFile).
 	PasswordFile string
-	// Replicas of it: so many copies of each record are kept.
+	// Replicas is the number of copies that the store keeps of each record.
 	Replicas int
 }
 
 // User is the user name of the store's clients.
 const User = "sidestep"
 
-// claimBucket is where payloads are kept unless config-sidestep says otherwise: in the
-// store that comes with Sidestep, also where logs are elsewhere.
+// claimBucket is the default bucket for payloads. It is in the built-in store, even if the logs are on another backend.
 const claimBucket = "sidestep-claims"
 
 // Servers opens the backends and payload stores that config-sidestep names, from within a cluster.
 type Servers struct {
 	Store   Store
 	Secrets *secrets.Mirror
-	// Pod is the name of the pod that this process is in, which a container that is
-	// started again keeps; "": none that matters.
+	// Pod is the name of this process's pod, which stays the same across container restarts. It may be empty.
 	Pod    string
 	Logger *slog.Logger
 }
 
-// Open implements backends.Open. The error wraps backend.ErrUnavailable if trying again may help by itself.
+// Open implements backends.Open. The error wraps backend.ErrUnavailable if a retry may succeed.
 func (s *Servers) Open(ctx context.Context, spec backends.Spec, logger *slog.Logger) (backend.Backend, error) {
 	var err error
 	switch spec.Kind {
@@ -64,8 +62,7 @@ func (s *Servers) Open(ctx context.Context, spec backends.Spec, logger *slog.Log
 	return backends.Connect(s.openStore, kafka.Connect, func(string) string { return s.Pod })(ctx, spec, logger)
 }
 
-// openStore reads the password anew whenever it connects: it may be another one by
-// then.
+// openStore connects to the built-in store. Each connection rereads the password, which may have been rotated.
 func (s *Servers) openStore(ctx context.Context, spec backends.Spec, logger *slog.Logger) (backend.Backend, error) {
 	c, err := s.storeConfig(logger)
 	if err != nil {
@@ -83,9 +80,9 @@ func (s *Servers) storeConfig(logger *slog.Logger) (natsbackend.Config, error) {
 		URL: s.Store.URL, User: User, PasswordFile: s.Store.PasswordFile, Replicas: s.Store.Replicas, Logger: logger,
 		AccountLimits: true,
 		OwnStore:      true,
-		OnlyURL:       true, // its Service; a pod that is made anew has another address
+		OnlyURL:       true, // always use the Service, because a recreated pod has a new address
 	}
-	if !strings.HasPrefix(s.Store.URL, "tls:") { // or else it is somebody's own, with a certificate of theirs
+	if !strings.HasPrefix(s.Store.URL, "tls:") { // a tls: URL is the user's own server, with its own certificate
 		c.CAFile, c.Plain = s.Store.beside(store.TrustFile), s.Store.mayBePlain
 	}
 	return c, nil
@@ -93,13 +90,13 @@ func (s *Servers) storeConfig(logger *slog.Logger) (natsbackend.Config, error) {
 
 func (s *Store) beside(name string) string { return filepath.Join(filepath.Dir(s.PasswordFile), name) }
 
-// mayBePlain reports whether the store does not require TLS yet, as far as this pod has heard.
+// mayBePlain reports whether the store still allows connections without TLS, according to this pod's mounted Secret.
 func (s *Store) mayBePlain() bool {
 	mode, err := os.ReadFile(s.beside(store.ModeFile))
 	return err != nil || strings.TrimSpace(string(mode)) != store.Required
 }
 
-// Dial connects to the store that comes with Sidestep, for payloads.
+// Dial opens a connection to the built-in store for payloads.
 func (s *Servers) Dial() (*nats.Conn, error) {
 	c, err := s.storeConfig(s.Logger)
 	if err != nil {
@@ -108,8 +105,8 @@ func (s *Servers) Dial() (*nats.Conn, error) {
 	return natsbackend.Dial(c, "sidestep claims")
 }
 
-// Renew has a backend that is open use the Secrets that its Spec names now. The files
-// stay the same, and are read anew with each connection.
+// Renew switches an open backend to the Secrets that spec now names. The file paths stay the same, and each new connection
+// rereads the files.
 func (s *Servers) Renew(ctx context.Context, spec backends.Spec) error {
 	var err error
 	switch spec.Kind {
@@ -121,7 +118,7 @@ func (s *Servers) Renew(ctx context.Context, spec backends.Spec) error {
 	return err
 }
 
-// ClaimStore returns the URL of the store that a configuration names, or of the default.
+// ClaimStore returns the URL of the configured payload store, or of the default store.
 func (s *Servers) ClaimStore(c *manifest.ClaimCheck) string {
 	switch {
 	case c.Store != "":
@@ -152,12 +149,12 @@ func (s *Servers) CompleteClaimStore(ctx context.Context, url, secret string) (s
 	return stores.WithCredentials(url, files[keyCredentials]), nil
 }
 
-// The keys of Secrets.
+// These are the keys under which Secrets hold credentials.
 const (
 	keyCreds, keyNKey, keyToken   = "creds", "nkey", "token"
 	keyUser, keyPassword          = "user", "password"
 	keyCA, keyCertificate, keyKey = "ca.crt", "tls.crt", "tls.key"
-	keyCredentials                = "credentials" // of S3, as the AWS SDK reads them
+	keyCredentials                = "credentials" // an AWS SDK credentials file
 )
 
 func (s *Servers) nats(ctx context.Context, id string, n manifest.NATS) (manifest.NATS, error) {

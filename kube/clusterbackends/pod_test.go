@@ -15,8 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// A container that is started again takes over from the one before at once if the others
-// know that it is the same.
+// Kafka must know the pod's name so that a restarted container can take over from its predecessor immediately.
 func TestAContainerSaysToKafkaWhichPodItIsIn(t *testing.T) {
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {
@@ -56,7 +55,7 @@ func TestAContainerSaysToKafkaWhichPodItIsIn(t *testing.T) {
 	if err := b.Publish(t.Context(), "n/c", &backend.Record{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := sub.Receive(t.Context()); err != nil { // it takes part by now
+	if _, err := sub.Receive(t.Context()); err != nil { // a delivery proves that the consumer has joined
 		t.Fatal(err)
 	}
 	if !said.Load() {

@@ -12,13 +12,12 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// StateName is the ConfigMap in which the controller, and nobody else, records the configuration
-// that is in effect. It is there so that all processes use the same configuration, even a process
-// that starts while config-sidestep is invalid, or names an unreachable server. Where each
-// channel's log is, is in the channel's status.
+// StateName is the name of the ConfigMap that holds the configuration in effect. Only the controller writes it. It gives all
+// processes the same configuration, even those that start while config-sidestep is invalid or names an unreachable server. The
+// placement of each channel's log is stored separately, in the channel's status.
 const StateName = "sidestep-state"
 
-// stateKey is the one key of it; stateVersion the format.
+// stateKey is the ConfigMap key that holds the State, and stateVersion is the version of its format.
 const (
 	stateKey     = "state"
 	stateVersion = 1
@@ -27,12 +26,11 @@ const (
 // State is the configuration that is in effect.
 type State struct {
 	Version int `json:"version"`
-	// Config is the last of config-sidestep whose backends, and payload store, could be
-	// opened.
+	// Config is the latest version of config-sidestep whose backends and payload store could be opened.
 	Config manifest.Config `json:"config"`
-	// Homes says where the logs of new channels are made, and where others move to.
+	// Homes names the backends on which new logs are created, and to which existing logs move.
 	Homes backends.Homes `json:"homes"`
-	// Backends by their IDs: the backends of Config, and earlier backends that still have logs.
+	// Backends holds the backends in Config and any earlier ones that still have logs, keyed by ID.
 	Backends map[string]backends.Spec `json:"backends"`
 	// ClaimStores are the URLs of the stores that payloads may be in, the current store first.
 	// ClaimSecrets names the Secrets of the stores that have one.
@@ -40,7 +38,7 @@ type State struct {
 	ClaimSecrets map[string]string `json:"claimSecrets,omitempty"`
 }
 
-// Empty reports whether no table was in effect yet.
+// Empty reports whether no configuration has taken effect yet.
 func (s *State) Empty() bool { return s.Version == 0 }
 
 // Clone copies s and its maps.
@@ -50,7 +48,7 @@ func (s *State) Clone() *State {
 	return &c
 }
 
-// KindOf returns the kind of the backend with an ID, "" if it is not known.
+// KindOf returns the kind of the backend with the given ID, or "" if the ID is unknown.
 func (s *State) KindOf(id string) string { return s.Backends[id].Kind }
 
 // ReadState decodes the state in a ConfigMap. A missing or unfilled ConfigMap yields an empty State.
@@ -60,7 +58,7 @@ func ReadState(cm *corev1.ConfigMap) (*State, error) {
 		return s, nil
 	}
 	text := []byte(cm.Data[stateKey])
-	// The version first: all else may look different in another.
+	// Decode the version first, because the other fields may differ between versions.
 	var v struct {
 		Version int `json:"version"`
 	}

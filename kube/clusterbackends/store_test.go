@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// mount makes the folder that a pod has of the store's Secret.
+// mount creates a directory that looks like the store's Secret mounted in a pod.
 func mount(t *testing.T) string {
 	t.Helper()
 	r, s := ring.Members("127.0.0.1"), new(corev1.Secret)

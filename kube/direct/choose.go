@@ -10,34 +10,34 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// table has, by their hosts, the steps that may be called directly.
+// table holds the paths to the steps that may be called directly, keyed by host.
 type table map[string][]path
 
-// path is a way whose servers are known.
+// path is a KIngress route whose revisions have been resolved to servers.
 type path struct {
 	match  []event.Attribute
 	shares []share
 	total  int
 }
 
-// share is a revision's share of the traffic: the numbers from the previous share's upTo to this one's.
+// share is a revision's share of the traffic. It is chosen if a random number lies between the previous upTo and its own.
 type share struct {
 	upTo       int
 	servers    []*server
-	activators []*server // for while none of servers can be called, if these are pods
+	activators []*server // fallback for when none of the pods in servers is usable
 }
 
-// server takes the requests for a revision.
+// server is a pod or activator that serves a revision's requests.
 type server struct {
 	*peer
 	headers []event.Attribute
 }
 
-// peer is an address where servers of one or more revisions are: a pod's, or an activator's.
+// peer is the address of a pod or an activator. It may serve several revisions.
 type peer struct {
 	address  string
-	usable   atomic.Bool  // it has answered, and was not lost since
-	underWay atomic.Int64 // events
+	usable   atomic.Bool  // the peer answered a probe and has not been lost since
+	inFlight atomic.Int64 // number of events being sent to the peer
 	lost     chan struct{}
 	stop     context.CancelFunc // ends the probing that updates usable
 }
@@ -52,7 +52,7 @@ func (s *server) Headers() []event.Attribute { return s.headers }
 
 // Done implements egress.Server.
 func (s *server) Done(lost bool) {
-	s.underWay.Add(-1)
+	s.inFlight.Add(-1)
 	if lost && s.usable.CompareAndSwap(true, false) {
 		select {
 		case s.peer.lost <- struct{}{}:
@@ -72,7 +72,7 @@ func (t table) choose(host string, e *event.Event) *server {
 	return nil
 }
 
-// callable returns how many hosts have servers for all events.
+// callable returns the number of hosts for which every path has usable servers.
 func (t table) callable() (n int) {
 	for _, paths := range t {
 		if !slices.ContainsFunc(paths, func(p path) bool { return !p.callable() }) {
@@ -82,7 +82,7 @@ func (t table) callable() (n int) {
 	return n
 }
 
-// fits reports whether an event has all the headers that are asked for.
+// fits reports whether e has all the headers that the path matches on.
 func (p *path) fits(e *event.Event) bool {
 	for _, want := range p.match {
 		if !slices.ContainsFunc(e.Transport, func(h event.Attribute) bool {
@@ -94,9 +94,9 @@ func (p *path) fits(e *event.Event) bool {
 	return true
 }
 
-// choose draws a revision by its share, and one of its servers. If any revision cannot be called,
-// all events go to the URL: the ingress would share out the remaining events anew, and that
-// revision would get too few.
+// choose picks a random revision, weighted by traffic share, and returns one of its servers. It returns nil if any revision has
+// no usable server, so that all events are sent to the URL. If only that revision's events were, the ingress would split them
+// again and the revision would get too few.
 func (p *path) choose() *server {
 	if !p.callable() {
 		return nil
@@ -122,19 +122,19 @@ func (p *path) callable() bool {
 
 func (s *server) isUsable() bool { return s.usable.Load() }
 
-// use takes a server for an event.
+// use picks a server for an event and increments its in-flight count.
 func (s *share) use() *server {
 	best := draw(s.servers)
 	if best == nil {
 		best = draw(s.activators)
 	}
 	if best != nil {
-		best.underWay.Add(1)
+		best.inFlight.Add(1)
 	}
 	return best
 }
 
-// draw draws two servers and returns the server with fewer events of ours, nil if all are lost.
+// draw picks two random servers and returns the one with fewer events in flight. It returns nil if no server is usable.
 func draw(from []*server) *server {
 	n := len(from)
 	if n == 0 {
@@ -147,13 +147,13 @@ func draw(from []*server) *server {
 		}
 	}
 	best := fewer(from[i], from[j])
-	for k := 0; best == nil && k < n; k++ { // both were lost
+	for k := 0; best == nil && k < n; k++ { // neither pick is usable, so scan all servers
 		best = fewer(from[k], from[(k+1)%n])
 	}
 	return best
 }
 
-// fewer returns the one of two servers that has fewer events under way, nil if both are lost.
+// fewer returns the usable server with fewer events in flight, or nil if neither is usable.
 func fewer(a, b *server) *server {
 	switch {
 	case !a.isUsable():
@@ -161,7 +161,7 @@ func fewer(a, b *server) *server {
 		if !a.isUsable() {
 			return nil
 		}
-	case b.isUsable() && b.underWay.Load() < a.underWay.Load():
+	case b.isUsable() && b.inFlight.Load() < a.inFlight.Load():
 		return b
 	}
 	return a

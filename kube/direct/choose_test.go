@@ -7,14 +7,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// peerAt is one that has answered.
+// peerAt returns a peer that has already passed its probe.
 func peerAt(address string) *peer {
 	p := &peer{address: address, lost: make(chan struct{}, 1)}
 	p.usable.Store(true)
 	return p
 }
 
-// shared is a table of one host whose revisions have these percentages, and as many servers each.
+// shared returns a table for one host, with one revision per percentage and the given number of servers per revision.
 func shared(servers int, percent ...int) (table, [][]*server) {
 	p := path{}
 	var all [][]*server
@@ -30,14 +30,13 @@ func shared(servers int, percent ...int) (table, [][]*server) {
 	return table{greetHost: {p}}, all
 }
 
-// near reports whether a number of draws is what chance makes of a share: five standard deviations
-// are exceeded once in two million times.
+// near reports whether got is within five standard deviations of the expected share of draws. Chance exceeds that once in two
+// million runs.
 func near(got, draws int, share float64) bool {
 	return math.Abs(float64(got)-float64(draws)*share) <= 5*math.Sqrt(float64(draws)*share*(1-share))
 }
 
-// Envoy, Kourier's gateway, draws a number below the sum of all weights for each request, and takes
-// the first cluster whose weights up to there exceed it.
+// envoy mimics how Kourier's gateway splits traffic: it picks the first cluster whose cumulative weight exceeds drawn.
 func envoy(drawn int, weights []int) int {
 	for i, w := range weights {
 		if drawn < w {
@@ -59,7 +58,7 @@ func TestRevisionsGetTheirShareOfTenThousandEvents(t *testing.T) {
 			got[s.address[:1]]++
 			s.Done(false)
 		}
-		ingress := make([]int, len(percent)) // what its choice gives for each number that it may draw
+		ingress := make([]int, len(percent)) // Envoy's picks per revision over all possible draws
 		for n := range 100 {
 			ingress[envoy(n, percent)]++
 		}
@@ -88,7 +87,7 @@ func TestServersGetEventsEvenlyAndSlowOnesFewer(t *testing.T) {
 		}
 	}
 	slow := all[0][0]
-	slow.underWay.Add(10)
+	slow.inFlight.Add(10)
 	for range events {
 		if s := table.choose(greetHost, new(event.Event)); s == slow {
 			t.Fatal("one that is busy got an event, while others were not")
@@ -98,13 +97,12 @@ func TestServersGetEventsEvenlyAndSlowOnesFewer(t *testing.T) {
 	}
 }
 
-// The ingress would share out anew what it gets: the revision that cannot be called here would get
-// too few events.
+// If only the unreachable revision's events went to the URL, the ingress would split them again and it would get too few.
 func TestARevisionThatCannotBeCalledLeavesAllToTheURL(t *testing.T) {
 	t.Parallel()
 	table, all := shared(3, 50, 50)
 	for _, s := range all[1][:2] {
-		s.underWay.Add(1)
+		s.inFlight.Add(1)
 		s.Done(true)
 	}
 	for range 1000 {
@@ -114,7 +112,7 @@ func TestARevisionThatCannotBeCalledLeavesAllToTheURL(t *testing.T) {
 		}
 		s.Done(false)
 	}
-	all[1][2].underWay.Add(1)
+	all[1][2].inFlight.Add(1)
 	all[1][2].Done(true)
 	if s := table.choose(greetHost, new(event.Event)); s != nil {
 		t.Errorf("%s was chosen", s.address)
@@ -128,9 +126,9 @@ func TestAHeaderChoosesTheTaggedRevision(t *testing.T) {
 	t.Parallel()
 	table, _ := shared(1, 100)
 	tagged, _ := shared(1, 0, 100)
-	way := tagged[greetHost][0]
-	way.match = []event.Attribute{{Name: "knative-serving-tag", Value: "next"}}
-	table[greetHost] = append([]path{way}, table[greetHost]...)
+	route := tagged[greetHost][0]
+	route.match = []event.Attribute{{Name: "knative-serving-tag", Value: "next"}}
+	table[greetHost] = append([]path{route}, table[greetHost]...)
 	for value, want := range map[string]string{"next": "b0", "former": "a0", "": "a0"} {
 		e := &event.Event{Transport: []event.Attribute{{Name: "traceparent", Value: "next"}}}
 		if value != "" {

@@ -1,5 +1,5 @@
-// Package direct calls the steps that are Knative Services as the cluster's ingress does, and not
-// through its gateway.
+// Package direct sends events straight to the servers of Knative Services. It routes like the cluster's ingress, but bypasses the
+// ingress gateway.
 //
 //	KIngresses -----------+
 //	EndpointSlices of ----+--> informers --> find (pure) --> table of hosts <-- Choose, for each event
@@ -8,31 +8,30 @@
 //
 // # Conditions for a direct call
 //
-// A KIngress says how the requests to a host are shared out among revisions, and which headers they
-// get. Its EndpointSlices say which servers take the requests for a revision: its pods, or
-// activators, where Serving wants these in between. In any doubt, events go to the step's URL. A
-// direct call needs all of these:
+// A KIngress defines how requests to a host are split among revisions, and which headers are added. EndpointSlices list each
+// revision's servers: its pods, or activators if Serving puts them in the request path. When in doubt, events are sent to the
+// step's URL. A direct call requires all of the following:
 //
-//   - The KIngress is Ready as it is now, and has nothing that this package does not know.
-//   - The ingress is known to authorize no requests (see LookForGuard), and neither it nor the dispatcher is
-//     in a mesh; or somebody has said that it may be gone around.
-//   - The host is one within the cluster, of the KIngress' own namespace, and no other KIngress has
-//     it. The way is plain HTTP/1.1.
-//   - Each revision that gets events has a server that has answered a probe of Serving's own. A
-//     server behind a mesh's proxy does not count, nor does a server that a policy blocks.
-//   - The step does not say sidestep.dev/direct: "false".
+//   - The current generation of the KIngress is Ready, and uses no field that this package does not know.
+//   - The ingress is known not to check authorization (see LookForGuard), and neither it nor the dispatcher is in a mesh.
+//     Alternatively, the configuration explicitly allows bypassing the ingress.
+//   - The host is cluster-local, belongs to the KIngress's namespace, and appears in no other KIngress. The route uses plain
+//     HTTP/1.1.
+//   - Every revision that receives traffic has a server that has answered a Knative network probe. Servers behind a mesh proxy or
+//     blocked by a policy do not count.
+//   - The step is not annotated with sidestep.dev/direct: "false".
 //
 // # Goroutines
 //
-// Router.Run starts and awaits one for each server that it knows.
+// Router.Run starts one probing goroutine per server, and waits for them before it returns.
 //
 // # Decisions
 //
-//   - An activator is skipped only if the revision has no concurrency limit, and the autoscaler asks the pods. With
-//     target-burst-capacity -1 it asks the activators alone, and would end pods that work for us.
-//   - If one revision has no usable server, all events go to the URL: the ingress would divide that revision's part
-//     by the shares again.
-//   - A server that takes no connection has seen nothing, so the same attempt tries another, and after three the URL.
-//   - Steps that must not run twice are called by their URLs, since pods end more often than a gateway.
-//   - Dispatchers watch servers themselves: through the channels' status, each change of scale would be a write.
+//   - The activator is skipped only if the revision has no concurrency limit and the autoscaler scrapes its pods. With
+//     target-burst-capacity -1 the autoscaler sees only the activators' traffic, and would scale down busy pods.
+//   - If one revision has no usable server, all events are sent to the URL. If only that revision's events were, the ingress
+//     would split them among all revisions again.
+//   - A server that refuses the connection has not seen the event, so the attempt tries up to three servers and then the URL.
+//   - Steps that must not run twice are called by their URLs, because pods terminate more often than a gateway.
+//   - Dispatchers watch the servers themselves. Listing them in the channels' status would cost a write per scaling event.
 package direct

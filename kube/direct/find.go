@@ -19,13 +19,13 @@ type ingress struct {
 	namespace, name string
 	class           string
 	rules           []rule
-	barred          error // why there are none
+	barred          error // why the hosts cannot be called directly, or nil
 }
 
-// endpoints are an EndpointSlice's addresses that take plain HTTP/1.1, each as host:port.
+// endpoints holds an EndpointSlice's addresses that accept plain HTTP/1.1, as host:port.
 type endpoints struct {
 	service   string // "namespace/name" of the Service that KIngresses name
-	pods      bool   // they are the revision's pods, and never activators
+	pods      bool   // the addresses are the revision's pods, never activators
 	addresses []string
 }
 
@@ -62,9 +62,8 @@ func endpointsOf(s *discoveryv1.EndpointSlice) *endpoints {
 	return out
 }
 
-// hostsOf returns the hosts of a table's steps that use plain http. It leaves out steps that must
-// not run twice: pods end more often than a gateway, and where a kept connection turns out to be
-// closed, an event is sent once more.
+// hostsOf returns the hosts of the steps in t that use plain HTTP. It omits steps that must not run twice, because an event is
+// resent when a reused connection turns out to be closed, and pods terminate more often than a gateway.
 func hostsOf(t *channel.Table) map[string]bool {
 	hosts := make(map[string]bool)
 	if t == nil {
@@ -92,13 +91,13 @@ func hostsOf(t *channel.Table) map[string]bool {
 
 var errTwice = errors.New("another KIngress has the same host")
 
-// find returns the ways to the given hosts that KIngresses have, and why others have to be called
-// by their URLs. domain ends the host names of Services.
-func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (ways map[string][]way, barred map[string]error) {
-	ways, barred = make(map[string][]way), make(map[string]error)
+// find returns the KIngress routes for the given hosts. For hosts that must be called by URL, barred holds the reason. domain is
+// the cluster's DNS suffix.
+func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (routes map[string][]route, barred map[string]error) {
+	routes, barred = make(map[string][]route), make(map[string]error)
 	for _, in := range ingresses {
 		if in.barred != nil {
-			// Its hosts are not known, but a Knative Service's KIngress has the Service's name.
+			// The rules were not parsed, so derive the host from the name, which a KIngress shares with its Knative Service.
 			if host := in.name + "." + in.namespace + ".svc." + domain; hosts[host] {
 				barred[host] = in.barred
 			}
@@ -108,18 +107,18 @@ func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (
 			for _, host := range r.hosts {
 				switch {
 				case !hosts[host] || !within(host, in.namespace, domain):
-				case ways[host] != nil:
+				case routes[host] != nil:
 					barred[host] = errTwice
 				default:
-					ways[host] = r.ways
+					routes[host] = r.routes
 				}
 			}
 		}
 	}
 	for host := range barred {
-		delete(ways, host)
+		delete(routes, host)
 	}
-	return ways, barred
+	return routes, barred
 }
 
 // within reports whether a host is a Service of the namespace. A KIngress's rules for other

@@ -16,14 +16,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// found are the ways to a host, and why it has to be called by its URL.
-func found(ingresses []*unstructured.Unstructured, host string) ([]way, error) {
+// found returns a host's routes, or the reason why it must be called by URL.
+func found(ingresses []*unstructured.Unstructured, host string) ([]route, error) {
 	all := newObjects(func() {})
 	for _, u := range ingresses {
 		all.setIngress(u.GetNamespace()+"/"+u.GetName(), u)
 	}
-	ways, _, barred := all.find(map[string]bool{host: true}, "cluster.local", nil)
-	return ways[host], barred[host]
+	routes, _, barred := all.find(map[string]bool{host: true}, "cluster.local", nil)
+	return routes[host], barred[host]
 }
 
 func TestAKIngressSaysWhoGetsWhat(t *testing.T) {
@@ -37,18 +37,18 @@ func TestAKIngressSaysWhoGetsWhat(t *testing.T) {
 	}
 	usual := event.Attribute{Name: "knative-serving-default-route", Value: "true"}
 	tagged := event.Attribute{Name: "knative-serving-tag", Value: "next"}
-	greet := []way{
+	greet := []route{
 		{[]event.Attribute{tagged}, []split{{"default/greet-00002", 100, headers("greet-00002")}}},
 		{nil, []split{{"default/greet-00001", 80, headers("greet-00001", usual)}, {"default/greet-00002", 20, headers("greet-00002", usual)}}},
 	}
-	for host, want := range map[string][]way{
+	for host, want := range map[string][]route{
 		"greet.default":     greet,
 		"greet.default.svc": greet,
 		greetHost:           greet,
 		"next-greet.default.svc.cluster.local": {
 			{nil, []split{{"default/greet-00002", 100, headers("greet-00002", tagged)}}},
 		},
-		"greet.default.example.com":     nil, // is outside the cluster
+		"greet.default.example.com":     nil, // an external host
 		"other.default.svc":             nil,
 		"greet.other.svc.cluster.local": nil,
 	} {
@@ -59,7 +59,7 @@ func TestAKIngressSaysWhoGetsWhat(t *testing.T) {
 	}
 }
 
-// TestWhatIsInDoubtIsCalledByItsURL has a row for each reason.
+// The table has one row for each reason not to call a step directly.
 func TestWhatIsInDoubtIsCalledByItsURL(t *testing.T) {
 	t.Parallel()
 	path := func(more ...any) []any { return append([]any{"spec", "rules", 0, "http", "paths", 1}, more...) }
@@ -101,7 +101,7 @@ func TestWhatIsInDoubtIsCalledByItsURL(t *testing.T) {
 	}
 }
 
-// Whoever may make KIngresses in one namespace gets no events of another one.
+// A KIngress in one namespace must not be able to capture another namespace's events.
 func TestAHostBelongsToItsNamespaceAndToOneKIngress(t *testing.T) {
 	t.Parallel()
 	in, _ := recorded(t)
@@ -151,8 +151,7 @@ func TestAnEndpointSliceSaysWhoIsReady(t *testing.T) {
 	}
 }
 
-// A revision of which Serving wants activators in between is called at its pods, if these take any
-// number of requests and the autoscaler asks them how many there are.
+// The activator is bypassed if the revision has no concurrency limit and the autoscaler scrapes its pods.
 func TestPodsWithoutALimitAreCalledWithoutAnActivator(t *testing.T) {
 	t.Parallel()
 	const key = "default/greet-00002"

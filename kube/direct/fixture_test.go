@@ -14,7 +14,7 @@ import (
 // greetHost is the host of the Knative Service that testdata/greet.yaml is about.
 const greetHost = "greet.default.svc.cluster.local"
 
-// recorded are the objects of testdata/greet.yaml, as a cache keeps them that is set up by ByObject.
+// recorded returns the objects in testdata/greet.yaml, after the cache transforms of ByObject.
 func recorded(t testing.TB) (*unstructured.Unstructured, []*discoveryv1.EndpointSlice) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/greet.yaml")
@@ -54,7 +54,7 @@ func kept[T any](t testing.TB, transform func(any) (any, error), object T) T {
 	return out.(T)
 }
 
-// at sets what stands in an object at a path; numbers are places in lists.
+// at sets the value at a path in an unstructured object. Integers in the path are list indexes.
 func at(t testing.TB, v any, value any, path ...any) {
 	t.Helper()
 	for i, p := range path {

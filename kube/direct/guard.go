@@ -12,10 +12,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// A Guard returns why requests to Knative Services have to pass the gateway of an ingress class, or nil.
+// A Guard returns an error if requests to Knative Services must not bypass the gateway of the given ingress class.
 type Guard func(class string) error
 
-// Knative's ingress classes, and Kourier's parts.
+// These names identify the Kourier ingress and its authorization settings.
 const (
 	classAnnotation = "networking.knative.dev/ingress.class"
 	kourierClass    = "kourier.ingress.networking.knative.dev"
@@ -32,10 +32,10 @@ var (
 		"set dispatcher.readIngresses in the Helm chart, or apply config/200-roles-serving.yaml from Sidestep's repository")
 )
 
-// LookForGuard asks the API server whether ingresses authorize requests. That is known of Kourier alone:
-// others take policies of many kinds, so that their gateways are always to be passed.
+// LookForGuard queries the API server to find out whether the ingress checks authorization. This works only for Kourier. Other
+// ingresses support many kinds of policy, so their gateways are never bypassed.
 func LookForGuard(ctx context.Context, api kubernetes.Interface) (Guard, error) {
-	kourier, err := lookAtKourier(ctx, api)
+	kourier, err := checkKourier(ctx, api)
 	if err != nil {
 		return nil, err
 	}
@@ -47,9 +47,9 @@ func LookForGuard(ctx context.Context, api kubernetes.Interface) (Guard, error) 
 	}, nil
 }
 
-// lookAtKourier returns why its gateway has to be passed, or nil.
-func lookAtKourier(ctx context.Context, api kubernetes.Interface) (why, err error) {
-	// Where Knative installs it, and where OpenShift does.
+// checkKourier returns the reason why Kourier's gateway must not be bypassed, or nil.
+func checkKourier(ctx context.Context, api kubernetes.Interface) (why, err error) {
+	// Knative installs Kourier in the first namespace, OpenShift in the second.
 	for _, namespace := range []string{"knative-serving", "knative-serving-ingress"} {
 		d, err := api.AppsV1().Deployments(namespace).Get(ctx, kourierName, metav1.GetOptions{})
 		switch {
@@ -78,7 +78,7 @@ func lookAtKourier(ctx context.Context, api kubernetes.Interface) (why, err erro
 	return errNoKourier, nil
 }
 
-// setsAuthorizer reports whether a container of Kourier is told of an authorizer, or may be.
+// setsAuthorizer reports whether the environment of a Kourier container may configure an external authorizer.
 func setsAuthorizer(d *appsv1.Deployment) bool {
 	for _, c := range d.Spec.Template.Spec.Containers {
 		for _, v := range c.Env {
@@ -87,19 +87,19 @@ func setsAuthorizer(d *appsv1.Deployment) bool {
 			}
 		}
 		if len(c.EnvFrom) > 0 {
-			return true // the variables from there are not known
+			return true // envFrom could set the variable
 		}
 	}
 	return false
 }
 
-// Respect has a Router leave the gateways to be passed that a Guard names. nil: none, which is how it begins.
+// Respect sets the Guard that decides which gateways must not be bypassed. With nil, the default, all may be bypassed.
 func (r *Router) Respect(g Guard) {
 	r.guard.Store(&g)
-	r.mark()
+	r.markDirty()
 }
 
-// guarded returns the KIngresses, and bars each whose gateway must not be bypassed.
+// guarded returns the KIngresses, with barred set on those whose gateway must not be bypassed.
 func guarded(all map[string]*ingress, g Guard) map[string]*ingress {
 	if g == nil {
 		return all
@@ -126,8 +126,8 @@ var errMeshOnTheWay = errors.New("the way to its ingress passes a mesh, whose ru
 // kourierGateways are the addresses of Kourier's gateway within a cluster, with Knative and with OpenShift.
 var kourierGateways = []string{"http://kourier-internal.kourier-system", "http://kourier-internal.knative-serving-ingress"}
 
-// AndMesh returns a Guard that also has the gateway passed if it or this process is in a mesh, as behindProxy tells of a
-// URL. A probe does not reveal that: it notices only a proxy in front of the server itself.
+// AndMesh extends g to forbid direct calls if the gateway or this process is in a mesh, as reported by behindProxy. Probes cannot
+// detect that case, because they only notice a proxy in front of the server itself.
 func (g Guard) AndMesh(behindProxy func(url string) bool) Guard {
 	return func(class string) error {
 		why := g(class)
@@ -139,4 +139,4 @@ func (g Guard) AndMesh(behindProxy func(url string) bool) Guard {
 }
 
 // AskGuardAgain tells a Router that its Guard's answers may have changed.
-func (r *Router) AskGuardAgain() { r.mark() }
+func (r *Router) AskGuardAgain() { r.markDirty() }

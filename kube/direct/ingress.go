@@ -16,8 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Annotation of a Knative Service is "false" if it must be called by its URL. Serving hands a
-// Service's annotations on to its KIngress.
+// Annotation is set to "false" on a Knative Service that must be called by its URL. Serving copies it to the KIngress.
 const Annotation = "sidestep.dev/direct"
 
 // IngressKind is the kind of KIngresses.
@@ -29,29 +28,29 @@ var (
 	MetricKind     = schema.GroupVersionKind{Group: AutoscalerKind.Group, Version: AutoscalerKind.Version, Kind: "Metric"}
 )
 
-// rule is how the requests to some hosts are shared out.
+// rule describes how requests to a set of hosts are routed.
 type rule struct {
-	hosts []string
-	ways  []way // the first that fits counts
+	hosts  []string
+	routes []route // the first match wins
 }
 
-// way is the route of requests with certain headers.
-type way struct {
-	match  []event.Attribute // each has to be there; "" is any value
+// route is the traffic split for requests with certain headers.
+type route struct {
+	match  []event.Attribute // required headers; an empty value matches any value
 	splits []split
 }
 
-// split is the share of a revision.
+// split is one revision's share of a route's traffic.
 type split struct {
 	service string // "namespace/name"
 	percent int
-	headers []event.Attribute // that the revision's servers get, sorted
+	headers []event.Attribute // added to requests for the revision; sorted by name
 }
 
 // spec is the known part of a KIngress's spec. The fields are described in knative.dev/networking's
 // v1alpha1.IngressSpec.
 type spec struct {
-	HTTPOption string     `json:"httpOption"` // is about hosts outside the cluster
+	HTTPOption string     `json:"httpOption"` // only affects hosts outside the cluster
 	TLS        []specTLS  `json:"tls"`
 	Rules      []specRule `json:"rules"`
 }
@@ -90,11 +89,9 @@ type specSplit struct {
 
 const (
 	clusterLocal = "ClusterLocal"
-	// httpPort is the port of a revision's Service for HTTP/1.1. With encryption within the system it
-	// is 443, and 81 for steps that speak HTTP/2.
+	// httpPort is the plain HTTP/1.1 port of a revision's Service. Internal encryption uses 443, and HTTP/2 uses 81.
 	httpPort = 80
-	// servingHeaders begin the names of the headers by which revisions are told apart. Others have
-	// a meaning that is not known here.
+	// servingHeaders is the prefix of the headers that identify revisions. This package does not understand other headers.
 	servingHeaders = "knative-serving-"
 )
 
@@ -136,11 +133,11 @@ func read(u *unstructured.Unstructured) ([]rule, error) {
 		if slices.ContainsFunc(s.TLS, func(t specTLS) bool { return overlap(t.Hosts, r.Hosts) }) {
 			return nil, errors.New("it is called with TLS within the cluster")
 		}
-		ways, err := r.ways(u.GetNamespace())
+		routes, err := r.routes(u.GetNamespace())
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, rule{r.Hosts, ways})
+		out = append(out, rule{r.Hosts, routes})
 	}
 	return out, nil
 }
@@ -183,14 +180,14 @@ func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(s string) bool { return slices.Contains(b, s) })
 }
 
-func (r *specRule) ways(namespace string) ([]way, error) {
-	var out []way
+func (r *specRule) routes(namespace string) ([]route, error) {
+	var out []route
 	for i := range r.HTTP.Paths {
 		p := &r.HTTP.Paths[i]
 		if p.Path != "" && p.Path != "/" || p.RewriteHost != "" {
 			return nil, fmt.Errorf("its KIngress goes by the path %q, or changes the host to %q", p.Path, p.RewriteHost)
 		}
-		var w way
+		var w route
 		for name, m := range p.Headers {
 			if name = strings.ToLower(name); !strings.HasPrefix(name, servingHeaders) {
 				return nil, fmt.Errorf("its KIngress goes by the header %q", name)
@@ -204,7 +201,7 @@ func (r *specRule) ways(namespace string) ([]way, error) {
 				return nil, err
 			}
 			if len(p.Splits) == 1 {
-				s.percent = 100 // it may be left out then
+				s.percent = 100 // a single split may omit its percentage
 			}
 			if s.percent > 0 {
 				w.splits = append(w.splits, s)
@@ -227,7 +224,7 @@ func (p *specPath) split(s *specSplit, namespace string) (split, error) {
 	case s.Percent < 0 || s.Percent > 100:
 		return split{}, fmt.Errorf("its revision %s gets %d percent", s.ServiceName, s.Percent)
 	}
-	// An ingress sets these headers, although the field speaks of appending.
+	// An ingress overwrites these headers, despite the name AppendHeaders.
 	all := maps.Clone(s.AppendHeaders)
 	if all == nil {
 		all = make(map[string]string, len(p.AppendHeaders))
@@ -251,7 +248,7 @@ func (p *specPath) split(s *specSplit, namespace string) (split, error) {
 
 func byName(a, b event.Attribute) int { return strings.Compare(a.Name, b.Name) }
 
-// word reports whether s may stand in a header: Serving's are names of objects, of tags, and "true".
+// word reports whether s is safe to use in a header. Serving's values are only object names, tag names and "true".
 func word(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '.' && r != '_'

@@ -19,12 +19,11 @@ const (
 	revisionLabel    = "networking.internal.knative.dev/serverlessservice"
 )
 
-// ByObject returns the options for a Router's cache. The cache asks the API server only for objects
-// that may matter, and keeps only the fields that do.
+// ByObject returns the options for a Router's cache. The cache watches only relevant objects and drops unused fields.
 func ByObject() map[client.Object]cache.ByObject {
 	ofRevisions, err := labels.Parse(serviceTypeLabel + " in (Public, " + privateType + ")")
 	if err != nil {
-		panic(err) // it is a constant
+		panic(err) // the selector is a constant
 	}
 	return map[client.Object]cache.ByObject{
 		ofKind(IngressKind):          {Transform: keepIngress},
@@ -55,7 +54,7 @@ func keepSpec(field string) toolscache.TransformFunc {
 	return func(object any) (any, error) {
 		u, ok := object.(*unstructured.Unstructured)
 		if !ok {
-			return object, nil // the tombstone of one
+			return object, nil // tombstone of a deleted object
 		}
 		out := bareObject(u)
 		if v, is, err := unstructured.NestedFieldNoCopy(u.Object, "spec", field); err == nil && is {
@@ -69,7 +68,7 @@ func keepSpec(field string) toolscache.TransformFunc {
 func keepIngress(object any) (any, error) {
 	u, ok := object.(*unstructured.Unstructured)
 	if !ok {
-		return object, nil // the tombstone of one
+		return object, nil // tombstone of a deleted object
 	}
 	out := bareObject(u)
 	out.Object["spec"], out.Object["status"] = u.Object["spec"], u.Object["status"]

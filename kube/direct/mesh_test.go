@@ -10,7 +10,7 @@ func TestTheGatewayIsPassedIfTheWayToItIsInAMesh(t *testing.T) {
 	t.Parallel()
 	open := Guard(func(string) error { return nil })
 	for name, tt := range map[string]struct {
-		meshed string // a part of the URLs that are behind a proxy
+		meshed string // URLs that contain this string are behind a proxy
 		want   error
 	}{
 		"the dispatcher":      {"", errMeshOnTheWay},

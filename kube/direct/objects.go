@@ -10,15 +10,15 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 )
 
-// objects holds the relevant objects of the API server, by "namespace/name".
+// objects holds the parsed Kubernetes objects that routing depends on, keyed by "namespace/name".
 type objects struct {
 	changed func()
 
 	mu        sync.Mutex // guards the fields below
 	ingresses map[string]*ingress
 	slices    map[string]*endpoints
-	unlimited map[string]*bool // revisions whose pods take any number of requests at once
-	counted   map[string]*bool // revisions whose pods the autoscaler asks for their load
+	unlimited map[string]*bool // revisions without a concurrency limit
+	counted   map[string]*bool // revisions whose pods the autoscaler scrapes
 }
 
 func newObjects(changed func()) *objects {
@@ -64,8 +64,8 @@ func (o *objects) setSlice(key string, object any) (news bool) {
 	return set(&o.mu, o.slices, key, now)
 }
 
-// setAutoscaler notes whether a revision has a limit, and setMetric whether its pods are asked. Both
-// objects have its name.
+// setAutoscaler records whether a revision has a concurrency limit, and setMetric records whether its pods are scraped. The
+// PodAutoscaler and the Metric are both named after the revision.
 func (o *objects) setAutoscaler(key string, object any) (news bool) {
 	var now *bool
 	if u, ok := object.(*unstructured.Unstructured); ok {
@@ -106,8 +106,8 @@ func set[T any](mu *sync.Mutex, all map[string]*T, key string, now *T) (news boo
 
 // addresses lists a revision's servers.
 type addresses struct {
-	pods   []string // that may be called without an activator
-	public []string // the servers that Serving wants to be called
+	pods   []string // pods that may be called without an activator
+	public []string // endpoints of the revision's public Service
 }
 
 func sorted(all []string) []string {
@@ -115,14 +115,14 @@ func sorted(all []string) []string {
 	return slices.Compact(all)
 }
 
-// find returns the ways to the given hosts that may be called directly, and the addresses of their
-// revisions; and why others may not.
-func (o *objects) find(hosts map[string]bool, domain string, g Guard) (ways map[string][]way, at map[string]addresses, barred map[string]error) {
+// find returns the routes of the hosts that may be called directly, and the addresses of their revisions. For hosts that must be
+// called by URL, barred holds the reason.
+func (o *objects) find(hosts map[string]bool, domain string, g Guard) (routes map[string][]route, at map[string]addresses, barred map[string]error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	ways, barred = find(guarded(o.ingresses, g), hosts, domain)
+	routes, barred = find(guarded(o.ingresses, g), hosts, domain)
 	at = make(map[string]addresses)
-	for _, all := range ways {
+	for _, all := range routes {
 		for _, w := range all {
 			for _, s := range w.splits {
 				at[s.service] = addresses{}
@@ -145,5 +145,5 @@ func (o *objects) find(hosts map[string]bool, domain string, g Guard) (ways map[
 		}
 		at[service] = addresses{sorted(all.pods), sorted(all.public)}
 	}
-	return ways, at, barred
+	return routes, at, barred
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// peers are the addresses that are in use, each with a goroutine that keeps it right.
+// peers holds the addresses in use, and runs a probing goroutine for each.
 type peers struct {
 	prober    *prober
 	byAddress map[string]*peer
@@ -25,7 +25,7 @@ func (p *peers) at(ctx context.Context, address string) *peer {
 	return s
 }
 
-// keep forgets the addresses that are not used.
+// keep stops probing and removes every address that is not in used.
 func (p *peers) keep(used map[string]bool) {
 	maps.DeleteFunc(p.byAddress, func(address string, s *peer) bool {
 		if !used[address] {
@@ -35,7 +35,7 @@ func (p *peers) keep(used map[string]bool) {
 	})
 }
 
-// forget forgets all, and returns when no goroutine is left.
+// forget removes all peers and waits for their goroutines to exit.
 func (p *peers) forget() {
 	p.keep(nil)
 	p.running.Wait()

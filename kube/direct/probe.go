@@ -20,31 +20,30 @@ const (
 	probePause    = 100 * time.Millisecond
 	probePauseMax = 30 * time.Second
 	probesAtOnce  = 32
-	// steady is how long a server has to be usable for its next loss to count as the first. It is
-	// asked again later each time.
+	// steady is how long a server must stay usable to reset the backoff between losing it and probing it again.
 	steady = time.Minute
 )
 
-// The headers of a probe: a revision's server echoes the second header, and bothers neither the
-// step nor the autoscaler with it. Ingresses ask in the same way.
+// These headers make a request a Knative network probe, as sent by ingresses. A revision's server echoes hashHeader without
+// calling the step or counting the request for autoscaling.
 const (
 	probeHeader = "K-Network-Probe"
 	hashHeader  = "K-Network-Hash"
 )
 
-// prober asks servers.
+// prober checks whether servers can be called directly.
 type prober struct {
 	client *http.Client
 	slots  chan struct{}
-	pause  time.Duration // the first
-	// failed is told of each failure.
+	pause  time.Duration // initial backoff
+	// failed is called for each failed probe.
 	failed func(error)
 }
 
 func newProber(failed func(error)) *prober {
 	return &prober{
 		client: &http.Client{
-			// It has no proxy: events that go to a server do not pass one either.
+			// Probes use no HTTP proxy, because direct calls do not use one either.
 			Transport:     &http.Transport{DisableKeepAlives: true, MaxResponseHeaderBytes: 16 << 10},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 			Timeout:       probeTimeout,
@@ -53,7 +52,7 @@ func newProber(failed func(error)) *prober {
 	}
 }
 
-// keep keeps s.usable right until ctx ends.
+// keep probes s and keeps s.usable up to date until ctx ends.
 func (p *prober) keep(ctx context.Context, s *peer) {
 	afterLoss := sleep.Backoff{First: p.pause, Max: probePauseMax}
 	for {
@@ -95,7 +94,7 @@ func (p *prober) reaches(ctx context.Context, s *peer) bool {
 
 var errProxy = errors.New("a mesh's proxy is in between")
 
-// ask makes one probe.
+// ask sends one probe to address.
 func (p *prober) ask(ctx context.Context, address string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/", http.NoBody)
 	if err != nil {

@@ -23,15 +23,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The Router pauses between two updates, as scaling revisions causes many changes. The pause is so
-// long that updates take at most a tenth of a processor, however large the cluster is.
+// The Router pauses between updates, because scaling causes bursts of changes. It pauses nine times as long as the last update
+// took, which limits updates to a tenth of a CPU in a cluster of any size.
 const (
 	minPause = 50 * time.Millisecond
 	idleness = 9
 )
 
-// Router knows where the ingress would send the events for steps. Its methods may be called from any
-// goroutine.
+// Router picks the server to which the ingress would send a step's event. It is safe for concurrent use.
 type Router struct {
 	domain string
 	logger *slog.Logger
@@ -39,22 +38,21 @@ type Router struct {
 
 	guard atomic.Pointer[Guard]
 	steps atomic.Pointer[channel.Table]
-	table atomic.Pointer[table] // nil while Run does not run
-	dirty chan struct{}         // one place
+	table atomic.Pointer[table] // nil unless Run is running
+	dirty chan struct{}         // requests an update; capacity 1
 
-	mu   sync.Mutex // guards the fields below
-	told map[string]bool
+	mu     sync.Mutex // guards the fields below
+	logged map[string]bool
 }
 
-// New makes a Router that knows nothing yet. domain ends the host names of Services, "" means
-// cluster.local.
+// New returns a Router without routes. domain is the cluster's DNS suffix, and defaults to cluster.local.
 func New(domain string, logger *slog.Logger) *Router {
 	r := &Router{
 		domain: strings.ToLower(cmp.Or(domain, "cluster.local")), logger: logger,
-		dirty: make(chan struct{}, 1), told: make(map[string]bool),
+		dirty: make(chan struct{}, 1), logged: make(map[string]bool),
 	}
 	r.prober = newProber(func(err error) {
-		r.tell("a server of a Knative Service cannot be called directly; the Service is called by its URL, unless others can be", "why", err.Error())
+		r.logOnce("a server of a Knative Service cannot be called directly; the Service is called by its URL, unless others can be", "why", err.Error())
 	})
 	return r
 }
@@ -79,25 +77,24 @@ func (r *Router) Steps() int {
 	return 0
 }
 
-// Follow makes t the table whose steps count. t is not changed, nor is it looked at unless Run runs.
+// Follow sets the table whose steps the Router routes to. The Router never modifies t, and reads it only during Run.
 func (r *Router) Follow(t *channel.Table) {
 	r.steps.Store(t)
-	r.mark()
+	r.markDirty()
 }
 
-// mark asks the Router for an update.
-func (r *Router) mark() {
+// markDirty schedules an update of the routing table.
+func (r *Router) markDirty() {
 	select {
 	case r.dirty <- struct{}{}:
 	default:
 	}
 }
 
-// Run watches until ctx ends, and then forgets everything. The Cache has to be started; see
-// ByObject. autoscalers says that it may also watch the revisions' autoscalers, without which
-// activators stay in between where Serving has them. Only one Run may run at a time.
+// Run keeps the routes up to date until ctx ends, and then clears them. The caller must start c; see ByObject. Set autoscalers if
+// the process may watch the revisions' autoscalers; otherwise activators are never bypassed. Run must not be called concurrently.
 func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error {
-	all := newObjects(r.mark)
+	all := newObjects(r.markDirty)
 	type watched struct {
 		object client.Object
 		set    func(key string, object any) (news bool)
@@ -115,7 +112,7 @@ func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error
 		if err != nil {
 			return unlessEnded(ctx, fmt.Errorf("watch %T: %w", on.object, err))
 		}
-		defer informer.RemoveEventHandler(registered) // the cache ends, too
+		defer informer.RemoveEventHandler(registered) // an error is harmless, as the cache stops too
 		if !toolscache.WaitForCacheSync(ctx.Done(), registered.HasSynced) {
 			return nil
 		}
@@ -124,7 +121,7 @@ func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error
 	return nil
 }
 
-// contained returns a set that takes an object for deleted if storing it panics. An informer would end the process.
+// contained wraps set so that an object that causes a panic is treated as deleted. A panic in an informer would be fatal.
 func (r *Router) contained(set func(key string, object any) bool) func(key string, object any) bool {
 	return func(key string, object any) (news bool) {
 		if panics.Contain(r.logger, func() error { news = set(key, object); return nil }, "object", key) != nil {
@@ -134,7 +131,7 @@ func (r *Router) contained(set func(key string, object any) bool) func(key strin
 	}
 }
 
-// route keeps the table as the objects say, until ctx ends.
+// route rebuilds the routing table whenever the objects change, until ctx ends.
 func (r *Router) route(ctx context.Context, all *objects) {
 	known := &peers{prober: r.prober, byAddress: make(map[string]*peer)}
 	defer known.forget()
@@ -142,7 +139,7 @@ func (r *Router) route(ctx context.Context, all *objects) {
 	for {
 		began := time.Now()
 		if panics.Contain(r.logger, func() error { r.apply(ctx, all, known); return nil }) != nil {
-			r.table.Store(nil) // steps are called by their URLs
+			r.table.Store(nil) // fall back to calling steps by their URLs
 		}
 		if !sleep.For(ctx, max(minPause, idleness*time.Since(began))) {
 			return
@@ -162,15 +159,15 @@ func unlessEnded(ctx context.Context, err error) error {
 	return err
 }
 
-// apply makes the table from the current objects. Changes that come meanwhile are in the next one.
+// apply builds the routing table from the current objects. The next call picks up concurrent changes.
 func (r *Router) apply(ctx context.Context, all *objects, known *peers) {
 	var g Guard
 	if set := r.guard.Load(); set != nil {
 		g = *set
 	}
-	ways, at, barred := all.find(hostsOf(r.steps.Load()), r.domain, g)
-	t, used := make(table, len(ways)), make(map[string]bool)
-	for host, all := range ways {
+	routes, at, barred := all.find(hostsOf(r.steps.Load()), r.domain, g)
+	t, used := make(table, len(routes)), make(map[string]bool)
+	for host, all := range routes {
 		for _, w := range all {
 			p := path{match: w.match}
 			for _, s := range w.splits {
@@ -194,21 +191,21 @@ func (r *Router) apply(ctx context.Context, all *objects, known *peers) {
 	r.table.Store(&t)
 	known.keep(used)
 	for host, why := range barred {
-		if !errors.Is(why, errNotReady) && !errors.Is(why, errOptedOut) { // that passes, or is known
-			r.tell("a step is called by its URL", "host", host, "why", why.Error())
+		if !errors.Is(why, errNotReady) && !errors.Is(why, errOptedOut) { // do not log transient or intended causes
+			r.logOnce("a step is called by its URL", "host", host, "why", why.Error())
 		}
 	}
 }
 
-// mostTold limits how many logged messages are remembered.
-const mostTold = 4096
+// maxLogged limits how many messages logOnce remembers.
+const maxLogged = 4096
 
-// tell logs something, and not again.
-func (r *Router) tell(what string, about ...any) {
+// logOnce logs a message unless it has been logged before.
+func (r *Router) logOnce(what string, about ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if key := fmt.Sprint(append(about, what)...); !r.told[key] && len(r.told) < mostTold {
-		r.told[key] = true
+	if key := fmt.Sprint(append(about, what)...); !r.logged[key] && len(r.logged) < maxLogged {
+		r.logged[key] = true
 		r.logger.Info(what, about...)
 	}
 }

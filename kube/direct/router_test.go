@@ -25,11 +25,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// patience is for what must happen.
-const patience = 20 * time.Second
+// waitTimeout limits the wait for something that must eventually happen.
+const waitTimeout = 20 * time.Second
 
-// fixture is a Knative Service on loopback: a gateway, servers that stand for revisions as queue-proxies
-// and activators do, and a Router that is told of them.
+// fixture simulates a Knative Service on loopback, with a gateway, fake queue-proxies and activators, and a Router.
 type fixture struct {
 	t       *testing.T
 	router  *Router
@@ -37,7 +36,7 @@ type fixture struct {
 	client  *egress.Client
 	in      *unstructured.Unstructured
 	step    egress.Target
-	gateway atomic.Int64 // events that came there
+	gateway atomic.Int64 // number of events that reached the gateway
 	log     testlog.Buffer
 }
 
@@ -47,7 +46,7 @@ func newFixture(t *testing.T) *fixture {
 	w.in, _ = recorded(t)
 	w.router = New("", w.log.Logger())
 	w.router.prober.pause = time.Millisecond
-	w.objects = newObjects(w.router.mark)
+	w.objects = newObjects(w.router.markDirty)
 	w.client = egress.New(egress.Config{Direct: w.router.Choose})
 	t.Cleanup(w.client.Close)
 	gateway := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
@@ -73,7 +72,7 @@ func (w *fixture) route() (stop func()) {
 	return stop
 }
 
-// traffic shares out the requests between revisions greet-00001 and greet-00002.
+// traffic sets the traffic split between the revisions greet-00001 and greet-00002.
 func (w *fixture) traffic(first, second int) {
 	w.t.Helper()
 	in := w.in.DeepCopy()
@@ -85,19 +84,18 @@ func (w *fixture) traffic(first, second int) {
 
 func (w *fixture) set(in *unstructured.Unstructured) {
 	if w.objects.setIngress("default/greet", in) {
-		w.router.mark()
+		w.router.markDirty()
 	}
 }
 
-// pod answers for a revision.
+// pod is a fake server for a revision.
 type pod struct {
 	*httptest.Server
 	events atomic.Int64
 	wrong  atomic.Pointer[string]
 }
 
-// pod starts a server that answers probes and takes events as Knative Serving's queue-proxy and
-// activator do; probed, if set, answers probes in its place.
+// pod starts a server that handles probes and events like Knative's queue-proxy. probed, if set, replaces its probe handler.
 func (w *fixture) pod(revision string, probed http.HandlerFunc) *pod {
 	p := new(pod)
 	p.Server = httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -127,14 +125,14 @@ func (w *fixture) pod(revision string, probed http.HandlerFunc) *pod {
 	return p
 }
 
-// stand has servers stand for a revision, and no others.
+// stand replaces a revision's endpoints with the given servers.
 func (w *fixture) stand(revision string, pods ...*pod) {
 	w.t.Helper()
 	for i := range 4 {
 		key := fmt.Sprintf("default/%s-%d", revision, i)
 		if i >= len(pods) {
 			if w.objects.setSlice(key, nil) {
-				w.router.mark()
+				w.router.markDirty()
 			}
 			continue
 		}
@@ -143,12 +141,12 @@ func (w *fixture) stand(revision string, pods ...*pod) {
 		s.Labels[discoveryv1.LabelServiceName] = revision
 		w.at(s, pods[i])
 		if w.objects.setSlice(key, s) {
-			w.router.mark()
+			w.router.markDirty()
 		}
 	}
 }
 
-// at has an EndpointSlice lead to a server.
+// at points an EndpointSlice at a server.
 func (w *fixture) at(s *discoveryv1.EndpointSlice, p *pod) {
 	w.t.Helper()
 	to, err := netip.ParseAddrPort(p.Listener.Addr().String())
@@ -158,10 +156,10 @@ func (w *fixture) at(s *discoveryv1.EndpointSlice, p *pod) {
 	s.Endpoints[0].Addresses, *s.Ports[1].Port = []string{to.Addr().String()}, int32(to.Port())
 }
 
-// direct waits until events are sent past the gateway, or are not.
+// direct waits until events bypass the gateway, or until they use it if want is false.
 func (w *fixture) direct(want bool) {
 	w.t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		s := w.router.Choose(greetHost, new(event.Event))
 		if s != nil {
 			s.Done(false)
@@ -177,7 +175,7 @@ func (w *fixture) direct(want bool) {
 func (w *fixture) probed(n int) {
 	w.t.Helper()
 	w.direct(true)
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		usable := make(map[string]bool)
 		for _, p := range (*w.router.table.Load())[greetHost] {
 			for _, sh := range p.shares {
@@ -195,13 +193,13 @@ func (w *fixture) probed(n int) {
 	w.t.Fatalf("waited for %d servers to be probed\n%s", n, w.log.String())
 }
 
-// send sends events, and wants each to arrive with its first attempt.
+// send sends n events, and checks that each is delivered on the first attempt.
 func (w *fixture) send(n int) {
 	w.t.Helper()
 	for i := range n {
 		res := w.client.Send(w.t.Context(), &egress.Request{
 			Target: &w.step, PreferReply: true, Event: &event.Event{SpecVersion: "1.0", ID: strconv.Itoa(i), Source: "/s", Type: "t"},
-		}, egress.Binary, patience)
+		}, egress.Binary, waitTimeout)
 		if res.Status != http.StatusAccepted {
 			w.t.Fatalf("event %d: %+v", i, res)
 		}
@@ -222,7 +220,7 @@ func TestEventsPassByTheGateway(t *testing.T) {
 		t.Errorf("%d steps are called directly, want 1", n)
 	}
 	w.send(events)
-	// Two servers of a revision get equal parts of its half.
+	// The first revision's two servers each get a quarter of the events.
 	if n := w.gateway.Load(); n != 0 || !near(int(c.events.Load()), events, 0.5) || !near(int(a.events.Load()), events, 0.25) {
 		t.Errorf("%d events by the gateway, %d and %d to the first revision, %d to the second", n, a.events.Load(), b.events.Load(), c.events.Load())
 	}
@@ -236,7 +234,7 @@ func TestEventsPassByTheGateway(t *testing.T) {
 	}
 }
 
-// A revision is scaled to zero: its pods listen no more before the API server says so.
+// When a revision scales to zero, its pods stop listening before the API server reports that they are gone.
 func TestNoEventIsLostToAPodThatEnds(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -265,7 +263,7 @@ func TestNoEventIsLostToAPodThatEnds(t *testing.T) {
 	}
 }
 
-// A revision has an activator in between, and pods that may do without.
+// The revision is behind an activator, but its pods may also be called directly.
 func TestAnActivatorStepsInForPodsThatCannotBeCalled(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -291,7 +289,7 @@ func TestAnActivatorStepsInForPodsThatCannotBeCalled(t *testing.T) {
 	}
 }
 
-// Where the way to a server is barred, everything is as it is without one, and said once.
+// If a server is unreachable, events use the gateway and the problem is logged once.
 func TestABarredServerLeavesAllToTheGateway(t *testing.T) {
 	t.Parallel()
 	echo := func(rw http.ResponseWriter, r *http.Request) {
@@ -327,7 +325,7 @@ func TestABarredServerLeavesAllToTheGateway(t *testing.T) {
 		w.stand("greet-00001", w.pod("greet-00001", nil))
 		w.stand("greet-00002", barred)
 		stop := w.route()
-		for end := time.Now().Add(patience); asked.Load() < 3 && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(waitTimeout); asked.Load() < 3 && time.Now().Before(end); time.Sleep(time.Millisecond) {
 		}
 		w.send(50)
 		stop()
@@ -340,7 +338,7 @@ func TestABarredServerLeavesAllToTheGateway(t *testing.T) {
 	}
 }
 
-// The ingress of the Service, Kourier, begins to authorize requests while events flow, and ceases to.
+// Kourier's external authorization is turned on and off again while events flow.
 func TestAGatewayThatAuthorizesRequestsIsPassed(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -388,14 +386,14 @@ func TestAServiceOptsOutWhileEventsFlow(t *testing.T) {
 	w.send(1)
 	w.traffic(100, 0)
 	w.direct(true)
-	w.router.Follow(new(channel.Table)) // it is no step any more
+	w.router.Follow(new(channel.Table)) // the Service is no longer a step
 	w.direct(false)
 	if n := w.gateway.Load(); n != 1 {
 		t.Errorf("%d events by the gateway, want 1", n)
 	}
 }
 
-// What informers tell comes into effect, deletions too.
+// The Router applies informer notifications, including deletions.
 func TestARouterFollowsTheAPIServer(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -419,7 +417,7 @@ func TestARouterFollowsTheAPIServer(t *testing.T) {
 	}()
 	p := w.pod("greet-00001", nil)
 	_, all := recorded(t)
-	for w.router.table.Load() == nil { // until handlers are registered
+	for w.router.table.Load() == nil { // wait until the handlers are registered
 		time.Sleep(time.Millisecond)
 	}
 	ingresses.Add(w.in)

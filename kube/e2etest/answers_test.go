@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Callers ask the dispatchers by their pods' addresses, so that each is asked for what another has accepted.
+// The test calls dispatchers by pod IP, so that each is asked for the answer to an event that another one accepted.
 func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")
@@ -44,7 +44,7 @@ func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T)
 	for _, p := range all {
 		at := "http://" + net.JoinHostPort(p.Status.PodIP, "8080")
 		if s.meshed {
-			at = f.address // STRICT refuses calls to a pod's own address; the mesh takes turns among the pods
+			at = f.address // STRICT mTLS rejects calls to a pod IP, but the mesh balances over the pods
 		}
 		if err := answers(at, first); err != nil {
 			t.Error(err)

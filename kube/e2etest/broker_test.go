@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Knative's channel based broker stands on our channels: a trigger gets what its filter
-// lets through, and what it answers is in the broker again.
+// Knative's channel-based Broker works on our channels: a Trigger receives matching events, and its replies reenter the Broker.
 func TestABrokerStandsOnOurChannels(t *testing.T) {
 	s := newScene(t)
 	s.needsNoMesh("Knative's own broker is outside the mesh")

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// triggerOf is a Trigger of the Broker "cascade".
+// triggerOf returns the YAML for a Trigger on the Broker "cascade".
 func triggerOf(name, filters, subscriber string) string {
 	return fmt.Sprintf(`
 apiVersion: eventing.knative.dev/v1
@@ -25,15 +25,15 @@ spec:
 ---`, name, filters, subscriber)
 }
 
-// newCascade has events go from one Trigger to the next through a Broker of ours: the client
-// sends the type test, a answers with the type a, b with b, and end collects these.
+// newCascade chains three Triggers on a Sidestep Broker. The client sends the type "test", step a replies with the type "a", step
+// b replies with the type "b", and the collector receives those.
 func newCascade(t *testing.T) *flow {
 	t.Helper()
 	s := newScene(t)
 	s.part("end", "collect")
 	s.part("a", "answer", "--name", "a", "--type", "a")
 	s.part("b", "answer", "--name", "b", "--type", "b")
-	// Triggers may be there before their Broker.
+	// Triggers may be created before their Broker.
 	s.apply(triggerOf("first", "[{exact: {type: test}}]", "a") + triggerOf("second", "[{exact: {type: a}}]", "b") +
 		triggerOf("last", "[{cesql: \"type = 'b'\"}]", "end") + `
 apiVersion: eventing.knative.dev/v1
@@ -54,7 +54,7 @@ spec:
 	return &flow{scene: s, address: text(u, "status", "address", "url")}
 }
 
-// What was accepted goes all the way, whoever is killed, and while Triggers are edited.
+// Every accepted event reaches the end, even while pods are killed and Triggers are edited.
 func TestNothingAcceptedIsLostInACascadeOfTriggers(t *testing.T) {
 	f := newCascade(t)
 	f.post(rate...)
@@ -86,7 +86,7 @@ func TestAPausedTriggerHoldsWhatComes(t *testing.T) {
 	f.post(rate...)
 	f.flowing()
 	o.must("pause cascade b")
-	time.Sleep(time.Second) // what was at the step
+	time.Sleep(time.Second) // let in-flight calls finish
 	a, b := f.work("a"), f.work("b")
 	await.For(f.t, "the Trigger before it to go on", func() error {
 		if n := f.work("a").Calls - a.Calls; n < 200 {

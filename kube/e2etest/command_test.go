@@ -31,7 +31,7 @@ func plugin(t *testing.T) string {
 	return program
 }
 
-// The plugin sees through the API server what its user may see, and nothing else.
+// The kubectl plugin shows only what its user is authorized to read.
 func TestTheCommandShowsANamespaceToWhoMayReadIt(t *testing.T) {
 	s := newScene(t)
 	program := plugin(t)
@@ -67,7 +67,7 @@ metadata: {name: orders}
 	}
 }
 
-// Who may edit a namespace runs its flows: those of another one are neither shown nor changed.
+// A user with edit rights in one namespace can operate its flows, but cannot see or change those of another namespace.
 func TestAUserRunsTheFlowsOfTheirNamespaceAlone(t *testing.T) {
 	f := newFlow(t, "Always", "a", "b")
 	o := f.operator()

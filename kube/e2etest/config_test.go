@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// configure edits config-sidestep until the test ends. A value of nil takes a key away.
+// configure edits config-sidestep until the test ends. A nil value deletes the key.
 func (s *scene) configure(data map[string]any) {
 	s.t.Helper()
 	maps := s.kube.CoreV1().ConfigMaps(system)
@@ -115,7 +115,7 @@ func TestNothingAcceptedIsLostWhenTheBackendChanges(t *testing.T) {
 	f.configure(map[string]any{"backend": "nats", "nats": "url: " + url + "\n"})
 	f.on("nats")
 	f.flowing()
-	// In the middle of the way back a dispatcher dies.
+	// Kill a dispatcher while the logs move back to the embedded store.
 	f.edit(map[string]any{"backend": "embedded"})
 	if pods := f.pods(system, dispatchers); len(pods) > 0 {
 		t.Logf("kill %s", pods[0].Name)
@@ -130,8 +130,7 @@ func TestNothingAcceptedIsLostWhenTheBackendChanges(t *testing.T) {
 	}
 }
 
-// A backend that cannot be reached is refused: everything stays where it was, and an
-// event says why.
+// An unreachable backend is rejected. No log moves, and a Kubernetes event gives the reason.
 func TestABackendThatDoesNotAnswerChangesNothing(t *testing.T) {
 	f := newFlow(t, "Never", "a")
 	f.post(rate...)
@@ -154,7 +153,7 @@ func TestABackendThatDoesNotAnswerChangesNothing(t *testing.T) {
 	f.stop()
 }
 
-// Payloads larger than what a log takes go by a store.
+// Payloads that are too large for the log pass through the payload store.
 func TestLargePayloadsComeAsTheyWereSent(t *testing.T) {
 	f := newFlow(t, "Always", "a", "b")
 	f.post("--every", "500ms", "--data", "3000000")
@@ -162,7 +161,7 @@ func TestLargePayloadsComeAsTheyWereSent(t *testing.T) {
 	f.stop()
 }
 
-// references has a Service ask for payloads by reference.
+// references annotates a Service to receive payloads by reference.
 func (s *scene) references(service string) {
 	s.t.Helper()
 	patch := client.RawPatch(types.MergePatchType, []byte(`{"metadata": {"annotations": {"sidestep.dev/payload": "reference"}}}`))
@@ -171,8 +170,7 @@ func (s *scene) references(service string) {
 	}
 }
 
-// A step that asks for references gets a link to what is large, which serves ranges, and
-// all else by value.
+// A step that asks for references gets large payloads as a link that supports range requests, and small ones by value.
 func TestPayloadsGoByReferenceToWhoAsksForThat(t *testing.T) {
 	f := newFlow(t, "Always", "a")
 	f.references("a")
@@ -190,15 +188,15 @@ func TestPayloadsGoByReferenceToWhoAsksForThat(t *testing.T) {
 	}
 }
 
-// In a pod the reference is a file; what a step answers is an event like any other. The step
-// whose answer leaves Sidestep is called by its address: its dead letter may need the event.
+// Inside a pod, a reference is a file, and a step's reply is an ordinary event. The step whose reply leaves Sidestep is called by
+// its address, because its dead letter may need the event.
 func TestPayloadsGoByReferenceWithinAPod(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")
 	s.part("c", "answer", "--name", "c")
 	s.together(1)
 	s.references("b")
-	// On a busy machine a step takes long; what was stored is then called by its address.
+	// Avoid checkpoints on a slow machine. After a checkpoint, the next step would be called by its address.
 	s.configure(map[string]any{"dispatch": "checkpointAfter: 1m\n"})
 	f := s.flow("Colocated", "a", "b", "c")
 	f.post("--every", "500ms", "--data", "3000000")

@@ -13,17 +13,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The gateway of Kourier, Knative Serving's ingress on the cluster of hack/cluster.
+// These identify the gateway of Kourier, which is Knative Serving's ingress in hack/cluster.
 const (
 	gatewayNamespace = "kourier-system"
 	gatewayName      = "3scale-kourier-gateway"
 )
 
-// revision makes another revision of the Knative Service "greet", which is called by its name and may
-// go to zero, and shares out its requests as traffic says.
+// revision adds a revision with the given name to the Knative Service "greet", and sets the traffic split. The revision may scale
+// to zero.
 func (s *scene) revision(name, traffic string) { s.t.Helper(); s.revisionOf("greet", name, traffic) }
 
-// revisionOf makes one of any Knative Service.
+// revisionOf adds a revision to the given Knative Service.
 func (s *scene) revisionOf(service, name, traffic string) {
 	s.t.Helper()
 	s.apply(fmt.Sprintf(`
@@ -46,8 +46,7 @@ spec:
 	s.ready("serving.knative.dev/v1", "Service", service)
 }
 
-// withoutGateway takes the ingress' gateway away until the test ends: by the URLs of Knative Services
-// nobody is there.
+// withoutGateway removes the ingress gateway until the test ends, so that Knative Services are unreachable by URL.
 func (s *scene) withoutGateway() {
 	s.t.Helper()
 	scale := func(n int) error {
@@ -76,10 +75,10 @@ func (s *scene) withoutGateway() {
 	})
 }
 
-// toLatest is the traffic of a Service whose latest revision gets all requests.
+// toLatest is a traffic spec that sends all requests to the latest revision.
 const toLatest = "[{latestRevision: true, percent: 100}]"
 
-// toKnative is a step that is a Knative Service.
+// toKnative returns the YAML destination for a Knative Service.
 func toKnative(name string) string {
 	return "ref: {apiVersion: serving.knative.dev/v1, kind: Service, name: " + name + "}"
 }
@@ -95,8 +94,7 @@ func (s *scene) atZero(service string) {
 	})
 }
 
-// A revision that comes while events flow gets half of them, both go to zero and come back, and no
-// event needs the gateway.
+// A revision that is added under load gets half of the events. Both revisions scale to zero and back, all without the gateway.
 func TestKnativeServicesAreCalledWithoutTheGateway(t *testing.T) {
 	s := newScene(t)
 	s.needsServing()
@@ -109,7 +107,7 @@ func TestKnativeServicesAreCalledWithoutTheGateway(t *testing.T) {
 	s.revision("b", "[{revisionName: greet-a, percent: 50}, {revisionName: greet-b, percent: 50}]")
 	f.flowing()
 	f.withoutGateway()
-	before := f.ways()
+	before := f.paths()
 	f.flowing()
 	await.For(f.t, "2,000 events", func() error {
 		if n := len(f.collected().Came); n < 2000 {
@@ -118,7 +116,7 @@ func TestKnativeServicesAreCalledWithoutTheGateway(t *testing.T) {
 		return nil
 	})
 	f.stop()
-	now := f.ways()
+	now := f.paths()
 	a, b := float64(now["a"]-before["a"]), float64(now["b"]-before["b"])
 	if n := a + b; n < 500 || math.Abs(a-n/2) > 5*math.Sqrt(n)/2 {
 		t.Errorf("without the gateway one revision got %v events and the other %v, want half each", a, b)
@@ -137,11 +135,11 @@ func TestKnativeServicesAreCalledWithoutTheGateway(t *testing.T) {
 	f.stop()
 }
 
-// ways are how many events came to the end by each way.
-func (f *flow) ways() map[string]int {
-	ways := make(map[string]int)
+// paths counts the collected events by the path of steps that they took.
+func (f *flow) paths() map[string]int {
+	paths := make(map[string]int)
 	for _, a := range f.collected().Came {
-		ways[a.Way]++
+		paths[a.Way]++
 	}
-	return ways
+	return paths
 }

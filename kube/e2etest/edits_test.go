@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// withSink is a Sequence of steps with names of one letter, whose dead letters go to the Service "dead".
+// withSink returns the YAML for a Sequence with one step per letter in steps. Its dead letter sink is the Service "dead".
 func withSink(shortCircuit, steps string) string {
 	var to []string
 	for _, s := range strings.Split(steps, "") {
@@ -26,8 +26,8 @@ func withSink(shortCircuit, steps string) string {
 	return sequenceTo(shortCircuit, delivery, to)
 }
 
-// Steps come and go around a and b, under load, at first while events wait for b. Every event has been at a and
-// at b, once and in this order, and none is a dead letter.
+// Steps are added and removed around a and b under load, at first while events wait for b. Every event must visit a and then b
+// exactly once, and none may become a dead letter.
 func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 	for _, mode := range []string{"Never", "Always"} {
 		t.Run(mode, func(t *testing.T) {
@@ -51,16 +51,16 @@ func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 				await.For(f.t, "events to go the new way", func() error { return f.came(steps) })
 				f.flowing()
 			}
-			wantWays(t, f.stopWithSink(), `^x?a[wc]?bz?$`)
+			wantPaths(t, f.stopWithSink(), `^x?a[wc]?bz?$`)
 		})
 	}
 }
 
-// Events wait for the step c of a, b, c, d while it is moved or removed, and more keep coming.
+// In the Sequence a, b, c, d, step c is moved or removed while events wait for it and new ones keep arriving.
 func TestWaitingEventsKeepTheirWayThroughAnEdit(t *testing.T) {
 	for _, tt := range []struct {
 		name, mode, steps string
-		waited            string // the way of the events that wait
+		waited            string // expected path of the events that were waiting
 	}{
 		{"swap", "Always", "acbd", "abcd"},
 		{"remove", "Never", "abd", "abd"},
@@ -83,7 +83,7 @@ func TestWaitingEventsKeepTheirWayThroughAnEdit(t *testing.T) {
 				f.part("c", "answer", "--name", "c")
 			}
 			await.For(t, "waiting and new events", func() error { return errors.Join(f.came(tt.waited), f.came(tt.steps)) })
-			wantWays(t, f.stopWithSink(), "^("+tt.waited+"|"+tt.steps+")$")
+			wantPaths(t, f.stopWithSink(), "^("+tt.waited+"|"+tt.steps+")$")
 			for n := len(tt.steps); n < len("abcd"); n++ {
 				f.gone(object("messaging.sidestep.dev/v1alpha1", "SidestepChannel", f.ns, fmt.Sprint("flow-kn-sequence-", n)))
 			}
@@ -91,14 +91,14 @@ func TestWaitingEventsKeepTheirWayThroughAnEdit(t *testing.T) {
 	}
 }
 
-// setSteps applies withSink, and waits until the Sequence is ready.
+// setSteps applies a Sequence with the given steps, and waits until it is ready.
 func (f *flow) setSteps(shortCircuit, steps string) {
 	f.t.Helper()
 	f.apply(withSink(shortCircuit, steps))
 	f.ready("flows.knative.dev/v1", "Sequence", "flow")
 }
 
-// takeDown ends the pod of a step, and leaves its Service.
+// takeDown stops a step's pod, but keeps its Service.
 func (s *scene) takeDown(step string) {
 	s.t.Helper()
 	s.delete("apps/v1", "Deployment", step)
@@ -128,8 +128,8 @@ func (f *flow) stopWithSink() collected {
 	return came
 }
 
-// wantWays fails unless each event came once, on a way that matches.
-func wantWays(t *testing.T, c collected, want string) {
+// wantPaths checks that each event arrived once, by a path that matches the regular expression want.
+func wantPaths(t *testing.T, c collected, want string) {
 	t.Helper()
 	ways := make(map[string]int)
 	for id, a := range c.Came {
@@ -162,7 +162,7 @@ func (s *scene) called(step string) {
 	})
 }
 
-// parallel is a Parallel "flow" whose branches are Services.
+// parallel returns the YAML for a Parallel named "flow" whose branches are Services.
 func parallel(branches ...string) string {
 	text := `
 apiVersion: flows.knative.dev/v1
@@ -179,7 +179,7 @@ spec:
 	return text
 }
 
-// What docs/guarantees.md says of Parallels on a cluster. It fails once Knative can change their Subscriptions.
+// This checks what docs/guarantees.md says about editing Parallels. It will fail once Knative can update their Subscriptions.
 func TestABranchOfAParallelIsChangedByItsSubscription(t *testing.T) {
 	const flows = "flows.knative.dev/v1"
 	s := newScene(t)

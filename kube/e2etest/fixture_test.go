@@ -26,14 +26,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// guard is how long a test waits for what must come; a broken cluster is the only
-// reason for which it does not.
+// guard is the timeout for something that must eventually happen. It should expire only if the cluster is broken.
 const guard = 3 * time.Minute
 
 // system is the namespace in which we and Knative Eventing are installed.
 const system = "knative-eventing"
 
-// image is that of actor.
+// image is the container image of the actor program.
 var image = envOr("ACTOR_IMAGE", "registry.local/sidestep/actor:dev")
 
 func envOr(name, otherwise string) string {
@@ -43,10 +42,10 @@ func envOr(name, otherwise string) string {
 	return otherwise
 }
 
-// scene is a namespace of a test's own.
+// scene is a test's own namespace, with clients for the cluster.
 type scene struct {
 	t    *testing.T
-	ctx  context.Context // it is the test's, and longer than testing's own: for what is undone
+	ctx  context.Context // outlives t.Context, so that cleanups can use it
 	ns   string
 	api  client.Client
 	kube kubernetes.Interface
@@ -97,7 +96,7 @@ func newScene(t *testing.T) *scene {
 		ctx, cancel := context.WithTimeout(context.Background(), guard)
 		defer cancel()
 		if t.Failed() {
-			s.tell(ctx)
+			s.logDiagnostics(ctx)
 		}
 		if err := s.kube.CoreV1().Namespaces().Delete(ctx, s.ns, metav1.DeleteOptions{}); client.IgnoreNotFound(err) != nil {
 			t.Error(err)
@@ -109,14 +108,14 @@ func newScene(t *testing.T) *scene {
 	return s
 }
 
-// tell logs what a failure may come from.
-func (s *scene) tell(ctx context.Context) {
+// logDiagnostics logs the namespace's objects, to help explain a failure.
+func (s *scene) logDiagnostics(ctx context.Context) {
 	out, _ := exec.CommandContext(ctx, "kubectl", "-n", s.ns, "get",
 		"sidestepchannels,subscriptions,sequences,pods,events", "-o", "wide").CombinedOutput()
 	s.t.Logf("%s", out)
 }
 
-// text is a string within an object, "" if there is none.
+// text returns the string at a path in an object, or "" if there is none.
 func text(u *unstructured.Unstructured, path ...string) string {
 	v, _, _ := unstructured.NestedString(u.Object, path...)
 	return v
@@ -160,7 +159,7 @@ func (s *scene) delete(apiVersion, kind, name string) {
 	s.gone(u)
 }
 
-// gone waits until an object is.
+// gone waits until an object no longer exists.
 func (s *scene) gone(u *unstructured.Unstructured) {
 	s.t.Helper()
 	await.For(s.t, u.GetKind()+" "+u.GetName()+" to be gone", func() error {
@@ -181,7 +180,7 @@ func object(apiVersion, kind, ns, name string) *unstructured.Unstructured {
 	return u
 }
 
-// ready waits until an object is, as of its present spec.
+// ready waits until the current generation of an object is Ready.
 func (s *scene) ready(apiVersion, kind, name string) {
 	s.t.Helper()
 	await.For(s.t, kind+" "+name+" to be ready", func() error {
@@ -265,7 +264,7 @@ func (s *scene) served(name string) {
 	})
 }
 
-// rolledOut waits until a Deployment of the namespace runs as it is written, and nothing else of it.
+// rolledOut waits until a Deployment's rollout is complete and its old pods are gone.
 func (s *scene) rolledOut(deployment string) { s.t.Helper(); s.rolledOutIn(s.ns, deployment) }
 
 func (s *scene) rolledOutIn(ns, deployment string) {
@@ -283,7 +282,7 @@ func (s *scene) rolledOutIn(ns, deployment string) {
 	})
 }
 
-// pods are those of the namespace's, or the system's, with a label.
+// pods lists the pods in ns that match a label selector.
 func (s *scene) pods(ns, label string) []corev1.Pod {
 	s.t.Helper()
 	l, err := s.kube.CoreV1().Pods(ns).List(s.ctx, metav1.ListOptions{LabelSelector: label})
@@ -293,14 +292,13 @@ func (s *scene) pods(ns, label string) []corev1.Pod {
 	return slices.DeleteFunc(l.Items, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil || p.Status.Phase != corev1.PodRunning })
 }
 
-// kill ends a pod's processes with SIGKILL. KILL is the program that can do so
-// (hack/cluster kill); without it the pod is deleted by force.
+// kill sends SIGKILL to a pod's processes, using the command in $KILL (hack/cluster kill). If that is unset, it force-deletes the pod.
 func (s *scene) kill(p *corev1.Pod) {
 	s.t.Helper()
 	if k := os.Getenv("KILL"); k != "" {
 		args := append(strings.Fields(k), p.Namespace, p.Name)
 		if out, err := exec.CommandContext(s.ctx, args[0], args[1:]...).CombinedOutput(); err != nil {
-			s.t.Logf("kill %s: %v: %s", p.Name, err, bytes.TrimSpace(out)) // it may have ended by itself
+			s.t.Logf("kill %s: %v: %s", p.Name, err, bytes.TrimSpace(out)) // the pod may have exited already
 		}
 		return
 	}

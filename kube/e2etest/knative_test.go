@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// knativeFlow starts a Sequence over Knative Services that may go to zero.
+// knativeFlow starts a Sequence of Knative Services that can scale to zero.
 func knativeFlow(t *testing.T, steps ...string) *flow {
 	t.Helper()
 	s := newScene(t)
@@ -65,7 +65,7 @@ func TestNothingAcceptedIsLostWhenPartsOfServingAreKilled(t *testing.T) {
 		{f.ns, "serving.knative.dev/service=b"},
 		{f.ns, "serving.knative.dev/service=c"},
 	}
-	// Each twice, in any order.
+	// Kill each victim twice, in random order.
 	for _, i := range append(rand.Perm(len(victims)), rand.Perm(len(victims))...) {
 		pods := f.pods(victims[i].ns, victims[i].label)
 		if len(pods) == 0 {
@@ -106,10 +106,10 @@ func TestRevisionsGetWhatTheGatewayGivesThem(t *testing.T) {
 			}
 			return nil
 		})
-		before := f.ways()
+		before := f.paths()
 		f.post("--every", "2ms", "--events", fmt.Sprint(events))
 		await.For(f.t, "all events", func() error {
-			time.Sleep(time.Second) // the report is long
+			time.Sleep(time.Second) // poll slowly, because the collector's report is large
 			if n := len(f.collected().Came); n < events+before["a"]+before["b"]+before["c"] {
 				return fmt.Errorf("%d came", n)
 			}
@@ -117,7 +117,7 @@ func TestRevisionsGetWhatTheGatewayGivesThem(t *testing.T) {
 		})
 		f.stop()
 		f.delete("apps/v1", "Deployment", "client")
-		now := f.ways()
+		now := f.paths()
 		for way, n := range before {
 			now[way] -= n
 		}

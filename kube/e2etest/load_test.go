@@ -17,7 +17,7 @@ import (
 type flow struct {
 	*scene
 	address string
-	refused map[string]int // as far as they were looked at: see untroubled
+	refused map[string]int // refusals already checked by untroubled
 }
 
 type posted struct {
@@ -35,12 +35,11 @@ type collected struct {
 	Wrong []string `json:"wrong"`
 }
 
-// patient is a delivery spec. A killed pod takes a while to come back: these are many more
-// attempts than an outage has. A Service refuses connections for a moment after its first
-// pod is ready, too, until the node knows.
+// patient is a delivery spec with enough retries to outlast a pod restart. It also covers the moment after a Service's first pod
+// becomes ready, when the node still refuses connections.
 const patient = "{retry: 100, backoffPolicy: linear, backoffDelay: PT0.5S, timeout: PT10S}"
 
-// sequence is a Sequence "flow" of steps, which are Services, to the Service "end".
+// sequence returns the YAML for a Sequence named "flow" that calls the given Services and replies to the Service "end".
 func sequence(shortCircuit string, steps ...string) string {
 	to := make([]string, len(steps))
 	for i, s := range steps {
@@ -49,7 +48,7 @@ func sequence(shortCircuit string, steps ...string) string {
 	return sequenceTo(shortCircuit, patient, to)
 }
 
-// sequenceTo is one of steps that are destinations in YAML.
+// sequenceTo is like sequence, but takes each step as a YAML destination.
 func sequenceTo(shortCircuit, delivery string, steps []string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `
@@ -81,7 +80,7 @@ func newFlow(t *testing.T, shortCircuit string, steps ...string) *flow {
 	return s.flow(shortCircuit, steps...)
 }
 
-// flow makes the Sequence; its steps and collector run.
+// flow creates the Sequence. Its steps and collector must already be running.
 func (s *scene) flow(shortCircuit string, steps ...string) *flow {
 	s.t.Helper()
 	return s.flowOf(sequence(shortCircuit, steps...))
@@ -93,7 +92,7 @@ func (s *scene) flowOf(sequence string) *flow {
 	return s.made()
 }
 
-// made is the Sequence "flow" once it is ready.
+// made waits until the Sequence "flow" is ready, and returns it.
 func (s *scene) made() *flow {
 	s.t.Helper()
 	s.ready("flows.knative.dev/v1", "Sequence", "flow")
@@ -110,7 +109,7 @@ func (f *flow) post(args ...string) {
 	f.part("client", "post", append([]string{"--to", f.address}, args...)...)
 }
 
-// posted is what the client says.
+// posted returns the client's report.
 func (f *flow) posted() posted {
 	f.t.Helper()
 	var p posted
@@ -125,13 +124,13 @@ func (f *flow) collected() collected {
 	return c
 }
 
-// How data came to a step by reference, as the event's way says.
+// These markers in an event's recorded path show how a step received a payload reference.
 const (
 	byLink = "link"
 	byFile = "file"
 )
 
-// came reports whether an event has come to the end a way.
+// came returns an error unless some event reached the collector by the given path.
 func (f *flow) came(way string) error {
 	seen := map[string]int{}
 	for _, a := range f.collected().Came {
@@ -143,7 +142,7 @@ func (f *flow) came(way string) error {
 	return fmt.Errorf("none came the way %s; ways of others: %v", way, seen)
 }
 
-// flowing waits until more events have come to the end than had.
+// flowing waits until more events reach the collector.
 func (f *flow) flowing() {
 	f.t.Helper()
 	had := len(f.collected().Came)
@@ -155,8 +154,7 @@ func (f *flow) flowing() {
 	})
 }
 
-// stop ends the client and waits until each event that it saw accepted has come to the
-// end, with its data as it was sent.
+// stop stops the client, and waits until every accepted event has reached the collector with its data intact.
 func (f *flow) stop() collected {
 	f.t.Helper()
 	await.For(f.t, "the client to stop", func() error { return f.ask("POST", "client", "stop", nil) })

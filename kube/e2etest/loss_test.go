@@ -14,14 +14,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// ours are the labels of our pods.
+// These are the label selectors for Sidestep's pods.
 const (
 	dispatchers = "app.kubernetes.io/name=sidestep,app.kubernetes.io/component=dispatcher"
 	controllers = "app.kubernetes.io/name=sidestep,app.kubernetes.io/component=controller"
 	stores      = "app.kubernetes.io/name=sidestep,app.kubernetes.io/component=store"
 )
 
-// rate is that of the clients: 100 events a second.
+// rate makes a client post 100 events per second.
 var rate = []string{"--every", "10ms"}
 
 func TestNothingAcceptedIsLostWhenPodsAreKilled(t *testing.T) {
@@ -38,7 +38,7 @@ func TestNothingAcceptedIsLostWhenPodsAreKilled(t *testing.T) {
 				{f.ns, "app=b"},
 				{f.ns, "app=c"},
 			}
-			// Each twice, in any order.
+			// Kill each victim twice, in random order.
 			order := append(rand.Perm(len(victims)), rand.Perm(len(victims))...)
 			for _, i := range order {
 				pods := f.pods(victims[i].ns, victims[i].label)
@@ -60,7 +60,7 @@ func TestNothingAcceptedIsLostWhenPodsAreKilled(t *testing.T) {
 	}
 }
 
-// A drain of a node is an eviction of each of its pods.
+// Evicting pods simulates draining a node.
 func TestNothingAcceptedIsLostWhenPodsAreEvicted(t *testing.T) {
 	f := newFlow(t, "Always", "a", "b")
 	f.post(rate...)
@@ -130,7 +130,7 @@ func TestNothingAcceptedIsLostWhenASequenceIsEdited(t *testing.T) {
 	f.stopWithSink()
 }
 
-// What a flow's first life accepted is not the second's; both deliver.
+// A recreated flow does not inherit the deleted flow's events, and both deliver what they accepted.
 func TestAFlowMayBeDeletedAndMadeAgain(t *testing.T) {
 	f := newFlow(t, "Always", "a")
 	for range 2 {

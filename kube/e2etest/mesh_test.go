@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// findMesh notes whether Sidestep was put into Istio as docs/mesh.md says. Then the tests' pods are in it too.
+// findMesh detects whether Sidestep runs in Istio (see docs/mesh.md). If so, the test's pods join the mesh too.
 func (s *scene) findMesh() {
 	d, err := s.kube.AppsV1().Deployments(system).Get(s.ctx, "sidestep-dispatcher", metav1.GetOptions{})
 	s.meshed = err == nil && d.Spec.Template.Labels["sidecar.istio.io/inject"] == "true"
@@ -45,8 +45,8 @@ func (s *scene) needsNoMesh(why string) {
 	}
 }
 
-// callPod makes a request to a pod of the namespace, and returns the body of a 2xx. STRICT refuses the API server's
-// proxy, so in a mesh it forwards a port, which ends on the pod's loopback.
+// callPod sends a request to a pod in the namespace, and returns the body of a 2xx response. In a mesh it uses port forwarding,
+// because STRICT mTLS rejects the API server's proxy.
 func (s *scene) callPod(verb, pod string, port int, path string, body []byte) ([]byte, error) {
 	api := s.kube.CoreV1().RESTClient()
 	if !s.meshed {
@@ -116,16 +116,16 @@ func (s *scene) callService(verb, service, path string, body []byte) ([]byte, er
 	return nil, fmt.Errorf("no pod of %s is ready", service)
 }
 
-// awaitSidecarInMesh waits until Istio can know a new pod's sidecar, and each dispatcher has repeated its handshake.
+// awaitSidecarInMesh waits for Istio to discover a new pod's sidecar, and for each dispatcher to retry its handshake.
 func (s *scene) awaitSidecarInMesh() {
 	s.t.Helper()
 	if s.meshed {
 		s.served("sidestep-sidecars")
-		time.Sleep(15 * time.Second) // neither shows; handshakes are 5 s apart at most
+		time.Sleep(15 * time.Second) // there is nothing to poll; handshakes are at most 5 s apart
 	}
 }
 
-// The step takes longer than a dispatcher waits for a sign of life after the first one.
+// The step runs longer than the dispatcher's heartbeat timeout, so heartbeats must get through Istio's proxy.
 func TestALongStepInAPodRunsOnceUnderIstio(t *testing.T) {
 	s := newScene(t)
 	if !s.meshed {

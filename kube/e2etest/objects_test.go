@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// What users may not write is refused, with a message that names the field.
+// Invalid objects are rejected with a message that names the field.
 func TestBadObjectsAreRefused(t *testing.T) {
 	s := newScene(t)
 	channel := func(spec string) string {
@@ -42,8 +42,7 @@ func TestBadObjectsAreRefused(t *testing.T) {
 	}
 }
 
-// Subscribers are the subscription controller's to write: an edit by a user, who may do
-// all else, is refused.
+// Only Knative's subscription controller may write spec.subscribers. A user's edit is rejected, whatever their permissions.
 func TestSubscribersAreNotEditedByHand(t *testing.T) {
 	f := newFlow(t, "Always", "a")
 	out, err := exec.CommandContext(f.ctx, "kubectl", "-n", f.ns, "patch", "sidestepchannel", "flow-kn-sequence-0", "--type=json",
@@ -72,7 +71,7 @@ func TestKubectlShowsHowAChannelIs(t *testing.T) {
 	}
 }
 
-// A channel that names no kind is one of ours where the namespace says so.
+// A Channel without a template becomes a SidestepChannel if that is the namespace's default.
 func TestTheDefaultChannelMayBeOurs(t *testing.T) {
 	s := newScene(t)
 	s.defaultsTo()
@@ -98,7 +97,7 @@ spec:
 	s.deliverTo([]string{"http://plain-kn-channel." + s.ns + ".svc.cluster.local"}, 1)
 }
 
-// defaultsTo makes ours the default channel of the namespace, while the test runs.
+// defaultsTo makes SidestepChannel the namespace's default channel until the test ends.
 func (s *scene) defaultsTo() {
 	s.t.Helper()
 	maps := s.kube.CoreV1().ConfigMaps(system)
@@ -121,7 +120,7 @@ func (s *scene) defaultsTo() {
 	set(fmt.Sprintf("%s\nnamespaceDefaults:\n  %s: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel}\n",
 		strings.TrimSpace(strings.Split(before, "namespaceDefaults:")[0]), s.ns))
 	s.t.Cleanup(func() { set(before) })
-	// The webhook has to have seen it: a channel made too early is of another kind.
+	// Wait until Knative's webhook has loaded the new default. A channel created earlier would get another kind.
 	await.For(s.t, "the webhook to know", func() error {
 		s.apply("apiVersion: messaging.knative.dev/v1\nkind: Channel\nmetadata: {name: probe}\n")
 		defer s.delete("messaging.knative.dev/v1", "Channel", "probe")

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// work is what a step has had to do.
+// work is a step's call count and peak concurrency.
 type work struct{ Calls, Most int }
 
 func (s *scene) work(step string) (w work) {
@@ -23,14 +23,14 @@ func (s *scene) work(step string) (w work) {
 	return w
 }
 
-// What comes for a paused step waits for it, whatever dies meanwhile; the step before it goes on.
+// Events for a paused step wait, even if pods are killed. The previous step keeps running.
 func TestAPausedStepHoldsWhatComes(t *testing.T) {
 	f := newFlow(t, "Always", "a", "b")
 	o := f.operator()
 	f.post(rate...)
 	f.flowing()
 	o.must("pause flow b")
-	time.Sleep(time.Second) // what was at the step
+	time.Sleep(time.Second) // let in-flight calls finish
 	a, b := f.work("a"), f.work("b")
 	for _, p := range f.pods(system, dispatchers) {
 		f.kill(&p)
@@ -52,7 +52,7 @@ func TestAPausedStepHoldsWhatComes(t *testing.T) {
 	f.stop()
 }
 
-// annotate changes an annotation of a Service; "" takes it away.
+// annotate sets an annotation on a Service. An empty value deletes it.
 func (s *scene) annotate(service, key, value string) {
 	s.t.Helper()
 	var says any
@@ -68,8 +68,8 @@ func (s *scene) annotate(service, key, value string) {
 	}
 }
 
-// heard is how long dispatchers may take to hear of a new limit, and one of them to be chosen.
-const heard = 15 * time.Second
+// propagationTime is how long dispatchers may take to see a new limit and elect one of them to enforce it.
+const propagationTime = 15 * time.Second
 
 // Two dispatchers and the sidecar of a pod call the step b. Its limits hold for all of them together.
 func TestLimitsOfAStepHoldForAllWhoCallIt(t *testing.T) {
@@ -90,7 +90,7 @@ func TestLimitsOfAStepHoldForAllWhoCallIt(t *testing.T) {
 	const inFlight, perSecond = "sidestep.dev/max-in-flight", "sidestep.dev/rate"
 
 	f.annotate("b", inFlight, "1")
-	time.Sleep(heard)
+	time.Sleep(propagationTime)
 	f.work("b")
 	f.flowing()
 	time.Sleep(5 * time.Second)
@@ -101,7 +101,7 @@ func TestLimitsOfAStepHoldForAllWhoCallIt(t *testing.T) {
 	f.annotate("b", inFlight, "")
 	for _, want := range []int{10, 50} {
 		f.annotate("b", perSecond, fmt.Sprint(want))
-		time.Sleep(heard)
+		time.Sleep(propagationTime)
 		const span = 10 * time.Second
 		began, before := time.Now(), f.work("b").Calls
 		time.Sleep(span)
@@ -144,7 +144,7 @@ spec:
 		}
 		return err
 	})
-	await.For(f.t, "an event that tells of them", func() error { return s.told("DeadLettersKept") })
+	await.For(f.t, "an event that tells of them", func() error { return s.hasEvent("DeadLettersKept") })
 
 	s.part("a", "answer", "--name", "a")
 	s.rolledOut("a")
@@ -157,7 +157,7 @@ spec:
 	pods := f.pods(system, dispatchers)
 	f.kill(&pods[0])
 	if err := <-over; err != nil {
-		t.Log(err) // it was asked of the one that died
+		t.Log(err) // the command may have reached the killed dispatcher
 	}
 	await.For(f.t, "all to be sent again", func() error {
 		step, err := o.step("flow a")
@@ -170,8 +170,8 @@ spec:
 	f.stop()
 }
 
-// told fails until a Kubernetes event of the namespace has a reason.
-func (s *scene) told(reason string) error {
+// hasEvent returns an error unless the namespace has a Kubernetes event with the given reason.
+func (s *scene) hasEvent(reason string) error {
 	l, err := s.kube.CoreV1().Events(s.ns).List(s.ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -187,7 +187,7 @@ func (s *scene) told(reason string) error {
 	return fmt.Errorf("none has the reason %s, but %v", reason, seen)
 }
 
-// A channel says whether its dead letters are kept, and may be changed.
+// A channel's spec controls whether dead letters are kept, and the setting can be edited.
 func TestAChannelSaysHowLongDeadLettersAreKept(t *testing.T) {
 	s := newScene(t)
 	s.part("a", "refuse")
@@ -204,7 +204,7 @@ spec:
 `)
 	f, o := s.made(), s.operator()
 	f.post("--events", "20")
-	await.For(f.t, "an event that tells that some were dropped", func() error { return s.told("EventsDropped") })
+	await.For(f.t, "an event that tells that some were dropped", func() error { return s.hasEvent("EventsDropped") })
 	if step, err := o.step("flow a"); err != nil || step.DeadLetters != 0 {
 		t.Errorf("the step is told as %+v, %v; want no dead letter", step, err)
 	}

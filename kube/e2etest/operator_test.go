@@ -18,11 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// commandRole is what the command needs in our own namespace, and its users are bound to.
+// commandRole is the Role in the system namespace that users of the kubectl plugin need.
 const commandRole = "sidestep-command"
 
-// operator types commands as somebody who may edit the test's namespace and no other, with a
-// kubeconfig of their own.
+// operator runs plugin commands with its own kubeconfig, as a user who may edit only the test's namespace.
 type operator struct {
 	*scene
 	program, kubeconfig string
@@ -48,7 +47,7 @@ func (s *scene) operator() *operator {
 	return &operator{s, plugin(s.t), s.kubeconfig("operator")}
 }
 
-// kubeconfig writes one for a ServiceAccount, whose context is the test's namespace.
+// kubeconfig writes a kubeconfig for a ServiceAccount, with the test's namespace as the default.
 func (s *scene) kubeconfig(account string) string {
 	s.t.Helper()
 	conf, err := ctrl.GetConfig()
@@ -81,7 +80,7 @@ func (o *operator) command(line string) *exec.Cmd {
 // types runs a command, and returns what it prints.
 func (o *operator) types(line string) (string, error) {
 	c := o.command(line)
-	var notes strings.Builder // also of a dispatcher that does not answer
+	var notes strings.Builder // stderr, which includes warnings about unreachable dispatchers
 	c.Stderr = &notes
 	out, err := c.Output()
 	if err != nil {
@@ -97,7 +96,7 @@ func (o *operator) must(line string) {
 	}
 }
 
-// step is how things stand with one.
+// step returns a step's status as the "flows" command reports it.
 func (o *operator) step(flowAndStep string) (s adminapi.Step, err error) {
 	out, err := o.types("flows -o json " + flowAndStep)
 	if err == nil {

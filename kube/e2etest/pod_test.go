@@ -12,11 +12,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// together starts a pod whose two containers are the steps a and b, and a sidecar that
-// is put into it; each step has a Service.
+// together starts pods that contain the steps a and b and an injected sidecar. Each step has its own Service.
 func (s *scene) together(replicas int) { s.t.Helper(); s.slowTogether(replicas, 0) }
 
-// slowTogether is together with a step b that takes a while.
+// slowTogether is like together, but step b takes the given time to respond.
 func (s *scene) slowTogether(replicas int, takes time.Duration) {
 	s.t.Helper()
 	containers, services := "", ""
@@ -61,7 +60,7 @@ spec:
 	s.awaitSidecarInMesh()
 }
 
-// calls is how often each event was sent to a step in a pod.
+// calls returns how many times each event was sent to a step in a pod.
 func (s *scene) calls(pod string, port int) (times map[string]int, err error) {
 	b, err := s.callPod("GET", pod, port, "report", nil)
 	if err != nil {
@@ -70,7 +69,7 @@ func (s *scene) calls(pod string, port int) (times map[string]int, err error) {
 	return times, json.Unmarshal(b, &times)
 }
 
-// hops is how many hops into a channel went a way, in all dispatchers that run.
+// hops sums sidestep_hops_total for the given channel and travel labels over all running dispatchers.
 func (s *scene) hops(channel, travel string) (n int) {
 	s.t.Helper()
 	line := regexp.MustCompile(`(?m)^sidestep_hops_total\{([^}]*)\} (\d+)`)
@@ -89,14 +88,14 @@ func (s *scene) hops(channel, travel string) (n int) {
 	return n
 }
 
-// metrics are those of each dispatcher that runs.
+// metrics scrapes each running dispatcher.
 func (s *scene) metrics() (all []string) {
 	s.t.Helper()
 	for _, p := range s.pods(system, dispatchers) {
 		b, err := s.kube.CoreV1().RESTClient().Get().Namespace(system).Resource("pods").Name(p.Name + ":9090").
 			SubResource("proxy").Suffix("metrics").DoRaw(s.ctx)
 		if err != nil {
-			s.t.Logf("metrics of %s: %v", p.Name, err) // it may have just ended
+			s.t.Logf("metrics of %s: %v", p.Name, err) // the pod may have just terminated
 			continue
 		}
 		all = append(all, string(b))
@@ -104,8 +103,8 @@ func (s *scene) metrics() (all []string) {
 	return all
 }
 
-// Two Services that select the same pods, and a sidecar in these: events go from step
-// to step within the pod. Nobody is lost when pods and dispatchers are killed.
+// Two Services select the same pods, which have a sidecar, so events pass from step to step inside the pod. No event is lost when
+// pods and dispatchers are killed.
 func TestStepsThatShareAPodAreCalledInIt(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")

@@ -23,7 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// attempt is a request that the actor "try" is to make, and outcome what came of it.
+// attempt is a request for the actor "try" to send, and outcome is its result.
 type attempt struct {
 	Method   string            `json:"method,omitempty"`
 	URL      string            `json:"url"`
@@ -40,8 +40,7 @@ type outcome struct {
 	Text    string `json:"text"`
 }
 
-// try has the pod "stranger" of the namespace make a request. Where the network keeps it
-// away, there is nothing to see, and the test is skipped.
+// try sends a request from the pod "stranger". It skips the test if the network blocks the connection.
 func (s *scene) try(t *testing.T, a attempt) (o outcome) {
 	t.Helper()
 	b, err := json.Marshal(a)
@@ -76,7 +75,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: %[2]s}
 	}
 }
 
-// token is one of a ServiceAccount's; no audience: for the API server.
+// token returns a ServiceAccount token. Without an audience, the token is for the API server.
 func (s *scene) token(account string, audience ...string) string {
 	s.t.Helper()
 	r, err := s.kube.CoreV1().ServiceAccounts(s.ns).CreateToken(s.ctx, account,
@@ -91,7 +90,7 @@ func bearer(token string) map[string]string {
 	return map[string]string{"Authorization": "Bearer " + token}
 }
 
-// one returns a pod that is ready. Another one may still wait to be started again after an earlier test has killed it.
+// one returns a ready pod with the label. Other pods may still be restarting after an earlier test killed them.
 func (s *scene) one(label string) (ready *corev1.Pod) {
 	s.t.Helper()
 	await.For(s.t, "a ready pod of "+label, func() error {
@@ -152,10 +151,10 @@ func TestTheStoresMonitorTellsNothingButHealth(t *testing.T) {
 	}
 }
 
-// debugPages are those that show what events say.
+// debugPages lists the admin endpoints that expose event contents.
 var debugPages = []string{"/debug/hops", "/debug/dead-letters", "/api/v1/flows", "/api/v1/dead-letters"}
 
-// From another pod nobody sees them, whatever they show.
+// Requests from other pods are rejected, whatever token they carry.
 func TestDebugPagesAreNotShownToPods(t *testing.T) {
 	s := newScene(t)
 	s.part("stranger", "try")
@@ -169,8 +168,7 @@ func TestDebugPagesAreNotShownToPods(t *testing.T) {
 	}
 }
 
-// forward runs "kubectl port-forward" to a dispatcher until the test ends, and returns the
-// address here.
+// forward runs "kubectl port-forward" to a dispatcher until the test ends, and returns the local address.
 func (s *scene) forward(as ...string) (address string, err error) {
 	args := append([]string{"-n", system, "port-forward", "pod/" + s.one(dispatchers).Name, ":9090"}, as...)
 	cmd := exec.CommandContext(s.ctx, "kubectl", args...)
@@ -190,7 +188,7 @@ func (s *scene) forward(as ...string) (address string, err error) {
 	s.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_, _ = io.Copy(io.Discard, out)
-		_ = cmd.Wait() // it was killed
+		_ = cmd.Wait() // always an error, because kubectl was killed
 	})
 	at := regexp.MustCompile(`127\.0\.0\.1:\d+`).FindString(line)
 	if at == "" {
@@ -232,7 +230,7 @@ func TestDebugPagesAreShownToWhoForwardsAPortAndMayReadChannels(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			res.Body.Close() // that of /debug/hops does not end
+			res.Body.Close() // do not read the body, as /debug/hops streams forever
 			if res.StatusCode != c.want {
 				t.Errorf("%s: %s gets %d, want %d", page, c.who, res.StatusCode, c.want)
 			}
@@ -240,7 +238,7 @@ func TestDebugPagesAreShownToWhoForwardsAPortAndMayReadChannels(t *testing.T) {
 	}
 }
 
-// A link to a payload is for who was given it, and leads to nothing else.
+// A payload link gives access to that payload only.
 func TestALinkLeadsToNoOtherNamespacesPayload(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")
@@ -279,7 +277,7 @@ func TestALinkLeadsToNoOtherNamespacesPayload(t *testing.T) {
 	}
 }
 
-// Who has no slip of a dispatcher has nothing run by a sidecar.
+// A sidecar runs nothing without a routing slip signed by a dispatcher.
 func TestASidecarRunsNothingForStrangers(t *testing.T) {
 	s := newScene(t)
 	s.part("stranger", "try")
@@ -309,8 +307,8 @@ func TestASidecarRunsNothingForStrangers(t *testing.T) {
 	}
 }
 
-// With authentication-oidc, who sends shows a token for the channel, and is of its
-// namespace unless an EventPolicy says otherwise.
+// With authentication-oidc, a sender needs a token for the channel's audience. It must also be in the channel's namespace, unless
+// an EventPolicy allows it.
 func TestOtherNamespacesDoNotSendToAChannel(t *testing.T) {
 	s := newScene(t)
 	features, err := s.kube.CoreV1().ConfigMaps(system).Get(s.ctx, "config-features", metav1.GetOptions{})

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// hack/cluster has no snapshots: its volumes are folders.
+// hack/cluster has no volume snapshots, so these scripts copy the volumes' directories.
 const (
 	copyVolumes = `kubectl get pv -o 'jsonpath={range .items[?(@.spec.claimRef)]}{.spec.claimRef.name} {.spec.local.path}{"\n"}{end}' |
 while read -r claim path; do cp -a "$path" "$claim"; done`
@@ -29,8 +29,8 @@ done`
 	installFile = `"$REPO"/hack/release registry.local/sidestep dev | kubectl apply -f -` + "\n" + awaitRollout
 )
 
-// At the backup, a tenth of the orders waits to repeat a charge that the bank has seen. Half are being decided, and are in inner flows,
-// timers, mailboxes and calls. The others wait for their links, and listen.
+// At backup time, a tenth of the orders are waiting to retry a charge that the bank has seen. Half are being decided, and are in
+// nested flows, timers, mailboxes and calls. The rest are waiting for an approval or a cancellation.
 func TestOrdersOutliveTheirCluster(t *testing.T) {
 	c := newSite(t)
 	orders := c.shop.Orders
@@ -100,8 +100,8 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	o.findsEachEndedOnce("order", orders)
 }
 
-// stopsForVeleroAndStartsAgain follows the manual through a backup after which the cluster goes on. It leaves out
-// Velero's own commands, and takes another image that sleeps, since hack/cluster can pull none.
+// stopsForVeleroAndStartsAgain follows the manual's steps for backing up a cluster and resuming it. It skips Velero's own
+// commands, and substitutes a local image for the sleeping pod, because hack/cluster cannot pull images.
 func (c *site) stopsForVeleroAndStartsAgain() {
 	c.t.Helper()
 	const sleeper = "image: busybox:1.37\n    command: [sleep, infinity]"
@@ -127,11 +127,11 @@ func (c *site) isStillStopped() {
 	}
 }
 
-// otherWaits are the waits that orders lack: a pause with a payload and a cancelled run, a dead letter, a limit, and a join.
+// otherWaits covers the states that orders never reach: a pause with a payload, a cancelled run, a dead letter, a limit and a join.
 type otherWaits struct {
 	*site
 	branches, joined, redriven atomic.Int32
-	limited                    sync.Map // by the key of the call
+	limited                    sync.Map // the limited calls, indexed by their keys
 }
 
 const largePayload, limitedCalls = 3 << 20, 3

@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Many Sequences become ready and deliver. How long that takes, beside the same on
-// InMemoryChannel, is told and not judged: machines differ, and so do moments.
+// Many Sequences become ready and deliver events. The time is logged next to InMemoryChannel's, but not asserted, because it
+// varies between machines and runs.
 func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 	n := 200
 	if v := os.Getenv("SEQUENCES"); v != "" {
@@ -40,7 +40,7 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 	} {
 		t.Run(kind.name, func(t *testing.T) {
 			var s *scene
-			t.Cleanup(func() { // after the scene's own cleanup
+			t.Cleanup(func() { // runs after the scene's own cleanup
 				if s != nil {
 					s.awaitRemoval(guard + time.Duration(n)*5*time.Second)
 				}
@@ -55,7 +55,7 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 			for i := range n {
 				s.apply(many(fmt.Sprintf("m%d", i), kind.apiVersion, kind.name, steps))
 			}
-			// On a busy machine InMemoryChannel's take seconds each.
+			// On a busy machine, each Sequence on InMemoryChannel takes seconds to become ready.
 			await.Within(s.t, guard+time.Duration(n)*5*time.Second, "all Sequences to be ready", func() error {
 				if got := sequences.count(); got < n || channels.count() < n*steps {
 					return fmt.Errorf("%d of %d are, and %d channels", got, n, channels.count())
@@ -135,7 +135,7 @@ func (s *scene) deliverTo(urls []string, steps int) {
 	}
 }
 
-// watched is when objects of a kind were first seen, and first seen ready.
+// watched records when each object of a kind was first seen, and when it became ready.
 type watched struct {
 	mu          sync.Mutex
 	made, ready map[types.UID]time.Time
@@ -160,7 +160,7 @@ func (s *scene) watch(kind *unstructured.Unstructured) *watched {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		// The API server may end a watch at any time. The next one begins with all objects, as its cache has them.
+		// The API server may close a watch at any time. Resource version "0" restarts it with all cached objects.
 		for pause := time.Duration(0); sleep.For(ctx, pause); pause = time.Second {
 			w, err := c.Watch(ctx, l, &client.ListOptions{Namespace: s.ns, Raw: &metav1.ListOptions{ResourceVersion: "0"}})
 			if err != nil {
@@ -198,7 +198,7 @@ func (w *watched) count() int {
 	return len(w.ready)
 }
 
-// last is when the last became ready.
+// last returns the time when the last object became ready.
 func (w *watched) last() (t time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -210,7 +210,7 @@ func (w *watched) last() (t time.Time) {
 	return t
 }
 
-// took is how long each took from first to ready, in order.
+// took returns the time that each object took to become ready, sorted.
 func (w *watched) took() []time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// longChain is how long a chain of three steps takes: SIDESTEP_CHAIN, or 3.5 minutes. Serving allows
-// ten, of which one is spare here. Without a sign of life for 30 s another pod's chain would be given up.
+// longChain returns the duration of a three-step chain: $SIDESTEP_CHAIN, or 3.5 minutes. Serving allows ten minutes, of which the
+// test keeps one as a margin. In an ordinary pod, a chain is abandoned after 30 s without a heartbeat.
 func longChain(t *testing.T) time.Duration {
 	t.Helper()
 	d, err := time.ParseDuration(envOr("SIDESTEP_CHAIN", "3m30s"))
@@ -25,7 +25,7 @@ func longChain(t *testing.T) time.Duration {
 	return d
 }
 
-// bare is the securityContext of a container in a namespace that is restricted.
+// bare is a container securityContext that meets the "restricted" Pod Security Standard.
 const bare = "{runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}"
 
 // needsServing skips a test where Knative Serving is not installed.
@@ -38,8 +38,8 @@ func (s *scene) needsServing() {
 	}
 }
 
-// packed starts a Knative Service whose containers are the sidecar, which has its port, and
-// steps with these names, each of which takes a while. A chain of them may take a minute more than all.
+// packed starts a Knative Service with one container per step, and a sidecar that owns the serving port. Each step takes the
+// given time, and the Service's timeout is one minute more than their sum.
 func (s *scene) packed(name string, takes time.Duration, steps ...string) {
 	s.t.Helper()
 	var ports, flags, containers strings.Builder
@@ -82,13 +82,13 @@ spec:
 	s.ready("serving.knative.dev/v1", "Service", name)
 }
 
-// Knative Serving's queue-proxy passes on one sign of life of a chain at most, and a chain
-// may take as long as the Service's own timeout: no step is run again meanwhile.
+// Knative's queue-proxy forwards at most one heartbeat per chain. A chain must still be able to run for the Service's full
+// timeout without any step being repeated.
 func TestALongChainInAKnativeServiceRunsEachStepOnce(t *testing.T) {
 	s := newScene(t)
 	s.needsServing()
 	takes := longChain(t)
-	s.configure(map[string]any{"dispatch": "checkpointAfter: 10m\n"}) // or the chain would be cut after its first step
+	s.configure(map[string]any{"dispatch": "checkpointAfter: 10m\n"}) // a checkpoint would end the chain after its first step
 	s.part("end", "collect")
 	steps := []string{"a", "b", "c"}
 	slow := takes / time.Duration(len(steps))
@@ -99,8 +99,8 @@ func TestALongChainInAKnativeServiceRunsEachStepOnce(t *testing.T) {
 	}
 	delivery := fmt.Sprintf("{retry: 3, backoffPolicy: linear, backoffDelay: PT0.5S, timeout: PT%dS}", int((slow + time.Minute).Seconds()))
 	f := s.flowOf(sequenceTo("Colocated", delivery, to))
-	// Each dispatcher asks the Service who it is when it has its first event for it, which goes by
-	// addresses meanwhile. There are fewer dispatchers than events.
+	// A dispatcher's first event triggers its handshake with the sidecar, and is itself delivered step by step. Send more events
+	// than there are dispatchers, so that some run as a chain.
 	const events = 8
 	f.post("--every", "5s", "--events", fmt.Sprint(events))
 	await.Within(f.t, 2*takes+guard, "all events at the end", func() error {

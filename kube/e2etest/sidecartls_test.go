@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
-// withTransportEncryption runs f while that is permissive.
+// withTransportEncryption runs f with Knative's transport-encryption set to permissive.
 func (s *scene) withTransportEncryption(f func()) {
 	s.t.Helper()
 	const key = "transport-encryption"
@@ -37,8 +37,8 @@ func (s *scene) withTransportEncryption(f func()) {
 	f()
 }
 
-// A pod that is made while transport-encryption is on is called with TLS. That shows in its https steps, which
-// run in no other pod.
+// A pod created while transport-encryption is on gets a sidecar with TLS. The test detects this with HTTPS steps, which are
+// chained inside a pod only if its sidecar has TLS.
 func TestHTTPSStepsThatShareAPodAreCalledInIt(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")
@@ -52,7 +52,7 @@ func TestHTTPSStepsThatShareAPodAreCalledInIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	quoted := func(pem []byte) []byte {
-		text, _ := json.Marshal(string(pem)) // a string is always taken
+		text, _ := json.Marshal(string(pem)) // marshaling a string cannot fail
 		return text
 	}
 	var containers, services string
@@ -102,7 +102,7 @@ spec:
 		})
 	}
 	colocated()
-	if envOr("KILL", "") != "" { // a pod that is deleted instead comes back without a certificate
+	if envOr("KILL", "") != "" { // without $KILL the pod is deleted, and its replacement has no certificate
 		f.kill(&f.pods(f.ns, "app=together")[0])
 		f.flowing()
 		colocated()

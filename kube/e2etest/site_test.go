@@ -26,18 +26,18 @@ const (
 	awaitRollout = inSystem + "rollout status statefulset/sidestep-{store,history} deployment/sidestep-{controller,dispatcher} --timeout=5m"
 )
 
-// site is a cluster that a test has to itself, and a shop that runs in the test, so that it outlives the cluster.
+// site is a dedicated cluster for one test, plus a shop that runs in the test process so that it outlives the cluster.
 type site struct {
 	t   *testing.T
-	dir string // in which commands run
+	dir string // working directory for commands
 
 	shop      *ordershop.Shop
-	decisions chan struct{} // each lets one order be decided
+	decisions chan struct{} // each value lets one order be decided
 	mux       *http.ServeMux
 	url       string
-	ended     sync.Map // the size of each event that has come to /end, by its id
+	ended     sync.Map // sizes of the events received at /end, keyed by event ID
 
-	dispatchers atomic.Value // the address of their Service; "" keeps senders away
+	dispatchers atomic.Value // address of the dispatchers' Service; "" makes dial fail
 }
 
 // newSite boots a cluster with Knative, and without Sidestep.
@@ -83,7 +83,7 @@ func newSite(t *testing.T) *site {
 	return c
 }
 
-// dial stands in for the cluster's DNS: all our addresses lead to the dispatchers.
+// dial replaces the cluster's DNS by connecting every address to the dispatchers.
 func (c *site) dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	if address, _ := c.dispatchers.Load().(string); address != "" {
 		return (&net.Dialer{Timeout: time.Second}).DialContext(ctx, network, address+":80")
@@ -107,7 +107,7 @@ func (c *site) sh(script string) string {
 	return string(out)
 }
 
-// documented returns the first block of commands on a page of the manual that has a text in it.
+// documented returns the first command block that contains text on a page of the manual.
 func (c *site) documented(page, text string) string {
 	c.t.Helper()
 	all, err := os.ReadFile("../../docs/" + page)
@@ -155,7 +155,7 @@ func (s *scene) plainURL() string {
 	return s.status("flows.knative.dev/v1", "Sequence", "plain", "address", "url")
 }
 
-// applyShop applies the shop's flows, and lets senders in.
+// applyShop applies the shop's flows, and lets the test's clients connect to the dispatchers.
 func (c *site) applyShop() *scene {
 	c.t.Helper()
 	s := c.namespace("shop")
@@ -183,7 +183,7 @@ func (c *site) decide(orders int) {
 	}
 }
 
-// reaches waits until so many orders have asked for approval, and so many have ended as the reference says.
+// reaches waits until the given numbers of orders have asked for approval and have ended as expected.
 func (c *site) reaches(asked, ended int) {
 	c.t.Helper()
 	var r ordershop.Report
@@ -213,7 +213,7 @@ func (c *site) post(url, body string, header http.Header) (res *http.Response, t
 	return res, string(all)
 }
 
-// send posts an event with about so many bytes of JSON, and returns the status and text of the answer.
+// send posts an event with about size bytes of JSON, and returns the response's status and body.
 func (c *site) send(url, id string, size int) (int, string) {
 	c.t.Helper()
 	res, text := c.post(url, strconv.Quote(strings.Repeat("x", size)), http.Header{
@@ -232,7 +232,7 @@ func (c *site) mustSend(url, id string, size int) {
 	})
 }
 
-// ends waits until an event has come to /end with all that send has posted.
+// ends waits until an event has arrived at /end with all its data.
 func (c *site) ends(id string, size int) {
 	c.t.Helper()
 	await.Within(c.t, guard, "the end of "+id, func() bool { got, _ := c.ended.Load(id); return got == size+len(`""`) })

@@ -9,24 +9,24 @@ import (
 )
 
 const (
-	// packChart does what hack/dist does, for the images that hack/cluster has loaded.
+	// packChart packages the Helm chart like hack/dist, using the images that hack/cluster has loaded.
 	packChart = `cp -r "$REPO"/hack/dist/chart chart
 mkdir chart/config && cp "$REPO"/config/[0-9]*.yaml chart/config
 sed -i 's/VERSION/0.1.0/; s#REGISTRY#registry.local/sidestep#; s/tag: ""/tag: dev/' chart/{Chart,values}.yaml
 helm package chart -d dist`
-	// smallVolumes makes each volume a disk of its own.
+	// smallVolumes puts each volume on its own small file system.
 	smallVolumes = `echo '{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: small},
   provisioner: kubernetes.io/no-provisioner, allowVolumeExpansion: true}' | sed '1i---' | kubectl create -f -
 for pv in local-{1,2,3,4}; do
   mount -t tmpfs -o size=256m,gid=65532,mode=2770 tmpfs "$(kubectl get pv $pv -o 'jsonpath={.spec.local.path}')"
   kubectl patch pv $pv -p '{"spec": {"storageClassName": "small"}}'
 done`
-	// expandVolumes is the storage driver's part.
+	// expandVolumes grows the volumes, as a storage driver would.
 	expandVolumes = `for pv in local-{1,2,3,4}; do
   mount -o remount,size=2g "$(kubectl get pv $pv -o 'jsonpath={.spec.local.path}')"
   kubectl patch pv $pv -p '{"spec": {"capacity": {"storage": "50Gi"}}}'
 done`
-	// replaceVolume has the first member, which had the only copy once, start on an empty volume.
+	// replaceVolume restarts the store's first member, which originally held the only copy, on an empty volume.
 	replaceVolume = `pv=$(` + inSystem + `get pvc data-sidestep-store-0 -o 'jsonpath={.spec.volumeName}')
 ` + inSystem + `delete pvc/data-sidestep-store-0 pod/sidestep-store-0
 find "$(kubectl get pv $pv -o 'jsonpath={.spec.local.path}')" -mindepth 1 -delete
@@ -36,7 +36,7 @@ echo $pv >emptied`
 	fillerBytes = 128 << 10
 )
 
-// This follows docs/store.md with Helm, while orders come, wait and end.
+// The test follows docs/store.md using Helm, while orders are being processed.
 func TestTheStoreFillsAndGrowsUnderLoad(t *testing.T) {
 	c := newSite(t)
 	c.sh(packChart)
@@ -66,7 +66,7 @@ func TestTheStoreFillsAndGrowsUnderLoad(t *testing.T) {
 	c.prints(`for pod in $(`+inSystem+`get pods -l `+dispatchers+` -o 'jsonpath={..metadata.name}'); do
 kubectl get --raw /api/v1/namespaces/knative-eventing/pods/$pod:9090/proxy/metrics; done | grep ^sidestep_backend_full`, `(?m) 1$`)
 	c.decide(orders / 20)
-	c.reaches(0, orders/40) // a third need a cancellation, which is a new event
+	c.reaches(0, orders/40) // a third of the orders need a cancellation, which is a new event
 
 	c.decide(orders / 2)
 	larger, three := c.documented("store.md", "store.size="), c.documented("store.md", "store.replicas=3")

@@ -23,14 +23,14 @@ var (
 const (
 	storeOnly   = "app.kubernetes.io/component=store"
 	allButStore = "app.kubernetes.io/component!=store"
-	// neitherStoreNorDispatcher is what an upgrade may have come to when the controller is ready first.
+	// neitherStoreNorDispatcher selects the objects for a partial upgrade in which the controller is ready first.
 	neitherStoreNorDispatcher = "app.kubernetes.io/component notin (store,dispatcher)"
 )
 
 // upgradeOrders is the number of runs that wait when the upgrade begins, and of the runs that start during it.
 const upgradeOrders = 1500
 
-// kubectl returns what it prints to standard output, and to standard error.
+// kubectl runs kubectl, and returns its standard output and standard error.
 func (s *scene) kubectl(args ...string) (out, said string) {
 	s.t.Helper()
 	var stdout, stderr bytes.Buffer
@@ -42,7 +42,7 @@ func (s *scene) kubectl(args ...string) (out, said string) {
 	return stdout.String(), stderr.String()
 }
 
-// install applies an install file, and waits until its programs have replaced the others.
+// install applies an install manifest, and waits for the rollout.
 func (s *scene) install(file string, only ...string) {
 	s.t.Helper()
 	began := time.Now()
@@ -56,8 +56,8 @@ func (s *scene) install(file string, only ...string) {
 	s.t.Logf("%s %s is installed after %v", file, strings.Join(only, ""), time.Since(began).Round(time.Second))
 }
 
-// aside is a channel whose events cannot be delivered now: to "late", which is away, to "never",
-// which answers 503 for ever, and to "paused".
+// aside is a channel with three subscribers that cannot take events: "late" is down, "never" always responds 503, and "paused" is
+// paused.
 const aside = `
 apiVersion: messaging.sidestep.dev/v1alpha1
 kind: SidestepChannel
@@ -88,7 +88,7 @@ spec:
   delivery: {retry: 1, backoffPolicy: linear, backoffDelay: PT0.1S}
 `
 
-// wide is a channel of several partitions. The first release knows none.
+// wide is a channel with several partitions, which the first release does not support.
 const wide = `
 apiVersion: messaging.sidestep.dev/v1alpha1
 kind: SidestepChannel
@@ -103,7 +103,7 @@ spec:
   subscriber: {ref: {apiVersion: v1, kind: Service, name: wide}}
 `
 
-// No request is refused either. If the older release has workflows, its waiting runs end during and after the upgrade.
+// No event is lost and no request is refused. If the older release has workflows, its runs finish during and after the upgrade.
 func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	if olderFile == "" || newerFile == "" {
 		t.Skip(`needs the install files of two releases: run "hack/upgrade"`)
@@ -123,7 +123,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		waiting.awaitAsked(upgradeOrders)
 	}
 
-	// What is new may be used before all dispatchers know it.
+	// New features can be used before all dispatchers are upgraded.
 	s.install(newerFile, neitherStoreNorDispatcher)
 	s.part("wide", "collect")
 	s.apply(wide)
@@ -133,7 +133,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	finishRollout := s.runBothBuilds()
 	f.untroubled("with dispatchers of both releases")
 	if waiting != nil {
-		// Either build may start, wake or end a run. The rollout goes on while most of the fresh orders are under way.
+		// Either build may start, wake or finish a run. The rollout continues while most of the new orders are in flight.
 		waiting.decide(upgradeOrders / 3)
 		waiting.awaitEnded(upgradeOrders / 3)
 		fresh = newScene(t).openShop(upgradeOrders)
@@ -142,7 +142,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	}
 	finishRollout()
 
-	// The store restarts beside dispatchers of the newer release, which wait for it.
+	// The store restarts while the upgraded dispatchers run, and they wait for it.
 	f.untroubled("with newer dispatchers")
 	parted = append(parted, s.feed("by-newer", "wide", 200)...)
 	await.For(s.t, "what went to partitions", func() error { return s.got("wide", parted) })
@@ -152,15 +152,15 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		waiting.decide(upgradeOrders / 3)
 		waiting.awaitEnded(upgradeOrders)
 		fresh.awaitEnded(upgradeOrders)
-		s.kubectl("delete", "namespace", waiting.ns, fresh.ns, "--timeout=300s") // a rollback wants no workflows
+		s.kubectl("delete", "namespace", waiting.ns, fresh.ns, "--timeout=300s") // workflows would block the rollback
 	}
-	s.kubectl("-n", s.ns, "delete", "subscription/wide", "sidestepchannel/wide", "--timeout=60s") // a rollback wants that
+	s.kubectl("-n", s.ns, "delete", "subscription/wide", "sidestepchannel/wide", "--timeout=60s") // partitions block a rollback
 
 	ids := s.strand(50)
 	letters, said := s.kubectl("-n", system, "exec", "deployment/sidestep-controller", "--", "/app", "rollback")
 	t.Logf("rollback: %s", said)
 	s.areDeadLetters(letters, ids)
-	// Some may be on their way, or wait in memory: these are in the channel's own log.
+	// The count is not exact, because events that are in flight or waiting in memory stay in the channel's own log.
 	if !strings.Contains(said, " events that waited") || strings.Contains(said, "\n0 events that waited") {
 		t.Errorf("rollback says %q: nothing waited, so that this shows little", said)
 	}
@@ -170,7 +170,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(olderFile)
 	f.untroubled("with the older release")
 
-	// The first release keeps no step paused. Its file shows no pauses, but they came in one release with partitions.
+	// The first release cannot pause steps. Pausing is not visible in the manifest, so check for partitions, which shipped with it.
 	if releaseHas(t, olderFile, "partitions:") {
 		if s.got("paused", ids[:1]) == nil {
 			t.Error("the older release has called a paused step")
@@ -187,12 +187,12 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		}
 	}
 
-	// Runs stand still during the hour after a rollback, so the upgrade has to end that hour.
+	// Runs stall during the one-hour rollback window, so upgrading again must close that window.
 	s.install(newerFile)
 	newScene(t).openShop(10).awaitEnded(10)
 }
 
-// releaseHas reports whether the install file of a release has a text.
+// releaseHas reports whether a release's install manifest contains text.
 func releaseHas(t *testing.T, file, text string) bool {
 	t.Helper()
 	objects, err := os.ReadFile(file)
@@ -245,7 +245,7 @@ func (f *flow) untroubled(when string) {
 	f.refused = refused
 }
 
-// strand has n events wait that cannot be delivered, and returns their ids.
+// strand posts n events that cannot be delivered yet, and returns their IDs.
 func (s *scene) strand(n int) []string {
 	s.t.Helper()
 	s.part("late", "collect")
@@ -258,14 +258,14 @@ func (s *scene) strand(n int) []string {
 	}
 	s.kubectl("-n", s.ns, "wait", "--for=delete", "pod", "-l", "app=late", "--timeout=60s")
 	ids := s.feed("feeder", "aside", n)
-	time.Sleep(5 * time.Second) // they are tried, and set aside
+	time.Sleep(5 * time.Second) // let the events fail and move to side logs
 	if s.got("paused", ids[:1]) == nil {
 		s.t.Error("a paused step was called")
 	}
 	return ids
 }
 
-// feed has a part of this name post n events to a channel, and returns their ids.
+// feed starts a client with the given name that posts n events to a channel, and returns their IDs.
 func (s *scene) feed(name, channel string, n int) []string {
 	s.t.Helper()
 	s.part(name, "post", "--to", "http://"+channel+"-kn-channel."+s.ns+".svc.cluster.local", "--events", strconv.Itoa(n))
@@ -289,7 +289,7 @@ func (s *scene) feed(name, channel string, n int) []string {
 	return fed.Accepted
 }
 
-// got fails until each of the events has come to a collector.
+// got returns an error unless the collector has received all the events.
 func (s *scene) got(collector string, ids []string) error {
 	var c collected
 	if err := s.ask("GET", collector, "report", &c); err != nil {
@@ -303,7 +303,7 @@ func (s *scene) got(collector string, ids []string) error {
 	return nil
 }
 
-// areDeadLetters checks that each event is there, one JSON object a line, and says why.
+// areDeadLetters checks that the JSON lines contain a dead letter with error code 503 for each ID.
 func (s *scene) areDeadLetters(lines string, ids []string) {
 	s.t.Helper()
 	got := make(map[string]bool)

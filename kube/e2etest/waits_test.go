@@ -2,7 +2,7 @@ package e2etest
 
 import "testing"
 
-// Each event waits for a click at its link, and then for both branches of a Parallel that is a step of its Sequence.
+// Each event waits for an approval at its answer link, and then for both branches of a Parallel nested in its Sequence.
 func TestNothingAcceptedIsLostAtLinksAndJoins(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")

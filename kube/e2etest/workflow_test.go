@@ -35,7 +35,7 @@ func (s *scene) status(apiVersion, kind, name string, path ...string) string {
 	return text(u, append([]string{"status"}, path...)...)
 }
 
-// The move is to Kafka if KAFKA_BROKER has a host:port that the cluster reaches, and else to NATS.
+// The logs move to Kafka if $KAFKA_BROKER is a host:port that the cluster can reach, and to NATS otherwise.
 func TestOrdersEndAsTheReferenceThroughKillsAnEditAndAMove(t *testing.T) {
 	orders, err := strconv.Atoi(envOr("ORDERS", "10000"))
 	if err != nil {
@@ -74,11 +74,11 @@ func TestOrdersEndAsTheReferenceThroughKillsAnEditAndAMove(t *testing.T) {
 	killBoth()
 	shop.awaitEnded(orders)
 	s.operator().findsEachEndedOnce("order", orders)
-	s.edit(map[string]any{"backend": "embedded"}) // before its NATS server goes
+	s.edit(map[string]any{"backend": "embedded"}) // move back before the test's NATS server is deleted
 	on("embedded")
 }
 
-// findsEachEndedOnce waits until history has so many runs of a flow, each with its own id and its end.
+// findsEachEndedOnce waits until history lists the wanted number of runs of a flow, all finished and with distinct IDs.
 func (o *operator) findsEachEndedOnce(flow string, want int) {
 	o.t.Helper()
 	await.Within(o.t, 2*time.Minute, "the history of "+flow, func() error {

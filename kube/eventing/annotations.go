@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Annotations that stand in for the spec of a SidestepChannel: the first is for Brokers, the others
-// are for Triggers. The last one comes from Knative's Kafka Broker.
+// These annotations set fields of the underlying SidestepChannel. The first applies to Brokers, the others to Triggers. The last
+// is borrowed from Knative's Kafka Broker.
 const (
 	shortCircuitAnnotation  = "sidestep.dev/short-circuit"
 	orderingAnnotation      = "sidestep.dev/ordering"
@@ -31,7 +31,7 @@ func shortCircuit(b *eventingv1.Broker) (v1alpha1.ShortCircuit, error) {
 	}
 }
 
-// deduplicate returns the annotation of a Broker in the form that its channel takes, or "".
+// deduplicate converts a Broker's deduplication annotation to its channel's spec field. It returns "" if there is none.
 func deduplicate(b *eventingv1.Broker) (string, error) {
 	text, has := b.Annotations[sequence.DeduplicateAnnotation]
 	if !has {
@@ -44,7 +44,7 @@ func deduplicate(b *eventingv1.Broker) (string, error) {
 	return d.String(), nil
 }
 
-// brokerHistory returns the annotation of a Broker in the form that its channel takes, or nil.
+// brokerHistory converts a Broker's history annotation to its channel's spec field. It returns nil if there is none.
 func brokerHistory(b *eventingv1.Broker) (_ *v1alpha1.History, err error) {
 	var h sequence.History
 	if text, has := b.Annotations[sequence.HistoryAnnotation]; has {
@@ -95,8 +95,8 @@ func joinOf(t *eventingv1.Trigger, o v1alpha1.Ordering) (*v1alpha1.TriggerJoin, 
 	}, nil
 }
 
-// warnOfJoin tells the author of a Trigger that another class of Broker joins nothing. The status belongs to that
-// class's controller, so it is an event.
+// warnOfJoin warns that join annotations have no effect on a Broker of another class. It emits a Kubernetes event, because that
+// class's controller owns the Trigger's status.
 func (w *trigger) warnOfJoin(b *eventingv1.Broker) {
 	if slices.ContainsFunc(join.Annotations(), func(key string) bool { return w.Annotations[key] != "" }) {
 		w.Events.Eventf(w.Trigger, b, corev1.EventTypeWarning, "JoinNotFollowed", "Reconcile",

@@ -9,8 +9,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// backoffMax returns delivery.backoffMax of the Trigger, or of the Broker if the Trigger has its delivery. Knative 1.24
-// has that field and our cached Go types lack it, so the API server is asked.
+// backoffMax returns the Trigger's delivery.backoffMax, or the Broker's if the Trigger has no delivery spec. It reads from the
+// API server, because Knative 1.24 has the field but the Go types in our cache do not.
 func (w *trigger) backoffMax(ctx context.Context, b *eventingv1.Broker) (string, error) {
 	kind, key := w.GetGroupVersionKind(), client.ObjectKeyFromObject(w.Trigger)
 	if w.Spec.Delivery == nil {

@@ -33,7 +33,7 @@ func (r *Brokers) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result,
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if !ours(stored) || !stored.DeletionTimestamp.IsZero() {
-		return ctrl.Result{}, nil // its channel goes with it
+		return ctrl.Result{}, nil // Kubernetes garbage-collects a deleted Broker's channel
 	}
 	b := stored.DeepCopy()
 	b.Status.InitializeConditions()
@@ -60,7 +60,7 @@ func (r *Brokers) deadLetterSink(ctx context.Context, b *eventingv1.Broker) erro
 	return nil
 }
 
-// channel makes the Broker's channel, and copies its status to the Broker.
+// channel creates or updates the Broker's channel, and copies its status to the Broker.
 func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	manage := b.GetConditionSet().Manage(&b.Status)
 	mode, badMode := shortCircuit(b)
@@ -68,7 +68,7 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	history, badHistory := brokerHistory(b)
 	if err := errors.Join(badMode, badWindow, badHistory); err != nil {
 		manage.MarkFalse(eventingv1.BrokerConditionTriggerChannel, "AnnotationRefused", "%v", err)
-		return nil // until it is edited
+		return nil // retrying is pointless until the Broker is edited
 	}
 	c, err := r.ensure(ctx, b, &v1alpha1.SidestepChannel{
 		ObjectMeta: metav1.ObjectMeta{
@@ -89,7 +89,7 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	} {
 		follow(manage, f.condition, is.GetCondition(f.of))
 	}
-	// A subscription of the channel hands on the events that several Triggers want.
+	// The filter condition mirrors the channel's subscription, which fans out events that match several Triggers.
 	follow(manage, eventingv1.BrokerConditionFilter, subscribed(c))
 	followWarnings(manage, is, v1alpha1.ConditionCircleFree, v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored, v1alpha1.ConditionWithinQuota)
 	b.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
@@ -97,7 +97,7 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	return nil
 }
 
-// follow copies another condition's state to a condition.
+// follow copies the status, reason and message of another condition to the condition t.
 func follow(manage apis.ConditionManager, t apis.ConditionType, of *apis.Condition) {
 	switch {
 	case of == nil:
@@ -113,13 +113,13 @@ func follow(manage apis.ConditionManager, t apis.ConditionType, of *apis.Conditi
 	}
 }
 
-// followWarnings copies those conditions of a channel that are there only while something is wrong.
+// followWarnings copies a channel's warning conditions, which exist only while something is wrong.
 func followWarnings(manage, channel apis.ConditionManager, types ...apis.ConditionType) {
 	for _, t := range types {
 		if warning := channel.GetCondition(t); warning != nil {
 			follow(manage, t, warning)
 		} else {
-			_ = manage.ClearCondition(t) // fails only for a part of Ready
+			_ = manage.ClearCondition(t) // fails only for conditions that Ready depends on
 		}
 	}
 }

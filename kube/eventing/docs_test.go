@@ -25,7 +25,7 @@ func TestShippedDefaultsLeaveRetriesToUs(t *testing.T) {
 		b := &eventingv1.Broker{ObjectMeta: metav1.ObjectMeta{
 			Namespace: "default", Name: "b", Annotations: map[string]string{eventing.BrokerClassKey: class},
 		}}
-		for range 2 { // when it is made, and when it changes
+		for range 2 { // the webhook applies defaults on create and again on update
 			b.SetDefaults(ctx)
 		}
 		if (b.Spec.Delivery != nil) != filledIn {
@@ -55,8 +55,8 @@ func withShippedDefaults(t *testing.T) context.Context {
 	return config.ToContext(t.Context(), &config.Config{Defaults: defaults})
 }
 
-// Knative's webhook finds the defaults of our class only by the annotation of a Broker without spec.config. Every
-// other Broker gets ten retries, unless it has the empty delivery that the manual and its Triggers advise.
+// Knative's webhook applies our class's defaults only to an annotated Broker without spec.config. Any other Broker gets ten
+// retries unless it sets "delivery: {}", as the manual and the Trigger status advise.
 func TestAnEmptyDeliveryKeepsKnativesRetriesOffABrokerWithAConfig(t *testing.T) {
 	ctx := withShippedDefaults(t)
 	for want, delivery := range map[string]*eventingduckv1.DeliverySpec{

@@ -10,8 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// setDurability gives a channel the durability of its file, unless an older dispatcher runs, which reads no call log. It then returns
-// errAwaitsUpgrade. A dispatcher that only fails to answer takes the call log from no workflow. is may be nil.
+// setDurability copies the definition's durability to want. It returns errAwaitsUpgrade instead if an older dispatcher, which
+// cannot read call logs, is running. A dispatcher that is merely unreachable never turns a call log off. The existing channel,
+// is, may be nil.
 func (w *workflow) setDurability(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	wanted := cmp.Or(w.file.Channel.Durability, sequence.DurableCalls)
 	if w.Upgraded != nil && wanted == sequence.DurableCalls && (is == nil || is.Spec.Workflow.Durability != wanted) {
@@ -23,6 +24,6 @@ func (w *workflow) setDurability(ctx context.Context, is, want *v1alpha1.Sideste
 		}
 	}
 	want.Spec.Workflow.Durability = wanted
-	_ = w.Conditions().ClearCondition(v1alpha1.ConditionCallsDurable) // fails only for a part of Ready
+	_ = w.Conditions().ClearCondition(v1alpha1.ConditionCallsDurable) // fails only for conditions that Ready depends on
 	return nil
 }

@@ -28,7 +28,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/sink"
 )
 
-// cluster has objects, and both reconcilers. It stands for the controller of channels, too.
+// cluster is a fake API server with the Broker and Trigger reconcilers. It also stands in for the channel controller.
 type cluster struct {
 	t        *testing.T
 	api      client.Client
@@ -101,7 +101,7 @@ func (c *cluster) channel(name string) *v1alpha1.SidestepChannel {
 	return is
 }
 
-// known has every dispatcher know a channel as it is.
+// known sets a channel's status as if every dispatcher had applied its current spec.
 func (c *cluster) known(name string) {
 	c.t.Helper()
 	is := c.channel(name)
@@ -126,7 +126,7 @@ func (c *cluster) known(name string) {
 	}
 }
 
-// ready is a cluster with a Broker that is ready, and a Trigger of it that was looked at.
+// ready returns a cluster with a ready Broker and a reconciled Trigger.
 func ready(t *testing.T, b *eventingv1.Broker, others ...client.Object) *cluster {
 	t.Helper()
 	c := newCluster(t, append(others, b, step())...)
@@ -320,7 +320,7 @@ func TestATriggerShowsItsOwnTokensWhereTheyAreAskedFor(t *testing.T) {
 	}
 }
 
-// The annotations are those that files of a standalone process may have, too.
+// The same annotations also work in the files of a standalone process.
 func TestAnnotationsSayHowEventsTravel(t *testing.T) {
 	b, w := broker(Class), wanting("b")
 	b.Annotations["sidestep.dev/short-circuit"] = "Never"
@@ -362,7 +362,7 @@ func TestATriggerOfAnotherNamespacesBroker(t *testing.T) {
 	}
 }
 
-// A Trigger whose Broker was made anew in another class would get events twice.
+// If its Broker is recreated with another class, a Trigger that kept its channel would get events twice.
 func TestATriggerThatIsNoLongerOursLosesItsChannel(t *testing.T) {
 	c := ready(t, broker(Class), wanting("b"))
 	b := new(eventingv1.Broker)
@@ -381,8 +381,8 @@ func TestATriggerThatIsNoLongerOursLosesItsChannel(t *testing.T) {
 func TestWhoNamesAnObjectHearsOfItsChanges(t *testing.T) {
 	c := ready(t, broker(Class), wanting("b"))
 	service := corev1.SchemeGroupVersion.WithKind("Service")
-	c.triggers.Refs.tell(service, &metav1.PartialObjectMetadata{ObjectMeta: meta("other")})
-	c.triggers.Refs.tell(service, &metav1.PartialObjectMetadata{ObjectMeta: meta("step")})
+	c.triggers.Refs.enqueueReferrers(service, &metav1.PartialObjectMetadata{ObjectMeta: meta("other")})
+	c.triggers.Refs.enqueueReferrers(service, &metav1.PartialObjectMetadata{ObjectMeta: meta("step")})
 	if n := len(c.triggers.Refs.changed); n != 1 {
 		t.Fatalf("%d are told", n)
 	}

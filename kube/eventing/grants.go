@@ -11,8 +11,9 @@ import (
 
 const notGranted = "SecretNotGranted"
 
-// checkGrants sets ReferencesResolved of a workflow whose other references are resolved. The definition takes effect either way,
-// as a run may catch the error. Nobody may watch these Secrets, so errUnresolved asks for another look, also at those that are granted.
+// checkGrants sets the ReferencesResolved condition according to whether the workflow's Secrets are granted. The definition takes
+// effect either way, because a run may catch the error. The Secrets cannot be watched, so checkGrants returns errUnresolved to
+// schedule another check, even if they are granted.
 func (w *workflow) checkGrants(ctx context.Context) error {
 	manage, names := w.Conditions(), secrets.Declared(w.file.Definition)
 	if len(names) == 0 || w.Grants == nil {

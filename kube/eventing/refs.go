@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 )
 
-// ref is an object that another one names; none if it has no name.
+// ref is a reference to a Kubernetes object. An empty name means no reference.
 type ref struct {
 	kind schema.GroupVersionKind
 	key  types.NamespacedName
@@ -36,24 +36,23 @@ func refOf(d *duckv1.Destination, namespace string) ref {
 	return r
 }
 
-// Refs reports changes to referenced objects of any kind. A kind is watched from the first such
-// object on, its metadata alone: that has a version, which the status changes, too.
+// Refs reports changes to referenced objects of any kind. It starts watching a kind when the kind is first referenced. Watching
+// metadata is enough, because status updates also change the resource version.
 type Refs struct {
 	cache   cache.Cache
-	mapper  apimeta.RESTMapper // nil: it is not known which kinds are refused
+	mapper  apimeta.RESTMapper // if nil, forbidden watches are not tracked
 	ended   chan struct{}
 	changed chan event.TypedGenericEvent[*metav1.PartialObjectMetadata]
 
 	mu      sync.Mutex
-	named   map[types.NamespacedName][]ref // by the object that refers to them
+	named   map[types.NamespacedName][]ref // keyed by the referring object
 	watched map[schema.GroupVersionKind]bool
 	refused map[schema.GroupResource]time.Time // when a watch was last refused
 	kinds   map[schema.GroupVersionKind]schema.GroupResource
 }
 
-// refusalHolds is how long a kind counts as refused after the last refusal. Its informer tries again
-// within a minute.
-const refusalHolds = 2 * time.Minute
+// refusalTTL is how long a kind counts as forbidden after its watch was last refused. Informers retry within a minute.
+const refusalTTL = 2 * time.Minute
 
 // keepVersion is a cache transform that keeps only the fields that Refs uses.
 func keepVersion(object any) (any, error) {
@@ -65,14 +64,14 @@ func keepVersion(object any) (any, error) {
 	return o, nil
 }
 
-// Start implements manager.Runnable: after it nobody is told any more.
+// Start implements manager.Runnable. Notifications stop when it returns.
 func (r *Refs) Start(ctx context.Context) error {
 	<-ctx.Done()
 	close(r.ended)
 	return nil
 }
 
-// NewRefs watches with a cache of metadata, which others may use, too.
+// NewRefs returns a Refs that watches objects through the metadata cache c, which may be shared.
 func NewRefs(c cache.Cache) *Refs {
 	return &Refs{
 		cache: c, ended: make(chan struct{}), changed: make(chan event.TypedGenericEvent[*metav1.PartialObjectMetadata], 64),
@@ -81,7 +80,7 @@ func NewRefs(c cache.Cache) *Refs {
 	}
 }
 
-// Track notes an object's current references. A deleted object has none.
+// Track records an object's current references. Call it without refs when the object is deleted.
 func (r *Refs) Track(ctx context.Context, who types.NamespacedName, refs ...ref) {
 	refs = slices.DeleteFunc(refs, func(r ref) bool { return r.key.Name == "" })
 	r.mu.Lock()
@@ -108,14 +107,14 @@ func (r *Refs) Track(ctx context.Context, who types.NamespacedName, refs ...ref)
 	}
 }
 
-// refuse notes that we have no right to watch a resource. At the first refusal it has all objects that refer to
-// such a resource reconciled, and reports whether there are any.
+// refuse records that watching a resource is forbidden. The first time, it enqueues all objects that refer to the resource, and
+// reports whether there were any.
 func (r *Refs) refuse(resource schema.GroupResource) bool {
 	r.mu.Lock()
-	known := time.Since(r.refused[resource]) < refusalHolds
+	known := time.Since(r.refused[resource]) < refusalTTL
 	r.refused[resource] = time.Now()
 	r.mu.Unlock()
-	return !known && r.tellAll(func(is ref) bool { return r.kinds[is.kind] == resource })
+	return !known && r.enqueueMatching(func(is ref) bool { return r.kinds[is.kind] == resource })
 }
 
 // Unwatched returns a resource that an object refers to and that we have no right to watch, or "" if there is
@@ -124,7 +123,7 @@ func (r *Refs) Unwatched(who types.NamespacedName) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, named := range r.named[who] {
-		if resource, ok := r.kinds[named.kind]; ok && time.Since(r.refused[resource]) < refusalHolds {
+		if resource, ok := r.kinds[named.kind]; ok && time.Since(r.refused[resource]) < refusalTTL {
 			return resource.String()
 		}
 	}
@@ -148,33 +147,33 @@ func (r *Refs) watch(ctx context.Context, kind schema.GroupVersionKind) error {
 		return err
 	}
 	_, err = informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{
-		AddFunc: func(o any) { r.tell(kind, o) },
+		AddFunc: func(o any) { r.enqueueReferrers(kind, o) },
 		UpdateFunc: func(was, is any) {
 			a, _ := was.(client.Object)
 			if b, ok := is.(client.Object); ok && a != nil && a.GetResourceVersion() != b.GetResourceVersion() {
-				r.tell(kind, is)
+				r.enqueueReferrers(kind, is)
 			}
 		},
-		DeleteFunc: func(o any) { r.tell(kind, o) },
+		DeleteFunc: func(o any) { r.enqueueReferrers(kind, o) },
 	})
 	return err
 }
 
-// tell queues the objects that refer to a changed object.
-func (r *Refs) tell(kind schema.GroupVersionKind, object any) {
+// enqueueReferrers enqueues the objects that refer to a changed object.
+func (r *Refs) enqueueReferrers(kind schema.GroupVersionKind, object any) {
 	key, err := toolscache.DeletionHandlingObjectToName(object)
 	if err != nil {
 		return
 	}
 	is := ref{kind, types.NamespacedName{Namespace: key.Namespace, Name: key.Name}}
 	r.mu.Lock()
-	delete(r.refused, r.kinds[kind]) // we have the right by now
+	delete(r.refused, r.kinds[kind]) // a notification proves that the watch is allowed now
 	r.mu.Unlock()
-	r.tellAll(func(named ref) bool { return named == is })
+	r.enqueueMatching(func(named ref) bool { return named == is })
 }
 
-// tellAll has all objects reconciled that refer to a chosen object, and reports whether there are any.
-func (r *Refs) tellAll(chosen func(ref) bool) bool {
+// enqueueMatching enqueues every object with a reference for which chosen is true, and reports whether there were any.
+func (r *Refs) enqueueMatching(chosen func(ref) bool) bool {
 	r.mu.Lock()
 	var users []types.NamespacedName
 	for who, refs := range r.named {

@@ -27,20 +27,21 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// workers of each kind. They mostly wait for the API server.
+// workers is the number of concurrent reconciliations per kind. They mostly wait for the API server.
 const workers = 8
 
-// Add has a manager reconcile Brokers of our class, their Triggers, and workflows. direct reads from the API
-// server, domain is the cluster's, and features returns the enabled features.
+// Add registers the controllers for Sidestep's Brokers, Triggers and workflows with m. direct is an uncached reader, domain is
+// the cluster's DNS suffix, and features returns Knative's feature flags.
 func Add(m ctrl.Manager, direct client.Reader, domain string, features func(context.Context) (feature.Flags, error)) error {
 	return AddWith(m, direct, domain, features, Options{})
 }
 
-// Options are for AddWith.
+// Options holds the optional settings of AddWith.
 type Options struct {
-	// Upgraded fails unless all dispatchers know webhooks and schedule.after; nil: they do.
+	// Upgraded returns an error unless all dispatchers support webhooks and schedule.after. If nil, support is assumed.
 	Upgraded func(context.Context) error
-	// Grants returns by name what would grant the Secrets of a workflow, or "", as far as that is known; nil: they are granted.
+	// Grants maps each of a workflow's Secrets to instructions for granting it, or to "" if it is granted. It omits Secrets whose
+	// state is unknown. If Grants is nil, all Secrets count as granted.
 	Grants func(ctx context.Context, workflow client.ObjectKey, names []string) map[string]string
 }
 
@@ -71,8 +72,7 @@ func AddWith(m ctrl.Manager, direct client.Reader, domain string, features func(
 		brokers.SetupWithManager(m), triggers.SetupWithManager(m), flows.begin(m, "workflow", &v1alpha1.SidestepWorkflow{}, flows.all).Complete(flows))
 }
 
-// watchFailed handles an error of an informer's watch. A missing right is logged once, and not at each new
-// attempt.
+// watchFailed handles an informer's watch error. A missing permission is logged once, not on every retry.
 func watchFailed(ctx context.Context, r *toolscache.Reflector, err error, refs []*Refs, log logr.Logger) {
 	var status apierrors.APIStatus
 	if !apierrors.IsForbidden(err) || !errors.As(err, &status) || status.Status().Details == nil {
@@ -92,22 +92,22 @@ func watchFailed(ctx context.Context, r *toolscache.Reflector, err error, refs [
 // unwatched returns the log message for a resource that we have no right to watch.
 func unwatched(resource string) string {
 	return fmt.Sprintf("may not watch %s, and looks at those that are named every %v instead; "+
-		"a ClusterRole with the label duck.knative.dev/addressable=true and the verbs get, list and watch for %[1]s allows it", resource, resolveAgain)
+		"a ClusterRole with the label duck.knative.dev/addressable=true and the verbs get, list and watch for %[1]s allows it", resource, resolveInterval)
 }
 
-// SetupWithManager has the manager reconcile Brokers.
+// SetupWithManager registers the Broker controller with m.
 func (r *Brokers) SetupWithManager(m ctrl.Manager) error {
 	return r.begin(m, "broker", &eventingv1.Broker{}, r.all).Complete(r)
 }
 
-// SetupWithManager has the manager reconcile Triggers.
+// SetupWithManager registers the Trigger controller with m.
 func (r *Triggers) SetupWithManager(m ctrl.Manager) error {
 	return r.begin(m, "trigger", &eventingv1.Trigger{}, func(ctx context.Context) []ctrlreconcile.Request { return r.of(ctx, nil) }).
 		Watches(&eventingv1.Broker{}, handler.EnqueueRequestsFromMapFunc(r.of)).
 		Complete(r)
 }
 
-// begin starts to build the controller of a kind whose objects each have a channel. all lists the objects.
+// begin returns a controller builder for a kind whose objects own channels. The function all lists those objects.
 func (r *Shared) begin(
 	m ctrl.Manager, name string, kind client.Object, all func(context.Context) []ctrlreconcile.Request,
 ) *ctrl.Builder {
@@ -128,7 +128,7 @@ func (r *Shared) begin(
 		WithOptions(controller.Options{MaxConcurrentReconciles: workers})
 }
 
-// all Brokers.
+// all returns a reconcile request for every Broker.
 func (r *Brokers) all(ctx context.Context) (requests []ctrlreconcile.Request) {
 	var list eventingv1.BrokerList
 	if err := r.Client.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {
@@ -140,7 +140,7 @@ func (r *Brokers) all(ctx context.Context) (requests []ctrlreconcile.Request) {
 	return requests
 }
 
-// all workflows.
+// all returns a reconcile request for every workflow.
 func (r *workflows) all(ctx context.Context) (requests []ctrlreconcile.Request) {
 	var list v1alpha1.SidestepWorkflowList
 	if err := r.Client.List(ctx, &list, client.UnsafeDisableDeepCopy); err != nil {

@@ -25,22 +25,21 @@ import (
 )
 
 const (
-	// again is the pause before retrying work that another object blocks.
-	again = time.Second
-	// resolveAgain is when a name that leads nowhere is looked up again, if nobody has told of
-	// a change before.
-	resolveAgain = 30 * time.Second
+	// retryDelay is the pause before retrying work that another object blocks.
+	retryDelay = time.Second
+	// resolveInterval is how often an unresolved reference is retried if no watch reports a change.
+	resolveInterval = 30 * time.Second
 )
 
-// Shared has the dependencies of all reconcilers. Its fields are not changed once they run.
+// Shared holds the dependencies of all reconcilers. Its fields must not change once they run.
 type Shared struct {
 	// Client reads from a cache; Direct reads from the API server.
 	Client client.Client
 	Direct client.Reader
-	// Features that are on.
+	// Features returns Knative's feature flags.
 	Features func(ctx context.Context) (feature.Flags, error)
 	Sinks    sink.Resolver
-	// Refs has objects looked at again when others change that they name.
+	// Refs requeues an object when an object that it refers to changes.
 	Refs   *Refs
 	Events events.EventRecorder
 }
@@ -49,7 +48,7 @@ var (
 	errBehind   = errors.New("what is known of the channel is old")
 	errDraining = errors.New("a former channel of this name is still being drained")
 	errTaken    = errors.New("there is a SidestepChannel of this name that belongs to somebody else")
-	// errUnresolved: a referenced object is missing, or has no address. A condition says so.
+	// errUnresolved means that a referenced object is missing or has no address. A status condition gives the details.
 	errUnresolved = errors.New("a name leads nowhere")
 )
 
@@ -62,7 +61,7 @@ func unresolved(err error) error {
 	return err
 }
 
-// reasonOf returns a condition's reason for an error of ensure.
+// reasonOf maps an error from Shared.ensure to a condition reason.
 func reasonOf(err error) string {
 	switch {
 	case errors.Is(err, errDraining):
@@ -73,7 +72,7 @@ func reasonOf(err error) string {
 	return "ChannelFailed"
 }
 
-// ensure makes a channel, or changes it, so that it is as wanted. It returns the channel as it is.
+// ensure creates or updates a channel to match want, and returns the resulting channel.
 func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1.SidestepChannel) (*v1alpha1.SidestepChannel, error) {
 	is := new(v1alpha1.SidestepChannel)
 	err := r.Client.Get(ctx, client.ObjectKeyFromObject(want), is)
@@ -105,7 +104,7 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	if t := want.Spec.Trigger; t != nil && is.Spec.Trigger != nil {
 		t.Subscriber.Generation = is.Spec.Trigger.Subscriber.Generation
 		if !equality.Semantic.DeepEqual(is.Spec.Trigger, t) {
-			t.Subscriber.Generation++ // it is ready when dispatchers have this one
+			t.Subscriber.Generation++ // the Trigger is ready once the dispatchers apply this generation
 		}
 	}
 	next := is.DeepCopy()
@@ -128,7 +127,7 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	return next, nil
 }
 
-// account makes the ServiceAccount whose tokens an object shows.
+// account ensures that the ServiceAccount for an object's OIDC tokens exists.
 func (r *Shared) account(ctx context.Context, of kmeta.OwnerRefable) (*duckv1.AuthStatus, error) {
 	owner := of.GetObjectMeta()
 	want := auth.GetOIDCServiceAccountForResource(of.GetGroupVersionKind(),
@@ -159,8 +158,8 @@ func (r *Shared) save(ctx context.Context, was, is client.Object) error {
 	return nil
 }
 
-// subscribed says whether every dispatcher delivers to the one subscription of a Broker's,
-// a Trigger's or a workflow's channel, as it is wanted now.
+// subscribed returns a condition that is True if every dispatcher delivers to the current generation of c's subscription. The
+// channel of a Broker, Trigger or workflow has exactly one subscription.
 func subscribed(c *v1alpha1.SidestepChannel) *apis.Condition {
 	unknown := &apis.Condition{Status: corev1.ConditionUnknown, Reason: "NotYetKnown", Message: "its channel is being made"}
 	for _, t := range []apis.ConditionType{v1alpha1.ConditionBackendReady, v1alpha1.ConditionDispatchersReady} {
@@ -188,7 +187,7 @@ func subscribed(c *v1alpha1.SidestepChannel) *apis.Condition {
 func (r *Shared) outcome(ctx context.Context, who client.Object, err error) (ctrl.Result, error) {
 	result, err := outcome(ctx, err)
 	if err == nil && result.RequeueAfter == 0 && r.Refs.Unwatched(client.ObjectKeyFromObject(who)) != "" {
-		result.RequeueAfter = resolveAgain
+		result.RequeueAfter = resolveInterval
 	}
 	return result, err
 }
@@ -200,11 +199,11 @@ func outcome(ctx context.Context, err error) (ctrl.Result, error) {
 		return ctrl.Result{}, nil
 	case apierrors.IsConflict(err) || errors.Is(err, errBehind):
 		log.FromContext(ctx).V(1).Info("the object has changed meanwhile", "error", err.Error())
-		return ctrl.Result{RequeueAfter: again / 50}, nil
+		return ctrl.Result{RequeueAfter: retryDelay / 50}, nil
 	case errors.Is(err, errUnresolved):
-		return ctrl.Result{RequeueAfter: resolveAgain}, nil
+		return ctrl.Result{RequeueAfter: resolveInterval}, nil
 	case errors.Is(err, errDraining), errors.Is(err, errAwaitsUpgrade), apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
-		return ctrl.Result{RequeueAfter: again}, nil
+		return ctrl.Result{RequeueAfter: retryDelay}, nil
 	}
 	return ctrl.Result{}, err
 }

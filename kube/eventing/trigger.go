@@ -36,7 +36,7 @@ func (r *Triggers) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if !stored.DeletionTimestamp.IsZero() {
-		return ctrl.Result{}, nil // its channel goes with it
+		return ctrl.Result{}, nil // Kubernetes garbage-collects the Trigger's channel
 	}
 	flags, err := r.Features(ctx)
 	if err != nil {
@@ -69,7 +69,7 @@ func brokerOf(t *eventingv1.Trigger, flags feature.Flags) types.NamespacedName {
 	return types.NamespacedName{Namespace: t.Namespace, Name: t.Spec.Broker}
 }
 
-// trigger is one reconciliation.
+// trigger holds the state of one reconciliation of a Trigger.
 type trigger struct {
 	*Triggers
 	*eventingv1.Trigger
@@ -86,7 +86,7 @@ func (w *trigger) withoutBroker(name string) {
 	}
 }
 
-// release removes the channel of a Trigger whose Broker is another one's by now.
+// release deletes the channel of a Trigger whose Broker now has another class.
 func (w *trigger) release(ctx context.Context) error {
 	c := new(v1alpha1.SidestepChannel)
 	err := w.Client.Get(ctx, types.NamespacedName{Namespace: w.Namespace, Name: (&sequence.Trigger{Name: w.Name}).ChannelName()}, c)
@@ -96,8 +96,8 @@ func (w *trigger) release(ctx context.Context) error {
 	return client.IgnoreNotFound(w.Client.Delete(ctx, c, client.Preconditions{UID: &c.UID}))
 }
 
-// reconcile has events of the Broker go to the subscriber. If something is missing, a condition
-// names it, and the earlier delivery goes on meanwhile.
+// reconcile routes the Broker's events to the Trigger's subscriber. If a dependency is missing, it sets a condition and leaves
+// the previous routing in effect.
 func (w *trigger) reconcile(ctx context.Context, b *eventingv1.Broker) error {
 	w.Status.PropagateBrokerCondition(b.Status.GetTopLevelCondition())
 	delivery := w.delivery(b).DeepCopy()
@@ -108,7 +108,7 @@ func (w *trigger) reconcile(ctx context.Context, b *eventingv1.Broker) error {
 		return err
 	case b.Status.Address == nil:
 		w.Status.MarkSubscribedUnknown("BrokerHasNoAddress", "the Broker has no address yet")
-		return nil // it is looked at again when the Broker changes
+		return nil // the Trigger is requeued when the Broker changes
 	}
 	if w.Status.DeliveryStatus.IsSet() {
 		if delivery == nil {
@@ -120,7 +120,7 @@ func (w *trigger) reconcile(ctx context.Context, b *eventingv1.Broker) error {
 	want, err := w.channel(b, delivery)
 	if err != nil {
 		w.Status.MarkNotSubscribed("AnnotationRefused", "%v", err)
-		return nil // until it is edited
+		return nil // retrying is pointless until the annotation is edited
 	}
 	if want.Spec.Trigger.BackoffMax, err = w.backoffMax(ctx, b); err != nil {
 		return err
@@ -135,10 +135,10 @@ func (w *trigger) reconcile(ctx context.Context, b *eventingv1.Broker) error {
 	return nil
 }
 
-// retriesKnown says where the Trigger's retries come from. It is always True.
+// retriesKnown is an informational condition that names the source of the Trigger's retry settings. It is always True.
 const retriesKnown apis.ConditionType = "RetriesKnown"
 
-// delivery returns the Trigger's own delivery or the Broker's, and says in the status whose it is.
+// delivery returns the Trigger's delivery spec, or else the Broker's. It records in the status which one applies.
 func (w *trigger) delivery(b *eventingv1.Broker) *eventingduckv1.DeliverySpec {
 	manage := w.GetConditionSet().Manage(&w.Status)
 	d := cmp.Or(w.Spec.Delivery, b.Spec.Delivery)
@@ -166,7 +166,7 @@ func (w *trigger) doubts(all []string) {
 	manage.MarkFalse(filterMatches, "NeverMatches", "no event can match a part of the filter: %s", strings.Join(all, "; "))
 }
 
-// channel returns the channel that the Trigger is to have.
+// channel returns the desired state of the Trigger's channel.
 func (w *trigger) channel(b *eventingv1.Broker, delivery *eventingduckv1.DeliverySpec) (*v1alpha1.SidestepChannel, error) {
 	mode, err := shortCircuit(b)
 	if err != nil {
@@ -191,7 +191,7 @@ func (w *trigger) channel(b *eventingv1.Broker, delivery *eventingduckv1.Deliver
 		},
 	}
 	switch {
-	case len(w.Spec.Filters) > 0: // they replace the other
+	case len(w.Spec.Filters) > 0: // spec.filters overrides spec.filter
 		of.Filters = w.Spec.Filters
 	case w.Spec.Filter != nil:
 		of.Attributes = w.Spec.Filter.Attributes
@@ -204,8 +204,7 @@ func (w *trigger) channel(b *eventingv1.Broker, delivery *eventingduckv1.Deliver
 	}, nil
 }
 
-// track has the Trigger reconciled again when an object that it refers to changes, and returns its
-// declared dependency.
+// track watches the objects that the Trigger refers to. It returns the object in the dependency annotation, if any.
 func (w *trigger) track(ctx context.Context) (depends *corev1.ObjectReference) {
 	refs := []ref{refOf(&w.Spec.Subscriber, w.Namespace)}
 	if d := w.Spec.Delivery; d != nil {
@@ -236,8 +235,8 @@ func (w *trigger) subscriber(ctx context.Context) error {
 	return nil
 }
 
-// deadLetterSink resolves the Trigger's own sink or, as with Knative's own Broker, the Broker's,
-// even where the Trigger has a delivery without one.
+// deadLetterSink resolves the Trigger's dead letter sink. Like Knative's own Broker, it falls back to the Broker's sink even if
+// the Trigger has its own delivery spec.
 func (w *trigger) deadLetterSink(ctx context.Context, b *eventingv1.Broker) error {
 	w.Status.DeliveryStatus = eventingduckv1.DeliveryStatus{}
 	if d := w.Spec.Delivery; d != nil && d.DeadLetterSink != nil {
@@ -256,17 +255,17 @@ func (w *trigger) deadLetterSink(ctx context.Context, b *eventingv1.Broker) erro
 	}
 	if !b.Status.DeliveryStatus.IsSet() {
 		w.Status.MarkDeadLetterSinkResolvedFailed("DeadLetterSinkUnresolved", "that of the Broker %s is not resolved", b.Name)
-		return errUnresolved // it is looked at again when the Broker changes
+		return errUnresolved // the Trigger is requeued when the Broker changes
 	}
 	w.Status.DeliveryStatus = b.Status.DeliveryStatus
 	w.Status.MarkDeadLetterSinkResolvedSucceeded()
 	return nil
 }
 
-// identity makes the account whose tokens the Trigger shows, where tokens are asked for.
+// identity creates the Trigger's ServiceAccount if OIDC authentication is enabled.
 func (w *trigger) identity(ctx context.Context) error {
 	if !w.flags.IsOIDCAuthentication() {
-		w.Status.Auth = nil // an account that there was goes with the Trigger
+		w.Status.Auth = nil // an existing ServiceAccount is deleted along with the Trigger
 		w.Status.MarkOIDCIdentityCreatedSucceededWithReason(feature.OIDCAuthentication+" feature disabled", "")
 		return nil
 	}
@@ -280,7 +279,7 @@ func (w *trigger) identity(ctx context.Context) error {
 	return nil
 }
 
-// dependency says whether the source is ready that the Trigger was made with, if it says so.
+// dependency records in the status whether the source in the Trigger's dependency annotation is ready.
 func (w *trigger) dependency(ctx context.Context, of *corev1.ObjectReference) error {
 	says, depends := w.Annotations[eventingv1.DependencyAnnotation]
 	switch {

@@ -33,7 +33,7 @@ func (r *workflows) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resul
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if !stored.DeletionTimestamp.IsZero() {
-		return ctrl.Result{}, nil // its channels go with it
+		return ctrl.Result{}, nil // Kubernetes garbage-collects the workflow's channels
 	}
 	flags, err := r.Features(ctx)
 	if err != nil {
@@ -43,20 +43,20 @@ func (r *workflows) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resul
 	w.Conditions().InitializeConditions()
 	w.Status.ObservedGeneration = w.Generation
 	if err = w.reconcile(ctx); apierrors.IsConflict(err) || errors.Is(err, errBehind) {
-		return outcome(ctx, err) // the status would tell of a failure that is none
+		return outcome(ctx, err) // do not save the status, which would show a spurious failure
 	}
 	return r.outcome(ctx, stored, errors.Join(err, r.save(ctx, stored, w.SidestepWorkflow)))
 }
 
-// workflow is one reconciliation.
+// workflow holds the state of one reconciliation of a SidestepWorkflow.
 type workflow struct {
 	*workflows
 	*v1alpha1.SidestepWorkflow
 	flags feature.Flags
-	file  *manifest.Workflow // nil: it has mistakes
+	file  *manifest.Workflow // nil if the definition is invalid
 }
 
-// reconcile has the dispatchers run the definition. Unless all of it can be used, the channels stay as they are.
+// reconcile applies the definition to the workflow's channels. If any part of it is unusable, existing channels are unchanged.
 func (w *workflow) reconcile(ctx context.Context) error {
 	c, err := w.ownChannel(ctx)
 	if err != nil {
@@ -75,7 +75,7 @@ func (w *workflow) reconcile(ctx context.Context) error {
 		w.Refs.Track(ctx, client.ObjectKeyFromObject(w))
 		manage.MarkUnknown(v1alpha1.ConditionReferencesResolved, "DefinitionInvalid", "they are looked up when the definition is valid")
 		manage.MarkFalse(v1alpha1.ConditionDefinitionValid, "DefinitionInvalid", "%v%s", err, goesOn)
-		return nil // until it is edited
+		return nil // retrying is pointless until the definition is edited
 	}
 	manage.MarkTrue(v1alpha1.ConditionDefinitionValid)
 	w.notices()
@@ -85,7 +85,7 @@ func (w *workflow) reconcile(ctx context.Context) error {
 		if missing = unresolved(missing); c != nil {
 			return missing
 		}
-		want.Spec.Workflow = &v1alpha1.WorkflowOfChannel{Subscriber: w.subscriber()} // for the address alone
+		want.Spec.Workflow = &v1alpha1.WorkflowOfChannel{Subscriber: w.subscriber()} // create the channel only to get an address
 	} else {
 		missing = w.checkGrants(ctx)
 	}
@@ -105,8 +105,9 @@ func (w *workflow) reconcile(ctx context.Context) error {
 
 var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, a secret in parameters, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
 
-// awaitUpgrade keeps a definition from older dispatchers. They would take unsigned posts for a webhook, and fail each run of a
-// workflow with schedule.after, $env, references, a secret in OpenAPI parameters, or a task's retries or limit. is may be nil.
+// awaitUpgrade returns an error if want needs features that older dispatchers lack. They would accept unsigned webhook posts, and
+// fail every run that uses schedule.after, $env, references, a secret in OpenAPI parameters, or a task's retries or limit. The
+// existing channel, is, may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	if w.Upgraded == nil || !needsUpgrade(want) || is != nil && needsUpgrade(is) {
 		return nil
@@ -125,7 +126,7 @@ func needsUpgrade(c *v1alpha1.SidestepChannel) bool {
 		json.Unmarshal([]byte(text), &file) == nil && file.Schedule.After != nil
 }
 
-// ownChannel returns the workflow's channel as it is, or nil.
+// ownChannel returns the workflow's existing channel, or nil.
 func (w *workflow) ownChannel(ctx context.Context) (*v1alpha1.SidestepChannel, error) {
 	c := new(v1alpha1.SidestepChannel)
 	if err := w.Client.Get(ctx, client.ObjectKeyFromObject(w), c); client.IgnoreNotFound(err) != nil {
@@ -137,11 +138,11 @@ func (w *workflow) ownChannel(ctx context.Context) (*v1alpha1.SidestepChannel, e
 	return c, nil
 }
 
-// apply makes the workflow's account and channels as wanted, sets c to its own channel, and says whether all are ready.
+// apply creates or updates the workflow's ServiceAccount and channels, and returns their readiness. It sets *c to the main channel.
 func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, from *brokerOfWorkflow, c **v1alpha1.SidestepChannel) (*apis.Condition, error) {
 	var err error
 	if !w.flags.IsOIDCAuthentication() {
-		w.Status.Auth = nil // an account that there was goes with the workflow
+		w.Status.Auth = nil // an existing ServiceAccount is deleted along with the workflow
 	} else if w.Status.Auth, err = w.account(ctx, w.SidestepWorkflow); err != nil {
 		return nil, err
 	}
@@ -154,15 +155,15 @@ func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, fr
 		return &apis.Condition{Status: corev1.ConditionUnknown, Reason: "ReferenceUnresolved", Message: "it takes events once its references are resolved"}, nil
 	}
 	if ready := subscribed(is); !ready.IsTrue() || is.Status.Address == nil {
-		return ready, nil // events of the Broker come when every dispatcher has the definition
+		return ready, nil // subscribe to the Broker only once every dispatcher has the definition
 	}
 	return w.triggers(ctx, from, is.Status.Address)
 }
 
-// notices names the parts of the definition that are most likely mistakes. They are not part of Ready.
+// notices reports likely mistakes in the definition in the TrapFree condition, which does not affect Ready.
 func (w *workflow) notices() {
 	if len(w.file.Notices) == 0 {
-		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for a part of Ready
+		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for conditions that Ready depends on
 		return
 	}
 	w.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, "Notice", "%v", w.file.Notices)

@@ -28,13 +28,13 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// lookup resolves the references of one definition, and notes all that lead nowhere.
+// lookup resolves the references in one workflow definition, and collects the failures.
 type lookup struct {
 	*workflow
 	problems manifest.Problems
 }
 
-// resolve returns the channel that the workflow is to have, and its Broker if it has one. With an error the channel lacks addresses.
+// resolve returns the workflow's desired channel, and its Broker if it has one. On error, the channel lacks some addresses.
 func (w *workflow) resolve(ctx context.Context) (*v1alpha1.SidestepChannel, *brokerOfWorkflow, error) {
 	w.track(ctx)
 	l, file := &lookup{workflow: w}, w.file
@@ -72,12 +72,12 @@ func (w *workflow) subscriber() eventingduckv1.SubscriberSpec {
 	return eventingduckv1.SubscriberSpec{UID: w.UID, Name: new(w.Name)}
 }
 
-// owned returns the metadata of a channel that goes with the workflow.
+// owned returns the metadata for a channel that the workflow owns.
 func (w *workflow) owned(name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: w.Namespace, Name: name, OwnerReferences: []metav1.OwnerReference{*kmeta.NewControllerRef(w.SidestepWorkflow)}}
 }
 
-// track has the workflow reconciled again when an object that it refers to changes.
+// track watches the objects that the workflow refers to, so that a change requeues the workflow.
 func (w *workflow) track(ctx context.Context) {
 	named := append(slices.Collect(maps.Values(w.file.Targets)), w.file.Reply)
 	if d := w.file.Channel.Delivery; d != nil {
@@ -109,14 +109,14 @@ func (l *lookup) broker(ctx context.Context) *brokerOfWorkflow {
 	case b.Status.Address == nil:
 		err = errors.New("the Broker has no address yet")
 	default:
-		mode, _ := shortCircuit(b) // the Broker's status tells of a wrong mode
+		mode, _ := shortCircuit(b) // an invalid mode is reported in the Broker's status
 		return &brokerOfWorkflow{watch.Key(b.Namespace, (&sequence.Broker{Name: b.Name}).ChannelName()), mode}
 	}
 	l.problems = append(l.problems, l.file.ProblemAt(nil, err))
 	return nil
 }
 
-// address returns where d leads; the zero value if d is nil, or leads nowhere.
+// address resolves d. It returns the zero value if d is nil or cannot be resolved.
 func (l *lookup) address(ctx context.Context, d *sequence.Destination) duckv1.Addressable {
 	if d == nil {
 		return duckv1.Addressable{}
@@ -129,7 +129,7 @@ func (l *lookup) address(ctx context.Context, d *sequence.Destination) duckv1.Ad
 	return duckv1.Addressable{URL: a.URL, CACerts: a.CACerts, Audience: a.Audience}
 }
 
-// target is address for a step or flow that tasks call. As in files, a step must not ask for more than a task gives it.
+// target resolves a step or flow that a task calls. It records a problem if the target's annotations need features that tasks lack.
 func (l *lookup) target(ctx context.Context, d *sequence.Destination) duckv1.Addressable {
 	a := l.address(ctx, d)
 	if a.URL == nil || d.Ref == nil {
@@ -147,13 +147,13 @@ func (l *lookup) target(ctx context.Context, d *sequence.Destination) duckv1.Add
 	return a
 }
 
-// destinationOf returns d in Knative's terms. d may be nil.
+// destinationOf converts d to Knative's type. d may be nil.
 func destinationOf(d *sequence.Destination) *duckv1.Destination {
 	if d == nil {
 		return nil
 	}
 	out := &duckv1.Destination{CACerts: unlessEmpty(d.CACerts), Audience: unlessEmpty(d.Audience)}
-	out.URI, _ = apis.ParseURL(d.URI) // the definition is valid
+	out.URI, _ = apis.ParseURL(d.URI) // the definition has already been validated
 	if r := d.Ref; r != nil {
 		out.Ref = &duckv1.KReference{APIVersion: r.APIVersion, Kind: r.Kind, Namespace: r.Namespace, Name: r.Name}
 	}
@@ -167,7 +167,7 @@ func unlessEmpty[S ~string](text S) *S {
 	return &text
 }
 
-// deliveryOf returns d in Knative's terms, without its dead letter sink and backoffMax.
+// deliveryOf converts d to Knative's type, omitting the dead letter sink and backoffMax.
 func deliveryOf(d *sequence.Delivery) *eventingduckv1.DeliverySpec {
 	return &eventingduckv1.DeliverySpec{
 		Retry: d.Retry, Timeout: iso(d.Timeout), BackoffDelay: iso(d.BackoffDelay), RetryAfterMax: iso(d.RetryAfterMax),
@@ -182,7 +182,7 @@ func iso(d *time.Duration) *string {
 	return new("PT" + strconv.FormatFloat(d.Seconds(), 'f', -1, 64) + "S")
 }
 
-// specOf returns the fields of s that a workflow may set, but for its delivery.
+// specOf converts the channel settings that a workflow may set, except for delivery.
 func specOf(s *sequence.ChannelSpec) v1alpha1.SidestepChannelSpec {
 	text := func(d time.Duration) string {
 		if d == 0 {
@@ -214,10 +214,10 @@ func listensOf(all []flow.Listen) (out []v1alpha1.Listen) {
 	return out
 }
 
-// editedWorkflow returns the spec that the channel of a workflow is to have next.
+// editedWorkflow merges the desired spec of a workflow's channel with the existing one, and returns the spec to store.
 func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepChannelSpec {
 	if want.Workflow.Definition == "" {
-		return *is // that is for a new channel, and the cache was behind
+		return *is // want is a placeholder for a new channel, built from a stale cache
 	}
 	next := *want.DeepCopy()
 	if is.Workflow != nil {
@@ -225,7 +225,7 @@ func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepCha
 		next.Workflow.Subscriber.Generation = is.Workflow.Subscriber.Generation
 	}
 	if !equality.Semantic.DeepEqual(*is, next) {
-		next.Workflow.Subscriber.Generation++ // it is ready when dispatchers have this generation
+		next.Workflow.Subscriber.Generation++ // the workflow is ready once the dispatchers apply this generation
 	}
 	return next
 }

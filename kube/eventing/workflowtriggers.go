@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// triggers has the events that the workflow wants of its Broker go to its address, and no others. It says whether they do.
+// triggers creates the Trigger channels that feed Broker events to the workflow, deletes obsolete ones, and returns their readiness.
 func (w *workflow) triggers(ctx context.Context, from *brokerOfWorkflow, to *duckv1.Addressable) (*apis.Condition, error) {
 	ready, wanted := &apis.Condition{Status: corev1.ConditionTrue}, make(map[string]bool)
 	for _, t := range w.file.Triggers {
@@ -48,8 +48,8 @@ func (w *workflow) triggers(ctx context.Context, from *brokerOfWorkflow, to *duc
 	return ready, nil
 }
 
-// triggerChannel returns the channel that a Trigger of this name and filter would have. It needs no token, as its
-// events pass no ingress.
+// triggerChannel returns the channel that a Trigger with t's name and filters would have. It needs no OIDC token, because its
+// events do not pass through the ingress.
 func (w *workflow) triggerChannel(t manifest.WorkflowTrigger, from *brokerOfWorkflow, to *duckv1.Addressable) *v1alpha1.SidestepChannel {
 	of := &v1alpha1.TriggerOfChannel{
 		Broker: from.channel, Workflow: w.UID,

@@ -1,5 +1,4 @@
-// Package inject puts sidecars into pods whose template asks for one, and has them
-// trust the dispatchers.
+// Package inject adds the sidecar to pods that request it, and publishes the keys with which sidecars verify dispatchers.
 //
 //	Pod, labelled sidestep.dev/inject: "true"
 //	        |
@@ -14,41 +13,38 @@
 //
 // # Access to the keys
 //
-// The private slip key is in one Secret in Knative's own namespace; dispatchers mount it. A pod
-// gets the public halves, by a ConfigMap in its own namespace, since a pod can mount no other. A
-// user who may edit that ConfigMap can have the namespace's sidecars call its own steps, which that
-// user can do anyhow; it is put right again at once. A user who writes the sidecar into a pod by
-// hand makes an empty ConfigMap of that name, and it is filled.
+// The private key that signs routing slips is in a Secret in Knative's namespace, which dispatchers mount. Pods get the public
+// keys from a ConfigMap in their own namespace, because a pod cannot mount from other namespaces. A user who edits that ConfigMap
+// can only make the namespace's sidecars call the namespace's steps, which the user can do anyway, and the edit is reverted at
+// once. To add the sidecar by hand, create an empty ConfigMap with that name, and the Keeper fills it in.
 //
 // While Knative's transport-encryption is on, a pod also gets an init container that makes a key for its
 // sidecar's TLS: see pods.CertificateContainer.
 //
 // # Istio
 //
-// While a dispatcher has Istio's proxy, each namespace with that ConfigMap also gets the Service sidestep-sidecars. It
-// follows the dispatchers and not the webhook, so that pods from before Sidestep joined the mesh are covered too.
+// While any dispatcher has an Istio proxy, each namespace with the trust ConfigMap also gets the Service sidestep-sidecars. The
+// Service does not depend on the webhook, so it also covers pods created before Sidestep joined the mesh.
 //
 // # When something is wrong
 //
-// An annotation that cannot be used, or a pod that cannot have a sidecar, is refused: its author
-// has asked for one, and is told at the first roll-out, when the pods of before are still there. A
-// warning would go to the ReplicaSet controller, which shows it to nobody. A fault of ours keeps no
-// pod from being made: the API server passes by a webhook that does not answer, a pod without its
-// ConfigMap starts, and its sidecar waits for keys.
+// The webhook rejects a pod that has an invalid annotation or cannot run a sidecar. The author then finds out at the first
+// rollout, while the old pods still run. A warning would only reach the ReplicaSet controller, which shows it to nobody. A
+// failure in Sidestep never blocks pod creation: the API server skips a webhook that does not respond, and a pod without its
+// ConfigMap starts with a sidecar that waits for keys.
 //
-// The sidecar has no readiness probe and no startup probe: if it has a fault, its steps
-// are called by their addresses, and must not be taken out of service for it.
+// The sidecar has no readiness or startup probe. If it fails, the pod must stay in service so that its steps can be called by
+// their addresses.
 //
 // # Goroutines
 //
-// Keeper.Start. Each replica of the controller runs one, since each serves the webhook; they all
-// write the same content.
+// Every controller replica runs Keeper.Start, because every replica serves the webhook. They all write the same content.
 //
 // # Decisions
 //
 //   - The ConfigMap is made with a namespace's first sidecar. Publishing it everywhere would put an object into
 //     thousands of namespaces that have no use for it.
-//   - Files for large events are in memory and count for the container that writes them, so the sidecar's limit has
-//     room for them.
-//   - The webhook's certificate is its own authority: a separate one would need the same renewal.
+//   - Files for large events are in memory and are charged to the container that writes them, so the sidecar's memory limit
+//     includes them.
+//   - The webhook's certificate is self-signed, because a separate CA would need renewing just the same.
 package inject

@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// What docs/pods.md shows gets a sidecar that may call what its Services name.
+// The Deployment in docs/pods.md gets a sidecar that may call the ports that its Services target.
 func TestDocumentedDeploymentGetsASidecar(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/pods.md")

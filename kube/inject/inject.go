@@ -17,21 +17,20 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
-// How a pod's template asks.
+// A pod template requests and configures the sidecar with this label and these annotations.
 const (
 	// Label is "true" on pods that want a sidecar.
 	Label = "sidestep.dev/inject"
-	// PortsAnnotation lists the ports of steps, as sidecar.ParsePorts reads them.
-	// Without it they are the TCP ports that the pod's containers declare.
+	// PortsAnnotation lists the steps' ports in the format of sidecar.ParsePorts. The default is all declared TCP ports.
 	PortsAnnotation = "sidestep.dev/ports"
-	// ClaimsAnnotation is how much room there is for events that do not fit into
-	// the sidecar's memory: a quantity of bytes. 0: none, such events are stored.
+	// ClaimsAnnotation sets the size of the volume for events that do not fit into the sidecar's memory, as a quantity of bytes.
+	// With 0 there is no volume, and such events are stored instead.
 	ClaimsAnnotation = "sidestep.dev/claims"
 )
 
-// The volumes that a pod gets besides the container, which is named pods.Container. If a pod has
-// its own volume named ClaimsVolume, that volume is used. The paths contain no symbolic link in any
-// image, unlike paths beneath /var/run: steps and sidecar must use the same name for a file.
+// These volumes are added along with the sidecar. If the pod already has a volume named ClaimsVolume, that volume is used. The
+// /sidestep paths avoid /var/run, which is a symbolic link in some images, because the steps and the sidecar must use the same
+// name for a file.
 const (
 	ClaimsVolume = "sidestep-claims"
 	ClaimsPath   = "/sidestep/claims"
@@ -50,9 +49,8 @@ const (
 	// total memory: see heapSpare in cmd/sidecar.
 	inMemory    = 32 << 20
 	memoryLimit = 160 << 20
-	// In a pod with a memory limit of its own, claims may take a quarter of it and events in memory an eighth.
-	// Files that a dead sidecar has left in the volume take memory until the next one has started, which needs
-	// some, too.
+	// If the pod has a pod-level memory limit, payload files may use a quarter of it and in-memory events an eighth. The margin
+	// lets a crashed sidecar restart while the files that it left behind still use memory.
 	claimsShare   = 4
 	inMemoryShare = 8
 	nobody        = 65532
@@ -61,15 +59,14 @@ const (
 // ErrRefused is wrapped by the errors of Inject.
 var ErrRefused = errors.New("the pod cannot have a Sidestep sidecar")
 
-// Inject puts a sidecar of an image into a pod that asks for one. A pod that has one
-// stays as it is. An error changes nothing.
+// Inject adds a sidecar with the given image to p, if p requests one and has none yet. On error, p is unchanged.
 func Inject(p *corev1.Pod, image string) error {
 	if p.Labels[Label] != "true" {
 		return nil
 	}
 	for i := range p.Spec.InitContainers {
 		if p.Spec.InitContainers[i].Name == pods.Container {
-			return nil // by hand, or by us
+			return nil // the pod already has a sidecar
 		}
 	}
 	ports, err := portsOf(p)
@@ -77,14 +74,14 @@ func Inject(p *corev1.Pod, image string) error {
 	if err := errors.Join(err, claimsErr, fits(p)); err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	makeRoom(p)
+	raiseResources(p)
 	in := injection{pod: p, image: image, ports: ports, claims: claims}
 	p.Spec.InitContainers = append(p.Spec.InitContainers, in.container())
 	in.volumes()
 	return nil
 }
 
-// fits returns an error if anything else keeps a pod from having a sidecar.
+// fits returns an error if the pod's spec is incompatible with a sidecar.
 func fits(p *corev1.Pod) error {
 	switch {
 	case p.Spec.HostNetwork:
@@ -114,8 +111,8 @@ func sidecarRequests() corev1.ResourceList {
 	}
 }
 
-// requested returns the sum of a resource's requests by all containers that run at the same time. Init
-// containers that end do not count: they have ended before the sidecar starts.
+// requested sums the requests for a resource over all containers that run at the same time. Ordinary init containers do not
+// count, because they exit before the sidecar starts.
 func requested(p *corev1.Pod, name corev1.ResourceName) resource.Quantity {
 	var sum resource.Quantity
 	for i := range p.Spec.Containers {
@@ -129,9 +126,9 @@ func requested(p *corev1.Pod, name corev1.ResourceName) resource.Quantity {
 	return sum
 }
 
-// makeRoom raises the pod's own requests and limits to the sum of its containers' and the sidecar's
-// requests: the API server refuses a pod with less.
-func makeRoom(p *corev1.Pod) {
+// raiseResources raises the pod-level requests and limits to cover the requests of all containers, including the sidecar.
+// Otherwise the API server would reject the pod.
+func raiseResources(p *corev1.Pod) {
 	if p.Spec.Resources == nil {
 		return
 	}
@@ -163,7 +160,7 @@ func portsOf(p *corev1.Pod) ([]sidecar.Port, error) {
 	return ports, nil
 }
 
-// declared returns the ports that containers say they have.
+// declared returns the TCP ports that the pod's containers declare.
 func declared(p *corev1.Pod) ([]sidecar.Port, error) {
 	var ports []sidecar.Port
 	for i := range p.Spec.Containers {
@@ -185,18 +182,18 @@ func declared(p *corev1.Pod) ([]sidecar.Port, error) {
 	return ports, nil
 }
 
-// memoryOf returns the pod's own memory limit in bytes, or most if that is less or the pod has none. The limits
-// of single containers do not matter, as the sidecar has its own beside them.
-func memoryOf(p *corev1.Pod, most int64) int64 {
+// memoryOf returns the pod-level memory limit in bytes, capped at ceiling. Without a limit it returns ceiling. Container limits
+// do not matter, because the sidecar has its own.
+func memoryOf(p *corev1.Pod, ceiling int64) int64 {
 	if r := p.Spec.Resources; r != nil {
 		if limit := r.Limits.Memory().Value(); limit > 0 {
-			return min(limit, most)
+			return min(limit, ceiling)
 		}
 	}
-	return most
+	return ceiling
 }
 
-// claimsOf returns how much room there is for claims, in bytes.
+// claimsOf returns how many bytes the sidecar may use for payload files.
 func claimsOf(p *corev1.Pod) (int64, error) {
 	text, ok := p.Annotations[ClaimsAnnotation]
 	if !ok {
@@ -209,7 +206,7 @@ func claimsOf(p *corev1.Pod) (int64, error) {
 	if hasClaimsVolume(p) {
 		return q.Value(), nil
 	}
-	// The files count as the pod's memory, and outlast a container that is killed for it.
+	// Cap the files at half of the pod's memory. They count against its limit, and survive an OOM kill of the container.
 	return memoryOf(p, 2*min(q.Value(), math.MaxInt64/2)) / 2, nil
 }
 
@@ -221,7 +218,7 @@ type injection struct {
 	claims int64
 }
 
-// hasClaimsVolume reports whether the pod brings the volume for claims.
+// hasClaimsVolume reports whether the pod defines its own volume for payload files.
 func hasClaimsVolume(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == ClaimsVolume })
 }
@@ -269,9 +266,8 @@ func (in *injection) args(port int32) []string {
 	return args
 }
 
-// user returns the user and group for the sidecar if the pod runs as root, which the sidecar must not.
-// Otherwise it returns nil: the image has a user, and a cluster such as OpenShift takes only users that it has
-// assigned.
+// user returns a non-root user and group ID for the sidecar if the pod runs as root. Otherwise it returns nil, because the image
+// sets a user and clusters such as OpenShift only accept IDs that they assigned.
 func (in *injection) user() *int64 {
 	s := in.pod.Spec.SecurityContext
 	if s == nil || s.RunAsUser == nil || *s.RunAsUser != 0 {
@@ -328,8 +324,7 @@ func (in *injection) container() corev1.Container {
 		},
 		VolumeMounts: []corev1.VolumeMount{
 			{Name: trustVolume, MountPath: trustPath, ReadOnly: true},
-			// In the place of the pod's token, which Kubernetes would
-			// otherwise put there: the sidecar has nothing to ask it.
+			// This empty volume stops Kubernetes from mounting the ServiceAccount token, which the sidecar does not need.
 			{Name: noTokenVolume, MountPath: tokenPath, ReadOnly: true},
 		},
 	}

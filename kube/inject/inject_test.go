@@ -22,7 +22,7 @@ import (
 
 var update = flag.Bool("update", false, "write testdata anew")
 
-// asks is a pod of two steps that wants a sidecar.
+// asks returns a pod with two steps that requests a sidecar.
 func asks() *corev1.Pod {
 	return &corev1.Pod{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
@@ -70,7 +70,7 @@ func arg(t *testing.T, c *corev1.Container, name string) string {
 	return ""
 }
 
-// TestWhatIsInjectedIsAsItIsWritten: "go test ./kube/inject -update" writes it anew.
+// Run "go test ./kube/inject -update" to regenerate the golden file.
 func TestWhatIsInjectedIsAsItIsWritten(t *testing.T) {
 	got, err := yaml.Marshal(inject(t, asks()))
 	if err != nil {
@@ -110,7 +110,7 @@ func TestOnlyPodsThatAskGetOne(t *testing.T) {
 	}
 }
 
-// TestWhatIsInjectedIsFound: dispatchers know the pod for what it is.
+// Dispatchers must recognize the injected sidecar.
 func TestWhatIsInjectedIsFound(t *testing.T) {
 	p := inject(t, asks())
 	p.Namespace, p.Name, p.UID = "n", "pics-0", "uid"
@@ -142,7 +142,7 @@ func TestWhatIsInjectedIsFound(t *testing.T) {
 
 func TestPortsAreThoseThatAreDeclaredUnlessTheyAreNamed(t *testing.T) {
 	tests := map[string]struct {
-		annotation string // "-" for none
+		annotation string // "-" omits the annotation
 		declared   []corev1.ContainerPort
 		allow      string
 		listen     string
@@ -206,8 +206,7 @@ func TestRoomForClaims(t *testing.T) {
 	}
 }
 
-// Files of a sidecar that died stay in the volume, and keep all containers from starting again if they take what
-// the pod may have.
+// A crashed sidecar's files stay in the volume. If they filled the pod's memory limit, no container could restart.
 func TestAPodsOwnLimitHasRoomForMoreThanClaims(t *testing.T) {
 	for limit, want := range map[string]struct{ claims, memory, limit, of100Mi string }{
 		"64Mi":  {"16777216", "8388608", "64Mi", "33554432"},
@@ -238,7 +237,7 @@ func TestAPodsOwnLimitHasRoomForMoreThanClaims(t *testing.T) {
 	}
 }
 
-// The API server compares what a pod requests with the sum of its containers.
+// The API server requires the pod-level requests to cover the sum of the containers' requests.
 func TestThePodsOwnResourcesHaveRoomForTheSidecar(t *testing.T) {
 	text, err := os.ReadFile("testdata/full.yaml")
 	if err != nil {
@@ -282,7 +281,7 @@ func TestThePodsOwnResourcesHaveRoomForTheSidecar(t *testing.T) {
 	}
 }
 
-// TestAVolumeOfThePodsOwnIsUsed: on a disk, say, where memory is scarce.
+// A pod may define its own payload volume, for example on disk if memory is scarce.
 func TestAVolumeOfThePodsOwnIsUsed(t *testing.T) {
 	p := asks()
 	p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: ClaimsVolume})

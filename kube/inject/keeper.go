@@ -24,8 +24,7 @@ import (
 
 // Objects in the namespace of the installation. The Secrets are installed empty.
 const (
-	// SlipSecret has the key that dispatchers sign slips with, see ring.Slips:
-	// they mount ring.Current.
+	// SlipSecret holds the keys that sign routing slips; see ring.Slips. Dispatchers mount its ring.Current entry.
 	SlipSecret = "sidestep-slip-key"
 	// CertificateSecret has the certificate of the webhook.
 	CertificateSecret = "sidestep-injector-tls"
@@ -33,22 +32,21 @@ const (
 	Configuration = "sidestep-injector"
 )
 
-// keepEvery is how often keys are checked: a small part of a ring's overlap.
-const keepEvery = 30 * time.Second
+// checkInterval is how often keys are checked for rotation. It is much shorter than the overlap of old and new keys.
+const checkInterval = 30 * time.Second
 
-// Keeper renews the keys of sidecars and of the webhook, and publishes their public halves. Its
-// fields are not changed once it is used.
+// Keeper rotates the routing slip key and the webhook's certificate, and publishes the public parts. Its fields must not change
+// after first use.
 type Keeper struct {
 	// Client reads from the API server.
 	Client client.Client
-	// TrustCache has the ConfigMaps, see NewTrustCache; the caller starts it.
+	// TrustCache caches the trust ConfigMaps; see NewTrustCache. The caller starts it.
 	TrustCache cache.Cache
-	// Namespace of the installation.
+	// Namespace is the namespace that Sidestep is installed in.
 	Namespace string
-	// Host of the webhook.
+	// Host is the webhook's host name.
 	Host string
-	// Every is how often keys are looked at, Now the time. 0 and nil: half a
-	// minute, and time.Now.
+	// Every is the interval between key checks, and defaults to 30 seconds. Now defaults to time.Now.
 	Every  time.Duration
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -76,7 +74,7 @@ func (k *Keeper) Load(ctx context.Context) error {
 
 func (k *Keeper) loadSlips(ctx context.Context) error {
 	r := ring.Slips()
-	s, err := k.turn(ctx, SlipSecret, r)
+	s, err := k.rotate(ctx, SlipSecret, r)
 	if err != nil {
 		return err
 	}
@@ -91,7 +89,7 @@ func (k *Keeper) loadSlips(ctx context.Context) error {
 
 func (k *Keeper) loadCertificate(ctx context.Context) error {
 	r := ring.Certificates(k.Host)
-	s, err := k.turn(ctx, CertificateSecret, r)
+	s, err := k.rotate(ctx, CertificateSecret, r)
 	if err != nil {
 		return err
 	}
@@ -108,9 +106,8 @@ func (k *Keeper) loadCertificate(ctx context.Context) error {
 	return nil
 }
 
-// turn rotates the keys in a Secret if that is due, and returns the Secret, also if another process
-// has rotated them.
-func (k *Keeper) turn(ctx context.Context, name string, r *ring.Ring) (*corev1.Secret, error) {
+// rotate rotates the keys in a Secret if they are due, and returns the up-to-date Secret. It retries on conflicts.
+func (k *Keeper) rotate(ctx context.Context, name string, r *ring.Ring) (*corev1.Secret, error) {
 	for {
 		s := new(corev1.Secret)
 		if err := k.Client.Get(ctx, types.NamespacedName{Namespace: k.Namespace, Name: name}, s); err != nil {
@@ -142,7 +139,7 @@ func (k *Keeper) now() time.Time {
 	return time.Now()
 }
 
-// Start keeps until ctx ends. Load should have succeeded.
+// Start rotates and publishes keys until ctx ends. Load should have succeeded first.
 func (k *Keeper) Start(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	poke := func(any) {
@@ -161,7 +158,7 @@ func (k *Keeper) Start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("watch ConfigMaps: %w", err)
 	}
-	defer informer.RemoveEventHandler(registered) // the cache ends, too
+	defer informer.RemoveEventHandler(registered) // an error is harmless, as the cache stops too
 	panics.Restart(ctx, k.Logger, "sidecars' keys", func(ctx context.Context) { k.keep(ctx, changed) })
 	return nil
 }
@@ -169,12 +166,12 @@ func (k *Keeper) Start(ctx context.Context) error {
 func (k *Keeper) keep(ctx context.Context, changed <-chan struct{}) {
 	every := k.Every
 	if every == 0 {
-		every = keepEvery
+		every = checkInterval
 	}
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
-		if err := errors.Join(k.told(ctx), k.publish(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(k.patchCABundle(ctx), k.publish(ctx)); err != nil && ctx.Err() == nil {
 			k.Logger.Error("those who should trust our keys cannot be told; trying again", "error", err)
 		}
 		if err := k.keepMeshServices(ctx); err != nil && ctx.Err() == nil {
@@ -192,8 +189,8 @@ func (k *Keeper) keep(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// told has the API server trust the webhook's certificate.
-func (k *Keeper) told(ctx context.Context) error {
+// patchCABundle updates the webhook configuration so that the API server trusts the webhook's certificate.
+func (k *Keeper) patchCABundle(ctx context.Context) error {
 	bundle := k.bundle.Load()
 	if bundle == nil {
 		return nil

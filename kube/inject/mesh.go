@@ -26,8 +26,8 @@ const (
 
 const meshRole = "sidecars"
 
-// keepMeshServices has a meshService in each namespace with sidecars while a dispatcher has Istio's proxy, and in no
-// other. Somebody else's Service of that name is left alone.
+// keepMeshServices creates the meshService in each namespace with sidecars if any dispatcher has an Istio proxy, and deletes it
+// everywhere else. It does not touch a Service of that name that Sidestep did not create.
 func (k *Keeper) keepMeshServices(ctx context.Context) error {
 	var dispatchers corev1.PodList
 	err := k.Client.List(ctx, &dispatchers, client.InNamespace(k.Namespace),
@@ -36,7 +36,7 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 		return fmt.Errorf("list dispatchers: %w", err)
 	}
 	if len(dispatchers.Items) == 0 {
-		return nil // nothing says whether the next dispatchers will be in the mesh
+		return nil // without dispatchers, it is unknown whether Sidestep is in the mesh
 	}
 	missing := make(map[string]bool)
 	if slices.ContainsFunc(dispatchers.Items, func(p corev1.Pod) bool { return p.Labels[istioLabel] == istioValue }) {
@@ -71,9 +71,9 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// newMeshService returns the only Service that config/300-admission.yaml lets the controller make besides channels' Services.
+// newMeshService builds the meshService. Apart from channels' Services, config/300-admission.yaml lets the controller create no other.
 func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Service {
-	tcp := "tcp" // as HTTP, the proxy would hold back signs of life
+	tcp := "tcp" // in HTTP mode the proxy would hold back the sidecar's heartbeats
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: namespace, Name: meshService, OwnerReferences: owners,
@@ -81,9 +81,9 @@ func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Se
 		},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: corev1.ClusterIPNone,
-			// One pod without a proxy would make Istio call all pods of a headless Service plainly.
+			// Select only pods with a proxy. A single pod without one would make Istio call all of them in plaintext.
 			Selector: map[string]string{Label: "true", istioLabel: istioValue},
-			// Proxies know a pod before its first chain, and until its last chain has ended.
+			// Proxies must know a pod before it runs its first chain, and until it finishes its last.
 			PublishNotReadyAddresses: true,
 			Ports:                    []corev1.ServicePort{{Name: "tcp-sidestep", Port: firstPort, AppProtocol: &tcp}},
 		},

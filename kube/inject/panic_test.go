@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// The library's own recovery refuses the pod, whatever failurePolicy says.
+// controller-runtime's own panic recovery would deny the pod, regardless of failurePolicy.
 func TestAPanicCostsAPodOnlyItsSidecar(t *testing.T) {
 	h := httptest.NewServer(Handler(&Webhook{
 		Image: "sidecar:1", Logger: slog.New(slog.DiscardHandler),

@@ -15,8 +15,8 @@ import (
 // Users and groups that OpenShift assigns to a namespace.
 const firstID, lastID = 1000680000, 1000689999
 
-// refusals returns why a cluster takes no pod of spec p: for OpenShift's SecurityContextConstraints
-// restricted-v2, or for the level "restricted" of Kubernetes' Pod Security Standards.
+// refusals lists the ways in which p violates OpenShift's restricted-v2 SecurityContextConstraints or the "restricted" Pod
+// Security Standard.
 func refusals(p *corev1.PodSpec) (why []string) {
 	refuse := func(bad bool, format string, args ...any) {
 		if bad {
@@ -96,7 +96,7 @@ func TestRestrictedClustersTakeInstalledPods(t *testing.T) {
 			}
 			found++
 			if o.Kind == "StatefulSet" {
-				// Ordinary clusters need it to make the volume writable. The chart can leave it out.
+				// Ordinary clusters need fsGroup to make the volume writable. The Helm chart can omit it.
 				p.SecurityContext.FSGroup = nil
 			}
 			for _, why := range refusals(p) {
@@ -134,7 +134,7 @@ func TestRestrictedClustersTakeInjectedPods(t *testing.T) {
 	}
 }
 
-// The kubelet does not start a container that must not be root and has root from its pod.
+// The kubelet refuses to start a runAsNonRoot container that inherits the root user from its pod.
 func TestSidecarOfAPodThatRunsAsRootDoesNot(t *testing.T) {
 	t.Parallel()
 	for _, user := range []int64{0, 1000} {

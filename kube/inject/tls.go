@@ -19,8 +19,8 @@ const (
 	tlsKeyArg = "--tls-key=" + tlsPath + "/key.pem"
 )
 
-// WantsTLS reports whether Knative's transport-encryption is on. If that cannot be read it says yes, as a
-// sidecar with a certificate works in either case.
+// WantsTLS reports whether Knative's transport-encryption is on. It returns true if the setting cannot be read, because a sidecar
+// with a certificate works either way.
 func (k *Keeper) WantsTLS(ctx context.Context) bool {
 	features := new(corev1.ConfigMap)
 	err := k.Client.Get(ctx, types.NamespacedName{Namespace: k.Namespace, Name: "config-features"}, features)
@@ -43,7 +43,7 @@ func addCertificate(p *corev1.Pod) {
 		Env: []corev1.EnvVar{{Name: "POD_IP", ValueFrom: &corev1.EnvVarSource{
 			FieldRef: &corev1.ObjectFieldSelector{APIVersion: "v1", FieldPath: "status.podIP"},
 		}}},
-		// It ends before the sidecar starts, so with the same resources the pod needs no more.
+		// This container exits before the sidecar starts, so using the same resources adds nothing to the pod's total.
 		Resources: *sidecar.Resources.DeepCopy(), SecurityContext: sidecar.SecurityContext.DeepCopy(),
 		VolumeMounts: []corev1.VolumeMount{
 			{Name: tlsVolume, MountPath: tlsPath},

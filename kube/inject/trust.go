@@ -18,17 +18,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/informers"
 )
 
-// The ConfigMap with the keys that sidecars trust, in each namespace that has some.
+// TrustName is the ConfigMap that holds the public keys that sidecars trust, under TrustKey. Each namespace with sidecars has one.
 const (
 	TrustName = "sidestep-trust"
 	TrustKey  = "keys.pem"
 )
 
-// crdName names the owner of these ConfigMaps, so that they are deleted when Sidestep is uninstalled.
+// crdName is the CRD that owns the trust ConfigMaps, so that they are deleted when Sidestep is uninstalled.
 const crdName = v1alpha1.Resource + "." + v1alpha1.Group
 
-// NewTrustCache makes the cache of these ConfigMaps: of all namespaces, and of this name alone, as
-// our role allows no others.
+// NewTrustCache returns a cache of the ConfigMaps named TrustName in all namespaces. Our RBAC role allows no other name.
 func NewTrustCache(config *rest.Config, scheme *runtime.Scheme) (cache.Cache, error) {
 	c, err := cache.New(config, cache.Options{Scheme: scheme, NewInformer: informers.New, ByObject: map[client.Object]cache.ByObject{
 		&corev1.ConfigMap{}: {
@@ -39,14 +38,14 @@ func NewTrustCache(config *rest.Config, scheme *runtime.Scheme) (cache.Cache, er
 	return cacheOnEveryReplica{c}, err
 }
 
-// cacheOnEveryReplica is a cache that a manager starts whether it leads or not: pods are let in by
-// each replica. Without a word a manager takes it for a leader's.
+// cacheOnEveryReplica is a cache that the manager starts on every replica, because every replica serves the webhook. By default
+// the manager would start it only on the leader.
 type cacheOnEveryReplica struct{ cache.Cache }
 
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (cacheOnEveryReplica) NeedLeaderElection() bool { return false }
 
-// Trust has the keys published in a namespace.
+// Trust creates or updates the ConfigMap with the trusted keys in a namespace.
 func (k *Keeper) Trust(ctx context.Context, namespace string) error {
 	keys := k.trusted.Load()
 	if keys == nil {
@@ -68,7 +67,7 @@ func (k *Keeper) Trust(ctx context.Context, namespace string) error {
 		},
 		Data: map[string]string{TrustKey: *keys},
 	}
-	// Somebody else was faster, or our cache is behind: then it is filled soon.
+	// AlreadyExists means that we lost a race or the cache is stale. The Keeper fills in the existing ConfigMap shortly.
 	if err := k.Client.Create(ctx, cm); err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("make ConfigMap %s: %w", TrustName, err)
 	}
@@ -85,7 +84,7 @@ func (k *Keeper) update(ctx context.Context, cm *corev1.ConfigMap, keys string) 
 		cm.Data = make(map[string]string)
 	}
 	cm.Data[TrustKey] = keys
-	// After a conflict there is a newer one, and we are told of it.
+	// A conflict needs no retry, because the watch reports the newer version.
 	if err := k.Client.Update(ctx, cm); err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("fill ConfigMap %s: %w", TrustName, err)
 	}
@@ -103,7 +102,7 @@ func (k *Keeper) owner(ctx context.Context) []metav1.OwnerReference {
 	return []metav1.OwnerReference{{APIVersion: crd.APIVersion, Kind: crd.Kind, Name: crd.Name, UID: crd.UID}}
 }
 
-// publish puts the keys into all of these ConfigMaps that exist.
+// publish writes the current keys to every existing trust ConfigMap.
 func (k *Keeper) publish(ctx context.Context) error {
 	keys := k.trusted.Load()
 	if keys == nil {

@@ -11,7 +11,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 )
 
-// A replica that does not lead lets pods in as well, and has to publish what they trust.
+// A non-leader replica also serves the webhook, so it must be able to publish the trusted keys.
 func TestTheKeysArePublishedByReplicasThatDoNotLead(t *testing.T) {
 	t.Parallel()
 	kinds := map[string]string{
@@ -21,7 +21,7 @@ func TestTheKeysArePublishedByReplicasThatDoNotLead(t *testing.T) {
 	}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		io.WriteString(w, kinds[r.URL.Path]) // see the client
+		io.WriteString(w, kinds[r.URL.Path]) // a write error would show up in the client
 	}))
 	defer s.Close()
 	c, err := NewTrustCache(&rest.Config{Host: s.URL}, clientgoscheme.Scheme)

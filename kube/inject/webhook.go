@@ -13,25 +13,25 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// Path is where the API server asks.
+// Path is the URL path of the webhook.
 const Path = "/inject"
 
-// Webhook answers the API server.
+// Webhook is the mutating admission webhook that injects sidecars.
 type Webhook struct {
-	// Image of sidecars.
+	// Image is the sidecar's container image.
 	Image string
 	// Trust publishes the keys that sidecars trust in a namespace.
 	Trust func(ctx context.Context, namespace string) error
-	// TLS reports whether new sidecars get a certificate. nil: none do.
+	// TLS reports whether new sidecars get a certificate. If TLS is nil, they do not.
 	TLS    func(ctx context.Context) bool
 	Logger *slog.Logger
 }
 
-// Handle implements admission.Handler. It refuses only faults that the pod's author has to mend,
-// because a refusal counts regardless of failurePolicy.
+// Handle implements admission.Handler. It denies a pod only for errors that its author must fix, because a denial takes effect
+// regardless of failurePolicy.
 func (w *Webhook) Handle(ctx context.Context, r admission.Request) (response admission.Response) {
 	defer func() {
-		if v := recover(); v != nil { // the library would refuse the pod
+		if v := recover(); v != nil { // controller-runtime would deny the pod after a panic
 			response = w.failed(&r, panics.Caught(w.Logger, v, "namespace", r.Namespace, "pod", r.Name))
 		}
 	}()
@@ -55,21 +55,20 @@ func (w *Webhook) Handle(ctx context.Context, r admission.Request) (response adm
 		return response
 	}
 	if err := w.Trust(ctx, r.Namespace); err != nil {
-		// It is tried again with the next pod, and the sidecar waits for it.
+		// The next pod triggers another attempt. Until then, the sidecar waits for the keys.
 		w.Logger.Error("the keys that sidecars trust cannot be published", "namespace", r.Namespace, "error", err)
 		return response.WithWarnings("Sidestep: the sidecar waits for the ConfigMap " + TrustName + ": " + err.Error())
 	}
 	return response
 }
 
-// failed lets a pod in as it is.
+// failed logs err and admits the pod unchanged, with a warning.
 func (w *Webhook) failed(r *admission.Request, err error) admission.Response {
 	w.Logger.Error("a pod gets no sidecar", "namespace", r.Namespace, "pod", r.Name, "error", err)
 	return admission.Allowed("").WithWarnings("Sidestep: the pod gets no sidecar: " + err.Error())
 }
 
-// difference returns a patch with only our changes. A field that is newer than our Pod type is in
-// neither pod, and stays.
+// difference returns a JSON patch between two pods. Fields unknown to our Pod type are in neither, so the patch preserves them.
 func difference(was, is *corev1.Pod) ([]jsonpatch.Operation, error) {
 	a, err := json.Marshal(was)
 	if err != nil {

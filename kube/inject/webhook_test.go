@@ -41,7 +41,7 @@ func newServer(t *testing.T) *server {
 	return s
 }
 
-// review is the answer for an object, as JSON.
+// review sends the JSON object raw to the webhook, and returns the response.
 func (s *server) review(raw []byte, dryRun bool) *admissionv1.AdmissionResponse {
 	s.t.Helper()
 	body, err := json.Marshal(&admissionv1.AdmissionReview{
@@ -69,7 +69,7 @@ func (s *server) review(raw []byte, dryRun bool) *admissionv1.AdmissionResponse 
 	return answer.Response
 }
 
-// newer is the pod as JSON, with a field that we know nothing of.
+// newer returns the pod as JSON, with an extra field that our Pod type lacks.
 func newer(t *testing.T, p *corev1.Pod) []byte {
 	t.Helper()
 	b, err := json.Marshal(p)
@@ -111,7 +111,7 @@ func TestADryRunPublishesNothing(t *testing.T) {
 	}
 }
 
-// TestASidecarByHandIsTrustedToo: the label is then there for its keys.
+// A pod with a hand-written sidecar uses the label only to get the trusted keys.
 func TestASidecarByHandIsTrustedToo(t *testing.T) {
 	s := newServer(t)
 	if r := s.review(newer(t, inject(t, asks())), false); !r.Allowed || len(r.Patch) != 0 || len(s.published) != 1 {
@@ -137,7 +137,7 @@ func TestAnAuthorIsToldWhatToMend(t *testing.T) {
 	}
 }
 
-// TestOurOwnFaultsKeepNoPodFromBeingMade, as failurePolicy does not for an answer.
+// The webhook must admit the pod after an internal error, because failurePolicy does not override a denial.
 func TestOurOwnFaultsKeepNoPodFromBeingMade(t *testing.T) {
 	s := newServer(t)
 	s.fail = errors.New("no API server")

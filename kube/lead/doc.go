@@ -1,13 +1,13 @@
-// Package lead decides which dispatcher sends events to the steps of a Service that takes few at a
-// time: one alone can count them.
+// Package lead elects one dispatcher to call the steps of a Service that has a concurrency limit. Only a single dispatcher can
+// count the concurrent calls.
 //
 //	Service --hash--> one of a few Leases --held by--> one dispatcher, which delivers
 //	                                       others leave the events in their log
 //
-// A dispatcher that stops gives its Leases back when nothing is under way any more. If it dies, or
-// cannot reach the API server, they run out after LeaseFor; it delivers no more by then.
+// A stopping dispatcher releases its Leases once nothing is in flight. If it crashes or cannot reach the API server, its Leases
+// expire after LeaseFor, by which time it has stopped delivering.
 //
 // # Goroutines
 //
-// One for each Lease that some Service with a limit needs, from then on until Run ends.
+// Run starts one goroutine per Lease when a Service first needs that Lease. The goroutines exit with Run.
 package lead

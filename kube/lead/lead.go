@@ -19,38 +19,36 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 )
 
-// Leases is how many there are. Their names are Name(0) and so on.
+// Leases is the number of Leases that Services are hashed onto. Name returns their names.
 const Leases = 8
 
 // Name returns the name of the ith Lease.
 func Name(i int) string { return fmt.Sprintf("sidestep-limits-%d", i) }
 
 const (
-	// LeaseFor is how long a Lease holds that is not renewed. A dispatcher that cannot renew it for
-	// renewWithin delivers no more: its attempts under way have the rest of the time.
-	LeaseFor    = 30 * time.Second
-	renewWithin = 20 * time.Second
-	retryEvery  = 4 * time.Second
-	// spread is how long a dispatcher waits at most before it asks for a Lease: so dispatchers that
-	// start together share them out.
+	// LeaseFor is how long a Lease lasts without renewal. A dispatcher stops delivering if renewal fails for renewWithin, which
+	// leaves the remaining time for in-flight attempts to finish.
+	LeaseFor      = 30 * time.Second
+	renewWithin   = 20 * time.Second
+	retryInterval = 4 * time.Second
+	// spread is the maximum random delay before acquiring a Lease. It spreads the Leases over dispatchers that start together.
 	spread = 2 * time.Second
 )
 
-// Leads are the Leases of one dispatcher. Its fields are not changed once it is used.
+// Leads manages the Leases of one dispatcher. Its fields must not change after first use.
 type Leads struct {
 	API       coordinationv1.LeasesGetter
 	Namespace string
-	// Identity of this dispatcher: the name of its pod, so that the next container of the pod goes
-	// on at once.
+	// Identity is the name of the dispatcher's pod, so that a restarted container takes over its Leases immediately.
 	Identity string
-	// Changed is called when Of may answer something else.
+	// Changed is called whenever a Lease is acquired or lost.
 	Changed func()
 	Logger  *slog.Logger
 
 	wanted [Leases]atomic.Bool
 	held   [Leases]atomic.Bool
 	once   sync.Once
-	more   chan struct{} // one place: another Lease is wanted
+	more   chan struct{} // signals that another Lease is needed; capacity 1
 }
 
 func (l *Leads) news() chan struct{} {
@@ -73,8 +71,7 @@ func (l *Leads) Of(service string) bool {
 	return l.held[i].Load()
 }
 
-// Run asks for Leases that are wanted, and keeps them until ctx ends: by then nothing may be
-// delivered any more.
+// Run acquires Leases as they are needed, and holds them until ctx ends. The caller must stop delivering before it cancels ctx.
 func (l *Leads) Run(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -94,7 +91,7 @@ func (l *Leads) Run(ctx context.Context) {
 	}
 }
 
-// contest asks for a Lease again and again, and holds it for as long as it can.
+// contest keeps trying to acquire Lease i, and holds it for as long as it can.
 func (l *Leads) contest(ctx context.Context, i int) {
 	quiet := logr.NewContext(ctx, logr.Discard()) // lease logs the important events itself
 	lock := &lease{ctx: ctx, logger: l.Logger, Interface: &resourcelock.LeaseLock{
@@ -102,7 +99,7 @@ func (l *Leads) contest(ctx context.Context, i int) {
 		Client:     l.API,
 		LockConfig: resourcelock.ResourceLockConfig{Identity: l.Identity},
 	}}
-	for pause := rand.N(spread); ; pause = retryEvery {
+	for pause := rand.N(spread); ; pause = retryInterval {
 		select {
 		case <-ctx.Done():
 			return
@@ -126,10 +123,10 @@ func (l *Leads) election(lock resourcelock.Interface, i int) leaderelection.Lead
 	}
 	return leaderelection.LeaderElectionConfig{
 		Name: Name(i), Lock: lock,
-		LeaseDuration: LeaseFor, RenewDeadline: renewWithin, RetryPeriod: retryEvery,
+		LeaseDuration: LeaseFor, RenewDeadline: renewWithin, RetryPeriod: retryInterval,
 		ReleaseOnCancel: true,
 		Callbacks: leaderelection.LeaderCallbacks{
-			// It runs in a goroutine of its own, and may come after the end.
+			// OnStartedLeading runs in its own goroutine, possibly after leadership has already ended.
 			OnStartedLeading: func(leading context.Context) {
 				mu.Lock()
 				defer mu.Unlock()
@@ -146,12 +143,12 @@ func (l *Leads) election(lock resourcelock.Interface, i int) leaderelection.Lead
 	}
 }
 
-// lease is a lock that says why it cannot be had, and is given back at the end alone.
+// lease is a resource lock that logs its errors, and can be released only on shutdown.
 type lease struct {
 	resourcelock.Interface
 	ctx    context.Context // Run's context
 	logger *slog.Logger
-	said   string
+	logged string
 }
 
 var errInUse = errors.New("what is under way has to end first")
@@ -159,7 +156,7 @@ var errInUse = errors.New("what is under way has to end first")
 // Get implements resourcelock.Interface.
 func (l *lease) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
 	is, raw, err := l.Interface.Get(ctx)
-	l.say(err)
+	l.logOnce(err)
 	return is, raw, err
 }
 
@@ -168,8 +165,8 @@ func (l *lease) Create(ctx context.Context, r resourcelock.LeaderElectionRecord)
 	return l.wrote(l.Interface.Create(ctx, r))
 }
 
-// Update implements resourcelock.Interface. A dispatcher that could not renew a Lease in time must
-// let it run out: others would begin while events are under way here.
+// Update implements resourcelock.Interface. It refuses to release the Lease before shutdown. After a failed renewal the Lease
+// must expire instead, or another dispatcher would start while events are still in flight here.
 func (l *lease) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
 	if r.HolderIdentity == "" && l.ctx.Err() == nil {
 		return errInUse
@@ -179,19 +176,19 @@ func (l *lease) Update(ctx context.Context, r resourcelock.LeaderElectionRecord)
 
 func (l *lease) wrote(err error) error {
 	if err == nil {
-		l.said = ""
+		l.logged = ""
 	}
-	l.say(err)
+	l.logOnce(err)
 	return err
 }
 
-// say logs an error, once until the Lease can be written again.
-func (l *lease) say(err error) {
+// logOnce logs an unexpected error, and suppresses repeats until the next successful write of the Lease.
+func (l *lease) logOnce(err error) {
 	if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || l.ctx.Err() != nil {
 		return
 	}
-	if text := err.Error(); text != l.said {
-		l.said = text
+	if text := err.Error(); text != l.logged {
+		l.logged = text
 		l.logger.Warn("the API server cannot be asked who sends events to steps with a limit; they wait until it can",
 			"lease", l.Describe(), "error", err)
 	}

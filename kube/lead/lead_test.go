@@ -23,7 +23,7 @@ const service = "shop/pay"
 
 var errDown = errors.New("connection refused")
 
-// dispatcher asks for Leases through a connection of its own, which can be cut.
+// dispatcher competes for Leases over its own API connection, which the test can cut.
 type dispatcher struct {
 	Leads
 	coordinationv1.LeaseInterface
@@ -33,14 +33,14 @@ type dispatcher struct {
 	stop    context.CancelFunc
 }
 
-// newLeases is the part of an API server that is needed here.
+// newLeases returns a fake API client for Leases.
 func newLeases() coordinationv1.LeasesGetter {
 	f := new(clienttesting.Fake)
 	f.AddReactor("*", "leases", clienttesting.ObjectReaction(clienttesting.NewObjectTracker(scheme.Scheme, scheme.Codecs.UniversalDecoder())))
 	return &fakecoordinationv1.FakeCoordinationV1{Fake: f}
 }
 
-// start runs a dispatcher that delivers to the Service if it may.
+// start runs a dispatcher that competes for the Service's Lease.
 func start(t *testing.T, api coordinationv1.LeasesGetter, name string) *dispatcher {
 	t.Helper()
 	d := &dispatcher{LeaseInterface: api.Leases("system")}
@@ -72,7 +72,7 @@ func (d *dispatcher) Update(ctx context.Context, l *coordination.Lease, o metav1
 	return d.LeaseInterface.Update(ctx, l, o)
 }
 
-// await waits for what must come, while no two dispatchers deliver at any time.
+// await waits until ok returns true, and checks that a and b never lead at the same time.
 func await(t *testing.T, most time.Duration, a, b *dispatcher, ok func() bool) (took time.Duration) {
 	t.Helper()
 	began := time.Now()
@@ -102,9 +102,9 @@ func TestOneDispatcherAloneDeliversToAService(t *testing.T) {
 			t.Errorf("told of %d and %d changes, want 1 and 0", first.changes.Load(), other.changes.Load())
 		}
 
-		// The API server cannot be reached: the first one stops in time.
+		// When the leader loses the API server, it stops delivering before its Lease expires.
 		first.cut.Store(true)
-		await(t, renewWithin+2*retryEvery, a, b, func() bool { return !first.Of(service) })
+		await(t, renewWithin+2*retryInterval, a, b, func() bool { return !first.Of(service) })
 		if took := await(t, LeaseFor, a, b, func() bool { return other.Of(service) }); took < time.Second {
 			t.Errorf("another one begins after %v: what was under way had no time to end", took)
 		}
@@ -113,9 +113,9 @@ func TestOneDispatcherAloneDeliversToAService(t *testing.T) {
 			t.Errorf("it was said %d times that there is trouble, want once:\n%s", n, &first.said)
 		}
 
-		// One that ends gives way at once.
+		// A dispatcher that shuts down releases its Lease immediately.
 		first.cut.Store(false)
 		other.stop()
-		await(t, 3*retryEvery, a, b, func() bool { return first.Of(service) })
+		await(t, 3*retryInterval, a, b, func() bool { return first.Of(service) })
 	})
 }

@@ -29,7 +29,7 @@ func (w *world) broker(name string) *eventingv1.Broker {
 	return b
 }
 
-// trigger makes a Trigger that has events of a type go to a URL.
+// trigger creates a Trigger that sends events of one type to a URL.
 func (w *world) trigger(name, broker, eventType, url string) *eventingv1.Trigger {
 	w.t.Helper()
 	to, err := apis.ParseURL(url)
@@ -63,7 +63,7 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.dispatcher("d-2", "127.0.0.2")
 	wants, other := newLedger(t), newLedger(t)
-	w.trigger("wants", "b", "t", wants.url) // before its Broker
+	w.trigger("wants", "b", "t", wants.url) // created before its Broker exists
 	b := w.broker("b")
 	w.trigger("other", "b", "u", other.url)
 	await.For(t, "the Broker", func() error {
@@ -85,7 +85,7 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 		t.Errorf("an event that passes by the Broker is answered %d", status)
 	}
 
-	// From when it is ready with another filter on, each event that matches reaches it.
+	// Once the Trigger is ready with its new filter, it receives every matching event.
 	is := new(eventingv1.Trigger)
 	if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: w.namespace, Name: "other"}, is); err != nil {
 		t.Fatal(err)
@@ -103,8 +103,8 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	}
 	await.For(t, "both", func() error { return firstError(wants.has("3"), other.has("3")) })
 
-	// What belongs to a Trigger goes with it, and the others go on. The garbage collector may not
-	// know the kinds yet, or be quicker.
+	// Deleting a Trigger removes its channel and leaves other Triggers working. The garbage collector may delete the channel
+	// first, or may not have discovered these kinds yet.
 	c := w.get("other-kn-trigger")
 	if err := w.client.Delete(t.Context(), is); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	await.For(t, "the event", func() error { return wants.has("4") })
 }
 
-// A channel that says that it is a Trigger's would get the events of any Broker.
+// A user who could set spec.trigger on a channel could receive the events of any Broker.
 func TestWhoseEventsAChannelGetsIsNotSaidByHand(t *testing.T) {
 	w := begin(t)
 	for name, spec := range map[string]v1alpha1.SidestepChannelSpec{

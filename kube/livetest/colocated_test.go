@@ -27,7 +27,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
-// ownAddress is one of this machine's that an endpoint may have: loopback may not.
+// ownAddress returns a non-loopback IP of this machine, because endpoints may not use loopback.
 func ownAddress(t *testing.T) string {
 	t.Helper()
 	all, err := net.InterfaceAddrs()
@@ -43,7 +43,7 @@ func ownAddress(t *testing.T) string {
 	return ""
 }
 
-// slipKeyFile makes a key, which the dispatchers that follow have.
+// slipKeyFile creates the routing slip key for dispatchers that are started afterwards.
 func (w *world) slipKeyFile() ed25519.PrivateKey {
 	w.t.Helper()
 	w.slipKey = filepath.Join(w.t.TempDir(), "current")
@@ -61,7 +61,7 @@ func (w *world) slipKeyFile() ed25519.PrivateKey {
 	return key
 }
 
-// step answers with what it gets, and counts.
+// step starts a server that echoes events and counts its calls.
 func step(t *testing.T) (port uint16, calls *atomic.Int64) {
 	t.Helper()
 	calls = new(atomic.Int64)
@@ -140,14 +140,13 @@ func (w *world) sidecarPod(name, ip string, trust ed25519.PrivateKey, steps ...u
 	})
 }
 
-// TestStepsThatShareAPodRunThere with nothing configured: two Services select one pod
-// that has a sidecar. Their names lead nowhere here, so nothing else can have called them.
+// Two Services select one pod with a sidecar, and nothing else is configured. Their host names do not resolve here, so only the
+// sidecar can have called the steps.
 func TestStepsThatShareAPodRunThere(t *testing.T) {
 	w := begin(t)
 	ip := ownAddress(t)
 	key := w.slipKeyFile()
-	// On a busy machine a step takes long, and what was stored before the next one would
-	// never reach it.
+	// Avoid checkpoints on a slow machine. After one, the next step would be called by its unresolvable address.
 	w.configure(map[string]string{"dispatch": "checkpointAfter: " + guard.String()})
 	await.For(t, "that to be in effect", func() error {
 		if got := w.state().Config.Dispatch.CheckpointAfter; got != guard {
@@ -178,11 +177,11 @@ func TestStepsThatShareAPodRunThere(t *testing.T) {
 	for channel, uid := range map[string]string{"a": "resize", "b": "caption", "c": "last"} {
 		await.For(t, "the subscription", w.subscribed(channel, uid, corev1.ConditionTrue, ""))
 	}
-	// One that comes before the pod is used is sent to a name that leads nowhere.
+	// Keep posting, because events sent before the pod is discovered go to an unresolvable host.
 	n := 0
 	await.For(t, "an event at the end", func() error {
 		n++
-		time.Sleep(100 * time.Millisecond) // those that go nowhere take a place each
+		time.Sleep(100 * time.Millisecond) // post slowly, as each undeliverable event occupies a slot
 		if status := d.post("a", fmt.Sprint(n)); status != 202 {
 			t.Fatalf("answered %d", status)
 		}

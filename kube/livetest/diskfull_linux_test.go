@@ -30,7 +30,7 @@ func TestAFullDiskSaysSoAndEventsUnderWayEnd(t *testing.T) {
 		t.Skipf("mount a small tmpfs: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(disk, syscall.MNT_DETACH) })
-	// The store does not count the other file, which leaves it 41 MiB: 37 for new events.
+	// An unrelated file fills most of the disk. That leaves the store 41 MiB, of which 37 MiB are for new events.
 	err := errors.Join(os.WriteFile(password, []byte("correct horse battery"), 0o600), os.WriteFile(filepath.Join(disk, "other"), make([]byte, 80<<20), 0o600))
 	if err != nil {
 		t.Fatal(err)

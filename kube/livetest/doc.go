@@ -10,6 +10,5 @@
 //	  |          +------ watcher, replica <--> membackend
 //	  '--> ingress ---------------'  '--> subscribers of the test
 //
-// The control plane alone is enough for it, hence pods are objects without a
-// process: each test's dispatcher plays the part of one.
+// The tests need only a control plane. Pod objects have no containers behind them; each test's dispatcher stands in for a pod.
 package livetest

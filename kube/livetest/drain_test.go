@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// configured is the object of T's kind in a file of config/.
+// configured returns the object of type T from a manifest in config/.
 func configured[T client.Object](t *testing.T, file string) (found T) {
 	t.Helper()
 	f, err := os.Open(filepath.Join("..", "..", "config", file))
@@ -37,7 +37,7 @@ func configured[T client.Object](t *testing.T, file string) (found T) {
 	}
 	for d := yaml.NewYAMLOrJSONDecoder(f, 1<<20); ; {
 		var u map[string]any
-		if err := d.Decode(&u); err == io.EOF { // the decoder does not wrap it
+		if err := d.Decode(&u); err == io.EOF { // the decoder does not wrap io.EOF
 			t.Fatalf("there is no %s in %s", gvks[0].Kind, file)
 		} else if err != nil {
 			t.Fatal(file, err)
@@ -52,8 +52,8 @@ func configured[T client.Object](t *testing.T, file string) (found T) {
 	}
 }
 
-// TestADrainTakesDispatchersOneAtATime: what is in config/ lets a node be emptied, and
-// never takes two dispatchers at once. A restricted namespace takes their pods.
+// The manifests in config/ allow draining a node, but never evicting two dispatchers at once. The pods are also valid in a
+// restricted namespace.
 func TestADrainTakesDispatchersOneAtATime(t *testing.T) {
 	w := begin(t)
 	if err := w.client.Patch(t.Context(), namespaceOf(w.namespace), client.RawPatch(types.MergePatchType,
@@ -112,6 +112,6 @@ func TestADrainTakesDispatchersOneAtATime(t *testing.T) {
 	if err := evict(names[1]); !apierrors.IsTooManyRequests(err) {
 		t.Errorf("the second one, while the first has no successor: error %v", err)
 	}
-	run(int(replicas)) // its successor runs
+	run(int(replicas)) // start the evicted pod's replacement
 	await.For(t, "the second to be evicted", func() error { return evict(names[1]) })
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// Steps begin before their event is stored, and another dispatcher may receive what is stored then.
+// One dispatcher starts the steps before the event is stored, and a different one may then receive the stored record.
 func TestAnEventRunsOnceWhicheverDispatcherReceivesIt(t *testing.T) {
 	w := begin(t)
 	l := newLedger(t)

@@ -20,13 +20,13 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// visits has the steps that each event came to, in their order.
+// visits records the steps that each event visited, in order.
 type visits struct {
 	mu sync.Mutex
 	of map[string]string
 }
 
-// step is one that answers with what it gets.
+// step starts a server that records each visit and echoes the event.
 func (v *visits) step(t *testing.T, name string) (url string) {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -53,10 +53,10 @@ func (v *visits) want(id, way string) error {
 	return nil
 }
 
-// sequence is a Sequence with what Knative's controllers make for it.
+// sequence simulates a Sequence and the objects that Knative's controllers create for it.
 type sequence struct {
 	w     *world
-	steps []string // the URLs
+	steps []string // the steps' URLs
 }
 
 func (s *sequence) object(kind, name string, spec map[string]any) *unstructured.Unstructured {
@@ -89,7 +89,7 @@ func (s *sequence) edit(steps ...string) {
 	s.object("Sequence", "s", map[string]any{"steps": all})
 }
 
-// change brings one Subscription to what the Sequence says, and has its channel know.
+// change updates Subscription i to match the Sequence, and copies it to its channel.
 func (s *sequence) change(i int) {
 	s.w.t.Helper()
 	name := fmt.Sprint("s-kn-sequence-", i)
@@ -145,7 +145,7 @@ func TestNothingOfASequenceIsDeliveredWhileItIsBeingChanged(t *testing.T) {
 	post("s-kn-sequence-0", "1")
 	await.For(t, "the event at both steps", func() error { return v.want("1", "ab") })
 
-	// Knative changes one after the other.
+	// Knative updates the Subscriptions one at a time.
 	s.edit(x, a, b)
 	w.make("s-kn-sequence-2", v1alpha1.SidestepChannelSpec{})
 	s.change(0)

@@ -22,8 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// eventTypes has EventTypes be served where Knative is not installed: there is nobody to convert
-// them to the version that is stored otherwise.
+// eventTypes makes the API server serve EventTypes without Knative's conversion webhook, which is not installed.
 func (w *world) eventTypes() {
 	w.t.Helper()
 	text, err := os.ReadFile(filepath.Join(knative(w.t), "config/core/resources/eventtype.yaml"))
@@ -44,7 +43,7 @@ func (w *world) eventTypes() {
 	await.For(w.t, "EventTypes to be served", func() error { return w.client.List(w.t.Context(), &eventingv1beta3.EventTypeList{}) })
 }
 
-// made are the EventTypes of the namespace: whose, and the type and the source.
+// made lists the owner, type and source of each EventType in the namespace.
 func (w *world) made() (all []string, err error) {
 	var list eventingv1beta3.EventTypeList
 	err = w.client.List(w.t.Context(), &list, client.InNamespace(w.namespace))
@@ -94,7 +93,7 @@ func TestEventTypesAreMadeForWhatEnters(t *testing.T) {
 		return err
 	})
 
-	// A source that names what an event is about has no end.
+	// A source that contains an order ID has unlimited distinct values.
 	for i := range 150 {
 		if status, err := d.sendFrom(fmt.Sprint("/orders/", i), "b-kn-broker", "1", nil); err != nil || status != http.StatusAccepted {
 			t.Fatal(status, err)
@@ -102,7 +101,7 @@ func TestEventTypesAreMadeForWhatEnters(t *testing.T) {
 	}
 	await.For(t, "as many as there may be", func() error {
 		got, err := w.made()
-		if err == nil && len(got) != 100+1 { // the Broker's, and the channel's
+		if err == nil && len(got) != 100+1 { // 100 for the Broker and 1 for the channel
 			err = fmt.Errorf("there are %d", len(got))
 		}
 		return err

@@ -53,7 +53,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/serve"
 )
 
-// guard is how long a test waits for what must come.
+// guard is the timeout for something that must eventually happen.
 const guard = time.Minute
 
 const (
@@ -77,7 +77,7 @@ func scheme(t *testing.T) *runtime.Scheme {
 	return s
 }
 
-// installed is the API server with our CRD, Knative's, and our admission policy.
+// installed returns the config of the API server that has our CRD, Knative's CRDs and our admission policy.
 var installed = sync.OnceValues(func() (*rest.Config, error) {
 	c, err := ctrl.GetConfig()
 	if err != nil {
@@ -87,7 +87,7 @@ var installed = sync.OnceValues(func() (*rest.Config, error) {
 	return c, nil
 })
 
-// api is the API server, and a client of it; the test is skipped without one.
+// api returns the API server's config and a client. It skips the test if there is no cluster.
 func api(t *testing.T) (*rest.Config, client.Client) {
 	t.Helper()
 	if os.Getenv("SIDESTEP_CLUSTER") == "" {
@@ -105,7 +105,7 @@ func api(t *testing.T) (*rest.Config, client.Client) {
 	return conf, c
 }
 
-// knative is the folder with the source of Knative Eventing.
+// knative returns the source directory of Knative Eventing.
 func knative(t *testing.T) string {
 	t.Helper()
 	out, err := exec.Command("go", "list", "-f", "{{.Dir}}", "knative.dev/eventing/pkg/apis/eventing/v1alpha1").Output()
@@ -115,7 +115,7 @@ func knative(t *testing.T) string {
 	return filepath.Join(strings.TrimSpace(string(out)), "../../../..")
 }
 
-// install applies what the tests need of config/ and of Knative.
+// install applies the manifests that the tests need from config/ and from Knative.
 func install(t *testing.T, c client.Client) {
 	t.Helper()
 	knative := knative(t)
@@ -161,7 +161,7 @@ func apply(t *testing.T, ctx context.Context, c client.Client, file string) {
 	for {
 		u := &unstructured.Unstructured{}
 		if err := d.Decode(&u.Object); err != nil {
-			if err == io.EOF { // the decoder does not wrap it
+			if err == io.EOF { // the decoder does not wrap io.EOF
 				return
 			}
 			t.Fatal(file, err)
@@ -181,35 +181,35 @@ func namespaceOf(name string) *corev1.Namespace {
 	return n
 }
 
-// world is a controller with dispatchers on an API server.
+// world is a test installation: a controller and dispatchers that use a real API server.
 type world struct {
 	t         *testing.T
 	conf      *rest.Config
 	client    client.Client
 	namespace string
-	open      reconcile.Servers // of controller and dispatchers
-	servers   *servers          // the same, unless the test brings its own
-	backend   backend.Backend   // the test's own connection to the default one
+	open      reconcile.Servers // opens backends for the controller and the dispatchers
+	servers   *servers          // in-memory servers; the default for open
+	backend   backend.Backend   // the test's own connection to the default backend
 	admin     string            // port of the dispatchers' admin servers
 	logger    *slog.Logger
 	key       []byte
 	keyFile   string
-	slipKey   string                                            // file, "" for none
-	stop      func()                                            // the controller
-	cache     client.Reader                                     // the controller's, nil while it does not run
-	settings  func(context.Context) (reconcile.Settings, error) // in effect in the controller
+	slipKey   string                                            // path of the routing slip key, or ""
+	stop      func()                                            // stops the controller
+	cache     client.Reader                                     // the controller's cache; nil while it is stopped
+	settings  func(context.Context) (reconcile.Settings, error) // returns the controller's settings
 	discarded prometheus.Counter
-	ahead     atomic.Int64 // how far the controller's clock is, a time.Duration
-	rights    string       // the group that the controller has its rights from
+	ahead     atomic.Int64 // offset of the controller's clock, as a time.Duration
+	rights    string       // RBAC group that gives the controller its permissions
 }
 
-// begin makes a namespace of the test's own, and runs a controller.
+// begin creates a namespace for the test, and starts a controller.
 func begin(t *testing.T) *world {
 	t.Helper()
 	return beginWith(t, nil)
 }
 
-// beginWith is begin with servers that are made for the namespace; nil: in memory.
+// beginWith is like begin, but gets its servers from open. If open is nil, they are in memory.
 func beginWith(t *testing.T, open func(w *world) reconcile.Servers) *world {
 	t.Helper()
 	conf, c := api(t)
@@ -234,7 +234,7 @@ func beginWith(t *testing.T, open func(w *world) reconcile.Servers) *world {
 	if err := os.WriteFile(w.keyFile, w.encodedKey(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// The test's namespace is that of an installation, too.
+	// The test's namespace doubles as the system namespace.
 	w.configMap(clusterbackends.StateName, nil)
 	w.open = w.servers
 	if open != nil {
@@ -245,10 +245,10 @@ func beginWith(t *testing.T, open func(w *world) reconcile.Servers) *world {
 	return w
 }
 
-// encodedKey is the signing key as files and Secrets have it.
+// encodedKey returns the signing key in the encoding used in files and Secrets.
 func (w *world) encodedKey() []byte { return []byte(base64.RawURLEncoding.EncodeToString(w.key)) }
 
-// configMap writes one of the installation.
+// configMap writes one of the installation's ConfigMaps.
 func (w *world) configMap(name string, data map[string]string) {
 	w.t.Helper()
 	cm := &corev1.ConfigMap{Data: data}
@@ -284,12 +284,12 @@ func (w *world) inBackground(f func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// controller runs one for the test's namespace, until w.stop is called.
+// controller runs a controller for the test's namespace until w.stop is called.
 func (w *world) controller() {
 	w.t.Helper()
 	ctrl.SetLogger(logr.FromSlogHandler(slog.DiscardHandler))
 	skip := true
-	// It is told by its name from who may not write all of a channel.
+	// Use the controller's account name, because other users may not write all fields of a channel.
 	m, err := ctrl.NewManager(w.as("sidestep-controller", w.rights), ctrl.Options{
 		Scheme:     scheme(w.t),
 		Metrics:    metricsserver.Options{BindAddress: "0"},
@@ -311,7 +311,7 @@ func (w *world) controller() {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	// The test's own pods stand for its dispatchers.
+	// Pod objects in the test's namespace represent its dispatchers.
 	dispatchers := reconcile.NewDispatchers(m.GetClient(), w.namespace, dispatcherLabels, w.admin, w.logger)
 	s := &reconcile.System{
 		Reader: m.GetClient(), Client: w.client, Namespace: w.namespace, Servers: w.open, Keys: keys, Dispatchers: dispatchers,
@@ -343,8 +343,7 @@ func (w *world) controller() {
 	w.stop = func() { stop(); w.cache = nil }
 }
 
-// dispatcher runs one, with a pod that says so. ip is a loopback address of its
-// own: all have the same port.
+// dispatcher starts a dispatcher and creates a Pod object for it. Each needs its own loopback IP, because all use the same port.
 func (w *world) dispatcher(name, ip string) *running {
 	w.t.Helper()
 	d := &running{address: net.JoinHostPort(ip, freePort(w.t)), name: name, w: w}
@@ -370,14 +369,14 @@ func (w *world) dispatcher(name, ip string) *running {
 	return d
 }
 
-// running is a dispatcher.
+// running is a dispatcher that the test has started.
 type running struct {
 	w             *world
 	name, address string
 	kill          func()
 }
 
-// pod makes the object that says that a dispatcher runs.
+// pod creates a Pod object that represents a running dispatcher.
 func (w *world) pod(name, ip string) {
 	w.t.Helper()
 	p := &corev1.Pod{}
@@ -435,7 +434,7 @@ func (d *running) postData(channel, id string, data []byte) int {
 	return status
 }
 
-// send is postData for any goroutine.
+// send is like postData, but returns an error so that any goroutine can call it.
 func (d *running) send(channel, id string, data []byte) (int, error) {
 	return d.sendFrom("s", channel, id, data)
 }
@@ -457,13 +456,13 @@ func (d *running) sendFrom(source, channel, id string, data []byte) (int, error)
 	return resp.StatusCode, nil
 }
 
-// ledger is a subscriber that notes what it gets.
+// ledger is a subscriber that records the events that it receives.
 type ledger struct {
 	url string
 
 	mu   sync.Mutex
 	ids  map[string]int
-	data map[string][]byte // the last, by id
+	data map[string][]byte // latest data received, keyed by event ID
 	fail bool
 }
 
@@ -504,7 +503,7 @@ func (l *ledger) setFail(fail bool) {
 	l.fail = fail
 }
 
-// again counts the deliveries beyond each event's first.
+// again returns the number of duplicate deliveries.
 func (l *ledger) again() (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// An ingress that authorizes requests is not gone around, nor is one that may do so.
+// An ingress is not bypassed if it checks authorization, or might.
 func TestADispatcherSeesWhetherTheIngressAuthorizesRequests(t *testing.T) {
 	const serving = "knative-serving"
 	w := begin(t)
@@ -56,7 +56,7 @@ func TestADispatcherSeesWhetherTheIngressAuthorizesRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// want awaits what is said of an ingress; "": it may be gone around.
+	// want waits until the Guard gives the expected reason for an ingress. "" means that it may be bypassed.
 	want := func(ingress, why string) {
 		t.Helper()
 		await.For(t, "what is known of "+ingress, func() error {

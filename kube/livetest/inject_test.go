@@ -28,8 +28,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
-// as is a client's configuration with the rights of one of our accounts: those that
-// config/ gives it, and those of further groups.
+// as returns a client config that impersonates one of our ServiceAccounts, with any additional groups.
 func (w *world) as(account string, groups ...string) *rest.Config {
 	conf := rest.CopyConfig(w.conf)
 	conf.Impersonate = rest.ImpersonationConfig{
@@ -39,7 +38,7 @@ func (w *world) as(account string, groups ...string) *rest.Config {
 	return conf
 }
 
-// roles gives our accounts their rights.
+// roles applies the RBAC roles of our ServiceAccounts.
 func (w *world) roles() {
 	w.t.Helper()
 	for _, f := range []string{"200-accounts.yaml", "200-roles.yaml"} {
@@ -47,12 +46,12 @@ func (w *world) roles() {
 	}
 }
 
-// injector is a webhook that an API server asks, with the rights of a controller.
+// injector runs the webhook for a real API server, with the controller's permissions.
 type injector struct {
 	*world
 	port   string
 	stop   func()
-	ahead  atomic.Int64 // of the time
+	ahead  atomic.Int64 // offset of the Keeper's clock, as a time.Duration
 	keeper *inject.Keeper
 }
 
@@ -78,8 +77,7 @@ func (w *world) injector() *injector {
 		Client: c, TrustCache: trust, Namespace: system, Host: "127.0.0.1", Every: 50 * time.Millisecond, Logger: w.logger,
 		Now: func() time.Time { return time.Now().Add(time.Duration(in.ahead.Load())) },
 	}
-	// The API server goes by the real time: the test's begins in the past, so that
-	// there is some to go through.
+	// The API server checks certificates against real time, so start the test's clock in the past to leave room to advance it.
 	in.ahead.Store(int64(-40 * 24 * time.Hour))
 	if err := in.keeper.Load(w.t.Context()); err != nil {
 		w.t.Fatal(err)
@@ -101,8 +99,7 @@ func (w *world) injector() *injector {
 	return in
 }
 
-// installed has the Secrets, empty, and the configuration of the webhook, which is
-// asked at the test's address.
+// installed creates the empty Secrets, and a webhook configuration that points to the test's server.
 func (in *injector) installed() {
 	in.t.Helper()
 	remove := func() {
@@ -130,7 +127,7 @@ func (in *injector) installed() {
 	}
 }
 
-// asking is a pod that wants a sidecar, and keeps to what restricted pods may.
+// asking returns a pod that requests a sidecar and is valid in a restricted namespace.
 func (w *world) asking(namespace string) *corev1.Pod {
 	no, yes := false, true
 	user := int64(1000)
@@ -155,7 +152,7 @@ func (w *world) asking(namespace string) *corev1.Pod {
 	return p
 }
 
-// made is the pod as the API server makes it, once the namespace is fit for pods.
+// made returns p as the API server admits it, retrying until the namespace accepts pods.
 func (in *injector) made(p *corev1.Pod) *corev1.Pod {
 	in.t.Helper()
 	out := new(corev1.Pod)
@@ -175,7 +172,7 @@ func injected(p *corev1.Pod) error {
 	return fmt.Errorf("pod %s has no sidecar", p.Name)
 }
 
-// awaitInjection waits until the API server asks us and trusts us.
+// awaitInjection waits until the API server trusts and calls the webhook.
 func (in *injector) awaitInjection() (p *corev1.Pod) {
 	in.t.Helper()
 	await.For(in.t, "pods to get sidecars", func() error {
@@ -185,7 +182,7 @@ func (in *injector) awaitInjection() (p *corev1.Pod) {
 	return p
 }
 
-// keys are those that the sidecars in a namespace trust.
+// keys returns the public keys that the sidecars in a namespace trust.
 func (in *injector) keys(namespace string) (string, error) {
 	cm := new(corev1.ConfigMap)
 	err := in.client.Get(in.t.Context(), types.NamespacedName{Namespace: namespace, Name: inject.TrustName}, cm)
@@ -211,7 +208,7 @@ func TestAPodThatAsksGetsASidecar(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := in.awaitInjection()
-	// The token of the pod's account is for the steps alone.
+	// Only the steps may mount the pod's ServiceAccount token.
 	for _, c := range append(p.Spec.InitContainers, p.Spec.Containers...) {
 		for _, m := range c.VolumeMounts {
 			if m.MountPath == "/var/run/secrets/kubernetes.io/serviceaccount" && (m.Name == "sidestep-no-token") != (c.Name == pods.Container) {
@@ -275,8 +272,7 @@ func TestAPodThatAsksGetsASidecar(t *testing.T) {
 	})
 }
 
-// TestKeysAreRenewedWhilePodsAreMade goes through all states of both rings; the API
-// server trusts the webhook in each.
+// The test rotates the slip key and the certificate through all phases. The API server must trust the webhook in each.
 func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 	w := begin(t)
 	in := w.injector()
@@ -292,7 +288,7 @@ func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 		}
 		return strings.Count(string(c.Webhooks[0].ClientConfig.CABundle), "BEGIN CERTIFICATE")
 	}
-	// The slip key is renewed by hand, the certificate since it is due.
+	// The slip key's rotation is triggered manually, and the certificate's by its age.
 	s := new(corev1.Secret)
 	await.For(t, "the annotation to be taken away", func() error {
 		if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: system, Name: inject.SlipSecret}, s); err != nil {
@@ -302,18 +298,18 @@ func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 		return w.client.Update(t.Context(), s)
 	})
 	for _, state := range []struct {
-		beside  string // what the Secret holds beside the current certificate
+		beside  string // the Secret entry expected alongside the current certificate
 		ahead   time.Duration
 		trusted int
 	}{
-		// The first advance is long enough for two turns of the slip key.
+		// The first clock advance is long enough for two rotation steps of the slip key.
 		{ring.Next, ring.Certificates("").Age, 2},
 		{ring.Former, ring.Certificates("").Overlap, 2},
 		{"", ring.Certificates("").Overlap, 1},
 	} {
 		in.ahead.Add(int64(state.ahead))
-		// The ring first: in two states the API server trusts as many, and a clock that
-		// goes on before a state has begun gives that state a beginning in the future.
+		// Wait for the Secret first, because two phases have the same number of trusted certificates. Advancing the clock before
+		// a phase has begun would shift that phase's start time.
 		await.For(t, "the certificate's turn", func() error {
 			s := new(corev1.Secret)
 			if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: system, Name: inject.CertificateSecret}, s); err != nil {

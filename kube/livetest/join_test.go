@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// joined fails until the ledger has so many different events, each of which contains all of the texts.
+// joined returns a check that the ledger has the given number of distinct events, each containing all the texts.
 func (l *ledger) joined(events int, texts ...string) func() error {
 	return func() error {
 		l.mu.Lock()
@@ -53,7 +53,7 @@ func TestTheBranchesOfAParallelAreJoinedByTwoDispatchers(t *testing.T) {
 	}}
 	await.For(t, "the Parallel", func() error { return w.client.Create(t.Context(), parallel) })
 
-	// What Knative makes of it.
+	// Create the channels that Knative would create for the Parallel.
 	spec := v1alpha1.SidestepChannelSpec{Join: &v1alpha1.Join{Within: "1h"}}
 	w.make("p-kn-parallel", spec)
 	var filters []eventingduckv1.SubscriberSpec
@@ -101,7 +101,7 @@ func TestATriggerJoinsEventsOnceItsAnnotationsAreRight(t *testing.T) {
 	ds := []*running{w.dispatcher("d-1", "127.0.0.1"), w.dispatcher("d-2", "127.0.0.2")}
 	l := newLedger(t)
 	w.broker("b")
-	trigger := w.trigger("ship", "b", "", l.url) // of any type
+	trigger := w.trigger("ship", "b", "", l.url) // matches any event type
 	w.annotate(trigger, join.TypesAnnotation, "paid, packed")
 	await.For(t, "the mistake to be a condition", func() error {
 		if err := w.client.Get(t.Context(), client.ObjectKeyFromObject(trigger), trigger); err != nil {

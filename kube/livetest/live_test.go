@@ -23,7 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// make makes a channel.
+// make creates a SidestepChannel.
 func (w *world) make(name string, spec v1alpha1.SidestepChannelSpec) *v1alpha1.SidestepChannel {
 	w.t.Helper()
 	c := &v1alpha1.SidestepChannel{Spec: spec}
@@ -62,8 +62,7 @@ func (w *world) get(name string) *v1alpha1.SidestepChannel {
 	return c
 }
 
-// condition fails until a channel has a condition with a status and, if one is
-// given, a reason.
+// condition returns a check that a channel's condition has the given status, and the given reason unless that is empty.
 func (w *world) condition(name string, kind apis.ConditionType, status corev1.ConditionStatus, reason string) func() error {
 	return func() error {
 		got := w.get(name).Conditions().GetCondition(kind)
@@ -74,8 +73,7 @@ func (w *world) condition(name string, kind apis.ConditionType, status corev1.Co
 	}
 }
 
-// subscribed fails until a subscription's status is as wanted; message is part of
-// the one it has.
+// subscribed returns a check that a subscription has the given readiness, and a status message that contains message.
 func (w *world) subscribed(name, uid string, ready corev1.ConditionStatus, message string) func() error {
 	return func() error {
 		status := w.get(name).Status
@@ -97,13 +95,13 @@ func subscriber(t *testing.T, uid, url string) eventingduckv1.SubscriberSpec {
 	return eventingduckv1.SubscriberSpec{UID: types.UID(uid), Generation: 1, SubscriberURI: u}
 }
 
-// patient is a subscriber that is tried for as long as it takes.
+// patient returns a subscriber spec with practically unlimited retries.
 func patient(t *testing.T, uid, url string) eventingduckv1.SubscriberSpec {
 	t.Helper()
 	s := subscriber(t, uid, url)
 	retry, delay, policy := int32(10000), "PT0.1S", eventingduckv1.BackoffPolicyLinear
 	s.Delivery = &eventingduckv1.DeliverySpec{Retry: &retry, BackoffDelay: &delay, BackoffPolicy: &policy}
-	// Linear backoff grows without a bound: the tests mend what fails soon.
+	// Linear backoff has no cap, which is fine because failures in these tests are short.
 	return s
 }
 
@@ -145,7 +143,7 @@ func TestASubscriptionIsReadyOnlyWhenEveryReplicaDelivers(t *testing.T) {
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	await.For(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 
-	w.pod("mute", "127.0.0.9") // nobody answers there
+	w.pod("mute", "127.0.0.9") // a dispatcher pod that never responds
 	w.subscribe("c", subscriber(t, "a", l.url))
 	await.For(t, "the mute one to be named", w.subscribed("c", "a", corev1.ConditionUnknown, "dispatcher mute does not answer"))
 	w.gone("mute")
@@ -168,7 +166,7 @@ func TestASubscriptionIsReadyOnlyWhenEveryReplicaDelivers(t *testing.T) {
 		await.For(t, "the event at both", func() error { return firstError(l.has(id), second.has(id)) })
 	}
 
-	// It changes in place: another subscriber of the same uid.
+	// Edit the subscription in place: same UID, different URL.
 	third := newLedger(t)
 	changed := subscriber(t, "b", third.url)
 	changed.Generation = 2
@@ -206,7 +204,7 @@ func TestALostUpdateLosesNoEvent(t *testing.T) {
 	w.subscribe("c", patient(t, "a", l.url))
 	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 
-	w.subscribe("c") // and it is gone
+	w.subscribe("c") // remove the subscription
 	await.For(t, "its position to be held", func() error {
 		ps := w.get("c").Status.Positions
 		if len(ps) == 1 && ps[0].State == v1alpha1.Held {
@@ -289,7 +287,7 @@ func TestEventsThatAreDroppedWithAChannelAreCounted(t *testing.T) {
 		t.Errorf("%v events were dropped before somebody decided", got)
 	}
 	await.For(t, "its event to be dropped", func() error {
-		// Those that wait are in a channel of their own.
+		// The undelivered events are in a separate holding channel, so delete all channels.
 		if err := w.client.DeleteAllOf(t.Context(), new(v1alpha1.SidestepChannel), client.InNamespace(w.namespace)); err != nil {
 			return err
 		}
@@ -347,7 +345,7 @@ func TestAControllerThatTakesOverGoesOn(t *testing.T) {
 	w.subscribe("c", subscriber(t, "a", l.url))
 	await.For(t, "the subscription", w.subscribed("c", "a", corev1.ConditionTrue, ""))
 	second := newLedger(t)
-	w.controller() // beside the first: whichever writes first, the other goes by it
+	w.controller() // a second controller; each must accept the other's writes
 	w.subscribe("c", subscriber(t, "a", l.url), subscriber(t, "b", second.url))
 	await.For(t, "the second subscription", w.subscribed("c", "b", corev1.ConditionTrue, ""))
 	if status := d.post("c", "1"); status != 202 {
@@ -403,12 +401,12 @@ func TestBadChannelsAreRefusedWithTheFieldThatIsWrong(t *testing.T) {
 		is := was.DeepCopy()
 		tt.change(is)
 		err := w.client.Patch(t.Context(), is, client.MergeFrom(was))
-		// Before Kubernetes 1.35 the value of a whole object is said to be "object".
+		// Before Kubernetes 1.35, validation errors print an object's value as "object".
 		if err == nil || !strings.Contains(strings.Replace(err.Error(), `Invalid value: "object": `, "Invalid value: ", 1), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 	}
-	for _, sink := range []string{"http://%zz", "http://x:y/", "//x:y", "/a?b#%z"} { // which a client does not even read
+	for _, sink := range []string{"http://%zz", "http://x:y/", "//x:y", "/a?b#%z"} { // URLs that a client cannot decode
 		patch := `{"spec": {"delivery": {"deadLetterSink": {"uri": "` + sink + `"}}}}`
 		err := w.client.Patch(t.Context(), w.get(c.Name), client.RawPatch(types.MergePatchType, []byte(patch)))
 		if err == nil || !strings.Contains(err.Error(), "spec.delivery.deadLetterSink.uri") {

@@ -27,7 +27,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/secrets"
 )
 
-// A store of three of which one runs takes no events. Channels say so, and what to do, until it is back.
+// A three-member store with one running member accepts no events. Channels report this, with a remedy, until it recovers.
 func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("correct horse battery"), 0o600); err != nil {
@@ -59,7 +59,7 @@ func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 	l := newLedger(t)
 	d := w.dispatcher("d-1", "127.0.0.1")
 	w.make("busy", v1alpha1.SidestepChannelSpec{})
-	w.make("idle", v1alpha1.SidestepChannelSpec{}) // nothing of it is asked for
+	w.make("idle", v1alpha1.SidestepChannelSpec{}) // this channel makes no backend calls
 	w.subscribe("busy", patient(t, "a", l.url))
 	await.For(t, "the subscription", w.subscribed("busy", "a", corev1.ConditionTrue, ""))
 	await.For(t, "the other channel", w.condition("idle", v1alpha1.ConditionBackendReady, corev1.ConditionTrue, ""))
@@ -114,8 +114,8 @@ func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 	}
 }
 
-// readiness notes each change of a channel's BackendReady, which is True now. The returned function waits
-// until it is True again, and ends that.
+// readiness records the changes of a channel's BackendReady condition, which must start out True. The returned function waits
+// until it is True again, and returns the changes.
 func (w *world) readiness(name string) (history func() []corev1.ConditionStatus) {
 	w.t.Helper()
 	c, err := client.NewWithWatch(w.conf, client.Options{Scheme: scheme(w.t)})

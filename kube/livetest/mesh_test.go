@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/inject"
 )
 
-// Istio's proxies use mutual TLS only towards what a Service names. No Istio runs here: a dispatcher has its label.
+// Istio uses mutual TLS only for the endpoints of a Service. The test simulates Istio by putting its label on a dispatcher.
 func TestSidecarsHaveAServiceWhileDispatchersAreInIstio(t *testing.T) {
 	const name, istio = "sidestep-sidecars", "security.istio.io/tlsMode"
 	w := begin(t)
@@ -29,7 +29,7 @@ func TestSidecarsHaveAServiceWhileDispatchersAreInIstio(t *testing.T) {
 		t.Cleanup(func() { _ = w.client.Delete(context.Background(), namespaceOf(namespace)) })
 	}
 	in := w.injector()
-	in.awaitInjection() // before Sidestep joins the mesh
+	in.awaitInjection() // inject a sidecar before Sidestep joins the mesh
 	own := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: theirs, Name: name},
 		Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Selector: map[string]string{"app": "pics"}, Ports: []corev1.ServicePort{{Port: 9301}}},

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// resolve has all names in this process that end in .svc.cluster.local lead to 127.0.0.1, until the
-// test ends. Dispatchers know a Service by its name. Call it before begin: a running controller reads the resolver.
+// resolve maps *.svc.cluster.local to 127.0.0.1 in this process until the test ends, because dispatchers identify Services by
+// host name. Call it before begin, since a running controller reads the resolver.
 func resolve(t *testing.T) {
 	t.Helper()
 	server, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -40,16 +40,15 @@ func resolve(t *testing.T) {
 	})
 }
 
-// answerTo is a message of DNS (RFC 1035): the header and the question as they came, and behind
-// them the address, if one is asked for.
+// answerTo builds a DNS response (RFC 1035). It echoes the header and question, and appends the address for an A query.
 func answerTo(question []byte) []byte {
 	const header, root = 12, 1
-	end := bytes.IndexByte(question[min(header, len(question)):], 0) + header + root + 4 // with type and class
+	end := bytes.IndexByte(question[min(header, len(question)):], 0) + header + root + 4 // 4 bytes for type and class
 	if len(question) < end {
 		return nil
 	}
 	answer := append([]byte(nil), question[:end]...)
-	copy(answer[2:], []byte{0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0}) // an answer, with one question
+	copy(answer[2:], []byte{0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0}) // response flags, and a question count of 1
 	isAddress := answer[end-3] == 1
 	switch {
 	case !bytes.Contains(answer, []byte("\x03svc\x07cluster\x05local\x00")):

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// weak is a step that notes how much it gets.
+// weak is a step that records its call count and peak concurrency.
 type weak struct {
 	calls, busy, most atomic.Int64
 	port              string
@@ -40,7 +40,7 @@ func newWeak(t *testing.T) *weak {
 	return k
 }
 
-// annotate changes an annotation; "" takes it away.
+// annotate sets an annotation. An empty value deletes it.
 func (w *world) annotate(o client.Object, key, value string) {
 	w.t.Helper()
 	says := "null"
@@ -90,8 +90,8 @@ func load(t *testing.T, a, b *running) (stop func() int64) {
 	return func() int64 { end(); return accepted.Load() }
 }
 
-// What a Service says that its steps take holds for all dispatchers together, and is heard while
-// they run. When the one that delivers ends, the other goes on.
+// A Service's limits apply across all dispatchers, and changes take effect at runtime. When the delivering dispatcher stops, the
+// other takes over.
 func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 	resolve(t)
 	w, k := begin(t), newWeak(t)
@@ -184,7 +184,7 @@ func TestAPausedStepGetsNothingFromAnyDispatcher(t *testing.T) {
 	await.For(t, "what was held", func() error { return k.got(41) })
 }
 
-// got fails until the step has got so many events.
+// got returns an error unless the step has received at least n events.
 func (k *weak) got(n int64) error {
 	if calls := k.calls.Load(); calls < n {
 		return fmt.Errorf("it got %d of %d", calls, n)
@@ -192,7 +192,7 @@ func (k *weak) got(n int64) error {
 	return nil
 }
 
-// Each dispatcher has the shadow get what it sends to the step, until the annotation goes.
+// Every dispatcher copies the step's events to the shadow, until the annotation is removed.
 func TestAShadowGetsWhatAllDispatchersSend(t *testing.T) {
 	resolve(t)
 	w, k := begin(t), newWeak(t)
@@ -214,7 +214,7 @@ func TestAShadowGetsWhatAllDispatchersSend(t *testing.T) {
 		}
 	}
 	const heard = 5 * time.Second
-	w.annotate(s, "sidestep.dev/shadow", "weak-v2") // all names lead to one server here
+	w.annotate(s, "sidestep.dev/shadow", "weak-v2") // resolves to the same test server as the step
 	time.Sleep(heard)
 	post("with", 40)
 	w.annotate(s, "sidestep.dev/shadow", "")

@@ -15,10 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// large is more than travels in a record.
+// large is a payload that is too big for a log record.
 var large = bytes.Repeat([]byte("0123456789abcdef"), 20<<10)
 
-// payloads counts those of the test's namespace in a store that is a folder.
+// payloads counts the test namespace's payloads in a directory store.
 func (w *world) payloads(dir string) int {
 	w.t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "payload", w.namespace, "*"))
@@ -28,7 +28,7 @@ func (w *world) payloads(dir string) int {
 	return len(files)
 }
 
-// TestTheStoreOfPayloadsIsChangedWhileItIsUsed: what is in the former one is read still.
+// Payloads in the previous store remain readable after the change.
 func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	w := begin(t)
 	l := newLedger(t)
@@ -62,7 +62,7 @@ func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	if got := w.state().ClaimStores; len(got) != 2 || got[0] != "file://"+next || got[1] != "file://"+w.servers.claims {
 		t.Errorf("payloads may be in %v", got)
 	}
-	// One that starts by then reads both.
+	// A dispatcher that starts after the change reads both stores.
 	third := w.dispatcher("d-3", "127.0.0.3")
 	if status := third.postData("c", "third", large); status != 202 {
 		t.Errorf("answered %d", status)
@@ -82,8 +82,8 @@ func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	w.delivered(l, []string{"last"})
 }
 
-// TestPayloadsOfASingleSubscriptionAreDeletedEarly, and those of two are not: nor is one
-// made before every dispatcher knows.
+// Payloads are deleted early with one subscription, but not with two. The second group is created only after every dispatcher has
+// stopped deleting early.
 func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 	w := begin(t)
 	l, second := newLedger(t), newLedger(t)
@@ -99,7 +99,7 @@ func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 	}
 	w.subscribe("c", subscriber(t, "a", l.url))
 	await.For(t, "early deletion to be allowed", early(v1alpha1.EarlyAllowed))
-	w.make("later", v1alpha1.SidestepChannelSpec{}) // a dispatcher that knows it knows the change before it
+	w.make("later", v1alpha1.SidestepChannelSpec{}) // once this is ready, dispatchers have also seen the earlier change
 	await.For(t, "a later channel", w.condition("later", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	if status := d.postData("c", "1", large); status != 202 {
 		t.Fatalf("answered %d", status)
@@ -112,7 +112,7 @@ func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 		return nil
 	})
 
-	w.pod("mute", "127.0.0.9") // nobody answers there
+	w.pod("mute", "127.0.0.9") // a dispatcher pod that never responds
 	w.subscribe("c", subscriber(t, "a", l.url), subscriber(t, "b", second.url))
 	await.For(t, "it to be taken back", early(v1alpha1.EarlyEnding))
 	await.For(t, "the mute one to be named", w.subscribed("c", "b", corev1.ConditionUnknown, "dispatcher mute"))

@@ -19,8 +19,7 @@ func cpuAndMemory(cpu, memory string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }
 
-// TestPodsWithResourcesOfTheirOwnGetASidecar: the API server takes a pod only if all that its containers request,
-// the sidecar too, fits into what the pod requests.
+// The API server accepts a pod only if its pod-level requests cover those of all containers, including the sidecar.
 func TestPodsWithResourcesOfTheirOwnGetASidecar(t *testing.T) {
 	w := begin(t)
 	in := w.injector()
@@ -44,7 +43,7 @@ func TestPodsWithResourcesOfTheirOwnGetASidecar(t *testing.T) {
 		qos              corev1.PodQOSClass
 	}{
 		"full": {func(*corev1.PodSpec) {}, cpuAndMemory("220m", "160Mi"), cpuAndMemory("1", "512Mi"), corev1.PodQOSBurstable},
-		// The API server fills in what the containers request.
+		// The API server defaults the pod's requests to the sum of its containers' requests.
 		"limits alone": {func(s *corev1.PodSpec) { s.Resources.Requests = nil }, cpuAndMemory("220m", "160Mi"), cpuAndMemory("1", "512Mi"), corev1.PodQOSBurstable},
 		"guaranteed": {func(s *corev1.PodSpec) {
 			s.Resources.Limits = maps.Clone(s.Resources.Requests)

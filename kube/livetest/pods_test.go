@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
-// node makes one, in a zone.
+// node creates a Node in the given zone.
 func (w *world) node(zone string) string {
 	w.t.Helper()
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: w.namespace, Labels: map[string]string{corev1.LabelTopologyZone: zone}}}
@@ -32,7 +32,7 @@ func (w *world) node(zone string) string {
 	return n.Name
 }
 
-// ready makes a pod with a sidecar that runs on a node, as far as its status says.
+// ready creates a Pod with a sidecar, and sets its status to running on a node.
 func (w *world) ready(name, node, ip string) *corev1.Pod {
 	w.t.Helper()
 	p := w.asking(w.namespace)
@@ -49,7 +49,7 @@ func (w *world) ready(name, node, ip string) *corev1.Pod {
 	return p
 }
 
-// service makes a Service of the pods that ready makes.
+// service creates a Service that selects the pods created by w.ready.
 func (w *world) service(name string, port int32) *corev1.Service {
 	w.t.Helper()
 	s := &corev1.Service{
@@ -65,8 +65,7 @@ func (w *world) service(name string, port int32) *corev1.Service {
 	return s
 }
 
-// TestPodsAreFoundByWhatKubernetesMakesOfServices: with the rights of a dispatcher, and
-// the EndpointSlices of Kubernetes' own controller.
+// The test uses a dispatcher's permissions, and EndpointSlices from the real Kubernetes controller.
 func TestPodsAreFoundByWhatKubernetesMakesOfServices(t *testing.T) {
 	w := begin(t)
 	w.roles()
@@ -127,7 +126,7 @@ func TestPodsAreFoundByWhatKubernetesMakesOfServices(t *testing.T) {
 	checkKept(t, w, c)
 }
 
-// mine are the pods that were found in a namespace.
+// mine returns the discovered pods in one namespace.
 func mine(f *pods.Found, namespace string) (out []colocate.Pod) {
 	if f == nil {
 		return nil
@@ -140,8 +139,7 @@ func mine(f *pods.Found, namespace string) (out []colocate.Pod) {
 	return out
 }
 
-// checkKept has a look at what is kept in memory of a pod that has no sidecar, and of
-// slices that are not Kubernetes' own.
+// checkKept checks what the cache keeps for a pod without a sidecar, and for EndpointSlices that Kubernetes does not manage.
 func checkKept(t *testing.T, w *world, c cache.Cache) {
 	t.Helper()
 	plain := w.asking(w.namespace)

@@ -22,14 +22,14 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
 
-// A probe waits 5 s, and the next one follows 2 s later. A backend counts as away after 10 s. So the first probe of this
-// outage fails, and the second one ends well, but late.
+// A probe times out after 5 s, and the next starts 2 s later. A backend counts as down after 10 s. During this outage the first
+// probe therefore fails, and the second succeeds late.
 const (
 	outage     = 11700 * time.Millisecond
 	outageLate = 10100 * time.Millisecond
 )
 
-// hangingServers answer nobody during an outage, which begins with a probe of the controller.
+// hangingServers simulates backends that hang during an outage. A probe by the controller starts the outage.
 type hangingServers struct {
 	*servers
 	opened atomic.Int32

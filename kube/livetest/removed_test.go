@@ -26,7 +26,7 @@ import (
 	names "github.com/sidestep-dev/sidestep/sequence"
 )
 
-// A flow is deleted while its step is away, and with it all that knew of its events.
+// A flow and all its objects are deleted while its step is down and events are still waiting.
 func TestEventsOfADeletedFlowWaitUntilSomebodyDecides(t *testing.T) {
 	for name, decide := range map[string]func(w *world, user adminapi.Holder, s eventingduckv1.SubscriberSpec, name string) error{
 		"to have them delivered": func(w *world, user adminapi.Holder, _ eventingduckv1.SubscriberSpec, name string) error {
@@ -142,7 +142,7 @@ func TestADeletedSequenceIsDeliveredToItsEnd(t *testing.T) {
 	await.For(t, "the event to come to the last step", func() error { return last.has("1") })
 }
 
-// user is somebody who may edit what is in the namespace, with the command.
+// user returns the kubectl plugin's client for a user who may edit the namespace.
 func (w *world) user() adminapi.Holder {
 	w.t.Helper()
 	apply(w.t, w.t.Context(), w.client, filepath.Join("..", "..", "config", "200-roles-knative.yaml"))

@@ -70,7 +70,7 @@ func (w *world) loseCluster(d *running) {
 	}
 }
 
-// unowned waits until the list of unowned events has a text, or for "" until it is empty.
+// unowned waits until the report of unowned events contains want, or is empty if want is "".
 func (w *world) unowned(want string) {
 	w.t.Helper()
 	await.For(w.t, "the unowned events", func() error {
@@ -81,7 +81,7 @@ func (w *world) unowned(want string) {
 	})
 }
 
-// through returns a client whose requests all go to a dispatcher, as by their Service.
+// through returns a client that sends every request to a dispatcher, like the dispatchers' Service.
 func through(d func() *running) *http.Client {
 	return &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, d().address)
@@ -127,12 +127,12 @@ func TestRestoredFlowsGoOnWithTheirRuns(t *testing.T) {
 	w.loseCluster(d)
 	w.controller()
 	serving.Store(w.dispatcher("d-2", "127.0.0.2"))
-	flows(2) // the runs listen with a filter that the file no longer has
+	flows(2) // the waiting runs listen with a filter that version 2 no longer has
 	w.unowned(w.namespace + "/c, subscription step: 6 records")
 	await.For(t, "the pause", w.condition("order", v1alpha1.ConditionRestored, corev1.ConditionFalse, "AwaitsFlows"))
 	decide()
 
-	// A channel that comes and goes before its subscription must not take the log with it.
+	// Creating and deleting a channel before its subscription is restored must not delete the log.
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	await.For(t, "the warning", w.condition("c", v1alpha1.ConditionRestored, corev1.ConditionFalse, "EventsUnowned"))
 	w.awaitGone("c", true)

@@ -24,7 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// To read Pods is a role of its own; to ask whose token it is, and what they may see, is not.
+// Reading Pods needs a separate, optional role. Token reviews and access reviews do not.
 func TestADispatcherReadsPodsWithTheirRoleAlone(t *testing.T) {
 	w := begin(t)
 	w.roles()
@@ -62,7 +62,7 @@ func TestADispatcherReadsPodsWithTheirRoleAlone(t *testing.T) {
 	await.For(t, "Pods to be read", may(true, watch))
 }
 
-// A dispatcher makes tokens of Subscriptions, Triggers and workflows alone, and none for the API server.
+// A dispatcher may create tokens only for Subscriptions, Triggers and workflows, and never for the API server's audience.
 func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	w := begin(t)
 	w.roles()
@@ -71,7 +71,7 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// made awaits that a token for the audiences is made, or refused for a reason.
+	// made waits until a token request succeeds, or fails with the given reason.
 	made := func(account, refused string, audiences ...string) {
 		t.Helper()
 		err := w.client.Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: account}})
@@ -98,7 +98,7 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	for _, account := range []string{"default", "payments", strings.Repeat("x", 63), accountOf("sources.knative.dev", "PingSource", 5)} {
 		made(account, "only of the OIDC accounts of Subscriptions, Triggers and workflows", channel)
 	}
-	for length := 1; length <= 33; length++ { // longer names all have one form
+	for length := 1; length <= 33; length++ { // all longer names produce account names of the same form
 		made(accountOf("messaging.knative.dev", "Subscription", length), "", channel)
 		made(accountOf("eventing.knative.dev", "Trigger", length), "", channel)
 		made(accountOf(v1alpha1.Group, v1alpha1.WorkflowKind, length), "", channel)
@@ -109,7 +109,7 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	made(account, "for one audience", channel, "https://kubernetes.default.svc.cluster.local")
 }
 
-// After a reinstall the API server would go on with stale parameters until it restarts.
+// After a reinstall, the API server would keep using a policy's stale parameters until it restarts.
 func TestNoAdmissionPolicyHasParameters(t *testing.T) {
 	_, c := api(t)
 	var ours admissionregistrationv1.ValidatingAdmissionPolicyList
@@ -123,7 +123,7 @@ func TestNoAdmissionPolicyHasParameters(t *testing.T) {
 	}
 }
 
-// Whoever may get the channels of a namespace sees its events, with a token and over loopback.
+// A user who may get a namespace's channels can view its events, by sending a token over loopback.
 func TestEventsAreShownByTheRightsOfWhoAsks(t *testing.T) {
 	w := begin(t)
 	w.dispatcher("d-1", "127.0.0.1")

@@ -23,14 +23,14 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
 
-// leave is "controller rollback" for the test's namespace.
+// leave runs the equivalent of "controller rollback" on the test's namespace.
 func (w *world) leave(letters *bytes.Buffer) (waited, written int, err error) {
 	w.t.Helper()
 	all, err := client.New(w.as("sidestep-controller", "system:masters"), client.Options{Scheme: scheme(w.t)})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	here := client.NewNamespacedClient(all, w.namespace) // other tests have left theirs
+	here := client.NewNamespacedClient(all, w.namespace) // ignore channels left by other tests
 	keys, err := claimcheck.NewKeys(w.key)
 	if err != nil {
 		w.t.Fatal(err)
@@ -47,7 +47,7 @@ func (w *world) leave(letters *bytes.Buffer) (waited, written int, err error) {
 	return r.Run(ctx)
 }
 
-// secrets makes those that an installation has, with the key that the dispatchers sign with.
+// secrets creates the installation's Secrets, including the dispatchers' signing key.
 func (w *world) secrets() {
 	w.t.Helper()
 	for name, data := range map[string]map[string][]byte{
@@ -61,7 +61,7 @@ func (w *world) secrets() {
 	}
 }
 
-// aside counts what is in the side logs of the test's channels for a purpose that begins so.
+// aside counts the records in the side logs whose purpose has the given prefix.
 func (w *world) aside(purpose string) (n int64) {
 	w.t.Helper()
 	names, err := w.backend.(backend.SideKeeper).SideLogs(w.t.Context())
@@ -82,8 +82,8 @@ func (w *world) aside(purpose string) (n int64) {
 	return n
 }
 
-// TestWhatWaitsIsLeftToAnOlderRelease: it is in logs of the plain kind then, which every release
-// delivers, each event to the one subscription that it waited for.
+// A rollback moves waiting events to ordinary logs, which every release can read. Each event is delivered only to the
+// subscription that it was waiting for.
 func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 	w := begin(t)
 	w.secrets()
@@ -132,7 +132,7 @@ func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 		t.Fatalf("%d channels were made for what waits, want one with one subscriber", len(made))
 	}
 
-	// An older release may run beside these from now on.
+	// From here on, an older release may run alongside these dispatchers.
 	post("late", []byte("x"))
 	await.For(t, "the late one to be tried", func() error { return well.has("late") })
 	time.Sleep(time.Second)
@@ -152,7 +152,7 @@ func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 	w.ahead.Store(int64(2 * time.Hour))
 	await.For(t, "the channel that was made for them to be removed", func() error {
 		made := w.returned()
-		for i := range made { // the controller looks at it now, and not in a minute
+		for i := range made { // touch each channel to trigger an immediate reconciliation
 			touch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata": {"annotations": {"touched": "%d"}}}`, time.Now().Unix()))
 			if err := w.client.Patch(t.Context(), &made[i], touch); client.IgnoreNotFound(err) != nil {
 				return err
@@ -165,7 +165,7 @@ func TestWhatWaitsIsLeftToAnOlderRelease(t *testing.T) {
 	})
 }
 
-// returned are the channels that were made for what waited.
+// returned lists the channels that the rollback created for waiting events.
 func (w *world) returned() []v1alpha1.SidestepChannel {
 	w.t.Helper()
 	var made v1alpha1.SidestepChannelList
@@ -175,7 +175,7 @@ func (w *world) returned() []v1alpha1.SidestepChannel {
 	return made.Items
 }
 
-// TestBrokersKeepAnOlderReleaseAway: it would take their events, and have them vanish.
+// Brokers block a rollback, because an older release would accept their events and lose them.
 func TestBrokersKeepAnOlderReleaseAway(t *testing.T) {
 	w := begin(t)
 	w.secrets()

@@ -23,8 +23,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
 )
 
-// commandOf makes a ServiceAccount with some ClusterRoles in the test's namespace, and returns the command as that
-// account runs it. No kubelet forwards ports, so the dispatchers are reached at the addresses of their pods.
+// commandOf creates a ServiceAccount with the given ClusterRoles in the test's namespace, and returns a function that runs
+// commands as that account. It connects to pod IPs directly, because there is no kubelet to forward ports.
 func (w *world) commandOf(account string, roles ...string) func(line string) (string, int) {
 	w.t.Helper()
 	w.createYAML("{apiVersion: v1, kind: ServiceAccount, metadata: {name: %s}}", account)

@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// The API server keeps who has set the number of dispatchers: one that somebody has set by hand stays.
+// The API server records who set the dispatchers' replica count, and the controller leaves a manual setting alone.
 func TestTheControllerScalesUnlessSomebodyElseDoes(t *testing.T) {
 	t.Run("created", func(t *testing.T) {
 		scalesUnlessSomebodyElseDoes(t, func(w *world, d *appsv1.Deployment) error {
@@ -78,7 +78,7 @@ func scalesUnlessSomebodyElseDoes(t *testing.T, install func(*world, *appsv1.Dep
 		now = time.Now()
 	}
 
-	// Nobody has set a number: the API server has made it 1.
+	// Nobody has set the replica count, so the API server defaulted it to 1.
 	look()
 	if len(said.Events) > 0 {
 		t.Errorf("right after the installation it says %q", <-said.Events)
@@ -87,14 +87,14 @@ func scalesUnlessSomebodyElseDoes(t *testing.T, install func(*world, *appsv1.Dep
 	for _, how := range []func(){func() {}, func() { byHand(1) }} {
 		how()
 		await.For(t, "as many dispatchers as there are to be at least", func() error {
-			look() // in vain where the Deployment has just changed
+			look() // may need a retry if the Deployment has just changed
 			return number(3)()
 		})
 	}
 
 	byHand(4)
 	await.For(t, "the controller to leave it to others", func() error {
-		look() // in vain where the Deployment has just changed
+		look() // may need a retry if the Deployment has just changed
 		for len(said.Events) > 0 {
 			if strings.Contains(<-said.Events, "The number was set to 4") {
 				return nil
@@ -108,7 +108,7 @@ func scalesUnlessSomebodyElseDoes(t *testing.T, install func(*world, *appsv1.Dep
 	now = now.Add(time.Hour + time.Minute)
 	limits.Max = 3
 	await.For(t, "the controller to scale again an hour later", func() error {
-		look() // in vain where the Deployment has just changed
+		look() // may need a retry if the Deployment has just changed
 		return number(3)()
 	})
 }

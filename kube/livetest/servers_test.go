@@ -16,13 +16,13 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// servers are the brokers of a test, each in memory, and its payload store.
+// servers provides a test's in-memory brokers and its payload store.
 type servers struct {
-	claims string // a folder
+	claims string // directory of the payload store
 
 	mu     sync.Mutex
-	stores map[string]*membackend.Store // by the ID of a Spec
-	down   map[string]error             // why one cannot be reached
+	stores map[string]*membackend.Store // keyed by backend ID
+	down   map[string]error             // simulated connection errors, keyed by backend ID
 }
 
 func newServers(t *testing.T) *servers {
@@ -45,7 +45,7 @@ func (s *servers) connect(id string) (backend.Backend, error) {
 	return s.stores[id].Connect(), nil
 }
 
-// setDown has a broker not be reached by who connects from now on; nil ends it.
+// setDown makes new connections to a broker fail with err. A nil err ends the outage.
 func (s *servers) setDown(id string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

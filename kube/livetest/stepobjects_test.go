@@ -42,7 +42,7 @@ func TestAnnotationsAreReadFromTheObjectThatARefNames(t *testing.T) {
 	for _, file := range []string{"jobsink.yaml", "subscription.yaml"} {
 		apply(t, t.Context(), w.client, filepath.Join(knative(t), "config/core/resources", file))
 	}
-	var links sync.Map // by path and the id that the event was sent with
+	var links sync.Map // answer links, keyed by request path and original event ID
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		id, _, _ := strings.Cut(r.Header.Get("Ce-Id"), ".")
 		links.LoadOrStore(r.URL.Path+" "+id, r.Header.Get("Ce-Answerlink") != "")

@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/secrets"
 )
 
-// TestTheStoreThatComesWithSidestepHasLogsAndPayloads, and is reached as any other NATS
-// server as well, by what a Secret has: then it is the same log, and nothing moves.
+// The built-in store holds logs and payloads. It can also be configured as an ordinary NATS server with credentials from a
+// Secret, in which case the log is the same and no records move.
 func TestTheStoreThatComesWithSidestepHasLogsAndPayloads(t *testing.T) {
 	const password = "correct horse battery"
 	file := filepath.Join(t.TempDir(), "password")

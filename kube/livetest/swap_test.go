@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// natsData is a config-sidestep whose backend is a NATS server that has this URL.
+// natsData returns config-sidestep data that selects the NATS server at url.
 func natsData(url string, more ...string) map[string]string {
 	data := map[string]string{"backend": "nats", "nats": "url: " + url}
 	for i := 0; i < len(more); i += 2 {
@@ -41,7 +41,7 @@ func (w *world) configure(data map[string]string) {
 	w.configMap(watch.ConfigName, data)
 }
 
-// at fails until a channel's log is on a backend, and nowhere else.
+// at returns a check that a channel's log is entirely on the given backend.
 func (w *world) at(channel, id string) func() error {
 	return func() error {
 		c := w.get(channel)
@@ -69,8 +69,7 @@ func (w *world) state() *clusterbackends.State {
 	return s
 }
 
-// traffic posts to channels, by turns of dispatchers, until stop, which returns the ids
-// that were accepted.
+// traffic posts events to a channel through the dispatchers in turn. stop ends it and returns the accepted IDs.
 func (w *world) traffic(channel string, ds ...*running) (stop func() []string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -108,8 +107,7 @@ func (w *world) delivered(l *ledger, ids []string) {
 	})
 }
 
-// TestTheBackendIsSwappedByEditingTheConfigMap under load, to and fro, with two
-// dispatchers and flows of two channels.
+// The backend is switched back and forth under load, with two dispatchers and two-channel flows.
 func TestTheBackendIsSwappedByEditingTheConfigMap(t *testing.T) {
 	w := begin(t)
 	l, first := newLedger(t), newLedger(t)
@@ -155,7 +153,7 @@ func TestTheBackendIsSwappedByEditingTheConfigMap(t *testing.T) {
 	}
 }
 
-// TestABackendThatCannotBeUsedIsSaid in conditions and an event, and nothing moves.
+// An unusable backend is reported in conditions and a Kubernetes event, and no log moves.
 func TestABackendThatCannotBeUsedIsSaid(t *testing.T) {
 	w := begin(t)
 	l := newLedger(t)
@@ -193,7 +191,7 @@ func TestABackendThatCannotBeUsedIsSaid(t *testing.T) {
 	}
 	await.For(t, "the event", func() error { return l.has("meanwhile") })
 
-	// A controller that takes over, and a dispatcher that starts, go by what is in effect.
+	// A new controller and a new dispatcher both use the last working configuration.
 	w.stop()
 	w.controller()
 	second := w.dispatcher("d-2", "127.0.0.2")
@@ -216,14 +214,13 @@ func TestABackendThatCannotBeUsedIsSaid(t *testing.T) {
 	w.delivered(l, []string{"meanwhile", "second"})
 }
 
-// TestNothingMovesBeforeEveryDispatcherCanFollow: one of them cannot reach the new
-// backend, whatever the controller can.
+// The controller can reach the new backend, but one dispatcher cannot.
 func TestNothingMovesBeforeEveryDispatcherCanFollow(t *testing.T) {
 	w := begin(t)
 	w.dispatcher("d-1", "127.0.0.1")
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	await.For(t, "the channel", w.condition("c", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
-	w.pod("mute", "127.0.0.9") // nobody answers there
+	w.pod("mute", "127.0.0.9") // a dispatcher pod that never responds
 	w.configure(natsData("nats://a:1"))
 	await.For(t, "the mute one to be named", func() error {
 		got := w.get("c").Conditions().GetCondition(v1alpha1.ConditionMoved)
@@ -268,7 +265,7 @@ func TestANamespaceHasABackendOfItsOwn(t *testing.T) {
 	await.For(t, "it to be where all are", w.at("c", "embedded"))
 }
 
-// TestAControllerThatTakesOverInAMoveGoesOn from the place that is written down.
+// A new controller resumes a move from the placement recorded in the channel's status.
 func TestAControllerThatTakesOverInAMoveGoesOn(t *testing.T) {
 	w := begin(t)
 	l := newLedger(t)
@@ -290,7 +287,7 @@ func TestAControllerThatTakesOverInAMoveGoesOn(t *testing.T) {
 	})
 	w.stop()
 	w.controller()
-	// Wanted elsewhere by now; and what is in the old log is delivered all the same.
+	// New events go to the new backend, and those in the old log are still delivered.
 	if status := d.post("c", "in-the-new-log"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}

@@ -25,7 +25,7 @@ func TestAMisspeltFieldOfATemplateIsSaid(t *testing.T) {
 		"spec": map[string]any{"channelTemplate": template, "steps": []any{map[string]any{"uri": "http://x.example"}}},
 	}}
 	await.For(t, "the Sequence to be taken", func() error { return w.client.Create(t.Context(), s) })
-	// As Knative's controller makes it.
+	// Create the channel from the template, as Knative's controller would.
 	c := &unstructured.Unstructured{Object: map[string]any{"apiVersion": template["apiVersion"], "kind": v1alpha1.Kind, "spec": spec}}
 	c.SetNamespace(w.namespace)
 	c.SetName("s-kn-sequence-0")

@@ -23,8 +23,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Knative's controllers make channels as a channelTemplate says. With subscribers in it, whoever writes a
-// Sequence would have events sent to whom nobody has subscribed, with the token of any account.
+// Knative creates channels from a channelTemplate. If a template could list subscribers, the author of a Sequence could send
+// events anywhere with any ServiceAccount's token.
 func TestNobodyMakesAChannelWithSubscribers(t *testing.T) {
 	w := begin(t)
 	channel := func(name string) *v1alpha1.SidestepChannel {
@@ -44,12 +44,12 @@ func TestNobodyMakesAChannelWithSubscribers(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "spec.subscribers: a new channel has none") {
 		t.Errorf("by Knative: %v", err)
 	}
-	// A Subscription is added when the channel is there.
+	// Adding a subscriber to an existing channel is allowed.
 	w.make("without", v1alpha1.SidestepChannelSpec{})
 	w.subscribe("without", subscriber(t, "a", "http://x"))
 }
 
-// A Trigger's channel has an address at the dispatchers. It leads nowhere, from outside and from a flow.
+// Neither outside senders nor flows can post directly to a Trigger's channel through its path on the dispatchers.
 func TestNoFlowGoesPastABroker(t *testing.T) {
 	resolve(t)
 	w := begin(t)
@@ -77,13 +77,13 @@ func TestNoFlowGoesPastABroker(t *testing.T) {
 	}
 }
 
-// A channel may have been stored before the CRD looked at its URLs.
+// A channel with an invalid URL may have been stored before the CRD validated URLs.
 func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 	w := begin(t)
 	crd := new(apiextensionsv1.CustomResourceDefinition)
 	key := types.NamespacedName{Name: v1alpha1.Resource + "." + v1alpha1.Group}
-	// looks has the API server look at URLs by rules, and returns those before.
-	looks := func(by apiextensionsv1.ValidationRules) (before apiextensionsv1.ValidationRules) {
+	// setRules replaces the CRD's URL validation rules, and returns the previous ones.
+	setRules := func(by apiextensionsv1.ValidationRules) (before apiextensionsv1.ValidationRules) {
 		await.For(t, "the CRD to change", func() error {
 			if err := w.client.Get(context.Background(), key, crd); err != nil {
 				return err
@@ -96,8 +96,8 @@ func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 		})
 		return before
 	}
-	rules := looks(nil)
-	defer looks(rules)
+	rules := setRules(nil)
+	defer setRules(rules)
 	bad := &unstructured.Unstructured{Object: map[string]any{
 		"spec": map[string]any{"delivery": map[string]any{"deadLetterSink": map[string]any{"uri": "http://%zz"}}},
 	}}
@@ -105,7 +105,7 @@ func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 	bad.SetNamespace(w.namespace)
 	bad.SetName("bad")
 	await.For(t, "the channel to be stored", func() error { return w.client.Create(t.Context(), bad) })
-	// Who starts now lists all of them.
+	// A newly started process lists all channels, including the unreadable one.
 	w.stop()
 	w.controller()
 	d := w.dispatcher("d-1", "127.0.0.1")
@@ -122,7 +122,7 @@ func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 	await.For(t, "the corrected channel", w.condition("bad", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 }
 
-// A role cannot tell the Services of channels from others, or a finalizer from an image.
+// RBAC alone cannot restrict the controller to channels' Services, or let it change a finalizer but not an image.
 func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 	w := begin(t)
 	if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: system, Name: "sidestep-controller"}, &appsv1.Deployment{}); err == nil {
@@ -150,7 +150,7 @@ func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 		}
 	}
 
-	// Its Deployment, of which it takes the finalizer away at its end.
+	// The controller must be able to remove the finalizer from its own Deployment.
 	change := func(how func(*appsv1.Deployment)) error {
 		d := new(appsv1.Deployment)
 		if err := ours.Get(t.Context(), key, d); err != nil {
@@ -164,7 +164,7 @@ func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 	refused("another account", change(func(d *appsv1.Deployment) { d.Spec.Template.Spec.ServiceAccountName = "eventing-controller" }))
 	refused("another image", change(func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = "other" }))
 
-	// Services: the channel's is mended when somebody has changed it, and no other is touched.
+	// The controller repairs a channel's Service, but may not touch other Services.
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	s := new(corev1.Service)
 	get := func() error {
@@ -193,7 +193,7 @@ func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 	theirs.Spec = s.Spec
 	refused("to take somebody's Service", ours.Update(t.Context(), theirs))
 
-	// Leases: others have theirs in the same namespace.
+	// Other components keep their Leases in the same namespace.
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: "eventing-controller-" + w.namespace}}
 	if err := w.client.Create(t.Context(), lease); err != nil {
 		t.Fatal(err)

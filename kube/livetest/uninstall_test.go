@@ -26,13 +26,13 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
 
-// installation is the install file on an API server.
+// installation is the install manifest, applied to an API server.
 type installation struct {
 	*world
 	file string
 }
 
-// fromFile applies the install file, as change returns it. No pod of it ever starts.
+// fromFile applies the install manifest after passing it through change. None of its pods ever starts.
 func fromFile(t *testing.T, change func(file string) string) *installation {
 	t.Helper()
 	conf, c := api(t)
@@ -40,7 +40,7 @@ func fromFile(t *testing.T, change func(file string) string) *installation {
 	if err := c.Get(t.Context(), types.NamespacedName{Namespace: system, Name: "sidestep-controller"}, &appsv1.Deployment{}); err == nil {
 		t.Skip("Sidestep is installed here: it is left alone")
 	}
-	letChannelsGo(t, c) // of other tests, whose controllers are gone
+	letChannelsGo(t, c) // release channels left by other tests, whose controllers are gone
 	text, err := exec.Command("../../hack/release", "registry.example/sidestep", "v0").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func letChannelsGo(t *testing.T, c client.Client) {
 	t.Helper()
 	var all v1alpha1.SidestepChannelList
 	if err := c.List(context.Background(), &all); err != nil {
-		return // their kind is gone
+		return // the CRD is already gone
 	}
 	for i := range all.Items {
 		err := c.Patch(context.Background(), &all.Items[i], client.RawPatch(types.MergePatchType, []byte(`{"metadata": {"finalizers": null}}`)))
@@ -80,13 +80,13 @@ func (in *installation) kubectl(stdin string, args ...string) {
 	}
 }
 
-// uninstall deletes all, and waits until it is gone.
+// uninstall deletes the installation, and waits until it is gone.
 func (in *installation) uninstall() {
 	in.t.Helper()
 	in.kubectl(in.file, "delete", "-f", "-", "--timeout=60s", "--ignore-not-found")
 }
 
-// needed is what a controller needs to live.
+// needed returns the objects that the controller needs in order to run.
 func (in *installation) needed() []client.Object {
 	all := []client.Object{
 		&appsv1.Deployment{}, &corev1.ServiceAccount{}, &rbacv1.Role{}, &rbacv1.RoleBinding{},
@@ -101,7 +101,7 @@ func (in *installation) needed() []client.Object {
 	return all
 }
 
-// finalizers returns an error unless all that the controller needs has its finalizer, or nothing has.
+// finalizers returns a check that all the controller's objects have the uninstall finalizer, or that none does if want is false.
 func (in *installation) finalizers(want bool) func() error {
 	return func() error {
 		for _, o := range in.needed() {
@@ -116,7 +116,7 @@ func (in *installation) finalizers(want bool) func() error {
 	}
 }
 
-// run is a controller that looks after its own end, with the rights that the file gives it.
+// run starts the controller's Uninstall loop with the permissions from the install manifest.
 func (in *installation) run(change ...func(*rest.Config)) (stop func()) {
 	in.t.Helper()
 	conf := in.as("sidestep-controller")
@@ -145,7 +145,7 @@ func TestWhatNeverRanIsUninstalled(t *testing.T) {
 	in.uninstall()
 }
 
-// Up to 0.1 the finalizers were in the install file, so that the first upgrade takes them away.
+// Up to 0.1 the finalizers were in the install manifest, so the first upgrade removes them.
 func TestAnUpgradedInstallationIsUninstalledWithItsChannels(t *testing.T) {
 	names := regexp.MustCompile(`(?m)^  name: sidestep-controller\n`)
 	in := fromFile(t, func(file string) string {
@@ -184,7 +184,7 @@ func TestTheLastRequestsOfAnUninstallationNeedNotBeAsFastAsEachOther(t *testing.
 	in.uninstall()
 }
 
-// Argo CD deletes in the foreground: the controller's pod goes before its Deployment.
+// Argo CD uses foreground deletion, so the controller's pod is deleted before its Deployment.
 func TestAControllerThatIsStoppedFirstUninstallsTheRest(t *testing.T) {
 	in := fromFile(t, same)
 	stop := in.run()
@@ -208,7 +208,7 @@ func (b beforePatch) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.RoundTripper.RoundTrip(r)
 }
 
-// The garbage collector removes its finalizer whenever it gets to it, and the last requests are never repeated.
+// The garbage collector may remove its own finalizer at any time, and the controller cannot retry its last patches.
 func TestAnotherFinalizerThatGoesMeanwhileHoldsNothingUp(t *testing.T) {
 	in := fromFile(t, same)
 	account := &corev1.ServiceAccount{}
@@ -235,7 +235,7 @@ func TestAnotherFinalizerThatGoesMeanwhileHoldsNothingUp(t *testing.T) {
 	in.uninstall()
 }
 
-// forced has what docs/installing.md says for a controller that cannot run any more.
+// forced returns the commands from docs/installing.md for uninstalling when the controller cannot run.
 func forced(t *testing.T) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/installing.md")
@@ -255,7 +255,7 @@ func forced(t *testing.T) string {
 func TestAControllerThatIsGoneHoldsNothingUp(t *testing.T) {
 	const deployment = " -n " + system + " deployment/sidestep-controller"
 	for name, tt := range map[string]struct {
-		before, after string // the controller ends
+		before, after string // scripts to run before and after the controller stops
 		channel       bool
 	}{
 		"scaled":  {before: "kubectl scale --replicas=0" + deployment},

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
 
-// A controller that may read Sequences, and not watch them.
+// The controller has permission to get Sequences, but not to watch them.
 func TestAKindThatMayNotBeWatchedIsSaidOnce(t *testing.T) {
 	sequences := rbacv1.PolicyRule{APIGroups: []string{"flows.knative.dev"}, Resources: []string{"sequences"}, Verbs: []string{"get"}}
 	role := &rbacv1.ClusterRole{}

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
 
-// TestTheControllerMaySeeWhyTheStoreHasNoVolume: with the rights that it has.
+// The controller's RBAC permissions are enough to diagnose a missing volume.
 func TestTheControllerMaySeeWhyTheStoreHasNoVolume(t *testing.T) {
 	w := begin(t)
 	w.roles()

@@ -77,7 +77,7 @@ func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *t
 	}
 
 	user := w.user()
-	// deleteFlow returns the name under which the wait is held.
+	// deleteFlow deletes a flow's objects, and returns the flow name under which its waiting event is held.
 	deleteFlow := func(objects []client.Object) (flow string) {
 		for _, o := range objects {
 			if err := w.client.Delete(t.Context(), o); err != nil {

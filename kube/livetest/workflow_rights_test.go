@@ -25,7 +25,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// person returns a client of somebody who has ClusterRoles in the test's namespace.
+// person returns a client for a user with the given ClusterRoles in the test's namespace.
 func (w *world) person(name string, roles ...string) client.Client {
 	w.t.Helper()
 	apply(w.t, w.t.Context(), w.client, filepath.Join("..", "..", "config", "200-roles-knative.yaml"))
@@ -47,8 +47,8 @@ func (w *world) person(name string, roles ...string) client.Client {
 	return c
 }
 
-// beginWithRoles is begin with a controller that has the rights of config/. Beyond them it may read what it otherwise
-// reads in the installation's namespace alone.
+// beginWithRoles is like begin, but limits the controller to the roles in config/. It adds read access to the kinds that the
+// controller normally reads only in the system namespace.
 func beginWithRoles(t *testing.T) *world {
 	t.Helper()
 	return beginWith(t, func(w *world) reconcile.Servers {
@@ -112,7 +112,7 @@ func TestToWriteAWorkflowIsARightOfItsOwn(t *testing.T) {
 	}
 }
 
-// policy makes an EventPolicy for the objects of any kind with a label, as Knative's controller leaves it.
+// policy creates an EventPolicy that selects objects of any kind by label, with the status that Knative would set.
 func (w *world) policy(app, from string) {
 	w.t.Helper()
 	p := &eventingv1alpha1.EventPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: app}}
@@ -129,7 +129,7 @@ func (w *world) policy(app, from string) {
 	}
 }
 
-// Schedules start the runs: this API server's tokens cannot be verified at ingress.
+// The runs are started by schedules, because the ingress cannot verify this API server's tokens.
 func TestAWorkflowShowsItsTokenToTargetsAloneAndHasEventPolicies(t *testing.T) {
 	w := beginWithRoles(t)
 	w.configMap(watch.FeaturesName, map[string]string{"authentication-oidc": "enabled"})
@@ -146,7 +146,7 @@ func TestAWorkflowShowsItsTokenToTargetsAloneAndHasEventPolicies(t *testing.T) {
 		"schedule: {every: PT1S}\ndo:\n- a: {call: event, with: {target: t, event: {type: t}}}\n- b: {"+s.post("/plain", "1")+"}\n"+
 			"- c: {emit: {event: {with: {type: t}}}}"))
 	account := *w.workflowSays("ticks", "").Status.Auth.ServiceAccountName
-	s.await(t, "/heard", 1) // its policy does not keep out the events that it has asked for
+	s.await(t, "/heard", 1) // the workflow's policy does not block events that it subscribed to
 
 	s.mu.Lock()
 	token, plain := s.tokens["/target"], s.tokens["/plain"]
@@ -157,13 +157,13 @@ func TestAWorkflowShowsItsTokenToTargetsAloneAndHasEventPolicies(t *testing.T) {
 	}
 	if parts := strings.Split(token, "."); len(parts) == 3 {
 		text, _ := base64.RawURLEncoding.DecodeString(parts[1])
-		_ = json.Unmarshal(text, &claims) // or they stay empty
+		_ = json.Unmarshal(text, &claims) // on error, the claims stay empty and the check below fails
 	}
 	if got, want := fmt.Sprint(claims), "{system:serviceaccount:"+w.namespace+":"+account+" [shop]}"; got != want || plain != "" {
 		t.Errorf("the target got a token with %s, want %s; a plain call got %d bytes of one", got, want, len(plain))
 	}
 
-	// Calls of flows and emitted events pass no ingress, and are refused all the same.
+	// Policies also apply to flow calls and emitted events, although these bypass the ingress.
 	w.policy("news", "system:serviceaccount:other:sender")
 	label := client.RawPatch(types.MergePatchType, []byte(`{"metadata": {"labels": {"app": "news"}}}`))
 	if err := w.client.Patch(t.Context(), news, label); err != nil {

@@ -29,7 +29,7 @@ func TestAWorkflowHasTheSecretsThatItsNamespaceGrants(t *testing.T) {
 			Subjects: []rbacv1.Subject{{Kind: "ServiceAccount", Namespace: system, Name: "sidestep-dispatcher"}},
 		})
 	}
-	allow("installation", // the test's namespace stands for the installation's, too
+	allow("installation", // the test's namespace doubles as the system namespace
 		rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"configmaps", "secrets"}, Verbs: []string{"list", "watch"}},
 		rbacv1.PolicyRule{APIGroups: []string{"", "coordination.k8s.io"}, Resources: []string{"configmaps", "pods", "leases"}, Verbs: []string{"*"}})
 	allow("grant", rbacv1.PolicyRule{
@@ -53,7 +53,7 @@ func TestAWorkflowHasTheSecretsThatItsNamespaceGrants(t *testing.T) {
 	}
 	s.await(t, `/unlabelled "the secret unlabelled is not granted: give the Secret`, 1)
 	s.await(t, `/unbound "the secret unbound is not granted: bind the ServiceAccount`, 1)
-	s.await(t, "/login", 2) // the run has been stored in between
+	s.await(t, "/login", 2) // the run was persisted between the two logins
 	s.mu.Lock()
 	token := s.tokens["/login"]
 	s.mu.Unlock()

@@ -48,7 +48,7 @@ func (w *world) workflow(name, text string) *v1alpha1.SidestepWorkflow {
 	return is
 }
 
-// workflowSays waits until a workflow is Ready, or for a message until it says that it is not.
+// workflowSays waits until a workflow is Ready. If message is set, it waits until the workflow is not Ready with that message.
 func (w *world) workflowSays(name, message string) *v1alpha1.SidestepWorkflow {
 	w.t.Helper()
 	is := new(v1alpha1.SidestepWorkflow)
@@ -66,7 +66,7 @@ func (w *world) workflowSays(name, message string) *v1alpha1.SidestepWorkflow {
 	return is
 }
 
-// removeWorkflow deletes a workflow and its channel: the garbage collector may not know the kinds yet.
+// removeWorkflow deletes a workflow and also its channel, because the garbage collector may not have discovered these kinds yet.
 func (w *world) removeWorkflow(name string) {
 	w.t.Helper()
 	at := metav1.ObjectMeta{Namespace: w.namespace, Name: name}
@@ -76,7 +76,7 @@ func (w *world) removeWorkflow(name string) {
 	w.awaitGone(name, true)
 }
 
-// awaitGone waits until there is no channel of a name, and deletes it if told so.
+// awaitGone waits until the named channel no longer exists. If remove is true, it also deletes the channel.
 func (w *world) awaitGone(name string, remove bool) {
 	w.t.Helper()
 	await.For(w.t, "channel "+name+" to be gone", func() error {
@@ -85,7 +85,7 @@ func (w *world) awaitGone(name string, remove bool) {
 			return client.IgnoreNotFound(err)
 		}
 		if remove && c.DeletionTimestamp.IsZero() {
-			_ = w.client.Delete(w.t.Context(), c) // or the next time
+			_ = w.client.Delete(w.t.Context(), c) // the next poll retries on error
 		}
 		return fmt.Errorf("it is there: %+v", c.Status)
 	})
@@ -126,7 +126,7 @@ type shop struct {
 
 	mu     sync.Mutex
 	got    []string
-	tokens map[string]string // the last Authorization, by path
+	tokens map[string]string // latest Authorization header, keyed by path
 }
 
 func newShop(t *testing.T) *shop {
@@ -170,7 +170,7 @@ func (s *shop) await(t *testing.T, prefix string, n int) {
 func TestAWorkflowRunsItsLastValidDefinition(t *testing.T) {
 	w := begin(t)
 	ds, s := []*running{w.dispatcher("d-1", "127.0.0.1"), w.dispatcher("d-2", "127.0.0.2")}, newShop(t)
-	// Each names the other, and neither is there first.
+	// The two workflows refer to each other, so neither can be resolved first.
 	calls := "do:\n- ask: {call: event, with: {target: t, event: {type: quote}}}\n- add: {set: '${ {total: (.price + %d)} }'}"
 	settings := "sidestep.dev/targets: {t: " + workflowRef("price") + "}, sidestep.dev/reply: {uri: '" + s.url + "/reply'}, " +
 		"sidestep.dev/channel: {deduplicate: 2h, keepDeadLetters: 3d, carry: [order], delivery: {retry: 2, timeout: PT90S, backoffMax: PT1M}}"
@@ -273,14 +273,14 @@ func TestRunsOfADeletedWorkflowAreHeld(t *testing.T) {
 	w.workflowSays("order", "")
 	d.expect("order", "1", "202")
 	s.await(t, "/begun 1", 1)
-	remove() // while the run listens
+	remove() // delete the workflow while the run is listening
 	w.workflow("order", text)
 	w.workflowSays("order", "")
 	if status := d.post("news-kn-broker", "go"); status != http.StatusAccepted {
 		t.Fatalf("answered %d", status)
 	}
 	s.await(t, "/woken", 1)
-	remove() // while it waits for its last server
+	remove() // delete the workflow while the run waits for its last call to succeed
 	last.setFail(false)
 	if err := user.Decide(t.Context(), w.namespace+"/order", true); err != nil {
 		t.Fatal(err)
@@ -312,7 +312,7 @@ func TestAWorkflowWaitsUntilNoOlderDispatcherRuns(t *testing.T) {
 	w.workflowSays("order", "")
 	d.expect("order", "{}", "202")
 
-	// This is all that an older dispatcher would read of the channel.
+	// An older dispatcher would see the channel without spec.workflow.
 	c := w.get("order")
 	c.Spec.Workflow = nil
 	if table, _, _ := watch.Table([]*v1alpha1.SidestepChannel{c}, watch.Options{}); len(table.Channels[0].Subscriptions) > 0 {

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
 
-// Nobody decides until all has happened, so that every run waits through it.
+// No order is decided until the end, so that every run waits through all the changes.
 func TestOrdersWaitThroughAnEditAMoveAndNewDispatchers(t *testing.T) {
 	w := begin(t)
 	ds := []*running{w.dispatcher("d-1", "127.0.0.1"), w.dispatcher("d-2", "127.0.0.2")}
@@ -23,7 +23,7 @@ func TestOrdersWaitThroughAnEditAMoveAndNewDispatchers(t *testing.T) {
 	serving.Store(ds[0])
 	decide := make(chan struct{})
 	transport := &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, serving.Load().address) // as the dispatchers' Service does
+		return new(net.Dialer).DialContext(ctx, network, serving.Load().address) // stands in for the dispatchers' Service
 	}}
 	defer transport.CloseIdleConnections()
 	shop := &ordershop.Shop{Orders: 30, Client: &http.Client{Transport: transport}, Every: time.Millisecond}

@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// dryRun has the API server check each change without making it. No pod runs here, so nothing is awaited
-// or executed in one, none is restarted, and no claim is bound, as it must be to grow.
-// Channels that other tests have left may go at any moment, and are not listed.
+// dryRun wraps kubectl so that the API server validates each change without applying it. It skips commands that need a running
+// pod or a bound volume. It also skips listing channels, because those left by other tests may vanish at any time.
 const dryRun = `kubectl() {
 	case " $* " in
 	*" rollout "* | *" get pvc "* | *" wait "* | *" exec "* | *pod-monitor.yaml* | *" get sidestepchannels "*) ;;
@@ -28,7 +27,7 @@ metadata: {name: documented, namespace: default}
 spec: {broker: old, subscriber: {uri: "http://step.default.svc/"}}
 `
 
-// wrappedOrder is a file as the tutorial has "sidestep wrap --env" write it.
+// wrappedOrder is the output of the tutorial's "sidestep wrap --env" command.
 const wrappedOrder = `---
 apiVersion: messaging.sidestep.dev/v1alpha1
 kind: SidestepWorkflow
@@ -44,11 +43,11 @@ spec:
     do: [a: {set: '${ $env.SHOP }'}]
 `
 
-// notInstalled finds the kinds that this API server lacks, and workflow files, which are no objects.
+// notInstalled matches examples that cannot be applied here: kinds that this API server lacks, and workflow files.
 var notInstalled = regexp.MustCompile(`(?m)LocalPod|Parallel|serving\.knative|^document:`)
 
-// The API server accepts the manual's kubectl commands, and its objects of the kinds that are installed here.
-// It ends by deleting the CRD, so its file is the last one by name.
+// The API server accepts the manual's kubectl commands and example objects. The test ends by deleting the CRD, so its file name
+// must sort last.
 func TestTheAPIServerAcceptsTheManualsExamples(t *testing.T) {
 	in := fromFile(t, same)
 	defer in.uninstall()

@@ -9,9 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// CertificateContainer is the name of the init container that makes a sidecar's key. Its termination message is
-// the certificate. Only the pod's kubelet writes that into the pod's status, so it takes no authority to tell
-// whose the certificate is.
+// CertificateContainer is the name of the init container that generates a sidecar's key. It publishes the certificate as its
+// termination message. Only the pod's kubelet writes that message to the pod's status, so no CA is needed to prove who owns the
+// certificate.
 const CertificateContainer = "sidestep-certificate"
 
 // certificateStatus returns nil for a pod without a CertificateContainer.

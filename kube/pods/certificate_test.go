@@ -21,7 +21,7 @@ func TestASidecarWithACertificateIsCalledWithTLSOrNotAtAll(t *testing.T) {
 	own := certificateFor("10.0.0.7")
 	for message, refusal := range map[string]string{
 		own:                        "",
-		own[len(own)/2:]:           "has no certificate", // the kubelet keeps the end of a message
+		own[len(own)/2:]:           "has no certificate", // the kubelet truncates long messages from the front
 		"":                         "has no certificate",
 		certificateFor("10.0.0.8"): "not 10.0.0.7",
 	} {

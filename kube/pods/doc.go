@@ -1,5 +1,5 @@
-// Package pods finds out which steps share a pod, so that chains of steps can run there. Nothing is
-// configured for it: it follows from the pods that Services select.
+// Package pods discovers which steps share a pod, so that chains of steps can run inside it. It needs no configuration, because
+// it looks at the pods that Services select.
 //
 //	Services ----------+
 //	EndpointSlices ----+--> informers --> Watcher --> Find (pure) --> Found
@@ -11,30 +11,27 @@
 //
 // # Conditions for using a pod
 //
-// The way of a subscriber's URL is followed as a cluster follows it: the host names a Service, its
-// EndpointSlices name pods and the port that each listens at. A pod is taken if it has the sidecar,
-// and if everybody agrees that the address is its own. Any doubtful pod is left out: the steps are
-// then called by the Service's address, as they are without Sidestep.
+// A subscriber's URL is resolved as the cluster would resolve it: the host names a Service, whose EndpointSlices name pods and
+// ports. A pod is used if it has the sidecar and all objects agree on its address. When in doubt, the pod is skipped and its
+// steps are called through the Service, as they would be without Sidestep.
 //
-//   - The Service has a selector and is no ExternalName, and has not opted out with
-//     the annotation sidestep.dev/colocate: "false". Slices that were not made by
-//     Kubernetes for its selector do not count.
-//   - The endpoint is ready, and refers to a Pod of the slice's own namespace with this
-//     UID. No endpoint of that Pod is terminating, of whichever Service.
-//   - That Pod is running, ready and not terminating, is not on the host's network,
-//     and has the address.
-//   - It has the sidecar: a native one, that is an init container with restartPolicy
-//     Always, named [Container], with a port named [PortName] or a single one.
-//   - If it has a [CertificateContainer], that has published a certificate for the pod's address. The
-//     sidecar is then called with TLS, and never without.
-//   - It is not a Knative revision's: its scale and its concurrency count the requests sent to its address.
+//   - The Service has a selector, is not an ExternalName, and is not annotated with sidestep.dev/colocate: "false". Only
+//     EndpointSlices that Kubernetes created for the selector count.
+//   - The endpoint is ready, and refers to a Pod in the slice's namespace with a matching UID. No Service lists the Pod as
+//     terminating.
+//   - The Pod is running, ready and not terminating, does not use the host network, and has the endpoint's address.
+//   - The Pod has a native sidecar (an init container with restartPolicy Always) named [Container]. The sidecar has a single
+//     port, or a port named [PortName].
+//   - The Pod's [CertificateContainer], if any, has published a certificate for the Pod's address. The sidecar is then only
+//     called with TLS.
+//   - The Pod does not belong to a Knative revision, whose scaling and concurrency limit only count requests to its address.
 //
 // # Goroutines
 //
-// Watcher.Run, and the informers of the Cache it is given.
+// The only goroutines are Watcher.Run and the informers of its Cache.
 //
 // # Decisions
 //
-// All Pods of the cluster are watched, reduced to the fields that are needed, for a tenth of a core at most. A label
-// selector would save that stream, but users would have to configure it.
+// The Watcher watches all Pods in the cluster and keeps only the fields it needs, using at most a tenth of a core. A label
+// selector would reduce the watch traffic, but users would have to configure it.
 package pods

@@ -15,9 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate"
 )
 
-// Find derives from objects which steps run in which pods. domain ends the host names of Services,
-// "" means cluster.local; self is the pod of the process, as "namespace/name". The order of objects
-// does not matter.
+// Find works out which steps run in which pods. domain is the cluster's DNS suffix, and defaults to cluster.local. self is this
+// process's pod, as "namespace/name". The order of the objects does not matter.
 func Find(o Objects, domain, self string) *Found {
 	f := finder{
 		self:     self,
@@ -49,25 +48,24 @@ type finder struct {
 	self      string
 	domain    string
 	services  map[string]*corev1.Service
-	carriers  map[string]*carrier // pods with a sidecar that may be used
-	named     map[string][]string // hosts, by the name of a colocate.Service
-	ending    map[types.UID]bool  // pods of which some endpoint is terminating
-	revisions []colocate.Pod      // each stands for the pods of a Knative Service
+	carriers  map[string]*carrier // usable pods with a sidecar
+	named     map[string][]string // host names, keyed by colocate.Service name
+	ending    map[types.UID]bool  // pods with a terminating endpoint
+	revisions []colocate.Pod      // one entry per Knative Service, representing all its pods
 	refused   map[Refusal]bool
 	found     *Found
 }
 
-// carrier is a pod that steps may be called in.
+// carrier is a pod whose sidecar can call the pod's steps.
 type carrier struct {
 	pod     *corev1.Pod
-	sidecar int32 // port
+	sidecar int32 // the sidecar's port
 	out     colocate.Pod
-	// torn are the services for which there are two ports: one of them is of a
-	// moment that is over.
-	torn map[string]bool
+	// conflicting holds the services for which EndpointSlices list two different ports, one of which must be stale.
+	conflicting map[string]bool
 }
 
-// refuse notes why something is left out, once.
+// refuse records why an object is skipped. Duplicates are ignored.
 func (f *finder) refuse(kind, namespace, name, format string, args ...any) {
 	r := Refusal{Object: kind + " " + key(namespace, name), Why: fmt.Sprintf(format, args...)}
 	if f.refused == nil {
@@ -76,7 +74,7 @@ func (f *finder) refuse(kind, namespace, name, format string, args ...any) {
 	f.refused[r] = true
 }
 
-// payload notes whether a Service takes payloads by reference.
+// payload records whether a Service accepts payloads by reference.
 func (f *finder) payload(s *corev1.Service) {
 	switch v := s.Annotations[PayloadAnnotation]; v {
 	case "reference":
@@ -95,7 +93,7 @@ func (f *finder) hosts(s *corev1.Service) []string {
 	return []string{base, base + ".svc", base + ".svc." + f.domain}
 }
 
-// pod notes a Pod that has a sidecar and may be used.
+// pod adds p to f.carriers if it is usable and has a sidecar.
 func (f *finder) pod(p *corev1.Pod) {
 	c, native := sidecarOf(p)
 	if c == nil || p.Labels[revisionLabel] != "" || !serving(p) {
@@ -123,7 +121,7 @@ func (f *finder) pod(p *corev1.Pod) {
 		scheme = "https://"
 	}
 	f.carriers[key(p.Namespace, p.Name)] = &carrier{
-		pod: p, sidecar: port, torn: make(map[string]bool),
+		pod: p, sidecar: port, conflicting: make(map[string]bool),
 		out: colocate.Pod{
 			ID: string(p.UID), UID: string(p.UID), Namespace: p.Namespace, Weight: f.weight(p),
 			Sidecar: scheme + net.JoinHostPort(p.Status.PodIP, strconv.Itoa(int(port))), Certificate: certificate,
@@ -132,8 +130,7 @@ func (f *finder) pod(p *corev1.Pod) {
 	}
 }
 
-// sidecarOf returns the container of a Pod that has the sidecar's name, nil without one, and
-// whether it is a native sidecar.
+// sidecarOf returns a Pod's sidecar container, or nil. It also reports whether the container is a native sidecar.
 func sidecarOf(p *corev1.Pod) (c *corev1.Container, native bool) {
 	for i := range p.Spec.InitContainers {
 		if c := &p.Spec.InitContainers[i]; c.Name == Container {
@@ -148,7 +145,7 @@ func sidecarOf(p *corev1.Pod) (c *corev1.Container, native bool) {
 	return nil, false
 }
 
-// serving reports whether a Pod is there, ready, and to stay.
+// serving reports whether a Pod is running, ready and not terminating.
 func serving(p *corev1.Pod) bool {
 	if !p.DeletionTimestamp.IsZero() || p.Status.Phase != corev1.PodRunning || p.Status.PodIP == "" || p.UID == "" {
 		return false
@@ -161,7 +158,7 @@ func serving(p *corev1.Pod) bool {
 	return false
 }
 
-// portOf returns the port at which a sidecar takes chains.
+// portOf returns the port on which a sidecar accepts requests to run chains.
 func portOf(c *corev1.Container) (int32, bool) {
 	for i := range c.Ports {
 		if p := &c.Ports[i]; p.Name == PortName && tcp(&p.Protocol) {
@@ -190,9 +187,9 @@ func (f *finder) weight(p *corev1.Pod) int {
 	return n
 }
 
-// slice notes which of its endpoints are pods with a sidecar.
+// slice records the zone and ports of each endpoint in s that is a pod with a sidecar.
 func (f *finder) slice(s *discoveryv1.EndpointSlice) {
-	f.look(s)
+	f.scanEndpoints(s)
 	service := f.services[key(s.Namespace, s.Labels[discoveryv1.LabelServiceName])]
 	if service == nil || s.AddressType == discoveryv1.AddressTypeFQDN {
 		return
@@ -212,10 +209,10 @@ func (f *finder) slice(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// look notes in which zone the process itself is. A slice of its Service says so, before it
-// is ready, too, and needs no right to look at nodes. And it notes which pods are ending: some
-// slice may say so before the others do, and before the Pod.
-func (f *finder) look(s *discoveryv1.EndpointSlice) {
+// scanEndpoints records this process's zone and the terminating pods. An EndpointSlice gives the zone even before our pod is
+// ready, and without permission to read nodes. One slice may show that a pod is terminating before the other slices or the Pod
+// object do.
+func (f *finder) scanEndpoints(s *discoveryv1.EndpointSlice) {
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
 		if t := e.TargetRef; t != nil && e.Conditions.Terminating != nil && *e.Conditions.Terminating {
@@ -241,13 +238,13 @@ func (f *finder) carrier(s *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint) 
 	}
 	for _, a := range e.Addresses {
 		if !has(c.pod, a) {
-			return nil // it is somebody else's by now
+			return nil // the address no longer belongs to this pod
 		}
 	}
 	return c
 }
 
-// has reports whether an address is a Pod's.
+// has reports whether address is one of the Pod's IPs.
 func has(p *corev1.Pod, address string) bool {
 	want := net.ParseIP(address)
 	if want == nil {
@@ -259,8 +256,7 @@ func has(p *corev1.Pod, address string) bool {
 	return slices.ContainsFunc(p.Status.PodIPs, func(i corev1.PodIP) bool { return want.Equal(net.ParseIP(i.IP)) })
 }
 
-// selects reports whether a slice says which pods a Service selects, and the Service
-// wants them to be found.
+// selects reports whether Kubernetes created s from the Service's selector, and the Service has not opted out of colocation.
 func (f *finder) selects(service *corev1.Service, s *discoveryv1.EndpointSlice) bool {
 	switch {
 	case service.Spec.Type == corev1.ServiceTypeExternalName || len(service.Spec.Selector) == 0:
@@ -273,7 +269,7 @@ func (f *finder) selects(service *corev1.Service, s *discoveryv1.EndpointSlice) 
 	return f.wanted(service)
 }
 
-// wanted reports whether a Service has not opted out.
+// wanted reports whether a Service's annotation allows colocation.
 func (f *finder) wanted(service *corev1.Service) bool {
 	switch v := service.Annotations[ColocateAnnotation]; v {
 	case "", "true":
@@ -286,7 +282,7 @@ func (f *finder) wanted(service *corev1.Service) bool {
 	}
 }
 
-// port notes where one port of a Service is in a pod.
+// port records the pod port that a Service port maps to.
 func (f *finder) port(c *carrier, service *corev1.Service, p *corev1.ServicePort, s *discoveryv1.EndpointSlice) {
 	if !tcp(&p.Protocol) {
 		return
@@ -295,21 +291,20 @@ func (f *finder) port(c *carrier, service *corev1.Service, p *corev1.ServicePort
 		return q.Name != nil && *q.Name == p.Name && tcp(q.Protocol)
 	})
 	if i < 0 || s.Ports[i].Port == nil {
-		return // no pod of this slice has it
+		return // no pod in this slice exposes the port
 	}
 	number := *s.Ports[i].Port
 	if number < 1 || number > 65535 || number == c.sidecar {
 		return
 	}
-	// By the name of a headless Service pods are called directly: the port in
-	// the URL is then their own.
+	// A headless Service resolves directly to its pods, so URLs contain the pod's port and not the Service's.
 	outside := p.Port
 	if service.Spec.ClusterIP == corev1.ClusterIPNone {
 		outside = number
 	}
 	name := key(service.Namespace, service.Name) + ":" + strconv.Itoa(int(outside))
 	if was, twice := c.out.Ports[name]; twice && was != uint16(number) {
-		c.torn[name] = true
+		c.conflicting[name] = true
 	}
 	c.out.Ports[name] = uint16(number)
 	if f.named[name] == nil {
@@ -326,7 +321,7 @@ func (f *finder) port(c *carrier, service *corev1.Service, p *corev1.ServicePort
 func (f *finder) finish() *Found {
 	m := f.found.Map
 	for _, c := range f.carriers {
-		for name := range c.torn {
+		for name := range c.conflicting {
 			delete(c.out.Ports, name)
 		}
 		if len(c.out.Ports) > 0 && !f.ending[c.pod.UID] {

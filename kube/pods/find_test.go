@@ -13,8 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate"
 )
 
-// found is what Find says; a cache that drops what it does not need changes
-// nothing about it.
+// found calls Find, and checks that the cache transforms do not change the result.
 func found(t *testing.T, o Objects) *Found {
 	t.Helper()
 	f := Find(o, "", "n/self")
@@ -47,8 +46,7 @@ func TestTwoServicesThatSelectTheSamePodShareItsSidecar(t *testing.T) {
 	}
 }
 
-// TestWhatIsInDoubtIsLeftOut has a row for each refusal. What is left of the objects is
-// the step caption in the pod, or nothing.
+// Each row is a reason to skip a pod or Service. The result contains either just the step "caption", or nothing.
 func TestWhatIsInDoubtIsLeftOut(t *testing.T) {
 	now := metav1.Now()
 	endpoint := func(t *objects) *discoveryv1.Endpoint { return &t.resizeSlice.Endpoints[0] }
@@ -57,7 +55,7 @@ func TestWhatIsInDoubtIsLeftOut(t *testing.T) {
 	for name, row := range map[string]struct {
 		change func(*objects)
 		left   string
-		why    string // of the refusal, "" for none
+		why    string // expected refusal message, or "" for none
 	}{
 		"Service without a selector":         {func(t *objects) { t.resize.Spec.Selector = nil }, caption, "selects no pods"},
 		"Service that is an ExternalName":    {func(t *objects) { t.resize.Spec.Type = corev1.ServiceTypeExternalName }, caption, "selects no pods"},
@@ -141,7 +139,7 @@ func secondPort(c *corev1.Container, name string) {
 	c.Ports = append(c.Ports, corev1.ContainerPort{Name: name, ContainerPort: 9301, Protocol: corev1.ProtocolTCP})
 }
 
-// anotherTarget has the slices of before and after a change of the target port.
+// anotherTarget simulates a change of target port, with the old and new EndpointSlices both present.
 func anotherTarget(t *objects) {
 	after := t.resizeSlice.DeepCopy()
 	after.Name, after.Ports[0].Port = "resize-x8", ptr(int32(9111))
@@ -189,8 +187,7 @@ func TestEachPortOfAServiceIsAStepOfItsOwn(t *testing.T) {
 	}
 }
 
-// TestAHeadlessServiceIsCalledAtThePodsPort: its name is that of the pods, and no
-// proxy changes the port.
+// A headless Service resolves directly to its pods, so no proxy maps the port.
 func TestAHeadlessServiceIsCalledAtThePodsPort(t *testing.T) {
 	town := newObjects()
 	town.resize.Spec.ClusterIP = corev1.ClusterIPNone
@@ -206,8 +203,7 @@ func TestAHeadlessServiceIsCalledAtThePodsPort(t *testing.T) {
 	t.Errorf("got %+v", m.Services)
 }
 
-// TestTheZoneOfTheProcessIsThatOfItsEndpoint: also before it is ready, and without a
-// sidecar.
+// The zone is found even if the process's pod is not ready and has no sidecar.
 func TestTheZoneOfTheProcessIsThatOfItsEndpoint(t *testing.T) {
 	town := newObjects()
 	self := sidecarPod("self", "uid-9", "10.0.0.9")
@@ -238,7 +234,7 @@ func TestHostsAreThoseOfTheClustersDomain(t *testing.T) {
 func TestPayloadsByReferenceAreAServicesToAskFor(t *testing.T) {
 	town := newObjects()
 	town.resize.Annotations = map[string]string{PayloadAnnotation: "reference"}
-	// Of a Knative Service there is no more than an alias.
+	// A Knative Service appears only as an ExternalName Service.
 	town.resize.Spec.Type, town.resize.Spec.Selector = corev1.ServiceTypeExternalName, nil
 	town.more, town.resizeSlice.Endpoints = nil, nil
 	town.caption.Annotations = map[string]string{PayloadAnnotation: "value"}
@@ -269,7 +265,7 @@ func TestPayloadsByReferenceAreAServicesToAskFor(t *testing.T) {
 	}
 }
 
-// asKnative makes a Service as Knative Serving makes it for a Knative Service.
+// asKnative makes s look like the Service that Serving creates for a Knative Service.
 func asKnative(s *corev1.Service, steps string) {
 	s.Spec.Type, s.Spec.Selector = corev1.ServiceTypeExternalName, nil
 	s.Labels = map[string]string{routeLabel: s.Name}

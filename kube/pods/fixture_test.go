@@ -12,8 +12,7 @@ import (
 
 func ptr[T any](v T) *T { return &v }
 
-// objects is two Services that select the same pod, with two ports and a sidecar: all
-// of it as an API server has it.
+// objects is a fixture of two Services that select the same pod, which has two ports and a sidecar.
 type objects struct {
 	resize, caption           *corev1.Service
 	resizeSlice, captionSlice *discoveryv1.EndpointSlice
@@ -36,7 +35,7 @@ func (t *objects) objects() Objects {
 	}
 }
 
-// sidecarPod is one that is ready.
+// sidecarPod returns a ready pod with a sidecar.
 func sidecarPod(name, uid, ip string) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
@@ -65,7 +64,7 @@ func sidecarPod(name, uid, ip string) *corev1.Pod {
 	}
 }
 
-// selects is a Service that selects a pod, and the slice that Kubernetes makes for it.
+// selects returns a Service that selects p, and the EndpointSlice that Kubernetes would create for it.
 func selects(name string, port int32, p *corev1.Pod) (*corev1.Service, *discoveryv1.EndpointSlice) {
 	s := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "n", Name: name, ResourceVersion: "1"},
@@ -95,8 +94,7 @@ func endpointOf(p *corev1.Pod) discoveryv1.Endpoint {
 	}
 }
 
-// kept is what of objects a cache keeps that is set up by ByObject. The objects
-// are not changed.
+// kept returns copies of the objects after the cache transforms of ByObject.
 func kept(t testing.TB, o Objects) (out Objects) {
 	t.Helper()
 	through := func(transform func(any) (any, error), object any) any {

@@ -11,36 +11,31 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate"
 )
 
-// How a sidecar is known in a Pod.
+// These names identify the sidecar in a Pod.
 const (
 	// Container is the name of the init container that is the sidecar.
 	Container = "sidestep"
-	// PortName is the name of its port that takes chains, where it has several.
+	// PortName names the port on which the sidecar accepts chains. It is only needed if the sidecar has several ports.
 	PortName = "sidestep"
 )
 
 // The annotations that dispatchers read.
 const (
-	// ColocateAnnotation of a Service is "false" if its steps must be called by
-	// its address.
+	// ColocateAnnotation is set to "false" on a Service whose steps must be called through the Service's address.
 	ColocateAnnotation = "sidestep.dev/colocate"
-	// PayloadAnnotation of a Service is "reference" if it takes large payloads
-	// by reference, or "value".
+	// PayloadAnnotation on a Service selects how it receives large payloads: "reference" or "value".
 	PayloadAnnotation = "sidestep.dev/payload"
-	// StepsAnnotation of a Knative Service names its steps and their ports, such as
-	// "resize=9101,caption=9102"; it hands its annotations on to the Service that is
-	// its address.
+	// StepsAnnotation on a Knative Service lists its steps and their ports, such as "resize=9101,caption=9102". Serving copies
+	// the annotation to the corresponding Kubernetes Service.
 	StepsAnnotation = "sidestep.dev/steps"
-	// WeightAnnotation of a Pod is its share of the work, 1 to 1000, where pods
-	// are chosen by weight. 1 without it.
+	// WeightAnnotation sets a Pod's weight for weighted load balancing, from 1 to 1000. The default is 1.
 	WeightAnnotation = "sidestep.dev/weight"
 )
 
 // maxWeight bounds WeightAnnotation.
 const maxWeight = 1000
 
-// revisionLabel is on the pods of a Knative Service, and routeLabel on the Service that
-// is its address.
+// Knative sets revisionLabel on a Knative Service's pods, and routeLabel on the Kubernetes Service that provides its address.
 const (
 	revisionLabel = "serving.knative.dev/revision"
 	routeLabel    = "serving.knative.dev/route"
@@ -59,28 +54,26 @@ type Objects struct {
 	Pods     []*corev1.Pod
 }
 
-// Found is the result of Find. It is not changed once it is made, and has nothing of Kubernetes in it.
+// Found is the result of Find. It is immutable and contains no Kubernetes types.
 type Found struct {
 	// Map says which steps may be called in which pods. The zone of a pod, and of the process, is its
 	// node's zone.
 	Map *colocate.Map
-	// Refusals are why pods with a sidecar are not in Map although they look
-	// as if they were meant to be, and annotations that cannot be used.
+	// Refusals explains why pods with a sidecar were left out of Map, and lists invalid annotations.
 	Refusals []Refusal
 
-	references map[string]bool // hosts
+	references map[string]bool // hosts that accept payloads by reference
 	proxies    proxies
 }
 
-// Refusal is why something is left out.
+// Refusal explains why a Service, pod or annotation was ignored.
 type Refusal struct {
 	// Object is "service namespace/name" or "pod namespace/name".
 	Object string
 	Why    string
 }
 
-// ByReference reports whether a subscriber takes large payloads by reference: whether
-// its URL names a Service that says so.
+// ByReference reports whether address names a Service that is annotated to receive large payloads by reference.
 func (f *Found) ByReference(address string) bool {
 	if f == nil || len(f.references) == 0 {
 		return false
@@ -89,7 +82,7 @@ func (f *Found) ByReference(address string) bool {
 	return err == nil && f.references[strings.ToLower(u.Hostname())]
 }
 
-// SameReferences reports whether both agree on which steps take payloads by reference.
+// SameReferences reports whether f and g agree on which steps take payloads by reference.
 func (f *Found) SameReferences(g *Found) bool {
 	var a, b map[string]bool
 	if f != nil {

@@ -18,10 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate"
 )
 
-// dice are an input of the fuzzer: what is left of it decides.
+// dice turns the fuzzer's input bytes into a sequence of choices.
 type dice []byte
 
-// roll is a number below n.
+// roll returns a number in [0, n).
 func (d *dice) roll(n int) int {
 	if len(*d) == 0 {
 		return 0
@@ -31,10 +31,10 @@ func (d *dice) roll(n int) int {
 	return int(b) % n
 }
 
-// odd is true now and then.
+// odd returns true about one time in eight.
 func (d *dice) odd() bool { return d.roll(8) == 7 }
 
-// cluster makes objects that fit together most of the time.
+// cluster generates objects that are mostly consistent with each other.
 func (d *dice) cluster() (o Objects) {
 	for i := range 1 + d.roll(4) {
 		o.Pods = append(o.Pods, d.pod(i))
@@ -116,8 +116,7 @@ func (d *dice) slice(s *discoveryv1.EndpointSlice, pods []*corev1.Pod) *discover
 	return s
 }
 
-// FuzzWhatIsFoundIsTrue has an opinion of its own, told from the result back to the
-// objects, on whatever objects there are.
+// FuzzWhatIsFoundIsTrue runs Find on arbitrary objects, and verifies the result with an independent implementation.
 func FuzzWhatIsFoundIsTrue(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 32 {
@@ -154,7 +153,7 @@ func reversed(o Objects) Objects {
 	return out
 }
 
-// checkPod has a reason for all that is said of a pod.
+// checkPod checks that the objects justify everything that Find reports about p.
 func checkPod(t *testing.T, o Objects, p *colocate.Pod) {
 	t.Helper()
 	i := slices.IndexFunc(o.Pods, func(q *corev1.Pod) bool { return string(q.UID) == p.UID })
@@ -186,7 +185,7 @@ func usable(o Objects, p *corev1.Pod) bool {
 		if slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool {
 			return e.TargetRef != nil && e.TargetRef.UID == p.UID && *e.Conditions.Terminating
 		}) {
-			return false // it is ending
+			return false // the pod is terminating
 		}
 	}
 	c := p.Spec.InitContainers[1]
@@ -194,7 +193,7 @@ func usable(o Objects, p *corev1.Pod) bool {
 		c.Name == Container && c.RestartPolicy != nil && len(c.Ports) == 1
 }
 
-// listens is where a slice says that a pod has a step, 0 for nowhere.
+// listens returns the port of the named step in p according to the slice s, or 0 if there is none.
 func listens(o Objects, s *discoveryv1.EndpointSlice, p *corev1.Pod, name string) uint16 {
 	namespace, rest, _ := strings.Cut(name, "/")
 	service, port, _ := strings.Cut(rest, ":")
@@ -227,7 +226,7 @@ func listens(o Objects, s *discoveryv1.EndpointSlice, p *corev1.Pod, name string
 	return 0
 }
 
-// expected is how many pods have a step about which no two slices differ.
+// expected counts the usable pods that have a step on whose port all slices agree.
 func expected(o Objects) (n int) {
 	for _, p := range o.Pods {
 		if !usable(o, p) {

@@ -13,12 +13,10 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// ByObject returns the options for a Watcher's cache. The cache asks the API server only for
-// objects that may matter, and keeps only the fields that do. Every dispatcher has all these
-// objects, but of most pods no more than a name.
+// ByObject returns the options for a Watcher's cache. The cache watches only relevant objects and drops unused fields. Every
+// dispatcher holds all these objects, but for most pods it keeps only the name.
 func ByObject() map[client.Object]cache.ByObject {
-	// Services of channels lead to dispatchers: there is one for each channel,
-	// and none of them selects pods.
+	// Skip the Service that each channel has. It points to the dispatchers and selects no pods.
 	ours, err := labels.NewRequirement(v1alpha1.RoleLabel, selection.DoesNotExist, nil)
 	if err != nil {
 		panic(err) // the label is a constant
@@ -61,14 +59,14 @@ func onlyKeys(m map[string]string, keys []string) map[string]string {
 	return out
 }
 
-// hasSelector stands for a Service's selector, as only its presence matters.
+// hasSelector is a placeholder for a Service's selector, as only its presence matters.
 var hasSelector = map[string]string{"is": "set"}
 
 // keepService is a cache transform that keeps only the fields of a Service that are used.
 func keepService(object any) (any, error) {
 	s, ok := object.(*corev1.Service)
 	if !ok {
-		return object, nil // the tombstone of one
+		return object, nil // tombstone of a deleted object
 	}
 	out := &corev1.Service{ObjectMeta: meta(&s.ObjectMeta, []string{ColocateAnnotation, PayloadAnnotation, StepsAnnotation}, []string{routeLabel, revisionLabel})}
 	out.Spec.Type, out.Spec.ClusterIP = s.Spec.Type, s.Spec.ClusterIP
@@ -108,8 +106,8 @@ func keepSlice(object any) (any, error) {
 	return out, nil
 }
 
-// keepPod is a cache transform that keeps the used fields of a Pod with a sidecar, and of any other
-// Pod only its name and whether it is in a mesh.
+// keepPod is a cache transform that drops a Pod's unused fields. For a Pod without a sidecar, it keeps only the name and whether
+// the Pod is in a mesh.
 func keepPod(object any) (any, error) {
 	p, ok := object.(*corev1.Pod)
 	if !ok {

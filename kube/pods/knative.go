@@ -10,9 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// knative notes the steps of a Knative Service: containers of one pod, of which the sidecar is the
-// one with the port. They are called by the Service's address, so that it is scaled by the requests
-// sent there, to zero as well; the path names the step.
+// knative records the steps of a Knative Service. They are containers in one pod, where the sidecar owns the serving port. Calls
+// use the Service's address so that Knative can autoscale it, including to zero. The URL path selects the step.
 func (f *finder) knative(s *corev1.Service) {
 	text := s.Annotations[StepsAnnotation]
 	switch {

@@ -17,13 +17,13 @@ var meshAnnotations = []string{
 	"consul.hashicorp.com/connect-inject-status", "kuma.io/sidecar-injected",
 }
 
-// meshedAnnotation stands for meshAnnotations in the cache, as their values are long.
+// meshedAnnotation replaces meshAnnotations in cached Pods, because their values are long.
 const meshedAnnotation = "meshed"
 
 func inMesh(p *corev1.Pod) bool {
 	return p.Annotations[meshedAnnotation] != "" || slices.ContainsFunc(meshAnnotations, func(key string) bool {
 		says := p.Annotations[key]
-		return says != "" && says != "disabled" // with that value a Pod leaves the ambient mode
+		return says != "" && says != "disabled" // "disabled" opts a Pod out of Istio's ambient mode
 	})
 }
 
@@ -44,7 +44,7 @@ type proxies struct {
 	hosts map[string]bool
 }
 
-// findProxies notes the Knative Services, and the Services with a Pod in a mesh.
+// findProxies records the hosts that are behind a proxy: Knative Services, and Services with a Pod in a mesh.
 func (f *finder) findProxies(o Objects) {
 	found := &f.found.proxies
 	meshed := make(map[string]bool)
@@ -87,7 +87,7 @@ func (f *Found) BehindProxy(address string) bool {
 	return f.proxies.all || err == nil && f.proxies.hosts[strings.ToLower(u.Hostname())]
 }
 
-// SameProxies reports whether both agree on which steps are behind a proxy.
+// SameProxies reports whether f and g agree on which steps are behind a proxy.
 func (f *Found) SameProxies(g *Found) bool {
 	var a, b proxies
 	if f != nil {

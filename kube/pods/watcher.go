@@ -18,26 +18,25 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// The Watcher pauses between two updates, as a rolling Deployment causes many changes. The pause is
-// so long that updates take at most a tenth of a processor, however large the cluster is.
+// The Watcher pauses between updates, because a rollout causes bursts of changes. It pauses nine times as long as the last update
+// took, which limits updates to a tenth of a CPU in a cluster of any size.
 const (
 	minPause = 50 * time.Millisecond
 	idleness = 9
 )
 
-// Watcher finds anew whenever something changes that matters. Its fields are not
-// changed once it runs.
+// Watcher calls Find whenever a relevant object changes. Its fields must not change once it runs.
 type Watcher struct {
-	// Cache has the objects; see ByObject.
+	// Cache supplies the watched objects. Configure it with ByObject.
 	Cache cache.Cache
-	// ClusterDomain ends the host names of Services, "" means cluster.local.
+	// ClusterDomain is the cluster's DNS suffix. It defaults to cluster.local.
 	ClusterDomain string
-	// NoPods: the process may not read Pods, or has no use for them. No steps are found to share a
-	// pod then, but the Services' annotations are still read.
+	// NoPods disables watching Pods, for a process that cannot or need not read them. The Watcher then finds no steps that share
+	// a pod, but still reads the Services' annotations.
 	NoPods bool
 	// Self is the pod of the process, as "namespace/name".
 	Self string
-	// Apply takes each result. The first result covers all objects that existed at the start.
+	// Apply is called with each new result. The first result covers all objects that existed at startup.
 	Apply  func(*Found) error
 	Logger *slog.Logger
 
@@ -45,17 +44,16 @@ type Watcher struct {
 
 	mu    sync.Mutex // guards the fields below
 	known map[string]client.Object
-	dirty chan struct{} // one place
+	dirty chan struct{} // requests an update; capacity 1
 
 	last    *Found           // the last result applied
-	refused map[Refusal]bool // logged already
+	refused map[Refusal]bool // refusals that have already been logged
 }
 
-// Synced reports whether something was found, and applied.
+// Synced reports whether the first result has been applied.
 func (w *Watcher) Synced() bool { return w.synced.Load() }
 
-// Run watches until ctx ends. The Cache must have been started, or be started
-// meanwhile.
+// Run watches until ctx ends. The caller must start the Cache, before or during the call.
 func (w *Watcher) Run(ctx context.Context) error {
 	w.known = make(map[string]client.Object)
 	w.dirty = make(chan struct{}, 1)
@@ -74,15 +72,15 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("watch %s: %w", kind, err)
 		}
-		defer informer.RemoveEventHandler(registered) // the cache ends, too
+		defer informer.RemoveEventHandler(registered) // an error is harmless, as the cache stops too
 		synced = append(synced, registered.HasSynced)
 	}
 	if !toolscache.WaitForCacheSync(ctx.Done(), synced...) {
-		return nil // told to stop
+		return nil // ctx ended
 	}
 	for {
 		began := time.Now()
-		_ = panics.Contain(w.Logger, func() error { w.find(); return nil }) // the last result stays
+		_ = panics.Contain(w.Logger, func() error { w.find(); return nil }) // after a panic, the last result stays in effect
 		pause := max(minPause, idleness*time.Since(began))
 		select {
 		case <-w.dirty:
@@ -122,7 +120,7 @@ func (w *Watcher) handler(kind string) toolscache.ResourceEventHandler {
 func (w *Watcher) set(name string, o client.Object) {
 	if p, ok := o.(*corev1.Pod); ok {
 		if c, _ := sidecarOf(p); c == nil && !inMesh(p) {
-			o = nil // it does not matter, but an earlier pod of that name may have
+			o = nil // ignore this pod, but remove any earlier pod with the same name
 		}
 	}
 	w.mu.Lock()
@@ -142,7 +140,7 @@ func (w *Watcher) set(name string, o client.Object) {
 	}
 }
 
-// sameAsKept reports whether two versions of an object differ in nothing that was kept.
+// sameAsKept reports whether two cached versions of an object are equal apart from their resource version.
 func sameAsKept(a, b client.Object) bool {
 	if a == nil || b == nil {
 		return a == nil && b == nil
@@ -152,7 +150,7 @@ func sameAsKept(a, b client.Object) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// find applies the result for the current objects. Changes that come meanwhile are in the next result.
+// find calls Find on the current objects and applies the result. The next call picks up concurrent changes.
 func (w *Watcher) find() {
 	f := Find(w.objects(), w.ClusterDomain, w.Self)
 	if reflect.DeepEqual(f, w.last) {

@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllertest"
 )
 
-// watching is a Watcher that runs, in a bubble of time.
+// watching is a Watcher running in a synctest bubble.
 type watching struct {
 	*Watcher
 	t       *testing.T
@@ -73,13 +73,13 @@ func (w *watching) informer(o client.Object) *controllertest.FakeInformer {
 	return i
 }
 
-// settle lets all happen that will.
+// settle waits until the Watcher has processed all changes.
 func (w *watching) settle() {
 	time.Sleep(4 * minPause)
 	synctest.Wait()
 }
 
-// last is what was applied last, of n times.
+// last checks that n results were applied, and returns the last one.
 func (w *watching) last(n int) *Found {
 	w.t.Helper()
 	if len(w.applied) != n {
@@ -128,8 +128,7 @@ func TestChangesAreAppliedTogether(t *testing.T) {
 	})
 }
 
-// TestADeletionThatWasMissedCounts: an informer that was away tells of it with what
-// it had last.
+// An informer that missed a deletion reports it with a tombstone that holds the object's last known state.
 func TestADeletionThatWasMissedCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		town := newObjects()
@@ -153,7 +152,7 @@ func TestWhatChangesNothingIsNotApplied(t *testing.T) {
 		plain := sidecarPod("web-0", "uid-2", "10.0.0.9")
 		plain.Spec.InitContainers = nil
 		w.informer(plain).Add(plain)
-		away := town.resizeSlice.DeepCopy() // of a Service that has no sidecar
+		away := town.resizeSlice.DeepCopy() // a slice for a Service without sidecars
 		away.Name, away.Endpoints = "web-x", nil
 		w.informer(away).Add(away)
 		w.settle()
@@ -161,8 +160,7 @@ func TestWhatChangesNothingIsNotApplied(t *testing.T) {
 	})
 }
 
-// TestAPodThatIsMadeAnewWithoutASidecarIsForgotten: a StatefulSet's pods keep their
-// names.
+// A recreated pod can have the same name, as in a StatefulSet.
 func TestAPodThatIsMadeAnewWithoutASidecarIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		town := newObjects()

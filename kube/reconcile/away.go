@@ -7,11 +7,11 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// awayPoll is how often a channel is reconciled while its backend is away, in case the news of its return is missed.
-const awayPoll = 30 * time.Second
+// downPoll is how often a channel is reconciled while its backend is down, in case the recovery notification is missed.
+const downPoll = 30 * time.Second
 
-// away returns why backends that are in effect do not answer. The caller holds mu.
-func (s *System) away() map[string]error {
+// downBackends returns the error of each unavailable backend, keyed by ID. The caller must hold s.mu.
+func (s *System) downBackends() map[string]error {
 	var all map[string]error
 	for id := range s.state.Backends {
 		if err := s.pool.Away(id); err != nil {
@@ -24,16 +24,15 @@ func (s *System) away() map[string]error {
 	return all
 }
 
-// isAway reports whether the backend of the channel's log does not answer, and says so in the status. It
-// is not asked for anything then: each question would take until its timeout. System has all channels
-// looked at when it is back.
-func (w *work) isAway() bool {
+// backendIsDown reports whether the channel's backend is unavailable, and if so records that in the status. The caller then skips
+// all backend calls, each of which would time out. System requeues all channels when the backend recovers.
+func (w *work) backendIsDown() bool {
 	id := w.place().Home
 	err := w.settings.Away[id]
 	if err == nil {
 		return false
 	}
-	w.soon(awayPoll)
+	w.soon(downPoll)
 	look := "look at its servers"
 	if w.settings.State.Backends[id].Kind == manifest.BackendEmbedded {
 		look = "see kubectl -n knative-eventing get pods -l app.kubernetes.io/component=store"

@@ -13,13 +13,13 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// backlog returns the backlog of a position's group. ErrNotFound: there is no such group.
+// backlog returns the backlog of a position's consumer group, or ErrNotFound if the group does not exist.
 func (w *work) backlog(ctx context.Context, p *v1alpha1.Position) (channel.Backlog, error) {
 	return channel.BacklogOf(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
-// left returns how many events a position has yet to settle, dead letters included. A group that is gone has none.
-// A position that its flow has lost also has to hand on its retained events.
+// left returns the number of unacked events and dead letters in p's group, or 0 if the group is gone. If p's step was cut from
+// the end of its flow, the events retained for replay count too, because they must be moved first.
 func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	all, err := w.backlog(ctx, p)
 	if isNotFound(err) {
@@ -35,8 +35,8 @@ func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	return remover.Retained(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
-// unsettledOf adds up the unsettled records of groups of channels. They are looked for where a
-// channel's status says that its log is: the backend may not have been told so yet.
+// unsettledOf sums the unacked records of the given groups. It takes each log's placement from the channel's status, because
+// w.admin may not know that placement yet.
 func (w *work) unsettledOf(ctx context.Context, groups map[*v1alpha1.SidestepChannel][]channel.Group) (all backend.Lag, err error) {
 	on := make(map[string][]channel.Group)
 	for c, of := range groups {
@@ -61,7 +61,7 @@ func (w *work) unsettledOf(ctx context.Context, groups map[*v1alpha1.SidestepCha
 	return all, nil
 }
 
-// expires says in the status whether the broker removes events before they are delivered.
+// expires sets a warning condition if the broker may expire events before they are delivered.
 func (w *work) expires() {
 	if err := w.admin.Kept(w.log()); err != nil {
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionEventsKept, "Expiring", "%v", err)
@@ -70,8 +70,7 @@ func (w *work) expires() {
 	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionEventsKept)
 }
 
-// oldestOn returns when the oldest record of a channel was stored, on one of the backends that its
-// log is on. Kept dead letters count, too.
+// oldestOn returns the storage time of a channel's oldest record on the backend id, including dead letters.
 func (s *System) oldestOn(ctx context.Context, c *v1alpha1.SidestepChannel, id string) (time.Time, error) {
 	left, err := backlogOn(ctx, s.pool.Swap, id, groupsOf(c))
 	return left.Oldest(), err
@@ -94,7 +93,7 @@ func backlogOn(ctx context.Context, all *swapbackend.Backend, id string, groups 
 	}
 	left, err := channel.BacklogOf(ctx, m, groups...)
 	if isNotFound(err) {
-		return channel.Backlog{}, nil // none is made yet, or not any more
+		return channel.Backlog{}, nil // the groups do not exist yet, or were deleted
 	}
 	return left, err
 }

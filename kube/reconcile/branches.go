@@ -15,19 +15,19 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// branchAgain is how often the Parallel of a branch without a Subscription is looked at.
-const branchAgain = 15 * time.Second
+// branchPoll is how often a Parallel is checked while one of its branches has no Subscription.
+const branchPoll = 15 * time.Second
 
-// branch says in a condition that Knative has made the channel of a new branch, and will not subscribe it: it cannot update
-// the Subscriptions before it, and leaves the Parallel ready. Else the Parallel would wait for that branch for ever.
+// branch sets a warning condition if Knative created a new branch's channel but will never subscribe it. This happens when
+// Knative cannot update the earlier Subscriptions. The Parallel still shows as ready, and would wait for the branch forever.
 func (w *work) branch(ctx context.Context) {
 	manage := w.c.Conditions()
 	name, kind := sequence.OwnerOf(w.c.Name)
 	if kind != sequence.ParallelKind || !sequence.IsInner(w.c.Name) || len(w.c.Spec.Subscribers) > 0 || isHeld(w.c) {
-		_ = manage.ClearCondition(v1alpha1.ConditionBranchSubscribed) // fails only for a part of Ready
+		_ = manage.ClearCondition(v1alpha1.ConditionBranchSubscribed) // fails only for conditions that Ready depends on
 		return
 	}
-	w.soon(branchAgain)
+	w.soon(branchPoll)
 	switch ready, err := w.parallelIsReady(ctx, name); {
 	case err != nil:
 		log.FromContext(ctx).V(1).Info("the Parallel of a channel cannot be looked at", "error", err.Error())
@@ -39,7 +39,7 @@ func (w *work) branch(ctx context.Context) {
 	}
 }
 
-// parallelIsReady reports whether Knative calls the present version of a Parallel ready.
+// parallelIsReady reports whether the current generation of a Parallel is Ready.
 func (w *work) parallelIsReady(ctx context.Context, name string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, templateTimeout)
 	defer cancel()

@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// circlePoll is how often the dispatchers are asked for Triggers that answer each other in a circle.
-	// Only dispatchers see one, and they may write no status.
+	// circlePoll is how often the dispatchers are polled for Triggers whose replies form a cycle. Only dispatchers can detect a
+	// cycle, but they may not write a status.
 	circlePoll = 10 * time.Second
-	// circleNames limits the Triggers that a condition names.
+	// circleNames is the maximum number of Triggers listed in a condition.
 	circleNames = 32
 )
 
-// watchCircles asks the dispatchers for circles until ctx ends.
+// watchCircles polls the dispatchers for Trigger cycles until ctx ends.
 func (r *Dispatchers) watchCircles(ctx context.Context) {
 	for sleep.For(ctx, circlePoll) {
-		r.askForCircles(ctx)
+		r.pollCircles(ctx)
 	}
 }
 
-// askForCircles has the channel of a Broker reconciled if its circle has begun, changed or ended.
-func (r *Dispatchers) askForCircles(ctx context.Context) {
+// pollCircles enqueues the channel of each Broker in which a Trigger cycle has appeared, changed or ended.
+func (r *Dispatchers) pollCircles(ctx context.Context) {
 	replicas, err := r.replicas(ctx)
 	if err != nil {
 		r.Logger.Error("list dispatchers", "error", err)
@@ -56,7 +56,7 @@ func (r *Dispatchers) askForCircles(ctx context.Context) {
 	}
 }
 
-// circlesIn merges the dispatchers' circles: each may see only some of the Triggers.
+// circlesIn merges the Trigger cycles that the dispatchers report, because each may see only some of the Triggers.
 func circlesIn(replies []reply) map[string][]string {
 	all := make(map[string][]string)
 	for _, r := range replies {
@@ -71,21 +71,21 @@ func circlesIn(replies []reply) map[string][]string {
 	return all
 }
 
-// circleOf returns the Triggers that answer each other in a circle, by the channel of their Broker.
+// circleOf returns the Triggers that form a cycle in a Broker. broker is the key of the Broker's channel.
 func (r *Dispatchers) circleOf(broker string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.circles[broker]
 }
 
-// circle says in the status of a Broker's channel which Triggers answer each other in a circle.
+// circle sets a warning condition on a Broker's channel if the replies of its Triggers form a cycle.
 func (w *work) circle() {
 	if w.c.Spec.Broker == nil {
 		return
 	}
 	triggers := w.Dispatchers.circleOf(w.log())
 	if len(triggers) == 0 {
-		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionCircleFree) // fails only for a part of Ready
+		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionCircleFree) // fails only for conditions that Ready depends on
 		return
 	}
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionCircleFree, dispatcherstatus.CircleReason, "%s", dispatcherstatus.CircleMessage(triggers))

@@ -38,7 +38,7 @@ func TestTheConditionOfACircleGoesWhenItHasEnded(t *testing.T) {
 		t.Fatalf("during the circle the condition is %+v", is)
 	}
 
-	d.askForCircles(t.Context())
+	d.pollCircles(t.Context())
 	if len(d.changed) != 1 || (<-d.changed).Object.Name != "b" {
 		t.Error("the Broker's channel is not reconciled")
 	}
@@ -46,7 +46,7 @@ func TestTheConditionOfACircleGoesWhenItHasEnded(t *testing.T) {
 	if is := w.c.Conditions().GetCondition(v1alpha1.ConditionCircleFree); is != nil {
 		t.Errorf("after the circle the condition is %+v", is)
 	}
-	if d.askForCircles(t.Context()); len(d.changed) > 0 {
+	if d.pollCircles(t.Context()); len(d.changed) > 0 {
 		t.Error("the channel is reconciled though nothing has changed")
 	}
 }

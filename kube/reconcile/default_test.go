@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// apiServer has a channel, and what belongs to it.
+// apiServer returns a fake client that holds c and the other objects.
 func apiServer(t *testing.T, c *v1alpha1.SidestepChannel, others ...client.Object) client.Client {
 	t.Helper()
 	s := runtime.NewScheme()
@@ -35,7 +35,7 @@ func apiServer(t *testing.T, c *v1alpha1.SidestepChannel, others ...client.Objec
 	return api
 }
 
-// reconciled is what a controller whose backend is away makes of a channel.
+// reconciled reconciles c once while the backend is unavailable, and returns the result.
 func reconciled(t *testing.T, c *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	t.Helper()
 	api := apiServer(t, c)

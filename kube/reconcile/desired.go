@@ -17,10 +17,9 @@ import (
 
 // The names of a channel's finalizer and annotation.
 const (
-	// Finalizer is ours on a channel: its log has to be removed first.
+	// Finalizer blocks the deletion of a channel until its log has been deleted.
 	Finalizer = "messaging.sidestep.dev/log"
-	// subscribable tells Knative which version of the contract a channel
-	// keeps.
+	// subscribable is the annotation that tells Knative which version of the channel contract a channel implements.
 	subscribable = "messaging.knative.dev/subscribable"
 )
 
@@ -44,8 +43,7 @@ func service(c *v1alpha1.SidestepChannel, dispatcher string) *corev1.Service {
 	}
 }
 
-// addresses returns a channel's addresses under the features that are on. caCerts is nil where
-// there is no CA of its own to trust.
+// addresses returns a channel's addresses for the given feature flags. caCerts is nil if clients need no custom CA.
 func addresses(
 	c *v1alpha1.SidestepChannel, flags feature.Flags, dispatcher, domain string, caCerts *string,
 ) (address duckv1.Addressable, all []duckv1.Addressable) {

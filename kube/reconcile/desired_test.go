@@ -81,15 +81,15 @@ func TestAFindingNamesTheDispatcherThatIsMissing(t *testing.T) {
 	}
 	w := want{uid: "u", subscriptions: map[types.UID]int64{"a": 2}, without: []types.UID{"b"}}
 
-	f := w.look("n/c", []reply{{replica: "d-1", answer: knows(2)}, {replica: "d-2", answer: knows(2)}})
+	f := w.compare("n/c", []reply{{replica: "d-1", answer: knows(2)}, {replica: "d-2", answer: knows(2)}})
 	if f.replicas != 2 || f.unknown != "" || len(f.missing) != 0 || len(f.lingering) != 0 {
 		t.Errorf("all is there, and it says %+v", f)
 	}
-	f = w.look("n/c", []reply{{replica: "d-1", answer: knows(2)}, {replica: "d-2", answer: knows(1)}})
+	f = w.compare("n/c", []reply{{replica: "d-1", answer: knows(2)}, {replica: "d-2", answer: knows(1)}})
 	if f.unknown != "" || !strings.Contains(f.missing["a"], "dispatcher d-2 does not know the subscription") {
 		t.Errorf("got %+v", f)
 	}
-	f = w.look("n/c", []reply{{replica: "d-1", err: errors.New("refused")}, {replica: "d-2", answer: knows(2)}})
+	f = w.compare("n/c", []reply{{replica: "d-1", err: errors.New("refused")}, {replica: "d-2", answer: knows(2)}})
 	if !strings.Contains(f.unknown, "d-1 does not answer") || f.missing["a"] == "" || !f.lingering["b"] || f.present == "" {
 		t.Errorf("got %+v", f)
 	}

@@ -22,64 +22,62 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// How often dispatchers are asked: soon after something was written, and then
-// ever more seldom.
+// Dispatchers are polled soon after a change, and then with exponential backoff.
 const (
-	askFirst   = 10 * time.Millisecond
-	askMost    = time.Second
-	askTimeout = 2 * time.Second
+	minPollDelay = 10 * time.Millisecond
+	maxPollDelay = time.Second
+	pollTimeout  = 2 * time.Second
 )
 
-// learnTime is how long dispatchers may take to learn of a change before a status names a late dispatcher.
+// learnTime is how long a dispatcher may take to apply a change before the status reports it as late.
 const learnTime = 3 * time.Second
 
 // want is the state of a channel that dispatchers are expected to reach.
 type want struct {
 	uid types.UID
-	// subscriptions that every dispatcher is to deliver to: generations by UID.
+	// subscriptions maps each subscription UID to the generation that every dispatcher must deliver to.
 	subscriptions map[types.UID]int64
-	// without are subscriptions that none is to know any more.
+	// without lists the subscriptions that every dispatcher must have dropped.
 	without []types.UID
-	// place is where every one has to be with the log, nil for wherever it is; and uses
-	// the ID of a backend that it has to have opened, "" for none.
+	// place, if not nil, is the log placement that every dispatcher must use. uses, if not empty, is the ID of a backend that
+	// every dispatcher must have opened.
 	place *dispatcherstatus.Place
 	uses  string
-	// shared: none may delete a payload early any more.
+	// shared requires every dispatcher to have stopped deleting payloads early.
 	shared bool
-	// partitions: all have to know logs in several; workflows: all have to run workflows.
+	// partitions and workflows require every dispatcher to support partitioned logs and workflows, respectively.
 	partitions, workflows bool
 }
 
-// finding sums up the dispatchers' answers about a want. Texts are for users.
+// finding describes how the dispatchers differ from the wanted state. Its strings are messages for users, or "" if all is well.
 type finding struct {
-	// replicas that are asked; none is a finding, too.
+	// replicas is the number of dispatchers that were polled. It may be zero.
 	replicas int
-	// early: the want is younger than learnTime.
+	// early is true if the wait began less than learnTime ago.
 	early bool
-	// unknown is which of them does not resolve the channel, "" for none;
-	// unclosed which of them may still take events for it, and present which
-	// still works with it.
+	// unknown names a dispatcher that does not know the channel. unclosed names one that may still accept its events, and present
+	// names one that still uses it.
 	unknown, unclosed, present string
-	// elsewhere is which of them is not where want.place says, or does not use want.uses;
-	// alone which may still delete payloads early; "" for none.
+	// elsewhere names a dispatcher that does not use the wanted placement or backend. alone names one that may still delete
+	// payloads early.
 	elsewhere, alone string
-	// former is which of them knows no partitions or workflows, "" for none.
+	// former names a dispatcher that is too old to support partitions or workflows.
 	former string
-	// missing says, by UID, why a subscription is not delivered to. Working subscriptions have no entry.
+	// missing maps a subscription's UID to the reason why it gets no deliveries. Working subscriptions have no entry.
 	missing map[types.UID]string
-	// lingering are the subscriptions of want.without that some dispatcher still knows.
+	// lingering holds the removed subscriptions that some dispatcher still uses.
 	lingering map[types.UID]bool
 }
 
-// reply of one dispatcher.
+// reply is the result of polling one dispatcher.
 type reply struct {
 	replica string
 	answer  *dispatcherstatus.Answer
 	err     error
 }
 
-// look sums up the dispatchers' answers.
-func (w *want) look(key string, replies []reply) finding {
+// compare checks the dispatchers' replies against the wanted state.
+func (w *want) compare(key string, replies []reply) finding {
 	f := finding{replicas: len(replies), missing: map[types.UID]string{}, lingering: map[types.UID]bool{}}
 	note := func(to *string, r *reply, why string) {
 		if *to == "" {
@@ -142,23 +140,22 @@ func (w *want) look(key string, replies []reply) finding {
 	return f
 }
 
-// Roll is Dispatchers.
+// Roll is the former name of Dispatchers.
 //
 // Deprecated: use Dispatchers.
 type Roll = Dispatchers
 
-// NewRoll is NewDispatchers.
+// NewRoll is the former name of NewDispatchers.
 //
 // Deprecated: use NewDispatchers.
 var NewRoll = NewDispatchers
 
-// Dispatchers asks the dispatchers about the states that channels wait for, and has the channels
-// looked at again when the answer changes. It is a manager.Runnable.
+// Dispatchers polls the dispatcher pods on behalf of channels that are waiting for them, and requeues a channel when its result
+// changes. It is a manager.Runnable.
 type Dispatchers struct {
 	// Reader lists pods.
 	Reader client.Reader
-	// Namespace and Labels of the dispatchers' pods, and the port of their
-	// admin server.
+	// Namespace and Labels select the dispatchers' pods. Port is the port of their admin server.
 	Namespace string
 	Labels    map[string]string
 	Port      string
@@ -168,24 +165,24 @@ type Dispatchers struct {
 
 	mu      sync.Mutex
 	waiting map[types.NamespacedName]*waiting
-	circles map[string][]string // see dispatcherstatus.Answer
-	fresh   chan struct{}       // one place
+	circles map[string][]string // Trigger cycles, keyed by the Broker's channel
+	fresh   chan struct{}       // signals a new entry in waiting; capacity 1
 	changed chan event.TypedGenericEvent[*v1alpha1.SidestepChannel]
 }
 
 type waiting struct {
 	want  want
 	since time.Time
-	found *finding // nil: not asked yet
+	found *finding // nil until the first poll
 }
 
-// NewDispatchers makes Dispatchers that nobody waits for.
+// NewDispatchers returns a Dispatchers that polls the pods with the given labels.
 func NewDispatchers(reader client.Reader, namespace string, labels map[string]string, port string, logger *slog.Logger) *Dispatchers {
 	return &Dispatchers{
 		Reader: reader, Namespace: namespace, Labels: labels, Port: port, Logger: logger,
 		caller: dispatcherstatus.Caller{Client: &http.Client{
 			Transport: &http.Transport{MaxIdleConnsPerHost: 2, IdleConnTimeout: time.Minute, DisableCompression: true},
-			Timeout:   askTimeout,
+			Timeout:   pollTimeout,
 		}},
 		waiting: make(map[types.NamespacedName]*waiting),
 		fresh:   make(chan struct{}, 1),
@@ -193,8 +190,8 @@ func NewDispatchers(reader client.Reader, namespace string, labels map[string]st
 	}
 }
 
-// Await asks the dispatchers for w until Done is called. It returns the latest finding, or nil if
-// there is none yet.
+// Await starts polling whether the dispatchers have reached the state w, until Done is called. It does not block, and returns the
+// latest result, or nil if there is none yet.
 func (r *Dispatchers) Await(key types.NamespacedName, w want) *finding {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -210,7 +207,7 @@ func (r *Dispatchers) Await(key types.NamespacedName, w want) *finding {
 	return nil
 }
 
-// Done stops the asking that Await began.
+// Done stops the polling that Await started for a channel.
 func (r *Dispatchers) Done(key types.NamespacedName) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -220,7 +217,7 @@ func (r *Dispatchers) Done(key types.NamespacedName) {
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (r *Dispatchers) NeedLeaderElection() bool { return true }
 
-// Start asks until ctx ends.
+// Start polls the dispatchers until ctx ends.
 func (r *Dispatchers) Start(ctx context.Context) error {
 	defer r.caller.Client.CloseIdleConnections()
 	var watching sync.WaitGroup
@@ -231,7 +228,7 @@ func (r *Dispatchers) Start(ctx context.Context) error {
 }
 
 func (r *Dispatchers) askWhileAwaited(ctx context.Context) {
-	for pause := askFirst; ; {
+	for pause := minPollDelay; ; {
 		var tick <-chan time.Time
 		if n := r.pending(); n > 0 {
 			tick = time.After(pause)
@@ -240,14 +237,14 @@ func (r *Dispatchers) askWhileAwaited(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-r.fresh:
-			pause = askFirst
+			pause = minPollDelay
 			continue
 		case <-tick:
 		}
 		if r.round(ctx) {
-			pause = askFirst
+			pause = minPollDelay
 		} else {
-			pause = min(pause*3/2, askMost)
+			pause = min(pause*3/2, maxPollDelay)
 		}
 	}
 }
@@ -258,7 +255,7 @@ func (r *Dispatchers) pending() int {
 	return len(r.waiting)
 }
 
-// round asks every dispatcher once, and reports whether anything new was heard.
+// round polls every dispatcher once, and reports whether any result changed.
 func (r *Dispatchers) round(ctx context.Context) (news bool) {
 	r.mu.Lock()
 	wants := make(map[types.NamespacedName]*waiting, len(r.waiting))
@@ -274,9 +271,9 @@ func (r *Dispatchers) round(ctx context.Context) (news bool) {
 		replies := r.ask(ctx, replicas, batch)
 		for _, key := range batch {
 			w := wants[key]
-			f := w.want.look(key.String(), replies)
+			f := w.want.compare(key.String(), replies)
 			f.early = time.Since(w.since) < learnTime
-			if r.heard(ctx, key, w, &f) {
+			if r.record(ctx, key, w, &f) {
 				news = true
 			}
 		}
@@ -284,8 +281,8 @@ func (r *Dispatchers) round(ctx context.Context) (news bool) {
 	return news
 }
 
-// heard keeps a finding, unless something else is awaited by now.
-func (r *Dispatchers) heard(ctx context.Context, key types.NamespacedName, w *waiting, f *finding) bool {
+// record stores f and enqueues the channel, unless f is unchanged or w has been superseded. It reports whether it stored f.
+func (r *Dispatchers) record(ctx context.Context, key types.NamespacedName, w *waiting, f *finding) bool {
 	r.mu.Lock()
 	same := r.waiting[key] != w || w.found != nil && reflect.DeepEqual(w.found, f)
 	if !same {
@@ -298,7 +295,7 @@ func (r *Dispatchers) heard(ctx context.Context, key types.NamespacedName, w *wa
 	return !same
 }
 
-// enqueue has a channel reconciled.
+// enqueue schedules a channel for reconciliation.
 func (r *Dispatchers) enqueue(ctx context.Context, key types.NamespacedName) {
 	c := new(v1alpha1.SidestepChannel)
 	c.Namespace, c.Name = key.Namespace, key.Name
@@ -316,11 +313,10 @@ func (r *Dispatchers) ask(ctx context.Context, replicas []replica, keys []types.
 	return r.call(ctx, replicas, func(replica) *dispatcherstatus.Call { return call })
 }
 
-// loads asks how much the dispatchers have to do. One of them alone, the teller, has to ask the
-// backends how many events wait.
-func (r *Dispatchers) loads(ctx context.Context, replicas []replica, teller string) []reply {
+// loads polls the dispatchers for their load. Only the one named reporter also queries the backends for the backlog.
+func (r *Dispatchers) loads(ctx context.Context, replicas []replica, reporter string) []reply {
 	return r.call(ctx, replicas, func(to replica) *dispatcherstatus.Call {
-		return &dispatcherstatus.Call{Load: true, Waiting: to.name == teller}
+		return &dispatcherstatus.Call{Load: true, Waiting: to.name == reporter}
 	})
 }
 
@@ -361,9 +357,8 @@ func (r *Dispatchers) none(ctx context.Context) bool {
 
 type replica struct{ name, address string }
 
-// replicas returns the dispatchers whose process runs, and so may work from a table. A dispatcher
-// that has not come up yet takes no events before it knows all channels. A dispatcher that does not
-// answer counts until it is gone.
+// replicas returns the dispatchers whose process is running, even if they do not respond. Those that have not started can be
+// ignored, because they accept no events until they have loaded all channels.
 func (r *Dispatchers) replicas(ctx context.Context) ([]replica, error) {
 	var pods corev1.PodList
 	if err := r.Reader.List(ctx, &pods, client.InNamespace(r.Namespace), client.MatchingLabels(r.Labels)); err != nil {

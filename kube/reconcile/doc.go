@@ -1,5 +1,5 @@
-// Package reconcile is the controller: it brings about the spec of each SidestepChannel, and
-// reports the actual state in its status.
+// Package reconcile is the controller for SidestepChannels. It applies each channel's spec and reports the actual state in its
+// status. It also applies config-sidestep, rotates shared keys, scales the dispatchers, and handles rollback and uninstallation.
 //
 //	SidestepChannel --> Reconcile
 //	                      |-- positions (pure): which groups there are to be
@@ -14,36 +14,33 @@
 //	config-sidestep --> System --> sidestep-state: the configuration in effect, for everybody,
 //	                               and the inventory, by which restored flows find their groups (restore.go)
 //
-// # In which order
+// # Order of operations
 //
-// A group is named in status.positions before it is made, and its Position becomes
-// Active once it is there: from then on dispatchers deliver to it. The
-// subscription is ready when all of them do. Removal is the way back: a
-// subscription that has left spec.subscribers is drained, then held for a grace
-// period, since Knative's controller loses an update now and then and puts it back;
-// then its group is deleted. A channel that is deleted takes nothing more, is
-// drained once nothing leads to it any more, leaves the tables, and then the
-// backend, behind a fence (internal/dispatcher/remover). A deleted flow drains and is held as a whole: wholeflows.go.
+// A position is an entry in status.positions that tracks one subscription's consumer group. It is written before the group is
+// created, and becomes Active once the group exists. The subscription is ready when all dispatchers deliver to it.
+//
+// A subscription that is removed from spec.subscribers is drained first. Its group is deleted only after a grace period, because
+// Knative's controller sometimes loses an update and restores it later. A deleted channel stops accepting events, drains once no
+// other channel feeds it, and leaves the dispatchers' tables. Its log is then deleted behind a fence
+// (internal/dispatcher/remover). The channels of a deleted flow drain together; see wholeflows.go.
 //
 // # Goroutines
 //
-// The manager's workers, Dispatchers.Start, and System.Start with a sweeper of payloads.
+// The manager runs its workers, Dispatchers.Start, and System.Start, which includes the payload sweeper.
 //
 // # Decisions
 //
-//   - A position keeps its subscription's last spec, so a removed step drains as it was, also if the controller was
-//     down when it left.
-//   - A new channel takes two writes of its status, so that no dispatcher subscribes to a group that does not exist
-//     yet.
-//   - The default of shortCircuit is in the status: a default in the schema would be filled into existing objects,
-//     and would hide config-sidestep.
+//   - A position stores its subscription's last spec, so that a removed step drains with its old settings, even if the controller
+//     was down when it was removed.
+//   - A new channel's status is written twice, so that no dispatcher subscribes to a group that does not exist yet.
+//   - The default for shortCircuit is stored in the status. A schema default would be filled into existing objects, and would
+//     override config-sidestep.
 //   - Knative leaves delivery.format out of spec.subscribers, so it is read from the Subscription.
-//   - Before each step of a move the channel is read past the cache: an old copy could make a removed log again.
-//   - The controller sweeps payloads, as it knows all groups, also held ones. A second group is made only after every
-//     dispatcher has stopped deleting payloads early.
-//   - Steps begin early only once every dispatcher has said that it knows how: an older one would run them again.
-//   - Dispatchers do not restart for a setting by themselves: an operator may want to choose the time.
-//   - A rollback ends only when no event was set aside since its last look, as both releases run side by side. A
-//     newer release deletes the channels waiting-<hash> once they are empty and an hour old; an older one leaves
-//     them.
+//   - Each step of a move rereads the channel from the API server, because a stale copy could recreate a deleted log.
+//   - The controller sweeps payloads, because it knows all groups, including those of removed subscriptions. A log gets a second
+//     group only after every dispatcher has stopped deleting its payloads early.
+//   - Steps begin before their event is stored only once every dispatcher supports it. An older one would run them again.
+//   - Dispatchers do not restart themselves to apply a setting, because an operator may want to choose the time.
+//   - A rollback ends only when a pass finds no new events in side logs, because both releases run side by side. A newer release
+//     deletes the waiting-<hash> channels once they are empty and an hour old; an older release leaves them.
 package reconcile

@@ -9,21 +9,21 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// tellDropped tells the callers and links of the events that are deleted with a channel's log. A failure does not hold up the
-// removal: dropping may be the way out of a full payload store.
-func (w *work) tellDropped(ctx context.Context) {
+// notifyDropped notifies the waiting callers and answer links of events that are deleted with a channel's log. A failure does not
+// block the deletion, which may be the only way to free a full payload store.
+func (w *work) notifyDropped(ctx context.Context) {
 	if w.settings.dropNotice == nil || w.holdTime() > 0 || w.c.Spec.Broker != nil {
 		return // the events were moved, or have no callers and links
 	}
 	for i := range w.c.Status.Positions {
-		if err := w.tellDroppedAt(ctx, &w.c.Status.Positions[i]); err != nil {
+		if err := w.notifyDroppedAt(ctx, &w.c.Status.Positions[i]); err != nil {
 			w.event(warning, "DropNotTold", "Some callers and links of the dropped events go on waiting: %v", err)
 			return
 		}
 	}
 }
 
-func (w *work) tellDroppedAt(ctx context.Context, p *v1alpha1.Position) error {
+func (w *work) notifyDroppedAt(ctx context.Context, p *v1alpha1.Position) error {
 	if !p.Delivered() {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (w *work) tellDroppedAt(ctx context.Context, p *v1alpha1.Position) error {
 	return notice.Tell(ctx, w.group(w.c, p), nameOf(&p.Subscriber))
 }
 
-// dropNotice returns a DropNotice that lacks only its Backend. It tells nobody until the payload stores are open.
+// dropNotice returns a DropNotice whose Backend the caller must set. It is a no-op notice until the payload stores are open.
 func (s *System) dropNotice(ctx context.Context) (n channel.DropNotice, _ error) {
 	room := s.room.Load()
 	if room == nil {

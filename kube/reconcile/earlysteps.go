@@ -10,12 +10,12 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// earlyStepsPoll is how often dispatchers are asked whether they all let steps begin early. After an
-// upgrade that is until the last one of the older release has gone.
+// earlyStepsPoll is how often dispatchers are polled for whether they can begin steps before an event is stored. After an
+// upgrade, polling continues until the last old dispatcher is gone.
 const earlyStepsPoll = 2 * time.Second
 
-// letStepsBeginEarly notes in the state that steps may begin before their event is stored, once every
-// dispatcher knows about it.
+// letStepsBeginEarly waits until every dispatcher can begin steps before their event is stored, and then enables that feature in
+// sidestep-state.
 func (s *System) letStepsBeginEarly(ctx context.Context) {
 	for {
 		done, err := s.tryEarlySteps(ctx)
@@ -48,7 +48,7 @@ func (s *System) tryEarlySteps(ctx context.Context) (done bool, err error) {
 	return err == nil, err
 }
 
-// allKnowEarlySteps reports whether dispatchers run, and each says that it knows early steps.
+// allKnowEarlySteps reports whether at least one dispatcher is running and all of them support starting steps early.
 func (s *System) allKnowEarlySteps(ctx context.Context) (bool, error) {
 	replicas, err := s.Dispatchers.replicas(ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// oneDispatcher returns a System, and the pod of a dispatcher that is not yet made. It knows early steps once knows is set.
+// oneDispatcher returns a System and a dispatcher Pod for the test to create. Setting knows makes the dispatcher support early steps.
 func oneDispatcher(t *testing.T) (s *System, pod *corev1.Pod, knows *atomic.Bool) {
 	t.Helper()
 	knows = new(atomic.Bool)
@@ -53,7 +53,7 @@ func oneDispatcher(t *testing.T) (s *System, pod *corev1.Pod, knows *atomic.Bool
 	return s, pod, knows
 }
 
-// A dispatcher of an older release would run the steps of an event again that another one has begun with.
+// An older dispatcher would rerun the steps of an event that another dispatcher had already started.
 func TestStepsBeginEarlyOnceNoOlderDispatcherIsThere(t *testing.T) {
 	s, pod, knows := oneDispatcher(t)
 	api := s.Client

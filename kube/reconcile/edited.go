@@ -19,17 +19,16 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Knative changes the Subscriptions of an edited Sequence one by one. Half way, two of them may call the same
-// step, and none another one:
+// Knative updates the Subscriptions of an edited Sequence one at a time. Midway, one step may be called twice and another not at all:
 //
 //	[a, b]    the Sequence becomes [x, a, b]
 //	[x, b]    the first Subscription is changed: an event that left x would go to b
 //	[x, a, b] all agree
 //
-// So a position takes a new generation of its subscription only when all agree. As long as some position has
-// an older one, dispatchers deliver nothing of the flow: see watch.EditMost.
+// A position therefore adopts a new generation of its subscription only when all Subscriptions match the Sequence. While any
+// position has an older generation, dispatchers pause the whole flow; see watch.EditMost.
 
-// How often it is checked whether all Subscriptions of a Sequence agree with it: at first, and after watch.EditMost.
+// An edited Sequence is compared with its Subscriptions every editPoll at first, and every lateEditPoll after watch.EditMost.
 const (
 	editPoll     = 250 * time.Millisecond
 	lateEditPoll = 5 * time.Second
@@ -37,7 +36,7 @@ const (
 
 var sequenceKind = schema.GroupVersionKind{Group: "flows.knative.dev", Version: "v1", Kind: "Sequence"}
 
-// holdEdit leaves the positions of a Sequence's step as they were while its Subscriptions are being changed.
+// holdEdit reverts the entries of next to their previous values while Knative is still updating the Sequence's Subscriptions.
 func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	was := w.c.Status.Positions
 	for i := range was {
@@ -69,7 +68,7 @@ func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	}
 }
 
-// mayWait reports whether the edit of a flow that is noticed now was first noticed a short time ago.
+// mayWait records that a flow is being edited, and reports whether the edit began less than watch.EditMost ago.
 func (r *Reconciler) mayWait(flow types.NamespacedName) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,7 +87,7 @@ func (r *Reconciler) mayWait(flow types.NamespacedName) bool {
 	return now.Sub(r.edits[flow]) < watch.EditMost
 }
 
-// endEdit forgets when the edit of a flow began: the next one may wait as long.
+// endEdit clears the start time of a flow's edit, so that the next edit gets the full timeout.
 func (r *Reconciler) endEdit(flow types.NamespacedName) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,7 +141,7 @@ func (w *work) disagreement(ctx context.Context, flow string) (string, error) {
 	return "channel " + name, err
 }
 
-// read returns an object as the API server has it, nil if there is none.
+// read fetches an object from the API server, bypassing the cache. It returns nil if the object does not exist.
 func (w *work) read(ctx context.Context, kind schema.GroupVersionKind, name string) (*unstructured.Unstructured, error) {
 	u := new(unstructured.Unstructured)
 	u.SetGroupVersionKind(kind)
@@ -163,7 +162,7 @@ func delivers(c *v1alpha1.SidestepChannel, uid types.UID, generation int64) bool
 	return false
 }
 
-// calls names a destination's target, as a user wrote it.
+// calls returns a comparable string for a destination's unresolved ref and URI.
 func calls(destination map[string]any, namespace string) string {
 	text := func(fields ...string) string {
 		s, _, _ := unstructured.NestedString(destination, fields...)

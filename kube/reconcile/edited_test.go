@@ -31,9 +31,9 @@ func TestEachEditOfASequenceHasItsOwnMinute(t *testing.T) {
 	}{
 		{0, false, false, true},
 		{time.Second, false, true, false},
-		{watch.EditMost, false, false, true}, // the next edit
+		{watch.EditMost, false, false, true}, // a second edit gets a fresh timeout
 		{watch.EditMost, false, false, false},
-		{time.Second, true, false, true}, // by half of such an edit events would miss a step
+		{time.Second, true, false, true}, // a half-applied change of steps would make events skip one
 		{time.Second, true, true, false},
 	} {
 		if step.newStep {
@@ -51,7 +51,7 @@ func TestEachEditOfASequenceHasItsOwnMinute(t *testing.T) {
 	}
 }
 
-// A Subscription that is ready says that dispatchers know of its edit, and hold back the flow's events.
+// An edited Subscription becomes ready only when the dispatchers have seen the edit and paused the flow.
 func TestDispatchersAreAskedForAnEditThatIsHeld(t *testing.T) {
 	c := named("s-kn-sequence-0")
 	c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{sub("a", 2)}

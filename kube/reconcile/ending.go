@@ -11,12 +11,11 @@ import (
 	ctrlreconcile "sigs.k8s.io/controller-runtime/pkg/reconcile"
 )
 
-// stuckAfter is how long nothing may have been delivered until a channel stops draining whose namespace
-// is being deleted.
+// stuckAfter is how long a channel in a terminating namespace keeps draining without making progress.
 const stuckAfter = 10 * time.Second
 
-// inEndingNamespace returns the channels of a namespace that is being deleted. Kubernetes comes to them
-// one kind after the other, and they would take events meanwhile that nobody is left for.
+// inEndingNamespace returns a request for each channel in a terminating namespace. Kubernetes deletes objects one kind at a time,
+// so the channels would otherwise keep accepting events after their subscribers are gone.
 func (r *Reconciler) inEndingNamespace(ctx context.Context, namespace client.Object) []ctrlreconcile.Request {
 	if namespace.GetDeletionTimestamp().IsZero() {
 		return nil
@@ -32,13 +31,13 @@ func (w *work) ending(ctx context.Context) (bool, error) {
 	return err == nil && !n.DeletionTimestamp.IsZero(), client.IgnoreNotFound(err)
 }
 
-// remaining is how many records a channel had left when that number last changed.
+// remaining holds a draining channel's record count, and the time when the count last changed.
 type remaining struct {
 	records int64
 	since   time.Time
 }
 
-// stuck reports whether none of a channel's remaining events was delivered lately.
+// stuck reports whether the channel's record count has been unchanged for at least stuckAfter.
 func (w *work) stuck(records int64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

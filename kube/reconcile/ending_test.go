@@ -79,7 +79,7 @@ func TestAChannelDoesNotWaitForDeliveriesThatCannotBe(t *testing.T) {
 			t.Fatalf("%s: it is gone at once", name)
 		}
 		r.now = r.now.Add(stuckAfter - time.Second)
-		r.settle("a", "n/c", "s")
+		r.ack("a", "n/c", "s")
 		if !r.served() {
 			t.Fatalf("%s: it is gone while events are delivered", name)
 		}

@@ -15,8 +15,7 @@ import (
 // kubelet takes up to two minutes to put the new password into the controller's volume.
 const storeStartsWithin = 2 * time.Minute
 
-// storeIsStarting reports whether err only says that the store of a new installation is not there yet. The
-// caller holds mu.
+// storeIsStarting reports whether err only means that a new installation's store is not up yet. The caller must hold s.mu.
 func (s *System) storeIsStarting(config *corev1.ConfigMap, err error) bool {
 	if s.firstProblem.IsZero() {
 		s.firstProblem = s.now()

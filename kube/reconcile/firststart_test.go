@@ -16,7 +16,7 @@ func TestANewInstallationWaitsForItsStoreWithoutAWarning(t *testing.T) {
 		config   map[string]string
 		err      error
 		upgraded bool
-		want     string // the events at once, and after three minutes
+		want     string // types of the Kubernetes events emitted immediately and after three minutes
 	}{
 		"its password is on the way": {nil, noPassword, false, "Normal Warning"},
 		"it has no volume":           {nil, errors.Join(ErrNoVolume, noPassword), false, "Warning Warning"},

@@ -13,15 +13,14 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// subscriptionKind is Knative's. It is read as it is: its types would bring much with them.
+// subscriptionKind is Knative's Subscription. It is read as an unstructured object, because its Go type has many dependencies.
 var subscriptionKind = schema.GroupVersionKind{Group: "messaging.knative.dev", Version: "v1", Kind: "Subscription"}
 
-// formats notes in which format subscriptions want their events, and reports whether that is
-// news. Knative's controller hands on all of a delivery but this, so that the Subscription
-// itself is asked, once for each of its generations.
+// formats fills in each position's delivery format, and reports whether any changed. Knative does not copy delivery.format to the
+// channel, so it is read from the Subscription, once per generation.
 func (w *work) formats(ctx context.Context) (changed bool) {
 	if w.c.Spec.Broker != nil || w.c.Spec.Trigger != nil || w.c.Spec.Workflow != nil {
-		return false // there is no Subscription, and nothing is left out
+		return false // these channels have no Subscription, and their spec includes the format
 	}
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -30,7 +29,7 @@ func (w *work) formats(ctx context.Context) (changed bool) {
 		}
 		format, err := w.format(ctx, *p.Subscriber.Name, p.Subscriber.UID)
 		if err != nil {
-			// Events arrive in any case; and it is asked again.
+			// Events are still delivered, and the next reconciliation tries again.
 			log.FromContext(ctx).Info("the format that a subscription wants is not known", "subscription", *p.Subscriber.Name, "error", err.Error())
 			continue
 		}
@@ -39,7 +38,7 @@ func (w *work) formats(ctx context.Context) (changed bool) {
 	return changed
 }
 
-// subscription reads a Subscription, once in a reconciliation. It returns nil if that has left, or was never one.
+// subscription fetches a Subscription, at most once per reconciliation. It returns nil if none has this name and UID.
 func (w *work) subscription(ctx context.Context, name string, uid types.UID) (*unstructured.Unstructured, error) {
 	if u, read := w.subscriptions[uid]; read {
 		return u, nil

@@ -25,8 +25,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// Events that could not be delivered to a subscription that was removed, or whose channel was, are moved to a
-// channel of their own. It is paused until somebody decides:
+// When a subscription or its channel is removed, its undelivered events move to a separate holding channel. That channel is
+// paused until an operator decides what to do with them:
 //
 //	shop/greet-0, subscription greet-0  --removed-->  shop/removed-<hash>  --the subscription is back--> to it
 //	                                                                       --resumed--> to the step
@@ -37,10 +37,10 @@ const moveTime = adminTimeout / 2
 
 func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
 
-// holdTime returns how long events wait for a decision: for as long as dead letters do. 0: they are dropped, also to
-// make room for new events.
+// holdTime returns how long a removed subscription's events wait for an operator, which is the dead letter retention time. Zero
+// means that they are dropped, for example because the namespace is over its quota.
 func (w *work) holdTime() time.Duration {
-	own, _ := time.ParseDuration(w.c.Spec.KeepDeadLetters) // the CRD lets nothing else through
+	own, _ := time.ParseDuration(w.c.Spec.KeepDeadLetters) // validated by the CRD
 	if w.c.Spec.KeepDeadLetters == "" {
 		own = cmp.Or(w.settings.State.Config.DeadLetters.Keep, channel.DefaultKeepDeadLetters)
 	}
@@ -50,7 +50,7 @@ func (w *work) holdTime() time.Duration {
 	return max(0, own)
 }
 
-// hold moves the events of a position to a channel of their own, and reports whether all are there.
+// hold moves p's undelivered events to a holding channel, and reports whether the move is complete.
 func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
 	left, err := w.backlog(ctx, p)
 	events := left.Unsettled.Records + left.Kept.Records
@@ -83,8 +83,8 @@ func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err e
 	return w.moveEvents(ctx, m, to)
 }
 
-// moveFromEachBackend is moveEvents for the ordered log of a deleted channel. Such a log is read on its oldest backend
-// alone, and nobody ends a change of its backend any more.
+// moveFromEachBackend calls moveEvents for each backend that a deleted channel's ordered log is on. An ordered log is read only
+// from its oldest backend, and a deleted channel never finishes moving between backends.
 func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1alpha1.SidestepChannel) (done bool, err error) {
 	place := w.admin.Place(m.From.Log)
 	defer func() { err = errors.Join(err, w.admin.Set(m.From.Log, place)) }()
@@ -99,8 +99,8 @@ func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1a
 	return true, nil
 }
 
-// holdAll calls hold for the remaining events of a deleted channel: if it is not late, only for those of subscriptions
-// that had their own time before.
+// holdAll moves a deleted channel's remaining events to holding channels. Before the drain deadline (late is false), it moves
+// only the events of subscriptions whose own deadline has passed.
 func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	if w.holdTime() == 0 {
 		return true, nil
@@ -115,7 +115,7 @@ func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
 		if p.State != v1alpha1.Moving && !(late && p.Delivered()) {
-			continue // its records came after its subscription had left
+			continue // these records arrived after the subscription was removed
 		}
 		there, err := w.hold(ctx, p)
 		if err == nil && there && whole {
@@ -138,7 +138,7 @@ func (w *work) group(c *v1alpha1.SidestepChannel, p *v1alpha1.Position) records.
 	return g
 }
 
-// moveEvents moves events to another channel for a while, and reports whether all are there.
+// moveEvents moves events to another channel for up to moveTime, and reports whether the move is complete.
 func (w *work) moveEvents(ctx context.Context, m *records.Move, to *v1alpha1.SidestepChannel) (done bool, err error) {
 	if err := w.admin.Set(m.To.Log, placeOf(to.Status.Place, m.To.Ordered)); err != nil {
 		return false, err
@@ -147,7 +147,7 @@ func (w *work) moveEvents(ctx context.Context, m *records.Move, to *v1alpha1.Sid
 	defer cancel()
 	err = m.Run(limited, w.admin)
 	if limited.Err() != nil && errors.Is(err, context.DeadlineExceeded) {
-		return false, nil // the next reconciliation goes on
+		return false, nil // the next reconciliation continues the move
 	}
 	if err != nil {
 		return false, fmt.Errorf("move events from channel %s to %s: %w", m.From.Log, m.To.Log, err)
@@ -155,11 +155,10 @@ func (w *work) moveEvents(ctx context.Context, m *records.Move, to *v1alpha1.Sid
 	return true, nil
 }
 
-// heldChannel returns the channel that holds the events of a position. oldest is when the oldest of
-// them was stored; zero if there is none.
+// heldChannel builds the holding channel for p's undelivered events. oldest is the storage time of the oldest event, or zero.
 func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.SidestepChannel {
 	key := string(w.c.UID) + p.GroupName()
-	if p.Since != nil { // it may be removed again
+	if p.Since != nil { // the same subscription may be removed more than once
 		key += p.Since.UTC().String()
 	}
 	sum := sha256.Sum256([]byte(key))
@@ -176,12 +175,12 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	c.Spec.Broker, c.Spec.Trigger, c.Spec.Partitions, c.Spec.MaxBacklog = nil, nil, 0, 0
 	if c.Spec.Workflow != nil {
 		c.Spec.Workflow.Subscriber.UID = types.UID(p.GroupName())
-		return c // that is its subscriber
+		return c // the workflow is the channel's only subscriber
 	}
 	s := watch.Current(w.c, p).DeepCopy()
 	s.UID = types.UID(p.GroupName())
 
-	if watch.CheckSubscriber(c, s) != nil { // it would get no position, and its events could not wait for a mended one
+	if watch.CheckSubscriber(c, s) != nil { // an invalid subscriber would get no group to hold its events
 		s = &eventingduckv1.SubscriberSpec{UID: s.UID, Name: s.Name, Generation: s.Generation, SubscriberURI: apis.HTTP(unusableHost)}
 	}
 	c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{*s}
@@ -191,12 +190,12 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 // unusableHost stands in for a subscriber that cannot be used. No such host exists (RFC 2606).
 const unusableHost = "unusable-subscriber.invalid"
 
-// oldestAnnotation is when the oldest event of a held channel was stored at first: its payload is from then.
+// oldestAnnotation records when a holding channel's oldest event was first stored, so that the sweeper keeps its payload.
 const oldestAnnotation = "sidestep.dev/oldest"
 
-// decided deletes a channel that was made for events once they are delivered, and one of held events also when they are
-// too old or take the room of new ones. It brings them back to their subscription once that is there again.
-func (w *work) decided(ctx context.Context) error {
+// cleanUpHeld deletes a holding or rollback channel once it is empty. A holding channel is also deleted when it expires or its
+// namespace is over quota. If the original subscription reappears, the events are moved back to it.
+func (w *work) cleanUpHeld(ctx context.Context) error {
 	ps := w.c.Status.Positions
 	if !isHeld(w.c) && w.c.Labels[returnedLabel] == "" || len(ps) != 1 || ps[0].State != v1alpha1.Active {
 		return nil
@@ -214,28 +213,28 @@ func (w *work) decided(ctx context.Context) error {
 	case !isHeld(w.c):
 		return nil
 	case (err != nil || w.now.Before(until)) && w.holdTime() > 0:
-		if done, err := w.giveBack(ctx, &ps[0]); err != nil || !done {
+		if done, err := w.moveBack(ctx, &ps[0]); err != nil || !done {
 			return errors.Join(err, w.adoptLost(ctx))
 		}
 	}
 	return client.IgnoreNotFound(w.Client.Delete(ctx, w.c, client.Preconditions{UID: &w.c.UID}))
 }
 
-// staysEmpty reports whether an empty channel that was made for events may still get some.
+// staysEmpty reports whether an empty holding or rollback channel must stay because it may still receive events.
 func (w *work) staysEmpty(ctx context.Context) (bool, error) {
 	young := w.now.Sub(w.c.CreationTimestamp.Time) < returnedStays
 	switch {
 	case !isHeld(w.c) || remover.FlowOf(origin(w.c)) == (remover.Flow{}):
 		return young, nil
 	case young:
-		back, err := w.giveBack(ctx, &w.c.Status.Positions[0])
+		back, err := w.moveBack(ctx, &w.c.Status.Positions[0])
 		return !back, err
 	}
 	return w.isNeeded(ctx)
 }
 
-// giveBack moves held events to their subscription if that is there again, and reports whether all are there.
-func (w *work) giveBack(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
+// moveBack returns a holding channel's events to their subscription if it has reappeared, and reports whether it is done.
+func (w *work) moveBack(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
 	to := new(v1alpha1.SidestepChannel)
 	err = w.Client.Get(ctx, client.ObjectKey{Namespace: w.c.Namespace, Name: w.c.Annotations[adminapi.RemovedAnnotation]}, to)
 	if err != nil || !to.DeletionTimestamp.IsZero() || to.Status.Place == nil || isHeld(to) {
@@ -251,14 +250,14 @@ func (w *work) giveBack(ctx context.Context, p *v1alpha1.Position) (done bool, e
 	if slices.ContainsFunc(to.Status.Positions, func(is v1alpha1.Position) bool {
 		return is.State == v1alpha1.Moving && is.GroupName() == p.GroupName()
 	}) {
-		return false, nil // more events are to come, and would be deleted with this channel
+		return false, nil // more events are still arriving, and would be deleted with this channel
 	}
 	return w.moveEvents(ctx, &records.Move{
 		From: w.group(w.c, p), To: w.group(to, &to.Status.Positions[at]), Purpose: channel.HeldPurpose,
 	}, to)
 }
 
-// noteHeld says in the status how many events wait for a decision, and until when.
+// noteHeld records in a holding channel's status how many events wait for an operator, and until when.
 func (w *work) noteHeld() {
 	if !isHeld(w.c) || w.c.Status.Lag == nil {
 		return

@@ -26,13 +26,13 @@ import (
 func (r *removal) round() (all []v1alpha1.SidestepChannel) {
 	r.t.Helper()
 	for range 8 {
-		r.now = r.now.Add(lagFirst / 8)
+		r.now = r.now.Add(minLagPoll / 8)
 		var list v1alpha1.SidestepChannelList
 		if err := r.Client.List(r.t.Context(), &list); err != nil {
 			r.t.Fatal(err)
 		}
 		for i := range list.Items {
-			// What else a channel has is not here, and fails.
+			// Ignore errors from the parts of a channel that this fixture does not set up.
 			_, _ = r.Reconcile(r.t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(&list.Items[i])})
 		}
 		r.Dispatchers.round(r.t.Context())
@@ -41,7 +41,7 @@ func (r *removal) round() (all []v1alpha1.SidestepChannel) {
 	return all
 }
 
-// stamp has the API server say when objects were made, as real ones do, and the settings of which kind backend a is.
+// stamp makes the fake API server set creation timestamps, and declares backend "a" as embedded.
 func (r *removal) stamp() {
 	if s, err := r.Settings(r.t.Context()); err == nil {
 		s.State.Backends = map[string]backends.Spec{"a": {Kind: "embedded"}}
@@ -54,8 +54,8 @@ func (r *removal) stamp() {
 	})
 }
 
-// told returns what a Kubernetes event has told, "" if there is none.
-func (r *removal) told() string {
+// nextEvent returns the next recorded Kubernetes event, or "" if there is none.
+func (r *removal) nextEvent() string {
 	select {
 	case text := <-r.events.Events:
 		return text
@@ -64,7 +64,7 @@ func (r *removal) told() string {
 	}
 }
 
-// held returns the one channel of held events.
+// held returns the only holding channel in all.
 func held(t *testing.T, all []v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	t.Helper()
 	var found *v1alpha1.SidestepChannel
@@ -82,7 +82,7 @@ func held(t *testing.T, all []v1alpha1.SidestepChannel) *v1alpha1.SidestepChanne
 	return found
 }
 
-// lag is how many records a group has in a log.
+// lag returns the number of unacked records that a group has in a log.
 func (r *removal) lag(log, group string) int64 {
 	r.t.Helper()
 	lag, err := r.swap.Lag(r.t.Context(), log, group)
@@ -92,7 +92,7 @@ func (r *removal) lag(log, group string) int64 {
 	return lag.Records
 }
 
-// undelivered is a channel that was deleted a minute ago, when its step s was away: its log has three events.
+// undelivered sets up a channel that was deleted a minute ago while its step was down, with three events in its log.
 func undelivered(t *testing.T) *removal {
 	t.Helper()
 	c, s := named("c"), sub("s", 1)
@@ -126,8 +126,8 @@ func TestEventsOfADeletedChannelWaitUntilSomebodyDecides(t *testing.T) {
 	if n := r.lag(log, "s"); n != 3 || h.Annotations[adminapi.PausedAnnotation] != "true" || h.Annotations[adminapi.RemovedAnnotation] != "c" {
 		t.Fatalf("%d events are held, want 3: %+v", n, h.ObjectMeta)
 	}
-	if told := r.told(); !strings.Contains(told, "3 events") || !strings.Contains(told, "greet") || !strings.Contains(told, "kubectl sidestep removed") {
-		t.Errorf("told %s", told)
+	if got := r.nextEvent(); !strings.Contains(got, "3 events") || !strings.Contains(got, "greet") || !strings.Contains(got, "kubectl sidestep removed") {
+		t.Errorf("told %s", got)
 	}
 	if c := h.Conditions().GetCondition(v1alpha1.ConditionDrained); !c.IsFalse() || !strings.Contains(c.Message, "3 events") {
 		t.Errorf("the status says %+v", c)
@@ -158,15 +158,15 @@ func TestHeldEventsAreDroppedIfSomebodySaysSoOrNobodyDecides(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := undelivered(t)
 			h := held(t, r.round())
-			r.told()
+			r.nextEvent()
 			if err := act(r, h); err != nil {
 				t.Fatal(err)
 			}
 			if all := r.round(); len(all) > 0 || r.lag("n/"+h.Name, "s") > 0 {
 				t.Errorf("still there: %+v", all)
 			}
-			if told := r.told(); !strings.Contains(told, "3 events") {
-				t.Errorf("told %s", told)
+			if got := r.nextEvent(); !strings.Contains(got, "3 events") {
+				t.Errorf("told %s", got)
 			}
 		})
 	}
@@ -178,12 +178,12 @@ func TestEventsOfAChannelThatKeepsNoDeadLettersAreDropped(t *testing.T) {
 	if all := r.round(); len(all) > 0 {
 		t.Errorf("still there: %+v", all)
 	}
-	if told := r.told(); !strings.Contains(told, "3 events are dropped") {
-		t.Errorf("told %s", told)
+	if got := r.nextEvent(); !strings.Contains(got, "3 events are dropped") {
+		t.Errorf("told %s", got)
 	}
 }
 
-// The channel goes on, and its log would have each new event wait for who is gone.
+// The channel stays in use, so a leftover group would make its log retain every new event.
 func TestEventsOfARemovedSubscriptionLeaveTheChannel(t *testing.T) {
 	c, gone := named("c"), sub("s", 1)
 	c.Status.Backend, c.Status.Place = "embedded", &v1alpha1.Place{Home: "a"}
@@ -261,7 +261,7 @@ func TestHeldEventsDoNotGoBackWhileMoreAreToCome(t *testing.T) {
 	}
 	r.log("a", "n/c", "another")
 	r.now = r.now.Add(time.Hour)
-	_, _ = r.Reconcile(t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(h)}) // as in round
+	_, _ = r.Reconcile(t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(h)}) // errors are expected; see round
 	if err := r.Client.Get(t.Context(), client.ObjectKeyFromObject(h), h); err != nil || !h.DeletionTimestamp.IsZero() {
 		t.Errorf("the channel that is being filled is deleted: %v", err)
 	}

@@ -22,20 +22,20 @@ import (
 )
 
 const (
-	// historyName is the StatefulSet of the pod of history, its Service, and the Secret with its certificate.
+	// historyName is the name of the history pod's StatefulSet, Service and certificate Secret.
 	historyName  = "sidestep-history"
 	historyClaim = "data-" + historyName + "-0"
 	historyPoll  = 3 * time.Second
-	// volumePatience is how long the pod waits for its first volume: less than the five minutes after which Helm and Flux
-	// give up. It tries again every volumeRetry, as many volumes are made only for a pod that waits.
-	volumePatience = 3 * time.Minute
-	volumeRetry    = time.Hour
-	// historyStartedAnnotation is on the state from when the controller has started the pod until it stops it. If the
-	// StatefulSet has 0 replicas meanwhile, an operator has stopped it, and may be copying its volume.
+	// volumeTimeout is how long the pod waits for its first volume. It is below the five-minute timeout of Helm and Flux. The pod
+	// is started again every volumeRetry, because many provisioners create a volume only for a pending pod.
+	volumeTimeout = 3 * time.Minute
+	volumeRetry   = time.Hour
+	// historyStartedAnnotation is set on sidestep-state while the controller wants the history pod to run. If the StatefulSet
+	// then has 0 replicas, an operator has stopped it, perhaps to copy its volume.
 	historyStartedAnnotation = "sidestep.dev/history-pod-started"
 )
 
-// keepHistory turns the history of runs on where it can work, and says why where it cannot.
+// keepHistory periodically turns run history on if it can work, and otherwise reports why it is off.
 func (s *System) keepHistory(ctx context.Context) {
 	pod := &historyPod{client: s.Client, namespace: s.Namespace, now: s.now}
 	for told := ""; ; {
@@ -63,8 +63,8 @@ func (s *System) decideHistory(ctx context.Context, pod *historyPod) error {
 	if err != nil {
 		return err
 	}
-	if state.Empty() { // a new installation: the decision is to be there before the first run
-		state.Config, _ = watch.Config(settings) // followConfig reports what is wrong with it
+	if state.Empty() { // on a new installation, decide before the first run starts
+		state.Config, _ = watch.Config(settings) // followConfig reports an invalid configuration
 	}
 	off, err := s.provideHistoryPod(ctx, pod, cm, &state.Config.RunHistory)
 	if err != nil {
@@ -92,13 +92,13 @@ func (s *System) decideHistory(ctx context.Context, pod *historyPod) error {
 	return nil
 }
 
-// whyNoHistory returns the reasons that have nothing to do with the pod, or "".
+// whyNoHistory returns a reason, unrelated to the history pod, why history must be off. It returns "" if there is none.
 func (s *System) whyNoHistory(ctx context.Context, h *manifest.RunHistory) (string, error) {
 	if h.MaxBytes < 0 {
 		return "run-history.maxBytes is 0 in config-sidestep", nil
 	}
 	pods, err := usersOfSecrets(ctx, s.Reader, s.Namespace)
-	// A run that such a dispatcher ends would stay unfinished in history.
+	// An older dispatcher records no history, so a run that it finishes would appear unfinished forever.
 	if slices.ContainsFunc(pods, func(p corev1.Pod) bool {
 		return p.Labels["app.kubernetes.io/component"] == "dispatcher" && !mounts(&p, historyName, "")
 	}) {
@@ -107,17 +107,17 @@ func (s *System) whyNoHistory(ctx context.Context, h *manifest.RunHistory) (stri
 	return "", err
 }
 
-// historyPod is the pod of history, which is scaled to 0 while it is not needed or has no volume. A pod that stays pending would
-// fail each upgrade that waits for its pods.
+// historyPod manages the pod that stores run history. The pod is scaled to 0 while it is not needed or has no volume, because a
+// pending pod would fail every upgrade that waits for its pods.
 type historyPod struct {
 	client    client.Client
 	namespace string
 	now       func() time.Time
-	// unbound is since when the pod has waited for a volume that may yet come.
+	// unbound is the time when the pod began waiting for its volume.
 	unbound time.Time
 }
 
-// provideHistoryPod scales the pod, and returns why history has to be off for lack of it, or "".
+// provideHistoryPod scales the history pod up or down. If the pod is needed but cannot run, off is the reason.
 func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *corev1.ConfigMap, h *manifest.RunHistory) (off string, err error) {
 	const otherwise = "; or set run-history.postgres in config-sidestep"
 	run := h.MaxBytes >= 0 && h.Postgres.URL == ""
@@ -165,7 +165,7 @@ func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *co
 	return off, scaleTo(0)
 }
 
-// volume reports whether the pod is to run, and what is wrong with its claim.
+// volume reports whether the pod should run, and describes any problem with its PersistentVolumeClaim.
 func (p *historyPod) volume(ctx context.Context) (run bool, problem string, err error) {
 	claim := new(corev1.PersistentVolumeClaim)
 	err = p.client.Get(ctx, types.NamespacedName{Namespace: p.namespace, Name: historyClaim}, claim)
@@ -186,8 +186,8 @@ func (p *historyPod) volume(ctx context.Context) (run bool, problem string, err 
 	}
 	p.unbound = cmp.Or(p.unbound, p.now())
 	waited := p.now().Sub(p.unbound)
-	if waited >= volumePatience {
+	if waited >= volumeTimeout {
 		problem = "was not bound in three minutes, and is tried again each hour: see its events and those of the StatefulSet"
 	}
-	return waited%volumeRetry < volumePatience, problem, nil
+	return waited%volumeRetry < volumeTimeout, problem, nil
 }

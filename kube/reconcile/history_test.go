@@ -46,9 +46,9 @@ func TestHistoryIsOnWhereItCanWorkAndNoPodStaysPending(t *testing.T) {
 	want("without a StorageClass", 0, "no default one")
 	i.make(&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "disk", Annotations: map[string]string{defaultClass: "true"}}})
 	want("with one", 1, "")
-	i.now = i.now.Add(volumePatience)
+	i.now = i.now.Add(volumeTimeout)
 	want("which makes no volume", 0, "was not bound")
-	i.now = i.now.Add(volumeRetry - volumePatience)
+	i.now = i.now.Add(volumeRetry - volumeTimeout)
 	want("an hour later", 1, "was not bound")
 
 	claim.Status.Phase = corev1.ClaimBound

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// inInnerFlows counts the events that a deleted or held channel of a flow has handed to inner flows, and that will return.
+// inInnerFlows counts the events that a deleted or holding channel has passed to nested flows and expects back.
 func (w *work) inInnerFlows(ctx context.Context, c *v1alpha1.SidestepChannel) (int64, error) {
 	if !c.Spec.AwaitFlows || remover.FlowOf(origin(c)) == (remover.Flow{}) {
 		return 0, nil
@@ -20,7 +20,7 @@ func (w *work) inInnerFlows(ctx context.Context, c *v1alpha1.SidestepChannel) (i
 		return 0, err
 	}
 	outer := *c
-	outer.Status.Backend = "any" // it may have left the tables already
+	outer.Status.Backend = "any" // watch.Table skips channels whose backend has been cleared
 	list := []*v1alpha1.SidestepChannel{&outer}
 	for i := range all.Items {
 		if other := &all.Items[i]; other.DeletionTimestamp.IsZero() && !isHeld(other) {

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// living is a channel with the subscription "i".
+// living returns a live channel with the subscription "i".
 func living(name string) *v1alpha1.SidestepChannel {
 	c, s := named(name), sub("i", 1)
 	c.Spec.Subscribers = append(c.Spec.Subscribers, s)
@@ -38,7 +38,7 @@ func TestADeletedFlowIsHeldForItsEventInAnInnerFlow(t *testing.T) {
 	if err := r.swap.Member("a").Publish(t.Context(), "n/inner", called); err != nil {
 		t.Fatal(err)
 	}
-	r.publish("a", "n/inner") // of the inner flow alone
+	r.publish("a", "n/inner") // an event that does not belong to the outer flow
 	if !r.served() {
 		t.Fatal("it does not drain")
 	}
@@ -48,7 +48,7 @@ func TestADeletedFlowIsHeldForItsEventInAnInnerFlow(t *testing.T) {
 	if lag := held(t, r.round()).Status.Lag; lag == nil || *lag != 1 {
 		t.Error("the status does not tell of one event")
 	}
-	r.settle("a", "n/inner", "i")
+	r.ack("a", "n/inner", "i")
 	if r.round(); len(r.round()) != 1 {
 		t.Error("it is held although its event has ended")
 	}

@@ -26,19 +26,19 @@ import (
 // inventoryPoll is how often the inventory is compared with the channels in the cache.
 const inventoryPoll = time.Second
 
-// stock is the inventory at one time. Its slices and maps are never changed.
+// stock is a snapshot of the inventory of consumer groups. Its slices and maps are immutable.
 type stock struct {
 	all inventory.List
-	// unowned are the groups that no channel has a position for, and records their last counts.
+	// unowned lists the groups that belong to no channel. records holds their latest record counts.
 	unowned inventory.List
 	records map[inventory.ID]count
-	// incomplete: a restore has yet to bring back some subscription.
+	// incomplete is true while a restore is still missing a subscription.
 	incomplete bool
-	// taken is when the channels were listed, and adopted when a position last took over a group, or this controller began.
+	// taken is when the channels were listed. adopted is when a group was last adopted, or else when the controller started.
 	taken, adopted time.Time
 }
 
-// sharedStock is written by System, and read by reconciliations. A nil one is empty.
+// sharedStock guards the snapshot that System writes and reconciliations read. A nil *sharedStock is empty.
 type sharedStock struct {
 	mu sync.Mutex
 	is stock
@@ -59,7 +59,7 @@ func (s *sharedStock) change(f func(*stock)) {
 	f(&s.is)
 }
 
-// loadInventory is called before any channel is reconciled.
+// loadInventory decodes the inventory stored in cm. It is called before any channel is reconciled.
 func (s *System) loadInventory(cm *corev1.ConfigMap) {
 	all, err := inventory.Decode(cm.BinaryData[inventory.Key])
 	if err != nil {
@@ -95,10 +95,10 @@ func entriesOf(channels ...v1alpha1.SidestepChannel) inventory.List {
 // inventoryKeeper has the state of keepInventory.
 type inventoryKeeper struct {
 	*System
-	nextSearch map[string]time.Time // by backend
+	nextSearch map[string]time.Time // keyed by backend ID
 	written    inventory.List
-	encoded    []byte // of written
-	// owned are the groups of the channels that had these resource versions.
+	encoded    []byte // cached encoding of the written list
+	// owned caches the channels' groups. versions holds the resource versions that it was computed from.
 	owned    inventory.List
 	versions map[types.UID]string
 }
@@ -110,7 +110,7 @@ func (s *System) keepInventory(ctx context.Context) {
 		if _, err := s.Backend(ctx); err != nil {
 			continue // the stored inventory may not be loaded yet
 		}
-		if err := k.refresh(ctx); err != nil && ctx.Err() == nil && time.Since(said) >= reportAgain {
+		if err := k.refresh(ctx); err != nil && ctx.Err() == nil && time.Since(said) >= reportInterval {
 			said = time.Now()
 			s.Logger.Warn("the inventory, which a restore needs, may be out of date; trying again", "error", err)
 		}
@@ -118,7 +118,7 @@ func (s *System) keepInventory(ctx context.Context) {
 }
 
 func (k *inventoryKeeper) refresh(ctx context.Context) error {
-	found, searchErr := k.search(ctx) // first, as a position is in a status before its group is made
+	found, searchErr := k.search(ctx) // search first, because a group appears in a channel's status before it is created
 	was, next := k.stock.get(), stock{taken: time.Now()}
 	var channels v1alpha1.SidestepChannelList
 	if err := k.Reader.List(ctx, &channels, client.UnsafeDisableDeepCopy); err != nil {
@@ -142,7 +142,7 @@ func (k *inventoryKeeper) refresh(ctx context.Context) error {
 	return errors.Join(searchErr, dropErr, k.write(ctx, cm, &next))
 }
 
-// follow brings owned up to date, and reports whether any channel has changed.
+// follow updates k.owned, and reports whether any channel has changed.
 func (k *inventoryKeeper) follow(channels []v1alpha1.SidestepChannel) (changed bool) {
 	changed = len(channels) != len(k.versions)
 	for i := 0; i < len(channels) && !changed; i++ {
@@ -166,7 +166,7 @@ func isIncomplete(unowned inventory.List, channels []v1alpha1.SidestepChannel) b
 	return slices.ContainsFunc(unowned, func(e inventory.Entry) bool { return !e.Removed })
 }
 
-// write brings sidestep-state up to date, of which cached is a recent copy.
+// write stores the inventory in sidestep-state, unless the cached copy of that ConfigMap already matches.
 func (k *inventoryKeeper) write(ctx context.Context, cached *corev1.ConfigMap, is *stock) error {
 	if !reflect.DeepEqual(is.all, k.written) {
 		encoded, err := is.all.Encode()
@@ -175,7 +175,7 @@ func (k *inventoryKeeper) write(ctx context.Context, cached *corev1.ConfigMap, i
 		}
 		k.encoded = encoded
 	}
-	k.written = is.all // the same slice is compared at no cost
+	k.written = is.all // DeepEqual is fast when both sides are the same slice
 	report := is.report()
 	if bytes.Equal(cached.BinaryData[inventory.Key], k.encoded) && cached.Annotations[unownedAnnotation] == report {
 		return nil

@@ -45,6 +45,6 @@ func TestTheInventoryIsMadeAnewOnlyAfterAChange(t *testing.T) {
 	}
 	after(o.Client.Delete(ctx, c), 1, 1)
 	after(nil, 1, 1)
-	o.time = o.time.Add(countEvery)
+	o.time = o.time.Add(countInterval)
 	after(b.DeleteLog(ctx, "shop/order"), 0, 0)
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// join says in a condition and an event where spec.join is not followed. Knative makes the channels of a Parallel, so
-// nothing can be refused. For a Parallel the channel in front says it.
+// join sets a condition and emits an event if spec.join cannot take effect. It only warns, because Knative creates a Parallel's
+// channels and they cannot be rejected. The warning appears on the Parallel's ingress channel.
 func (w *work) join(ctx context.Context) {
 	why, err := w.joinProblem(ctx)
 	manage := w.c.Conditions()

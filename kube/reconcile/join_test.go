@@ -25,7 +25,7 @@ func TestAJoinThatIsNotFollowedIsSaid(t *testing.T) {
 		api, told := apiServer(t, c, parallel), events.NewFakeRecorder(10)
 		w := &work{Reconciler: &Reconciler{Client: api, Direct: api, Events: told}, c: c}
 		w.join(t.Context())
-		w.join(t.Context()) // and not again
+		w.join(t.Context()) // a second call must not emit another event
 		got := c.Conditions().GetCondition(v1alpha1.ConditionJoinFollowed)
 		if len(told.Events) != min(1, len(tt.want)) || (got == nil) != (tt.want == "") || got != nil && !strings.Contains(got.Message, tt.want) {
 			t.Errorf("%s: condition %+v and %d events, want %q", tt.channel, got, len(told.Events), tt.want)

@@ -11,10 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// lags measures the unsettled records, from time to time.
+// lags updates the channel's lag (its number of unacked records) in the status, if a measurement is due.
 func (w *work) lags(ctx context.Context) error {
 	w.mu.Lock()
-	pause := lagPause(len(w.looked))
+	pause := lagPause(len(w.lagChecked))
 	w.mu.Unlock()
 	w.soon(pause)
 	status := &w.c.Status
@@ -31,13 +31,13 @@ func (w *work) lags(ctx context.Context) error {
 		}
 		left, err := w.backlog(ctx, p)
 		if errors.Is(err, backend.ErrNotFound) {
-			err = w.makeAnew(ctx, p)
+			err = w.recreateGroup(ctx, p)
 		}
 		if err != nil {
 			return err
 		}
 		events := left.Unsettled.Records - left.Journaled
-		if isHeld(w.c) { // people decide by this number whether to drop the channel
+		if isHeld(w.c) { // include dead letters, as operators use this number to decide whether to drop the channel
 			events += left.Kept.Records
 		}
 		if isHeld(w.c) && left.Journaled > 0 {
@@ -61,31 +61,30 @@ func (w *work) lags(ctx context.Context) error {
 	return nil
 }
 
-// due reports whether a channel's lags are to be looked at again, and notes that
-// they are.
+// due reports whether a channel's lag should be measured now. If so, it records the time.
 func (r *Reconciler) due(key types.NamespacedName, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now.Sub(r.looked[key]) < lagPause(len(r.looked))*9/10 { // it may be looked at a little early
+	if now.Sub(r.lagChecked[key]) < lagPause(len(r.lagChecked))*9/10 { // tolerate a slightly early requeue
 		return false
 	}
-	if r.looked == nil {
-		r.looked = make(map[types.NamespacedName]time.Time)
+	if r.lagChecked == nil {
+		r.lagChecked = make(map[types.NamespacedName]time.Time)
 	}
-	r.looked[key] = now
+	r.lagChecked[key] = now
 	return true
 }
 
-// lookAgain has a channel's lags looked at with its next reconciliation.
-func (r *Reconciler) lookAgain(key types.NamespacedName) {
+// invalidateLag makes the next reconciliation measure the channel's lag.
+func (r *Reconciler) invalidateLag(key types.NamespacedName) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, known := r.looked[key]; known {
-		r.looked[key] = time.Time{}
+	if _, known := r.lagChecked[key]; known {
+		r.lagChecked[key] = time.Time{}
 	}
 }
 
-// lagPause returns how long it takes until the lags of a channel are looked at again, among so many.
+// lagPause returns the interval between lag measurements of one channel, given the total number of channels.
 func lagPause(channels int) time.Duration {
-	return min(max(lagFirst, time.Duration(channels)*lagEach), lagPoll)
+	return min(max(minLagPoll, time.Duration(channels)*lagEach), maxLagPoll)
 }

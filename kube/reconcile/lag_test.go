@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// What kubectl lists of a channel is a few seconds old, where there are not too many to look at.
+// With few channels, the lag that kubectl shows is at most a few seconds old.
 func TestLagsAreLookedAtOften(t *testing.T) {
 	swap := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 	t.Cleanup(func() { _ = swap.Close(context.Background()) })
@@ -31,11 +31,11 @@ func TestLagsAreLookedAtOften(t *testing.T) {
 	if err := swap.Member("a").Publish(t.Context(), "n/c", &backend.Record{Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
-	now = now.Add(lagFirst)
+	now = now.Add(minLagPoll)
 	if n := lag(); n != 1 {
-		t.Errorf("%v after an event the lag is %d", lagFirst, n)
+		t.Errorf("%v after an event the lag is %d", minLagPoll, n)
 	}
-	for channels, want := range map[int]time.Duration{1: lagFirst, 100: 10 * time.Second, 10_000: lagPoll} {
+	for channels, want := range map[int]time.Duration{1: minLagPoll, 100: 10 * time.Second, 10_000: maxLagPoll} {
 		if got := lagPause(channels); got != want {
 			t.Errorf("each of %d channels is looked at after %v, want %v", channels, got, want)
 		}

@@ -7,9 +7,9 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// makeAnew makes the group of a position after the backend has lost it or its log. The log comes with all its
-// groups, and the status stays as it is: dispatchers go on publishing, and a log keeps no record for a missing group.
-func (w *work) makeAnew(ctx context.Context, lost *v1alpha1.Position) error {
+// recreateGroup recreates a group, and its log if needed, after the backend has lost it. It creates the log with all groups at
+// once and leaves the status unchanged, because dispatchers keep publishing and a missing group would miss records.
+func (w *work) recreateGroup(ctx context.Context, lost *v1alpha1.Position) error {
 	if err := w.confirm(ctx); err != nil {
 		return err
 	}

@@ -14,10 +14,10 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// misspelt names the fields of a maker's channelTemplate that no SidestepChannel has. The API server
-// drops them from the channel without a word. It returns "" if there are none.
-func misspelt(maker *unstructured.Unstructured) string {
-	template, _, _ := unstructured.NestedMap(maker.Object, "spec", "channelTemplate")
+// misspelt returns a message that lists the unknown fields in an owner's channelTemplate, or "" if there are none. The API server
+// silently drops such fields from the channel.
+func misspelt(owner *unstructured.Unstructured) string {
+	template, _, _ := unstructured.NestedMap(owner.Object, "spec", "channelTemplate")
 	spec, _ := template["spec"].(map[string]any)
 	if template["kind"] != v1alpha1.Kind || spec == nil {
 		return ""
@@ -28,7 +28,7 @@ func misspelt(maker *unstructured.Unstructured) string {
 		return ""
 	}
 	return fmt.Sprintf("the channelTemplate of %s %s has fields that no SidestepChannel has, and that do nothing: %s",
-		maker.GetKind(), maker.GetName(), strings.Join(unknown, ", "))
+		owner.GetKind(), owner.GetName(), strings.Join(unknown, ", "))
 }
 
 var unmarshaler = reflect.TypeFor[json.Unmarshaler]()

@@ -19,23 +19,23 @@ import (
 )
 
 const (
-	// movePoll is how often a log is looked at whose former place has yet to drain.
+	// movePoll is how often a moving log is checked while its old backend drains.
 	movePoll = 250 * time.Millisecond
-	// nextStep is the pause before a step that nothing stands in the way of.
+	// nextStep is the requeue delay when a move can continue immediately.
 	nextStep = time.Millisecond
 )
 
 func isNotFound(err error) bool { return errors.Is(err, backend.ErrNotFound) }
 
-// placeOf converts a place in a channel's status to swapbackend's type.
+// placeOf converts the log placement in a channel's status to swapbackend's type.
 func placeOf(p *v1alpha1.Place, ordered bool) swapbackend.Place {
 	return swapbackend.Place{
 		Home: p.Home, Next: p.Next, Former: p.Former, Ordered: ordered, Partitions: p.Partitions, Growing: p.Growing,
 	}
 }
 
-// locate tells the backend where the channel's log is: the place in the status, or else where logs
-// of its namespace are made.
+// locate sets w.admin and registers the log's placement with it. The placement comes from the channel's status, and defaults to
+// the namespace's backend.
 func (w *work) locate(ctx context.Context) (err error) {
 	if w.admin, err = w.Backend(ctx); err != nil {
 		return err
@@ -46,9 +46,9 @@ func (w *work) locate(ctx context.Context) (err error) {
 	return nil
 }
 
-// leavePlace undoes locate for a channel that is gone. A backend cannot be closed while a log is placed on it.
+// leavePlace unregisters a deleted channel's log. A backend cannot be closed while a log is placed on it.
 func (r *Reconciler) leavePlace(ctx context.Context, key types.NamespacedName) {
-	if all, err := r.Backend(ctx); err == nil { // else no log was placed yet
+	if all, err := r.Backend(ctx); err == nil { // without a backend, no log has been registered
 		all.Leave(watch.Key(key.Namespace, key.Name))
 	}
 }
@@ -60,10 +60,10 @@ func (w *work) place() swapbackend.Place {
 	return swapbackend.Place{Home: w.belongs(), Ordered: w.description().Ordered, Partitions: w.wantsPartitions()}
 }
 
-// belongs returns the backend that the log is to be on.
+// belongs returns the ID of the backend that is configured for the channel's namespace.
 func (w *work) belongs() string { return w.settings.State.Homes.Of(w.c.Namespace) }
 
-// setPlace notes where the log is from now on.
+// setPlace records the log's placement in the channel's status.
 func (w *work) setPlace(p swapbackend.Place) {
 	w.c.Status.Place = &v1alpha1.Place{
 		Home: p.Home, Next: p.Next, Former: slices.Clone(p.Former), Partitions: p.Partitions, Growing: p.Growing,
@@ -71,15 +71,14 @@ func (w *work) setPlace(p swapbackend.Place) {
 	w.c.Status.Backend = w.settings.State.KindOf(p.Home)
 }
 
-// moves reports whether the log is on its way, or to be.
+// moves reports whether the log is moving to another backend, or needs to.
 func (w *work) moves() bool {
 	p := w.c.Status.Place
 	return p != nil && w.belongs() != "" && (p.Home != w.belongs() || placeOf(p, false).Moving())
 }
 
-// move takes the log one step nearer to the backend that it belongs on: see
-// swapbackend. Each place is in the status before it is used, and before the next step
-// every dispatcher is there.
+// move performs the next step of moving the log to its configured backend; see swapbackend. Each placement is saved in the status
+// before it is used, and every dispatcher must adopt it before the next step.
 func (w *work) move(ctx context.Context) error {
 	manage := w.c.Conditions()
 	if !w.moves() {
@@ -134,7 +133,7 @@ func (w *work) move(ctx context.Context) error {
 	return nil
 }
 
-// carryHeld moves the events of paused subscriptions along: the move would wait for them.
+// carryHeld moves the events of paused subscriptions to the new backend. Otherwise they would block the move.
 func (w *work) carryHeld(ctx context.Context) error {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -148,7 +147,7 @@ func (w *work) carryHeld(ctx context.Context) error {
 	return nil
 }
 
-// confirm fails if the cache is behind: repeating an earlier step would make a removed log again.
+// confirm returns errBehind if the cached channel is stale. Acting on a stale copy could recreate a deleted log.
 func (w *work) confirm(ctx context.Context) error {
 	now := new(v1alpha1.SidestepChannel)
 	if err := w.Direct.Get(ctx, w.key(), now); err != nil {
@@ -160,7 +159,7 @@ func (w *work) confirm(ctx context.Context) error {
 	return nil
 }
 
-// errBehind: the cached object is out of date.
+// errBehind means that the cached object is stale.
 var errBehind = errors.New("the channel has changed meanwhile")
 
 // groups returns all groups that the log may have.
@@ -172,7 +171,7 @@ func (w *work) groups() []string {
 	return names
 }
 
-// wantPlace adds the place that a move waits for to a want.
+// wantPlace adds the log's placement to the state that dispatchers must reach, if the log is moving.
 func (w *work) wantPlace(to *want) {
 	if !w.moves() {
 		return
@@ -184,15 +183,15 @@ func (w *work) wantPlace(to *want) {
 	}
 }
 
-// Early deletion of payloads. A group may be made only when no dispatcher believes any
-// more that there is but one:
+// Dispatchers may delete payloads early while a log has only one group, so all of them must stop before a second group is
+// created. status.earlyDeletion tracks this:
 //
 //	"" --one subscription, ready--> Allowed --another is to be made--> Ending --all know--> ""
 
-// alone reports whether a log has one group, and is to have no other.
+// alone reports whether a log has exactly one group, and that group is active.
 func alone(ps []v1alpha1.Position) bool { return len(ps) == 1 && ps[0].State == v1alpha1.Active }
 
-// endEarlyDeletion takes it back, if that is needed, and reports whether anything changed.
+// endEarlyDeletion revokes early payload deletion unless the log has just one active group. It reports whether it did.
 func (w *work) endEarlyDeletion() (changed bool) {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyAllowed || alone(w.c.Status.Positions) {
 		return false
@@ -201,14 +200,14 @@ func (w *work) endEarlyDeletion() (changed bool) {
 	return true
 }
 
-// mayMakeGroups reports whether every dispatcher knows that there may be more groups.
+// mayMakeGroups reports whether new groups may be created, which requires that no dispatcher deletes payloads early.
 func (w *work) mayMakeGroups() bool {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyEnding {
 		return true
 	}
 	f := w.Dispatchers.Await(w.key(), w.want())
 	if f == nil || f.alone != "" {
-		return false // Dispatchers has it looked at again
+		return false // the channel is requeued when the dispatchers' replies change
 	}
 	w.c.Status.EarlyDeletion = ""
 	return true

@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// namesFlawed is payloadstores.Config.NamesFlawed.
+// namesFlawed records why the payload store cannot reserve unique names, or "" once it can, and requeues all channels.
 func (s *System) namesFlawed(flaw string) {
 	s.mu.Lock()
 	s.namesFlaw = flaw
@@ -15,16 +15,16 @@ func (s *System) namesFlawed(flaw string) {
 	s.poke()
 }
 
-// runsOnce says in a condition that the payload store cannot decide on the names that the channel's runs take.
+// runsOnce sets a warning condition if the channel's runs need unique names and the payload store cannot reserve them.
 func (w *work) runsOnce() {
 	if flaw := w.settings.namesFlaw; flaw != "" && takesNames(w.c) {
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionRunsOnce, "StoreLacksCondition", "%s", flaw)
 		return
 	}
-	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionRunsOnce) // fails only for a part of Ready
+	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionRunsOnce) // fails only for conditions that Ready depends on
 }
 
-// takesNames reports whether a channel deduplicates, or has a workflow that starts by the clock.
+// takesNames reports whether a channel reserves unique names, which it does for deduplication and scheduled workflows.
 func takesNames(c *v1alpha1.SidestepChannel) bool {
 	if c.Spec.Deduplicate != "" && !sequence.IsInner(c.Name) {
 		return true

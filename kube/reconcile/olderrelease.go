@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// announceOlderRelease begins the hour in which programs of an older release may run.
+// announceOlderRelease opens the one-hour rollback window, during which an older release may run.
 func (s *System) announceOlderRelease(ctx context.Context) error {
 	revision, err := s.dispatchersRevision(ctx)
 	if err != nil {
@@ -25,14 +25,14 @@ func (s *System) announceOlderRelease(ctx context.Context) error {
 	})
 }
 
-// endOlderRelease ends that hour once the older release has come and gone. Otherwise late answers, joins and
-// workflows would stand still for the rest of the hour, as they wait in side logs.
+// endOlderRelease closes the rollback window early once the older release has been replaced again. Otherwise late answers, joins
+// and workflows, which wait in side logs, would stall for the rest of the hour.
 func (s *System) endOlderRelease(ctx context.Context, state *corev1.ConfigMap) (ended bool, err error) {
 	revision, err := s.dispatchersRevision(ctx)
 	if err != nil || !clusterbackends.EndOlderRelease(state.DeepCopy(), revision) {
 		return false, err
 	}
-	// The second rollout may be under way, or be a restart of the older release.
+	// The second rollout may still be in progress, or may only be a restart of the older release.
 	if all, err := s.allKnowEarlySteps(ctx); !all {
 		return false, err
 	}
@@ -43,7 +43,7 @@ func (s *System) endOlderRelease(ctx context.Context, state *corev1.ConfigMap) (
 	return ended, nil
 }
 
-// dispatchersRevision returns the number by which Kubernetes counts the rollouts of the dispatchers, or 0 if there is none.
+// dispatchersRevision returns the rollout revision of the dispatchers' Deployment, or 0 if it is unknown.
 func (s *System) dispatchersRevision(ctx context.Context) (int, error) {
 	if s.Deployment == "" {
 		return 0, nil

@@ -20,12 +20,12 @@ func TestAChannelIsReconciledAgainWhileItsBackendIsAway(t *testing.T) {
 	s := &Settings{State: new(clusterbackends.State), Away: map[string]error{"a": backend.ErrUnavailable}}
 	s.State.Homes.Default = "a"
 	w := &work{c: named("c"), settings: s}
-	if away := w.isAway(); !away || w.again == 0 {
+	if away := w.backendIsDown(); !away || w.again == 0 {
 		t.Errorf("away: %t, reconciled again after %v", away, w.again)
 	}
 }
 
-// The cache may show a channel once more after its log was deleted. That reconciliation places the log again.
+// A stale cache may cause one more reconciliation after a channel's log was deleted, which registers the log again.
 func TestAChannelThatIsGoneKeepsNoBackendOpen(t *testing.T) {
 	c := named("c")
 	c.Status.Backend, c.Status.Place = "embedded", &v1alpha1.Place{Home: "b"}
@@ -45,7 +45,7 @@ func TestAChannelThatIsGoneKeepsNoBackendOpen(t *testing.T) {
 	}
 }
 
-// Dispatchers go on publishing meanwhile, so the channel and its subscriptions have to stay in their tables.
+// Dispatchers keep publishing during the repair, so the channel and its subscriptions must stay in their tables.
 func TestALostLogOrGroupIsMadeAnewInOneReconciliation(t *testing.T) {
 	for name, lose := range map[string]func(context.Context, backend.Backend) error{
 		"group": func(ctx context.Context, b backend.Backend) error { return b.DeleteGroup(ctx, "n/c", "u") },
@@ -77,7 +77,7 @@ func TestALostLogOrGroupIsMadeAnewInOneReconciliation(t *testing.T) {
 					t.Errorf("position %s is %s: %v", p.Subscriber.UID, p.State, err)
 				}
 			}
-			if told := r.told(); !strings.Contains(told, "Warning PositionLost") {
+			if told := r.nextEvent(); !strings.Contains(told, "Warning PositionLost") {
 				t.Errorf("events: %q", told)
 			}
 		})

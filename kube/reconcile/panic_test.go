@@ -55,7 +55,7 @@ func TestTheControllersLoopsGoOnAfterAPanic(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log testlog.Buffer
-				ctx, cancel := context.WithTimeout(t.Context(), 3*max(renewEvery, time.Minute))
+				ctx, cancel := context.WithTimeout(t.Context(), 3*max(renewInterval, time.Minute))
 				defer cancel()
 				if err := tt.start(ctx, log.Logger()); err != nil || ctx.Err() == nil {
 					t.Fatalf("it has ended early: %v", err)

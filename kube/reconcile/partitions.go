@@ -15,23 +15,23 @@ func (w *work) wantsPartitions() int {
 	return cmp.Or(w.c.Spec.Partitions, w.settings.State.Config.Dispatch.Partitions)
 }
 
-// mayPartition fails for a new PerKey channel with several partitions while a dispatcher runs that
-// knows none: that would put all keys into the first one.
+// mayPartition returns an error for a new partitioned PerKey channel while any dispatcher lacks partition support. That
+// dispatcher would write all keys to the first partition.
 func (w *work) mayPartition() error {
 	if w.wantsPartitions() <= 1 || !w.description().Ordered {
 		return nil
 	}
 	switch f := w.Dispatchers.Await(w.key(), want{uid: w.c.UID, partitions: true}); {
 	case f == nil:
-		return errBehind // they are being asked
+		return errBehind // the dispatchers have not replied yet
 	case f.former != "":
 		return fmt.Errorf("a PerKey channel with several partitions waits for the upgrade to end: %s: %w", f.former, backend.ErrUnavailable)
 	}
 	return nil
 }
 
-// grow makes more partitions if the channel asks for more than it has. The CRD refuses all other
-// changes; a change that got past it, in two steps, changes nothing.
+// grow adds partitions if the spec asks for more than the log has. The CRD rejects other changes to the count, and grow ignores
+// any that bypass validation through two edits. The status changes in two steps:
 //
 //	place.growing: 12     the logs are made, with all groups that there are
 //	place.partitions: 12  records go there

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// reconciling returns what brings a channel to what it asks for, and gets it then.
+// reconciling returns a function that reconciles c and returns the updated channel.
 func reconciling(
 	t *testing.T, api client.Client, swap *swapbackend.Backend, state *clusterbackends.State, c *v1alpha1.SidestepChannel, now func() time.Time,
 ) func() *v1alpha1.SidestepChannel {
@@ -33,7 +33,7 @@ func reconciling(
 		t.Helper()
 		key := client.ObjectKeyFromObject(c)
 		for range 5 {
-			// What else a channel has is not here, and fails.
+			// Ignore errors from the parts of a channel that this fixture does not set up.
 			_, _ = r.Reconcile(t.Context(), ctrl.Request{NamespacedName: key})
 			r.Dispatchers.round(t.Context())
 		}
@@ -48,7 +48,7 @@ func reconciling(
 	}
 }
 
-// A channel gets what it asks for when it is new, and more later. A PerKey one keeps what it has.
+// A new channel gets the requested partitions and can add more later. A PerKey channel keeps its initial count.
 func TestPartitionsOfAChannel(t *testing.T) {
 	for name, tt := range map[string]struct {
 		ordering               v1alpha1.Ordering

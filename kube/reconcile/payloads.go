@@ -17,20 +17,20 @@ import (
 	"github.com/sidestep-dev/sidestep/with/s3"
 )
 
-// ledgerTimeout bounds a change of the list of payload stores.
+// ledgerTimeout limits how long an update to the list of payload stores may take.
 const ledgerTimeout = 10 * time.Second
 
-// ledger is the list of payload stores in the state.
+// ledger gives access to the list of payload stores in sidestep-state.
 type ledger struct{ s *System }
 
-// Stores implements claims.Ledger.
+// Stores implements payloadstores.Ledger.
 func (l ledger) Stores() []string {
 	l.s.mu.Lock()
 	defer l.s.mu.Unlock()
 	return slices.Clone(l.s.state.ClaimStores)
 }
 
-// SetStores implements claims.Ledger.
+// SetStores implements payloadstores.Ledger.
 func (l ledger) SetStores(urls []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ledgerTimeout)
 	defer cancel()
@@ -40,7 +40,7 @@ func (l ledger) SetStores(urls []string) error {
 	})
 }
 
-// useStore makes new payloads go to a store.
+// useStore directs new payloads to the store at url.
 func (s *System) useStore(ctx context.Context, url string, c *manifest.ClaimCheck) error {
 	if err := s.setSecret(ctx, url, c.Secret); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (s *System) useStore(ctx context.Context, url string, c *manifest.ClaimChec
 	return s.stores.Use(ctx, url)
 }
 
-// setSecret notes where the credentials of a store are.
+// setSecret records which Secret holds a payload store's credentials.
 func (s *System) setSecret(ctx context.Context, url, secret string) error {
 	if _, err := s.Servers.CompleteClaimStore(ctx, url, secret); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (s *System) setSecret(ctx context.Context, url, secret string) error {
 	})
 }
 
-// openStores opens the payload stores, and sweeps them from then on.
+// openStores opens the payload stores and starts their sweeper.
 func (s *System) openStores(ctx context.Context, url string, c *manifest.ClaimCheck) error {
 	stores, err := payloadstores.Open(ctx, url, payloadstores.Config{
 		Ledger: ledger{s}, Keys: s.Keys, TTL: c.TTL, Dial: s.Servers.Dial, Logger: s.Logger, Sync: true, Buckets: s3.Open,
@@ -96,9 +96,8 @@ func (s *System) openStores(ctx context.Context, url string, c *manifest.ClaimCh
 	return nil
 }
 
-// oldest returns when the oldest record of a namespace was stored that some group has yet to
-// settle. It asks the API server itself where the logs are: records that are missing from a log's
-// former place would count as settled.
+// oldest returns the storage time of the oldest unacked record in a namespace. It lists the channels without the cache, because a
+// stale placement would make records that have moved look acked.
 func (s *System) oldest(ctx context.Context, namespace string) (time.Time, error) {
 	var all v1alpha1.SidestepChannelList
 	if err := s.Client.List(ctx, &all, client.InNamespace(namespace)); err != nil {
@@ -111,7 +110,7 @@ func (s *System) oldest(ctx context.Context, namespace string) (time.Time, error
 	for i := range all.Items {
 		c := &all.Items[i]
 		if c.Status.Place == nil {
-			continue // it has no log
+			continue // the channel has no log
 		}
 		for _, id := range placeOf(c.Status.Place, false).All() {
 			at, err := s.oldestOn(ctx, c, id)

@@ -12,17 +12,17 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// grace is how long the position of a subscription stays that has left spec.subscribers. It may come back:
-// Knative's subscription controller patches the whole list, from a cache (eventing#6636).
+// grace is how long a group is kept after its subscription disappears from spec.subscribers. The subscription may reappear,
+// because Knative's controller patches the whole list from a cache (eventing#6636).
 const grace = time.Minute
 
-// states maps the states of package lifecycle to a Position's.
+// states maps each remover.State to the corresponding PositionState.
 var states = [...]v1alpha1.PositionState{
 	remover.Pending: v1alpha1.Pending, remover.Active: v1alpha1.Active, remover.Draining: v1alpha1.Draining,
 	remover.Held: v1alpha1.Held, remover.Moving: v1alpha1.Moving, remover.Leaving: v1alpha1.Leaving,
 }
 
-// advance brings p to the state that follows from the facts, and reports whether that is another one.
+// advance moves p to its next state given the facts f, and reports whether the state changed.
 func advance(p *v1alpha1.Position, f remover.Facts, now time.Time) bool {
 	was := p.State
 	p.State = states[remover.State(slices.Index(states[:], was)).Next(f)]
@@ -37,8 +37,8 @@ func advance(p *v1alpha1.Position, f remover.Facts, now time.Time) bool {
 	return true
 }
 
-// positions brings the list of a channel's positions in line with spec.subscribers, and reports
-// whether anything in it changed. It makes and deletes no group.
+// positions returns the channel's positions, updated to match spec.subscribers, and reports whether any changed. It does not
+// create or delete groups.
 func positions(c *v1alpha1.SidestepChannel, now time.Time) (next []v1alpha1.Position, changed bool) {
 	next = slices.Clone(c.Status.Positions)
 	consumers := c.Spec.Consumers()
@@ -72,9 +72,8 @@ func positions(c *v1alpha1.SidestepChannel, now time.Time) (next []v1alpha1.Posi
 	return next, changed
 }
 
-// nextLook returns how soon a channel must be reconciled again for positions that their
-// subscriptions have left.
-func nextLook(ps []v1alpha1.Position, now time.Time) time.Duration {
+// nextPoll returns the delay until the positions of removed subscriptions must be checked again, or 0 if there are none.
+func nextPoll(ps []v1alpha1.Position, now time.Time) time.Duration {
 	next := time.Duration(0)
 	for i := range ps {
 		p := &ps[i]

@@ -80,7 +80,7 @@ func TestPositionsFollowSpecSubscribers(t *testing.T) {
 	}
 }
 
-// The states are those of package lifecycle, which is tested there.
+// The state transitions themselves are tested in package remover.
 func TestAPositionKnowsSinceWhenItsSubscriptionIsGone(t *testing.T) {
 	p := at(v1alpha1.Active, sub("a", 1), -1)
 	for _, step := range []struct {
@@ -104,15 +104,15 @@ func TestAPositionKnowsSinceWhenItsSubscriptionIsGone(t *testing.T) {
 }
 
 func TestWhatAgesIsLookedAtInTime(t *testing.T) {
-	if d := nextLook([]v1alpha1.Position{at(v1alpha1.Active, sub("a", 1), -1)}, epoch); d != 0 {
+	if d := nextPoll([]v1alpha1.Position{at(v1alpha1.Active, sub("a", 1), -1)}, epoch); d != 0 {
 		t.Errorf("what is there is looked at in %v", d)
 	}
 	held := at(v1alpha1.Held, sub("a", 1), 10*time.Second)
-	if d := nextLook([]v1alpha1.Position{held}, epoch); d != grace-10*time.Second {
+	if d := nextPoll([]v1alpha1.Position{held}, epoch); d != grace-10*time.Second {
 		t.Errorf("what is held is looked at in %v", d)
 	}
 	draining := at(v1alpha1.Draining, sub("b", 1), 0)
-	if d := nextLook([]v1alpha1.Position{held, draining}, epoch); d != drainPoll {
+	if d := nextPoll([]v1alpha1.Position{held, draining}, epoch); d != drainPoll {
 		t.Errorf("what drains is looked at in %v", d)
 	}
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// quotaPoll is how often the used-up quotas are checked, in memory.
+// quotaPoll is how often the in-memory quota usage is checked.
 const quotaPoll = time.Second
 
-// spent are the quotas that a namespace has used up. Dispatchers refuse by their own measurements;
-// this is the controller's, for the channels' status.
+// spent records which quotas a namespace has exhausted. It only feeds the channels' status; dispatchers enforce quotas from their
+// own measurements.
 type spent struct{ log, payloads bool }
 
-// Filled returns a Go channel of the namespaces that have used up a quota, or have room again.
-// Their channels must be reconciled.
+// Filled returns a Go channel that receives a namespace whenever it exhausts a quota or drops below it again. The namespace's
+// channels must then be reconciled.
 func (s *System) Filled() <-chan event.TypedGenericEvent[*corev1.Namespace] { return s.filled }
 
 // setQuotas applies the quotas of a configuration.
@@ -36,7 +36,7 @@ func (s *System) setQuotas(q manifest.Quotas) {
 	}
 }
 
-// watchQuotas tells whose quotas are used up until ctx ends.
+// watchQuotas checks for exhausted quotas until ctx ends.
 func (s *System) watchQuotas(ctx context.Context) {
 	t := time.NewTicker(quotaPoll)
 	defer t.Stop()
@@ -45,12 +45,12 @@ func (s *System) watchQuotas(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			s.lookAtQuotas(ctx)
+			s.checkQuotas(ctx)
 		}
 	}
 }
 
-func (s *System) lookAtQuotas(ctx context.Context) {
+func (s *System) checkQuotas(ctx context.Context) {
 	is := make(map[string]spent)
 	for _, e := range s.pool.Swap.Exceeded() {
 		is[e.Namespace] = spent{log: true}
@@ -89,7 +89,7 @@ func (s *System) lookAtQuotas(ctx context.Context) {
 	}
 }
 
-// oneNamespace reports whether all channels are in one, which has nobody to leave room for.
+// oneNamespace reports whether all channels are in the same namespace, in which case no space is reserved for others.
 func (s *System) oneNamespace() bool {
 	var all v1alpha1.SidestepChannelList
 	if err := s.Reader.List(context.Background(), &all, client.UnsafeDisableDeepCopy); err != nil {
@@ -98,8 +98,7 @@ func (s *System) oneNamespace() bool {
 	return !slices.ContainsFunc(all.Items, func(c v1alpha1.SidestepChannel) bool { return c.Namespace != all.Items[0].Namespace })
 }
 
-// quota says in the status that the channel gets no new events, since its namespace keeps
-// too much, or the disk is full.
+// quota sets a warning condition if the channel rejects new events because of a quota, its backlog limit or a full disk.
 func (w *work) quota() {
 	manage := w.c.Conditions()
 	most, lag := cmp.Or(w.c.Spec.MaxBacklog, w.settings.State.Config.Dispatch.MaxBacklog), w.c.Status.Lag

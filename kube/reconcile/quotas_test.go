@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// quoting is a backend that says who keeps too much.
+// quoting is a fake backend that reports namespaces as over quota.
 type quoting struct {
 	backend.Backend
 	quota int64
@@ -29,7 +29,7 @@ func TestAUsedUpQuotaIsToldToItsNamespaceAlone(t *testing.T) {
 		t.Errorf("the quota is %d", q.quota)
 	}
 	told := func() (names []string) {
-		o.lookAtQuotas(t.Context())
+		o.checkQuotas(t.Context())
 		for len(o.filled) > 0 {
 			names = append(names, (<-o.filled).Object.Name)
 		}

@@ -31,62 +31,60 @@ import (
 const (
 	// drainPoll is how often a draining channel or subscription is checked.
 	drainPoll = 500 * time.Millisecond
-	// lagFirst is how often the lags of a channel are looked at where there are few, and lagPoll where
-	// there are many: lagEach is the time between two looks, at whichever channels.
-	lagFirst = 5 * time.Second
-	lagEach  = 100 * time.Millisecond
-	lagPoll  = time.Minute
-	// sinkPoll is how often a dead letter sink is resolved anew: it is not
-	// watched.
+	// The interval between a channel's lag measurements is lagEach times the number of channels, but at least minLagPoll and at
+	// most maxLagPoll.
+	minLagPoll = 5 * time.Second
+	lagEach    = 100 * time.Millisecond
+	maxLagPoll = time.Minute
+	// sinkPoll is how often a dead letter sink is resolved again, because sinks are not watched.
 	sinkPoll = 5 * time.Minute
-	// leaveWait bounds the wait for dispatchers to let go of a channel whose log is about to be
-	// deleted. A dispatcher that publishes to it later is told that it is gone and goes by the
-	// current table: waiting saves work, no more.
+	// leaveWait limits the wait for dispatchers to stop using a channel before its log is deleted. Waiting is only an
+	// optimization: a dispatcher that publishes to the deleted log gets an error and switches to its current table.
 	leaveWait = 5 * time.Second
 	// startPoll is how often a channel is reconciled while the configuration in effect is not known yet.
 	startPoll = 100 * time.Millisecond
-	// endPoll is how often one is looked at whose namespace is being deleted.
+	// endPoll is how often a channel in a terminating namespace is reconciled.
 	endPoll = time.Second
 	// adminTimeout limits the backend calls of one reconciliation.
 	adminTimeout = 30 * time.Second
 )
 
-// Reconciler brings about the spec of each SidestepChannel. Its fields are not changed once it runs.
+// Reconciler reconciles SidestepChannels. Its fields must not change once it runs.
 type Reconciler struct {
 	// Client reads from a cache; Direct reads from the API server.
 	Client client.Client
 	Direct client.Reader
-	// Backend returns the backends in effect as one, once there are some.
+	// Backend returns a single backend that combines all configured ones, or an error if there are none yet.
 	Backend func(ctx context.Context) (*swapbackend.Backend, error)
-	// Settings in effect.
+	// Settings returns the settings in effect.
 	Settings func(ctx context.Context) (Settings, error)
-	// CACerts of the dispatchers' certificate, nil where there is none.
+	// CACerts returns the CA certificates of the dispatchers' TLS server, or nil if there are none.
 	CACerts     func(ctx context.Context) (*string, error)
 	Dispatchers *Dispatchers
-	// Roll is used where Dispatchers is nil.
+	// Roll is used if Dispatchers is nil.
 	//
 	// Deprecated: use Dispatchers.
 	Roll *Roll
-	// Changed has all channels looked at; nil: never.
+	// Changed, if not nil, triggers the reconciliation of all channels.
 	Changed <-chan event.TypedGenericEvent[*corev1.ConfigMap]
-	// Filled has a namespace's channels reconciled; nil: never.
+	// Filled, if not nil, triggers the reconciliation of a namespace's channels.
 	Filled <-chan event.TypedGenericEvent[*corev1.Namespace]
 	Events events.EventRecorder
-	// Discarded counts records that were left when something was removed.
+	// Discarded counts the undelivered records that were dropped with a channel or subscription.
 	Discarded prometheus.Counter
 	// Dispatcher is the host name of the dispatchers' Service.
 	Dispatcher, ClusterDomain string
-	// Now is the time; nil: time.Now.
+	// Now defaults to time.Now.
 	Now func() time.Time
 
 	writes      writes
 	stepObjects *stepObjects
 
-	mu        sync.Mutex
-	looked    map[types.NamespacedName]time.Time // at lags
-	templates map[types.UID]string               // misspelt fields, by makers that were never edited
-	remaining map[types.NamespacedName]remaining
-	edits     map[types.NamespacedName]time.Time // since when flows are being edited
+	mu         sync.Mutex
+	lagChecked map[types.NamespacedName]time.Time // time of each channel's last lag measurement
+	templates  map[types.UID]string               // warnings about unknown template fields, keyed by unedited owner
+	remaining  map[types.NamespacedName]remaining
+	edits      map[types.NamespacedName]time.Time // start time of each flow's ongoing edit
 }
 
 // Reconcile implements reconcile.Reconciler.
@@ -100,7 +98,7 @@ func (r *Reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if r.writes.isStale(c) {
-		return ctrl.Result{RequeueAfter: cacheWait}, nil // or sooner, with the newer object
+		return ctrl.Result{RequeueAfter: cacheWait}, nil // the cache update may requeue the channel sooner
 	}
 	s, err := r.Settings(ctx)
 	if err != nil {
@@ -120,8 +118,8 @@ func (r *Reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	return outcome(ctx, w.again, err)
 }
 
-// outcome returns the result of a reconciliation that is to be repeated after a while (0: when
-// something changes), or ended with an error. Expected errors are not reported as failures.
+// outcome converts a requeue delay (0 for none) and an error to a reconcile result. Expected errors cause a requeue and are not
+// reported as failures.
 func outcome(ctx context.Context, again time.Duration, err error) (ctrl.Result, error) {
 	switch {
 	case err == nil:
@@ -131,7 +129,7 @@ func outcome(ctx context.Context, again time.Duration, err error) (ctrl.Result, 
 		log.FromContext(ctx).V(1).Info("the object has changed meanwhile", "error", err.Error())
 		return ctrl.Result{RequeueAfter: 20 * time.Millisecond}, nil
 	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
-		// The channel goes with its namespace, if a moment later.
+		// The channel is about to be deleted along with its namespace.
 		log.FromContext(ctx).V(1).Info("the namespace is being deleted", "error", err.Error())
 		return ctrl.Result{RequeueAfter: endPoll}, nil
 	}
@@ -151,22 +149,22 @@ func (r *Reconciler) forget(key types.NamespacedName) {
 	r.writes.forget(key)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.looked, key)
+	delete(r.lagChecked, key)
 	delete(r.remaining, key)
 }
 
-// work is one reconciliation of a channel.
+// work holds the state of one reconciliation of a channel.
 type work struct {
 	*Reconciler
 	c *v1alpha1.SidestepChannel
-	// stored is c as the API server has it.
+	// stored is the channel as last read from or written to the API server.
 	stored   *v1alpha1.SidestepChannel
 	settings *Settings
 	now      time.Time
 	admin    *swapbackend.Backend
-	// subscriptions were read already: see subscription.
+	// subscriptions caches the Subscriptions fetched during this reconciliation.
 	subscriptions map[types.UID]*unstructured.Unstructured
-	// again is when the channel has to be looked at next, 0 for never.
+	// again is the requeue delay, or 0 for no requeue.
 	again time.Duration
 }
 
@@ -174,22 +172,22 @@ func (w *work) key() types.NamespacedName { return client.ObjectKeyFromObject(w.
 
 func (w *work) log() string { return w.c.Namespace + "/" + w.c.Name }
 
-// soon makes the channel be reconciled again in d, if not sooner.
+// soon schedules another reconciliation after at most d.
 func (w *work) soon(d time.Duration) {
 	if w.again == 0 || d < w.again {
 		w.again = d
 	}
 }
 
-// keep brings about the spec of a channel that is not being deleted. A failure is put into a
-// condition and tried again; work that does not depend on it is still done.
+// keep reconciles a channel that is not being deleted. A failure is recorded in a condition and retried, and does not stop
+// independent work.
 func (w *work) keep(ctx context.Context) error {
 	if ends, err := w.ending(ctx); err != nil {
 		return fmt.Errorf("look at the namespace: %w", err)
 	} else if ends {
 		return client.IgnoreNotFound(w.Client.Delete(ctx, w.c, client.Preconditions{UID: &w.c.UID}))
 	}
-	if w.c.Unreadable != "" { // nothing of it is changed: an empty spec would end its subscriptions
+	if w.c.Unreadable != "" { // stop here, because applying the empty spec would remove all subscriptions
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionBackendReady, "SpecUnreadable", "correct what cannot be read: %s", w.c.Unreadable)
 		return w.save(ctx)
 	}
@@ -198,7 +196,7 @@ func (w *work) keep(ctx context.Context) error {
 	}
 	w.c.Conditions().InitializeConditions()
 	if w.c.Status.ObservedGeneration == 0 {
-		// The channel is new. Older channels keep the default of their time.
+		// The channel is new. Existing channels keep the default that they were created with.
 		w.c.Status.DefaultShortCircuit = v1alpha1.Always
 	}
 	w.c.Status.ObservedGeneration = w.c.Generation
@@ -207,7 +205,7 @@ func (w *work) keep(ctx context.Context) error {
 	w.circle()
 	w.runsOnce()
 	var err error
-	if !w.isAway() {
+	if !w.backendIsDown() {
 		err = w.store(ctx)
 	}
 	if apierrors.IsConflict(err) || errors.Is(err, errBehind) {
@@ -225,7 +223,7 @@ func (w *work) keep(ctx context.Context) error {
 	if err = errors.Join(err, w.save(ctx)); err != nil {
 		return err
 	}
-	return w.decided(ctx)
+	return w.cleanUpHeld(ctx)
 }
 
 // adopt puts our finalizer and annotation on the object.
@@ -241,7 +239,7 @@ func (w *work) adopt(ctx context.Context) error {
 	return w.patch(ctx)
 }
 
-// patch writes the metadata.
+// patch writes changes to the channel's metadata to the API server.
 func (w *work) patch(ctx context.Context) error {
 	status := w.c.Status
 	p := client.MergeFromWithOptions(w.stored, client.MergeFromWithOptimisticLock{})
@@ -254,8 +252,7 @@ func (w *work) patch(ctx context.Context) error {
 	return nil
 }
 
-// save writes the status, if it has changed. It fails if the object is newer than the version that
-// the status was made from.
+// save writes the status if it has changed. It fails with a conflict if the channel was modified since it was read.
 func (w *work) save(ctx context.Context) error {
 	if equality.Semantic.DeepEqual(w.stored.Status, w.c.Status) {
 		return nil
@@ -297,7 +294,7 @@ func (w *work) store(ctx context.Context) (err error) {
 			manage.MarkTrue(v1alpha1.ConditionBackendReady)
 			return
 		}
-		w.lookAgain(w.key()) // or the next look would find nothing wrong, as it asks the backend for less
+		w.invalidateLag(w.key()) // otherwise the retry could skip the failing backend call and report success
 		manage.MarkFalse(v1alpha1.ConditionBackendReady, reasonOf(err), "%v", err)
 	}()
 	if err := w.locate(ctx); err != nil {
@@ -330,8 +327,7 @@ func (w *work) store(ctx context.Context) (err error) {
 	}
 	changed = w.formats(ctx) || annotated || changed
 	if w.endEarlyDeletion() || changed {
-		// Before a group is made, and before one is believed to be needed no more: it must be found
-		// again after any failure.
+		// Save the positions before creating or retiring a group, so that a failure cannot orphan the group.
 		if err := w.save(ctx); err != nil {
 			return err
 		}
@@ -357,12 +353,12 @@ func (w *work) description() backend.Log {
 	l.Quiet = always && !l.Ordered && sequence.IsInner(w.c.Name)
 	if k := w.c.Spec.Kafka; k != nil {
 		l.Replicas = k.ReplicationFactor
-		l.Retention, _ = time.ParseDuration(k.Retention) // the CRD lets nothing else through
+		l.Retention, _ = time.ParseDuration(k.Retention) // validated by the CRD
 	}
 	return l
 }
 
-// makeGroups leaves the status to the write that ends the reconciliation: if that fails, the groups are found again.
+// makeGroups creates the groups of pending positions. It need not save the status, because repeating it is harmless.
 func (w *work) makeGroups(ctx context.Context) error {
 	may := w.mayMakeGroups()
 	for i := range w.c.Status.Positions {
@@ -372,7 +368,7 @@ func (w *work) makeGroups(ctx context.Context) error {
 		}
 		err := w.admin.EnsureGroup(ctx, w.log(), backend.Group{Name: p.GroupName()})
 		if errors.Is(err, backend.ErrNotFound) {
-			err = w.makeAnew(ctx, p)
+			err = w.recreateGroup(ctx, p)
 		}
 		if err != nil {
 			return err
@@ -382,7 +378,7 @@ func (w *work) makeGroups(ctx context.Context) error {
 	return nil
 }
 
-// retire takes the positions of subscriptions that have left spec.subscribers from state to state.
+// retire advances the state of each position whose subscription was removed from spec.subscribers.
 func (w *work) retire(ctx context.Context) error {
 	ps, changed, dropped := w.c.Status.Positions, false, int64(0)
 	for i := range ps {
@@ -391,7 +387,7 @@ func (w *work) retire(ctx context.Context) error {
 			continue
 		}
 		gone, left := w.now.Sub(p.Since.Time), int64(0)
-		if p.State == v1alpha1.Draining { // records that came later are not for it
+		if p.State == v1alpha1.Draining { // records that arrive after draining are not meant for this subscription
 			var err error
 			if left, err = w.left(ctx, p); err != nil {
 				return err
@@ -420,14 +416,14 @@ func (w *work) retire(ctx context.Context) error {
 	if err := w.deleteGroups(ctx); err != nil {
 		return err
 	}
-	if d := nextLook(w.c.Status.Positions, w.now); d > 0 {
+	if d := nextPoll(w.c.Status.Positions, w.now); d > 0 {
 		w.soon(d)
 	}
 	return nil
 }
 
-// deleteGroups deletes the groups of positions that no dispatcher works with any more. It first
-// moves their remaining events elsewhere.
+// deleteGroups deletes the groups of removed subscriptions once no dispatcher uses them. It first moves any events that must be
+// preserved.
 func (w *work) deleteGroups(ctx context.Context) error {
 	if !slices.ContainsFunc(w.c.Status.Positions, isGoing) {
 		return nil
@@ -462,7 +458,7 @@ func (w *work) deleteGroups(ctx context.Context) error {
 		return nil
 	}
 	w.c.Status.Positions = stay
-	w.soon(drainPoll) // a subscription that has come back is made anew
+	w.soon(drainPoll) // recreate the group soon if its subscription has reappeared
 	return w.save(ctx)
 }
 

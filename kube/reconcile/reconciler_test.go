@@ -34,7 +34,7 @@ func TestWhatIsNoFailureIsNotToldAsOne(t *testing.T) {
 		if !errors.Is(err, c.told) || (err == nil) != (c.told == nil) {
 			t.Errorf("%s: %v is told, want %v", name, err, c.told)
 		}
-		// One of both: an error has its own times of repetition.
+		// Expect a requeue delay or an error, never both, because errors have their own backoff.
 		if again := got != (ctrl.Result{}); again != c.again {
 			t.Errorf("%s: repeated %v, want %t", name, got, c.again)
 		}

@@ -19,9 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// remove drains a channel that was deleted, and then removes its log. Dispatchers
-// have it in their tables, taking nothing from outside, until status.backend is
-// empty.
+// remove drains a deleted channel and then deletes its log. Until status.backend is cleared, dispatchers keep delivering the
+// channel's events but accept no new ones from outside.
 func (w *work) remove(ctx context.Context) error {
 	if !controllerutil.ContainsFinalizer(w.c, Finalizer) {
 		w.forget(w.key())
@@ -41,7 +40,7 @@ func (w *work) remove(ctx context.Context) error {
 			return errors.Join(err, w.save(ctx))
 		}
 	}
-	w.c.Conditions().MarkTrue(v1alpha1.ConditionDrained) // nothing was in it, or nothing is
+	w.c.Conditions().MarkTrue(v1alpha1.ConditionDrained) // the channel has drained, or never had a log
 	if err := w.save(ctx); err != nil {
 		return err
 	}
@@ -50,7 +49,7 @@ func (w *work) remove(ctx context.Context) error {
 	waited := drained.IsTrue() && w.now.Sub(drained.LastTransitionTime.Inner.Time) > leaveWait
 	if (f == nil || f.present != "") && !waited {
 		w.soon(time.Second)
-		return nil // Dispatchers has it looked at again
+		return nil // the channel is requeued when the dispatchers' replies change
 	}
 	if gone, err := w.deleteLog(ctx); err != nil || !gone {
 		return err
@@ -63,12 +62,11 @@ func (w *work) remove(ctx context.Context) error {
 	return nil
 }
 
-// formerWait is how much longer than for events a channel that was deleted waits for a backend that its
-// log had left: that one may never come back, and a namespace would stay for ever.
+// formerWait is how long past its drain deadline a deleted channel waits for a backend that its log was moving away from. That
+// backend may never recover, which would block the deletion of the namespace forever.
 const formerWait = 5 * time.Minute
 
-// abandon lets go of former backends that cannot be reached, once it is time, and reports whether there
-// were any.
+// abandon removes unreachable former backends from the log's placement once formerWait has passed. It reports whether it removed any.
 func (w *work) abandon(ctx context.Context) bool {
 	p := w.c.Status.Place
 	if p == nil || w.now.Before(w.drainsUntil().Add(formerWait)) {
@@ -94,11 +92,11 @@ func (w *work) abandon(ctx context.Context) bool {
 	return true
 }
 
-// drain reports whether the channel has drained, or had its time, and has then left
-// the tables.
+// drain reports whether the channel is empty or past its drain deadline. If so, it clears status.backend, which removes the
+// channel from the dispatchers' tables.
 func (w *work) drain(ctx context.Context) (bool, error) {
 	manage := w.c.Conditions()
-	// Before the events are counted: else one may come, and its sender end, in between.
+	// Check for senders before counting events. In the other order, a sender could publish and finish between the two checks.
 	fed, err := w.fed(ctx)
 	if err != nil {
 		return false, err
@@ -127,7 +125,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 			return false, err
 		}
 	}
-	// Steps are deleted with their namespace: more attempts to deliver events to them would be in vain.
+	// In a terminating namespace the steps are deleted too, so give up once delivery stalls.
 	late = late || ends && w.stuck(left+broker.Records) && fed == "" && !open
 	next := remover.Draining.Next(remover.Facts{
 		Left: left > 0, Growing: (growing || together) && !late, Late: late, Shared: true, Dropped: ends || w.holdTime() == 0,
@@ -152,12 +150,12 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	if next != remover.Leaving {
-		left = 0 // holdAll sees to it
+		left = 0 // holdAll preserves the remaining events, so none are dropped
 	}
 	if left > 0 {
 		w.event(warning, "RecordsDiscarded", "Removed before it was drained: %d events are dropped", left)
 	}
-	if broker.Records > 0 && broker.Oldest.Before(w.c.DeletionTimestamp.Add(time.Second)) { // it has no fractions
+	if broker.Records > 0 && broker.Oldest.Before(w.c.DeletionTimestamp.Add(time.Second)) { // the timestamp has whole seconds
 		w.event(warning, "EventsMissed", "Removed before channel %s had handed out all that came before: this Trigger may have missed some of it",
 			w.c.Spec.Trigger.Broker)
 	}
@@ -166,13 +164,13 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if err := w.save(ctx); err != nil {
 		return true, err
 	}
-	w.Dispatchers.Done(w.key()) // their answers so far say nothing of who has let go of it
+	w.Dispatchers.Done(w.key()) // discard replies from before the channel left the tables
 	w.Discarded.Add(float64(left))
 	return true, nil
 }
 
-// deleteLog deletes the log of a channel that has left the tables, and reports whether it is gone. Events that are left
-// are held or dropped if its time is over. Otherwise it drains on: they came after drain had counted.
+// deleteLog deletes a drained channel's log, and reports whether the log is gone. If events arrived after the last count,
+// draining resumes. Past the drain deadline, remaining events are moved to a holding channel or dropped.
 func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	ends, err := w.ending(ctx)
 	if err != nil {
@@ -189,7 +187,7 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	}
 	log := remover.Log{Name: w.log(), Left: func([]string) (int64, error) { return w.leftToDeliver(ctx) }}
 	if ends || late && w.holdTime() == 0 {
-		log.Drop = func() { w.tellDropped(ctx) }
+		log.Drop = func() { w.notifyDropped(ctx) }
 	} else if done, err := w.holdAll(ctx, late); err != nil || !done {
 		return false, err
 	}
@@ -213,7 +211,7 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	return false, w.save(ctx)
 }
 
-// isLate reports whether a deleted channel has had its time. A position that a living flow has lost never has.
+// isLate reports whether a deleted channel is past its drain deadline. A step cut from the end of a live flow has no deadline.
 func (w *work) isLate(ctx context.Context) (bool, error) {
 	if isHeld(w.c) || w.now.Before(w.drainsUntil()) {
 		return isHeld(w.c), nil
@@ -222,7 +220,7 @@ func (w *work) isLate(ctx context.Context) (bool, error) {
 	return !lost, err
 }
 
-// drainsUntil returns when a deleted channel has had its time.
+// drainsUntil returns a deleted channel's drain deadline.
 func (w *work) drainsUntil() time.Time {
 	return w.c.DeletionTimestamp.Add(w.settings.State.Config.Dispatch.DrainOnDelete)
 }
@@ -252,8 +250,8 @@ func (w *work) leftToDeliver(ctx context.Context) (left int64, err error) {
 	return left, nil
 }
 
-// fed returns a channel whose subscriptions hand their answers, their dead letters or a workflow's events to this one,
-// "" if there is none: a flow is drained from its beginning.
+// fed returns the key of a channel that still sends replies, dead letters or workflow events to this one, or "". It ensures that
+// a flow drains from its first channel to its last.
 func (w *work) fed(ctx context.Context) (string, error) {
 	var all v1alpha1.SidestepChannelList
 	if err := w.Client.List(ctx, &all, client.UnsafeDisableDeepCopy); err != nil {
@@ -285,7 +283,7 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	if w.c.Spec.Broker == nil && replied || first == "" {
 		return first, nil
 	}
-	// Triggers stay when their Broker goes, and workflows when a target does: only their unsettled events count.
+	// Triggers outlive their Broker and workflows outlive their targets, so they count only while they have unacked events.
 	left, err := w.unsettledOf(ctx, groups)
 	if err != nil || left.Records > 0 {
 		return first, err
@@ -293,9 +291,8 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// brokerHas returns the records that the Broker of a Trigger's channel has yet to hand out. Events
-// for several Triggers are in its log alone, and its records name them: a Trigger that had left the
-// tables would be passed over.
+// brokerHas returns the backlog of a Trigger's Broker. An event that matches several Triggers is stored only in the Broker's log,
+// so a Trigger that left the dispatchers' tables too early would miss it.
 func (w *work) brokerHas(ctx context.Context) (backend.Lag, error) {
 	t := w.c.Spec.Trigger
 	if t == nil {
@@ -303,7 +300,7 @@ func (w *work) brokerHas(ctx context.Context) (backend.Lag, error) {
 	}
 	namespace, name, _ := strings.Cut(t.Broker, "/")
 	broker := new(v1alpha1.SidestepChannel)
-	// Not from the cache: that may not know yet where its log has moved to.
+	// Bypass the cache, which may hold a stale placement for the Broker's log.
 	err := w.Direct.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, broker)
 	if err != nil || !watch.Known(broker) {
 		return backend.Lag{}, client.IgnoreNotFound(err)

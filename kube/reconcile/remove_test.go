@@ -24,8 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// removal is a channel that was deleted, on an API server with others, and a controller that has
-// just been started: it knows of no log where it is.
+// removal is a fixture with a deleted channel and a freshly started controller, which knows no log placements yet.
 type removal struct {
 	*Reconciler
 	t       *testing.T
@@ -36,10 +35,10 @@ type removal struct {
 	now     time.Time
 }
 
-// remove deletes c. Logs belong on the backend "a", and there is "b".
+// remove deletes c. The fixture has the backends "a" (the default) and "b".
 func remove(t *testing.T, c *v1alpha1.SidestepChannel, others ...client.Object) *removal {
 	t.Helper()
-	// However long the test takes, what it publishes came before.
+	// Put the deletion in the future, so that everything the test publishes predates it.
 	r := &removal{t: t, c: c, events: events.NewFakeRecorder(10), deleted: time.Now().Add(time.Hour).Truncate(time.Second)}
 	r.now = r.deleted.Add(time.Second)
 	c.Finalizers, c.DeletionTimestamp = []string{Finalizer}, &metav1.Time{Time: r.deleted}
@@ -64,7 +63,7 @@ func remove(t *testing.T, c *v1alpha1.SidestepChannel, others ...client.Object) 
 	return r
 }
 
-// log makes one on a backend, with a group.
+// log creates a log with one group on the given backend.
 func (r *removal) log(on, log, group string) {
 	r.t.Helper()
 	m := r.swap.Member(on)
@@ -81,8 +80,8 @@ func (r *removal) publish(on, log string) {
 	}
 }
 
-// settle settles the one record that a log has for a group.
-func (r *removal) settle(on, log, group string) {
+// ack acknowledges the group's only record in a log.
+func (r *removal) ack(on, log, group string) {
 	r.t.Helper()
 	s, err := r.swap.Member(on).Subscribe(r.t.Context(), log, group, backend.Options{})
 	if err != nil {
@@ -95,15 +94,14 @@ func (r *removal) settle(on, log, group string) {
 	}
 }
 
-// served reports whether dispatchers still have the channel, after the controller has had
-// the time to take it from them.
+// served reconciles the channel, and reports whether it would still be in the dispatchers' tables.
 func (r *removal) served() bool {
 	r.t.Helper()
 	for range 5 {
 		if _, err := r.Reconcile(r.t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(r.c)}); err != nil {
 			r.t.Fatal(err)
 		}
-		r.Dispatchers.round(r.t.Context()) // there is none: nobody takes events for it, or works with it
+		r.Dispatchers.round(r.t.Context()) // there are no dispatchers, so none blocks the removal
 	}
 	is := new(v1alpha1.SidestepChannel)
 	err := r.Client.Get(r.t.Context(), client.ObjectKeyFromObject(r.c), is)
@@ -113,7 +111,7 @@ func (r *removal) served() bool {
 	return !apierrors.IsNotFound(err) && is.Status.Backend != ""
 }
 
-// triggered are the channels of a Broker and of a Trigger of it. The Broker's log is on a backend.
+// triggered returns the channels of a Broker and of its Trigger. The Broker's log is on the given backend.
 func triggered(on string) (broker, trigger *v1alpha1.SidestepChannel) {
 	broker, trigger = named("b"), named("t")
 	broker.UID = "other"
@@ -126,7 +124,7 @@ func triggered(on string) (broker, trigger *v1alpha1.SidestepChannel) {
 	return broker, trigger
 }
 
-// What several Triggers want is in the Broker's log alone, with their names.
+// An event that matches several Triggers is stored only in the Broker's log, along with their names.
 func TestADeletedTriggerStaysUntilItsBrokerHasHandedOutWhatItWanted(t *testing.T) {
 	for _, on := range []string{"a", "b"} {
 		broker, trigger := triggered(on)
@@ -137,13 +135,13 @@ func TestADeletedTriggerStaysUntilItsBrokerHasHandedOutWhatItWanted(t *testing.T
 		if !r.served() {
 			t.Fatalf("on %s: it is gone while its Broker has an event that it may want", on)
 		}
-		// It is slow: what it has yet to get goes to its own log.
+		// The Trigger is slow, so its pending event moves to its own log.
 		r.publish("a", "n/t")
-		r.settle(on, "n/b", "broker")
+		r.ack(on, "n/b", "broker")
 		if !r.served() {
 			t.Fatalf("on %s: it is gone with an event in its log", on)
 		}
-		r.settle("a", "n/t", "trigger")
+		r.ack("a", "n/t", "trigger")
 		if r.served() {
 			t.Errorf("on %s: it stays although nothing is left for it", on)
 		}
@@ -185,7 +183,7 @@ func TestADeletedTriggerDoesNotWaitForABrokerThatIsGone(t *testing.T) {
 	}
 }
 
-// A controller that has just been started knows of no log where it is, unless it reads it.
+// A freshly started controller must read the placement of the Triggers' logs from their status.
 func TestADeletedBrokerStaysForTheAnswersOfItsTriggersWhereverTheyAre(t *testing.T) {
 	for _, on := range []string{"a", "b"} {
 		trigger := named("t")
@@ -203,14 +201,14 @@ func TestADeletedBrokerStaysForTheAnswersOfItsTriggersWhereverTheyAre(t *testing
 		if !r.served() {
 			t.Fatalf("on %s: it is gone while a Trigger has an event to answer", on)
 		}
-		r.settle(on, "n/t", "trigger")
+		r.ack(on, "n/t", "trigger")
 		if r.served() {
 			t.Errorf("on %s: it stays although all is answered", on)
 		}
 	}
 }
 
-// A channel had left a backend that is away for ever: its namespace can be deleted all the same.
+// A namespace can be deleted even if its channel was moving away from a backend that never recovers.
 func TestADeletedChannelDoesNotWaitForEverForABackendThatItHadLeft(t *testing.T) {
 	for _, ordering := range []v1alpha1.Ordering{v1alpha1.Unordered, v1alpha1.PerKey} {
 		t.Run(string(ordering), func(t *testing.T) { waitsForNoBackend(t, ordering) })
@@ -242,8 +240,8 @@ func waitsForNoBackend(t *testing.T, ordering v1alpha1.Ordering) {
 	}
 }
 
-// An event that waits in a dispatcher's memory is not counted, and may be stored for its step until the channel has
-// left the last table.
+// An event waiting in a dispatcher's memory is not counted as backlog. It may still be written to the log until the last
+// dispatcher has dropped the channel.
 func TestADeletedChannelDrainsOnIfAnEventComesWhileItLeaves(t *testing.T) {
 	for name, keep := range map[string]string{"it would be held": "", "it would be dropped": "0s"} {
 		t.Run(name, func(t *testing.T) {
@@ -258,7 +256,7 @@ func TestADeletedChannelDrainsOnIfAnEventComesWhileItLeaves(t *testing.T) {
 			if !r.served() {
 				t.Fatal("its event is not delivered, although there is time")
 			}
-			r.settle("a", "n/c", "s")
+			r.ack("a", "n/c", "s")
 			r.served()
 			var all v1alpha1.SidestepChannelList
 			if err := r.Client.List(t.Context(), &all); err != nil || len(all.Items) > 0 {

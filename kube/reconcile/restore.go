@@ -16,16 +16,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// restoreWait is how long after the last adoption restored positions wait for the other flows. Without those, a Broker would
-// drop the events of a missing Trigger, and an inner flow would find no outer one.
+// restoreWait is how long restored subscriptions wait for the backup's other flows, counted from the last one restored. Without
+// the wait, a Broker would drop a missing Trigger's events, and a nested flow could not return to its caller.
 const restoreWait = 10 * time.Minute
 
 func owns(ps []v1alpha1.Position, group string) bool {
 	return slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.GroupName() == group })
 }
 
-// formerGroups returns the groups of the channel's log that exist, and that it has no position for, and their records. It asks
-// no backend unless the inventory has such a group.
+// formerGroups returns the existing groups on the channel's log that no subscription owns, and their total record count. It
+// queries the backend only if the inventory lists such a group.
 func (w *work) formerGroups(ctx context.Context) (all []inventory.Entry, records int64, _ error) {
 	for _, e := range w.settings.stock.get().all.Of(w.log()) {
 		if owns(w.stored.Status.Positions, e.Group) {
@@ -42,7 +42,7 @@ func (w *work) formerGroups(ctx context.Context) (all []inventory.Entry, records
 	return all, records, nil
 }
 
-// restorePlace has a channel without a status use the backends and partitions that its stored log has.
+// restorePlace recovers the backends and partition count of an existing log for a channel that has lost its status.
 func (w *work) restorePlace(ctx context.Context) error {
 	if w.c.Status.Place != nil {
 		return nil
@@ -56,7 +56,7 @@ func (w *work) restorePlace(ctx context.Context) error {
 	return w.locate(ctx)
 }
 
-// adoptGroups gives new positions the stored groups of their names.
+// adoptGroups assigns each new position the existing group that belonged to a subscription with the same name.
 func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error {
 	if len(fresh) == 0 {
 		return nil
@@ -70,7 +70,7 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 		var own *inventory.Entry
 		for j := range former {
 			if e := &former[j]; e.Group == p.GroupName() {
-				own = nil // only the status was lost
+				own = nil // the group already matches the UID; only the status was lost
 				break
 			} else if e.Name == nameOf(&p.Subscriber) && !owns(fresh, e.Group) && (own == nil || own.Removed) {
 				own = e
@@ -89,7 +89,7 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 	return nil
 }
 
-// restoreSettings brings back the pause of a channel, and the filters that runs of former definitions listen with.
+// restoreSettings restores a channel's pause annotation, and the listen filters of earlier workflow definitions.
 func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
 	next := w.stored.DeepCopy()
 	if e.Paused != "" && next.Annotations[adminapi.PausedAnnotation] == "" {
@@ -113,12 +113,12 @@ func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
 	return nil
 }
 
-// hasUnowned reports whether the inventory has a group of the channel's log that no position has.
+// hasUnowned reports whether l contains a group on the channel's log that no subscription owns.
 func (w *work) hasUnowned(l inventory.List) bool {
 	return slices.ContainsFunc(l.Of(w.log()), func(e inventory.Entry) bool { return !owns(w.c.Status.Positions, e.Group) })
 }
 
-// endRestore lets restored positions go on once the other flows are back, and says in the status what is missing.
+// endRestore resumes restored subscriptions once the backup's other flows exist, and reports what is missing in the status.
 func (w *work) endRestore() {
 	is, manage, ps := w.settings.stock.get(), w.c.Conditions(), w.c.Status.Positions
 	restoring := slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.Restoring })
@@ -140,8 +140,8 @@ func (w *work) endRestore() {
 	_ = manage.ClearCondition(v1alpha1.ConditionRestored)
 }
 
-// leaveLog deletes only the own groups of a deleted channel, and reports whether they are gone. The log has unowned events,
-// which a later channel may adopt.
+// leaveLog deletes a deleted channel's groups but keeps its log, which holds unowned events that a later channel may adopt. It
+// reports whether the groups are gone.
 func (w *work) leaveLog(ctx context.Context, drop func()) (bool, error) {
 	if drop != nil {
 		drop()

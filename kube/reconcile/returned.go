@@ -19,28 +19,27 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// A subscription's waiting events are brought back to the log of a channel with only this subscription:
-// in the channel's own log all its other subscriptions would get the events once more.
+// A rollback moves a subscription's waiting events from its side logs to a rollback channel, which has only that subscription. In
+// the original channel, the other subscriptions would receive the events a second time.
 //
 //	default/greet-0//<uid>/retry-4s  -->  default/waiting-<hash>   deleted once it is empty
 const (
-	// returnedLabel is on such a channel; waitedFor says which channel its events are from.
+	// returnedLabel marks a rollback channel. The waitedFor annotation names the channel that its events came from.
 	returnedLabel = watch.ReturnedLabel
 	waitedFor     = "sidestep.dev/waited-for"
-	// returnedReady bounds the wait for the log of one.
+	// returnedReady limits the wait for a rollback channel's log to be created.
 	returnedReady = time.Minute
-	// returnedStays is how long such a channel stays at least: the rollback that made it may have yet
-	// to fill it.
+	// returnedStays is the minimum lifetime of a rollback channel, because the rollback may not have filled it yet.
 	returnedStays = olderReleaseStays
 )
 
-// returned makes these channels.
+// returned creates the channels that receive waiting events during a rollback.
 type returned struct {
 	*Rollback
 	made map[string]*channel.Channel
 }
 
-// log implements the function by which channel.Rollback gets its new logs.
+// log implements channel.Rollback.Log. It returns a subscription's rollback channel, creating it if needed.
 func (r *returned) log(ctx context.Context, log, uid string, answers bool) (*channel.Channel, error) {
 	key := fmt.Sprint(log, " ", uid, " ", answers)
 	if c := r.made[key]; c != nil {
@@ -62,10 +61,10 @@ func (r *returned) log(ctx context.Context, log, uid string, answers bool) (*cha
 		}
 		return c, err
 	}
-	return nil, nil // see channel.Rollback
+	return nil, nil // the subscription no longer exists
 }
 
-// returnedChannel returns the channel for the waiting events of a subscription of from, or for its answers.
+// returnedChannel builds the rollback channel for p's waiting events, or for its waiting replies if answers is true.
 func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key string, answers bool, retries int) *v1alpha1.SidestepChannel {
 	sum := sha256.Sum256([]byte(key))
 	sub := watch.Current(from, p).DeepCopy()
@@ -78,10 +77,10 @@ func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key s
 	}
 	if sub.Delivery.Format == nil && p.Format == v1alpha1.FormatJSON {
 		json := eventingduckv1.DeliveryFormatJson
-		sub.Delivery.Format = &json // the position's format, which otherwise only its Subscription tells
+		sub.Delivery.Format = &json // the new channel has no Subscription to read the format from
 	}
 	if *sub.Delivery == (eventingduckv1.DeliverySpec{Format: sub.Delivery.Format}) {
-		// An older release makes one attempt where nothing is said, and that was made.
+		// Set the retries explicitly. An older release defaults to one attempt, which these events have already used.
 		n := int32(retries)
 		sub.Delivery.Retry = &n
 	}
@@ -94,7 +93,7 @@ func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key s
 	return c
 }
 
-// ensure makes the channel unless it is there, and waits until the controller has made its log.
+// ensure creates the channel if needed, and waits until the controller has created its log.
 func (r *returned) ensure(ctx context.Context, c *v1alpha1.SidestepChannel) (*channel.Channel, error) {
 	if err := r.System.Client.Create(ctx, c.DeepCopy()); client.IgnoreAlreadyExists(err) != nil {
 		return nil, fmt.Errorf("make a channel for what waits: %w", err)
@@ -127,7 +126,7 @@ func (r *returned) ensure(ctx context.Context, c *v1alpha1.SidestepChannel) (*ch
 	return table.Channels[0], nil
 }
 
-// besideOlderRelease tells whether an older release was announced.
+// besideOlderRelease reports whether a rollback to an older release has been announced.
 func besideOlderRelease(ctx context.Context, c client.Reader, namespace string, now time.Time) (bool, error) {
 	cm, err := stateMap(ctx, c, namespace)
 	return clusterbackends.BesideOlderRelease(cm, now), client.IgnoreNotFound(err)

@@ -27,14 +27,13 @@ import (
 const (
 	// olderReleaseStays is how long an older release may run beside this one after it was announced.
 	olderReleaseStays = time.Hour
-	// rollbackPoll is the pause before a failed step is tried again, and rollbackSay the pause
-	// between two lines of progress.
-	rollbackPoll = time.Second
-	rollbackSay  = 10 * time.Second
+	// rollbackPoll is the delay before retrying a failed step. progressInterval is the time between progress messages.
+	rollbackPoll     = time.Second
+	progressInterval = 10 * time.Second
 )
 
-// Rollback prepares an installation for a release before version 0.1, while it runs. Such releases
-// know no side logs, and speak to the store without TLS.
+// Rollback prepares a running installation for a release before version 0.1. Those releases do not support side logs, and connect
+// to the store without TLS.
 //
 //	sidestep-state: announced --> dispatchers set no more aside, and take a store without TLS
 //	                                     |  each says so
@@ -42,19 +41,19 @@ const (
 //	  --> logs of channels made for it, which any release delivers (returned.go)
 //	kept dead letters --> Letters
 type Rollback struct {
-	// System has its fields set, was prepared, and is not started: the controller runs elsewhere.
-	// Closing it also closes the backends that Run opens.
+	// System must be prepared but not started, because the controller runs in another process. Closing it also closes the
+	// backends that Run opens.
 	System *System
-	// ClusterDomain and Dispatcher are Reconciler's.
+	// ClusterDomain and Dispatcher have the same meaning as in Reconciler.
 	ClusterDomain, Dispatcher string
-	// Letters gets the dead letters that are kept: see channel.Rollback.
+	// Letters receives the stored dead letters; see channel.Rollback.
 	Letters io.Writer
-	// Progress gets a line about each wait.
+	// Progress receives a line of text whenever the rollback has to wait.
 	Progress io.Writer
 }
 
-// Run returns how many events waited, and how many dead letters were written. After an error it may
-// be called again, and goes on from there.
+// Run performs the rollback, and returns the number of waiting events moved and dead letters written. After an error, calling it
+// again resumes the work.
 func (rb *Rollback) Run(ctx context.Context) (waited, letters int, err error) {
 	if err := rb.refuseNew(ctx); err != nil {
 		return 0, 0, err
@@ -62,7 +61,7 @@ func (rb *Rollback) Run(ctx context.Context) (waited, letters int, err error) {
 	if err := rb.announce(ctx); err != nil {
 		return 0, 0, err
 	}
-	if err := rb.until(ctx, rb.heard); err != nil {
+	if err := rb.until(ctx, rb.dispatchersReady); err != nil {
 		return 0, 0, err
 	}
 	d, err := rb.open(ctx)
@@ -138,7 +137,7 @@ func (rb *Rollback) refuseNew(ctx context.Context) error {
 		strings.Join(names, ", "))
 }
 
-// announce has dispatchers and controllers know that an older release is to come.
+// announce notifies dispatchers and controllers that an older release is about to run.
 func (rb *Rollback) announce(ctx context.Context) error {
 	s := rb.System
 	if err := s.announceOlderRelease(ctx); err != nil {
@@ -147,8 +146,8 @@ func (rb *Rollback) announce(ctx context.Context) error {
 	return renewSecrets(ctx, s.Client, s.Namespace, s.now(), nil)
 }
 
-// heard fails until every dispatcher is ready for it.
-func (rb *Rollback) heard(ctx context.Context) error {
+// dispatchersReady returns an error unless every dispatcher is ready to run alongside an older release.
+func (rb *Rollback) dispatchersReady(ctx context.Context) error {
 	replicas, err := rb.System.Dispatchers.replicas(ctx)
 	if err != nil {
 		return fmt.Errorf("list dispatchers: %w", err)
@@ -175,7 +174,7 @@ func (rb *Rollback) until(ctx context.Context, do func(context.Context) error) e
 		if ctx.Err() != nil {
 			return errors.Join(err, ctx.Err())
 		}
-		if time.Since(said) >= rollbackSay {
+		if time.Since(said) >= progressInterval {
 			fmt.Fprintln(rb.Progress, "waiting:", err)
 			said = time.Now()
 		}
@@ -186,7 +185,7 @@ func (rb *Rollback) until(ctx context.Context, do func(context.Context) error) e
 	}
 }
 
-// errSendsNothing: the engine of a rollback delivers no events.
+// errSendsNothing is returned if the rollback's engine tries to deliver an event.
 var errSendsNothing = errors.New("nothing is sent from here")
 
 type sendsNothing struct{}
@@ -196,7 +195,7 @@ func (sendsNothing) Send(context.Context, *egress.Request, egress.Format, time.D
 	return egress.Result{Err: errSendsNothing}
 }
 
-// open makes an engine that runs no subscription, on the backends and stores in effect.
+// open returns an engine without subscriptions that uses the installation's backends and payload stores.
 func (rb *Rollback) open(ctx context.Context) (*channel.Dispatcher, error) {
 	s := rb.System
 	cm, err := s.stateMap(ctx)
@@ -257,10 +256,10 @@ func (rb *Rollback) engine(ctx context.Context, state *clusterbackends.State) (*
 	return d, signing.Use(keys, s.Keys, d)
 }
 
-// keepsForever is longer than any limit of dead letters.
+// keepsForever is longer than any configured retention of dead letters.
 const keepsForever = 100 * 365 * 24 * time.Hour
 
-// place tells where all logs are.
+// place registers the placement of every channel's log with the backend.
 func (rb *Rollback) place(ctx context.Context) error {
 	var all v1alpha1.SidestepChannelList
 	if err := rb.System.Client.List(ctx, &all); err != nil {
@@ -276,7 +275,7 @@ func (rb *Rollback) place(ctx context.Context) error {
 
 func (rb *Rollback) placeOne(c *v1alpha1.SidestepChannel) error {
 	if c.Status.Place == nil {
-		return nil // it has no log
+		return nil // the channel has no log
 	}
 	return rb.System.pool.Swap.Set(c.Namespace+"/"+c.Name, placeOf(c.Status.Place, c.Spec.Ordering == v1alpha1.PerKey))
 }

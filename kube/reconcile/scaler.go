@@ -26,22 +26,20 @@ import (
 )
 
 const (
-	// scaleEvery is how often it is looked whether there are as many dispatchers as are needed.
-	scaleEvery = 15 * time.Second
-	// startsFor is how long a dispatcher is busy with its own start. That is no reason to have another,
-	// which would be as busy.
-	startsFor = time.Minute
-	// byHandFor is how long a number stays that somebody has set.
+	// scaleInterval is how often the number of dispatchers is reevaluated.
+	scaleInterval = 15 * time.Second
+	// warmUp is how long a new dispatcher's load is ignored. Startup work must not cause scaling, because an additional
+	// dispatcher would be just as busy.
+	warmUp = time.Minute
+	// byHandFor is how long the Scaler leaves a manually set replica count unchanged.
 	byHandFor = time.Hour
-	// scaleOwner is the field manager under which the Scaler sets the number.
+	// scaleOwner is the field manager under which the Scaler sets the replica count.
 	scaleOwner = "sidestep-controller"
-	// hpaOwner is the field manager of an autoscaler. The number that a deleted autoscaler left does
-	// not count as set by hand.
+	// hpaOwner is the field manager of HorizontalPodAutoscalers. A count left by a deleted autoscaler is not treated as manual.
 	hpaOwner = "kube-controller-manager"
 )
 
-// Scaler sees to it that there are as many dispatchers as are needed, while config-sidestep says between
-// which numbers to choose. Others come first:
+// Scaler scales the dispatchers to their load, if config-sidestep sets a minimum and a maximum. Other ways of scaling take precedence:
 //
 //	a HorizontalPodAutoscaler of the Deployment, also KEDA's --> it scales; wanted is a metric for it
 //	kubectl scale --> that number stays for an hour, if it is not below the least; 0 stays until somebody changes it
@@ -57,35 +55,35 @@ type Scaler struct {
 	Dispatchers *Dispatchers
 	Events      events.EventRecorder
 	Logger      *slog.Logger
-	// Now is the time; nil: time.Now.
+	// Now defaults to time.Now.
 	Now func() time.Time
 
 	// Only Start uses the fields below.
-	past   capacity.Past
-	limits manifest.Dispatchers
-	seen   map[string]reported // by the name of the pod
-	teller string              // which says how many events wait
-	told   string              // the other scaler that was last reported
-	byHand handSet
-	number int32 // as it was last set, or seen without an owner; else 0
+	past        capacity.Past
+	limits      manifest.Dispatchers
+	seen        map[string]reported // latest load reports, keyed by pod name
+	reporter    string              // the pod that reports the backlog
+	lastMessage string              // last message emitted about another scaler
+	byHand      handSet
+	number      int32 // replica count last set, or last seen without a field manager; otherwise 0
 
 	wanted, needed *prometheus.GaugeVec
 }
 
-// reported is a dispatcher's last load report, and its time. first is when the dispatcher was first heard of.
+// reported is a dispatcher's latest load report, with the times of its first and latest reports.
 type reported struct {
 	first, at time.Time
 	*dispatcherstatus.Load
 }
 
-// handSet is a number of which the API server does not say when it was set.
+// handSet is a manually set replica count for which the API server has no timestamp.
 type handSet struct {
 	who    string
 	number int32
-	at     time.Time // when it was seen first
+	at     time.Time // when the Scaler first saw the count
 }
 
-// NewScaler makes a Scaler that keeps within limits.
+// NewScaler returns a Scaler for the given Deployment.
 func NewScaler(c client.Client, namespace, deployment string, limits func() manifest.Dispatchers, d *Dispatchers, e events.EventRecorder, l *slog.Logger) *Scaler {
 	return &Scaler{
 		Client: c, Namespace: namespace, Deployment: deployment, Limits: limits, Dispatchers: d, Events: e, Logger: l,
@@ -109,9 +107,9 @@ func (s *Scaler) Collect(ch chan<- prometheus.Metric) { s.wanted.Collect(ch); s.
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (s *Scaler) NeedLeaderElection() bool { return true }
 
-// Start looks now and then until ctx ends.
+// Start calls Look periodically until ctx ends.
 func (s *Scaler) Start(ctx context.Context) error {
-	t := time.NewTicker(scaleEvery)
+	t := time.NewTicker(scaleInterval)
 	defer t.Stop()
 	defer s.forget()
 	for {
@@ -126,9 +124,9 @@ func (s *Scaler) Start(ctx context.Context) error {
 	}
 }
 
-// forget begins anew: somebody else may have scaled meanwhile.
+// forget resets the Scaler's history and metrics, because something else may have scaled the dispatchers in the meantime.
 func (s *Scaler) forget() {
-	s.past, s.seen, s.teller, s.told = capacity.Past{}, nil, "", ""
+	s.past, s.seen, s.reporter, s.lastMessage = capacity.Past{}, nil, "", ""
 	s.wanted.Reset()
 	s.needed.Reset()
 }
@@ -173,20 +171,20 @@ func (s *Scaler) Look(ctx context.Context) error {
 		return err
 	}
 	if other != "" {
-		if other != s.told {
-			s.told = other
+		if other != s.lastMessage {
+			s.lastMessage = other
 			s.Events.Eventf(d, nil, normal, "LeftToOthers", "Scale", "%s", other)
 		}
 		return nil
 	}
-	s.told = ""
+	s.lastMessage = ""
 	if decision.Number == number {
 		return nil
 	}
 	return s.scale(ctx, d, number, &decision)
 }
 
-// scale changes the number, unless somebody else did so meanwhile.
+// scale sets the replica count, unless the Deployment has changed since it was read.
 func (s *Scaler) scale(ctx context.Context, d *appsv1.Deployment, from int, to *capacity.Decision) error {
 	scale := &autoscalingv1.Scale{
 		ObjectMeta: metav1.ObjectMeta{Namespace: d.Namespace, Name: d.Name, ResourceVersion: d.ResourceVersion},
@@ -195,7 +193,7 @@ func (s *Scaler) scale(ctx context.Context, d *appsv1.Deployment, from int, to *
 	err := s.Client.SubResource("scale").Update(ctx, d, client.WithSubResourceBody(scale), client.FieldOwner(scaleOwner))
 	switch {
 	case apierrors.IsConflict(err):
-		return nil // it is looked at again soon
+		return nil // the next tick tries again
 	case err != nil:
 		return fmt.Errorf("scale the dispatchers: %w", err)
 	}
@@ -224,14 +222,13 @@ func (s *Scaler) other(ctx context.Context, d *appsv1.Deployment) (string, error
 	return "", nil
 }
 
-// setByHand returns when somebody other than the Scaler or an autoscaler set the number; zero if
-// nobody did. The API server keeps that with the object, but for "kubectl scale" it leaves out when
-// it was: then it is the first time that the Scaler has seen this number.
+// setByHand returns when the replica count was last set manually, or zero if it was not. The time comes from the managed fields.
+// They have no time for "kubectl scale", so in that case it is when the Scaler first saw the count.
 func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 	byHand, now := handSet{}, s.now()
 	defer func() { s.byHand = byHand }()
 	if d.Spec.Replicas != nil && !slices.ContainsFunc(d.ManagedFields, ownsNumber) {
-		// After a server-side apply without a number, as by Helm 4, the API server does not note who scales.
+		// After a server-side apply without replicas, as Helm 4 does, the API server does not record who scales.
 		if s.number == *d.Spec.Replicas {
 			byHand = s.byHand
 		} else if s.number != 0 {
@@ -272,7 +269,7 @@ func ownsField(m metav1.ManagedFieldsEntry, name string) bool {
 	return m.FieldsV1 != nil && json.Unmarshal(m.FieldsV1.Raw, &fields) == nil && fields.Spec[name] != nil
 }
 
-// sample asks the dispatchers for their load since the last time.
+// sample polls the dispatchers for their load since the previous sample.
 func (s *Scaler) sample(ctx context.Context, number int) (capacity.Sample, error) {
 	now := s.now()
 	sample := capacity.Sample{At: now, Number: number, Waiting: -1}
@@ -281,9 +278,9 @@ func (s *Scaler) sample(ctx context.Context, number int) (capacity.Sample, error
 		return sample, fmt.Errorf("list dispatchers: %w", err)
 	}
 	seen := make(map[string]reported)
-	var underWay int64
-	teller := ""
-	for _, r := range s.Dispatchers.loads(ctx, replicas, s.teller) {
+	var inFlight int64
+	reporter := ""
+	for _, r := range s.Dispatchers.loads(ctx, replicas, s.reporter) {
 		if r.err != nil || r.answer.Load == nil {
 			continue
 		}
@@ -292,22 +289,22 @@ func (s *Scaler) sample(ctx context.Context, number int) (capacity.Sample, error
 			was = reported{first: now, at: now}
 		}
 		seen[r.replica] = reported{was.first, now, is}
-		if teller == "" || r.replica == s.teller {
-			teller = r.replica
+		if reporter == "" || r.replica == s.reporter {
+			reporter = r.replica
 		}
-		underWay += int64(is.InFlight)
+		inFlight += int64(is.InFlight)
 		if is.Waiting >= 0 {
 			sample.Waiting = max(sample.Waiting, is.Waiting)
 		}
-		if took := now.Sub(was.at).Seconds(); took > 0 && now.Sub(was.first) > startsFor {
+		if took := now.Sub(was.at).Seconds(); took > 0 && now.Sub(was.first) > warmUp {
 			sample.Reports = append(sample.Reports, capacity.Report{
 				Cores: (is.Processor - was.Processor).Seconds() / took, Events: (is.Ended - was.Ended) / took, Places: is.Places,
 			})
 		}
 	}
-	s.seen, s.teller = seen, teller
+	s.seen, s.reporter = seen, reporter
 	if sample.Waiting >= 0 {
-		sample.Waiting = max(0, sample.Waiting-underWay)
+		sample.Waiting = max(0, sample.Waiting-inFlight)
 	}
 	return sample, nil
 }

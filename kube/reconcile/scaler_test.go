@@ -24,7 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// idleTable is that of a dispatcher without channels.
+// idleTable is the table of a dispatcher without channels.
 type idleTable struct{}
 
 func (idleTable) Epoch() uint64                          { return 0 }
@@ -32,8 +32,7 @@ func (idleTable) Observed() uint64                       { return 0 }
 func (idleTable) ObservedOf(...string) map[string]uint64 { return nil }
 func (idleTable) Receiving(string) error                 { return nil }
 
-// scaled is a Scaler with the objects of an API server, and three dispatchers that use so many cores
-// each.
+// scaled is a Scaler with a fake API server, and three fake dispatchers whose CPU usage the test controls.
 type scaled struct {
 	*Scaler
 	t      *testing.T
@@ -41,7 +40,7 @@ type scaled struct {
 	events *events.FakeRecorder
 	clock  time.Time
 	cores  float64
-	used   atomic.Int64 // a time.Duration
+	used   atomic.Int64 // CPU time used, as a time.Duration
 }
 
 const dispatchersThere = 3
@@ -91,12 +90,12 @@ func newScaled(t *testing.T, replicas int32, more ...client.Object) *scaled {
 	return s
 }
 
-// pass lets time pass, and looks as often as Start does.
+// pass advances the clock by d, calling Look at the same interval as Start.
 func (s *scaled) pass(d time.Duration) {
 	s.t.Helper()
 	for end := s.clock.Add(d); s.clock.Before(end); {
-		s.clock = s.clock.Add(scaleEvery)
-		s.used.Add(int64(s.cores * float64(scaleEvery)))
+		s.clock = s.clock.Add(scaleInterval)
+		s.used.Add(int64(s.cores * float64(scaleInterval)))
 		if err := s.Look(s.t.Context()); err != nil {
 			s.t.Fatal(err)
 		}
@@ -112,7 +111,7 @@ func (s *scaled) number() int32 {
 	return *d.Spec.Replicas
 }
 
-// said are the events of late, one a line.
+// said returns the Kubernetes events since the last call, one per line.
 func (s *scaled) said() (all string) {
 	for {
 		select {
@@ -138,7 +137,7 @@ func TestDispatchersFollowTheirLoad(t *testing.T) {
 	t.Parallel()
 	s := newScaled(t, 3)
 	s.cores = 1.5
-	s.pass(startsFor)
+	s.pass(warmUp)
 	if n := s.number(); n != 3 {
 		t.Errorf("%d dispatchers, as those that there are have just begun", n)
 	}
@@ -153,7 +152,7 @@ func TestDispatchersFollowTheirLoad(t *testing.T) {
 		t.Errorf("the metric says %v", n)
 	}
 	s.limits.Max = 4
-	s.pass(scaleEvery)
+	s.pass(scaleInterval)
 	if n := s.number(); n != 4 || !strings.Contains(s.said(), "OutOfBounds") {
 		t.Errorf("%d dispatchers, want 4 at most", n)
 	}

@@ -21,30 +21,30 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
-// The secrets that the processes of one installation share. They are made once, here, since a value
-// in the install file would be no secret.
+// These Secrets are shared by an installation's processes. The controller generates their contents, because a value in the
+// install manifest would be public.
 const (
-	// StoreSecret has the clients' password under PasswordKey; the store's certificate, as a ring;
-	// and the certificates that clients trust under TrustKey.
+	// StoreSecret holds the clients' password under PasswordKey, the store's rotating certificate (see package ring), and the
+	// certificates that clients trust under TrustKey.
 	StoreSecret = "sidestep-store"
 	PasswordKey = "password"
 	TrustKey    = store.TrustFile
-	// modeKey says whether the store serves with TLS alone.
+	// modeKey is the entry that says whether the store requires TLS.
 	modeKey = store.ModeFile
 	// SigningSecret has the keys that sign internal headers, see ring.Signing.
 	SigningSecret = "sidestep-signing"
 	SigningKey    = ring.SigningKey
 )
 
-// renewEvery is how often keys are checked: a small part of a ring's overlap.
-const renewEvery = 30 * time.Second
+// renewInterval is how often keys are checked for rotation. It is much shorter than the overlap of old and new keys.
+const renewInterval = 30 * time.Second
 
-// askOldest is how often all logs are asked whether a former key can be forgotten.
-const askOldest = time.Hour
+// oldestPoll is how often all logs are checked for their oldest record, to decide whether a retired key can be deleted.
+const oldestPoll = time.Hour
 
 var errAskLater = errors.New("asked not long ago")
 
-// offered is the mode of a store that serves without TLS, too.
+// offered is the store mode in which TLS is optional.
 const offered = "offered"
 
 // ReadKey returns the key that signs internal headers.
@@ -66,7 +66,7 @@ func FillSecrets(ctx context.Context, c client.Client, namespace string) error {
 	return renewSecrets(ctx, c, namespace, time.Now(), nil)
 }
 
-// renewSecrets takes oldest from ring.Signing.
+// renewSecrets fills in the shared Secrets and rotates the keys that are due. For oldest, see ring.Signing.Oldest.
 func renewSecrets(ctx context.Context, c client.Client, namespace string, now time.Time, oldest func() (time.Time, error)) error {
 	users, err := usersOfSecrets(ctx, c, namespace)
 	if err != nil {
@@ -80,7 +80,7 @@ func renewSecrets(ctx context.Context, c client.Client, namespace string, now ti
 		change(ctx, c, namespace, StoreSecret, func(s *corev1.Secret) error {
 			return renewStore(s, hostsOf(StoreSecret, namespace), now, users, older)
 		}),
-		// An installation without it only lacks history.
+		// The history Secret is optional. Without it, only run history is unavailable.
 		client.IgnoreNotFound(change(ctx, c, namespace, historyName, func(s *corev1.Secret) error {
 			return renewCertificate(s, hostsOf(historyName, namespace), now)
 		})),
@@ -93,7 +93,7 @@ func renewSecrets(ctx context.Context, c client.Client, namespace string, now ti
 	)
 }
 
-// change writes a Secret if f has changed it.
+// change reads a Secret, applies f, and writes the Secret back if it changed.
 func change(ctx context.Context, c client.Client, namespace, name string, f func(*corev1.Secret) error) error {
 	s := new(corev1.Secret)
 	if err := c.Get(ctx, types.NamespacedName{Namespace: namespace, Name: name}, s); err != nil {
@@ -116,7 +116,7 @@ func change(ctx context.Context, c client.Client, namespace, name string, f func
 	return nil
 }
 
-// fill puts a random text where there is nothing.
+// fill sets a Secret's entry to a random string if it is empty.
 func fill(s *corev1.Secret, key string) {
 	if len(s.Data[key]) > 0 {
 		return
@@ -126,12 +126,12 @@ func fill(s *corev1.Secret, key string) {
 	s.Data[key] = []byte(base64.RawURLEncoding.EncodeToString(b))
 }
 
-// hostsOf returns the names of a Service.
+// hostsOf returns the DNS names of a Service.
 func hostsOf(service, namespace string) []string {
 	return []string{service, service + "." + namespace, service + "." + namespace + ".svc", network.GetServiceHostname(service, namespace)}
 }
 
-// renewCertificate brings a shared certificate up to date, and the list of those that are trusted.
+// renewCertificate rotates a shared certificate if it is due, and updates the list of trusted certificates.
 func renewCertificate(s *corev1.Secret, hosts []string, now time.Time) (err error) {
 	r := ring.Members(hosts...)
 	if _, err = r.Turn(s, now); err == nil {
@@ -140,8 +140,8 @@ func renewCertificate(s *corev1.Secret, hosts []string, now time.Time) (err erro
 	return err
 }
 
-// renewStore brings the store's Secret up to date. Nobody is served without TLS any more once all
-// know it, unless an older release is to come that does not.
+// renewStore updates the store's Secret. It makes TLS mandatory once all pods support it, unless a rollback to an older release
+// has been announced.
 func renewStore(s *corev1.Secret, hosts []string, now time.Time, u users, older bool) error {
 	fill(s, PasswordKey)
 	if err := renewCertificate(s, hosts, now); err != nil {
@@ -158,11 +158,11 @@ func renewStore(s *corev1.Secret, hosts []string, now time.Time, u users, older 
 
 // keepSecrets renews the keys that are due, and applies them, until ctx ends.
 func (s *System) keepSecrets(ctx context.Context) {
-	tick := time.NewTicker(renewEvery)
+	tick := time.NewTicker(renewInterval)
 	defer tick.Stop()
 	var asked time.Time
 	oldest := func() (time.Time, error) {
-		if now := s.now(); now.Sub(asked) >= askOldest {
+		if now := s.now(); now.Sub(asked) >= oldestPoll {
 			asked = now
 			return s.oldest(ctx, "")
 		}
@@ -184,7 +184,7 @@ func (s *System) keepSecrets(ctx context.Context) {
 	}
 }
 
-// useKeys makes the payload stores accept claims that the present keys have signed.
+// useKeys reloads the signing keys with which the payload stores verify claims.
 func (s *System) useKeys(ctx context.Context) error {
 	keys, err := s.signingKeys(ctx)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
-// installation is a namespace with Secrets as they are installed, and pods.
+// installation is a fake system namespace with pods and freshly installed Secrets.
 type installation struct {
 	t *testing.T
 	client.Client
@@ -47,7 +47,7 @@ func (i *installation) make(o client.Object) {
 	}
 }
 
-// pod is one that mounts keys of a Secret, all if there are none.
+// pod adds a pod that mounts the given keys of a Secret, or the whole Secret if no keys are given.
 func (i *installation) pod(component, image, secret string, keys ...string) *corev1.Pod {
 	i.t.Helper()
 	p := new(corev1.Pod)
@@ -78,7 +78,7 @@ func (i *installation) gone(p *corev1.Pod) {
 	}
 }
 
-// renewed is a Secret after a look at all of them.
+// renewed renews all Secrets, and returns the named one.
 func (i *installation) renewed(name string) *corev1.Secret {
 	i.t.Helper()
 	oldest := func() (time.Time, error) { return time.Time{}, errors.New("not asked") }
@@ -177,7 +177,7 @@ func TestSigningKeysAreRenewedOnceAllDispatchersKnowOfSeveral(t *testing.T) {
 	}
 }
 
-// What is installed mounts what tells that it is not of a former release.
+// The pods in config/ must mount the Secret keys that distinguish them from an older release.
 func TestTheInstalledPodsTakeAllThatTheyKnowOf(t *testing.T) {
 	for file, want := range map[string][][2]string{
 		"500-store.yaml":      {{StoreSecret, ring.Current}, {StoreSecret, TrustKey}, {StoreSecret, modeKey}},

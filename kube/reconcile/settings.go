@@ -23,16 +23,16 @@ const ServerTLS = "sidestep-dispatcher-server-tls"
 
 // Settings are the usable settings from the ConfigMaps.
 type Settings struct {
-	// Starting: the configuration in effect is not known yet.
+	// Starting is true until the configuration in effect has been loaded.
 	Starting bool
 	// State is the configuration in effect.
 	State *clusterbackends.State
-	// Problem is why it is not the present one, or nil.
+	// Problem is the reason why the latest config-sidestep is not in effect, or nil.
 	Problem  error
 	Features feature.Flags
-	// Away has why backends have not answered for a while, by the IDs of their Specs.
+	// Away holds the errors of the backends that have been unavailable for a while, keyed by backend ID.
 	Away map[string]error
-	// Spent are the namespaces that have used up a quota.
+	// Spent holds the exhausted quotas, keyed by namespace.
 	Spent map[string]spent
 
 	dropNotice func(context.Context) (channel.DropNotice, error) // may be nil
@@ -60,7 +60,7 @@ func (s *System) Settings(ctx context.Context) (Settings, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return Settings{
-		Starting: !s.started, State: s.state, Problem: s.problem, Features: flags, Away: s.away(), Spent: s.spent, dropNotice: s.dropNotice,
+		Starting: !s.started, State: s.state, Problem: s.problem, Features: flags, Away: s.downBackends(), Spent: s.spent, dropNotice: s.dropNotice,
 		room:      s.room.Load(),
 		namesFlaw: s.namesFlaw, stock: &s.stock, diskFull: s.diskFull,
 	}, nil
@@ -94,7 +94,7 @@ func (s *System) CACerts(ctx context.Context) (*string, error) {
 	return &text, nil
 }
 
-// Backend returns the backends in effect as one. It returns an error until there are some.
+// Backend returns a single backend that combines all configured ones, or an error if there are none yet.
 func (s *System) Backend(context.Context) (*swapbackend.Backend, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,13 +102,13 @@ func (s *System) Backend(context.Context) (*swapbackend.Backend, error) {
 	case !s.state.Empty():
 		return s.pool.Swap, nil
 	case s.problem != nil:
-		// To guess which one is meant would put events where nobody looks.
+		// Do not fall back to a default backend, or events could be stored where nobody reads them.
 		return nil, s.problem
 	}
 	return nil, errStarting
 }
 
-// DispatcherLimits returns the least and the most dispatchers that the config-sidestep in effect allows.
+// DispatcherLimits returns the configured minimum and maximum number of dispatchers.
 func (s *System) DispatcherLimits() manifest.Dispatchers {
 	s.mu.Lock()
 	defer s.mu.Unlock()

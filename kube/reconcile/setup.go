@@ -23,11 +23,11 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// workers reconcile channels at the same time. They mostly wait: for the API server, and for the backend.
-// NATS takes long to add a log to many, and hardly longer to add all logs that wait meanwhile.
+// workers is the number of concurrent reconciliations. It is high because they mostly wait for the API server or the backend.
+// With many logs, NATS is slow to add one more, but adding a whole batch takes hardly longer.
 const workers = 256
 
-// NewInformer is for the cache of the manager: a panic in a transform or handler does not end the process.
+// NewInformer creates informers for the manager's cache that recover from panics in transforms and handlers.
 var NewInformer = informers.New
 
 // SetupWithManager makes the manager run the Reconciler and its Dispatchers.
@@ -69,7 +69,7 @@ func (r *Reconciler) SetupWithManager(m ctrl.Manager) error {
 	return r.watchSteps(m, c)
 }
 
-// changesData is false for a write of the inventory, which follows each new channel.
+// changesData reports whether a ConfigMap's Data changed. It filters out the inventory write that follows each new channel.
 func changesData(e event.UpdateEvent) bool {
 	return !maps.Equal(e.ObjectOld.(*corev1.ConfigMap).Data, e.ObjectNew.(*corev1.ConfigMap).Data)
 }

@@ -62,7 +62,7 @@ func nameOf(s *eventingduckv1.SubscriberSpec) string {
 	return string(s.UID)
 }
 
-// reach makes the Service that the channel's host name is of.
+// reach ensures that the Service behind the channel's host name exists.
 func (w *work) reach(ctx context.Context) error {
 	if w.c.Spec.Trigger != nil {
 		w.c.Conditions().MarkTrueWithReason(v1alpha1.ConditionChannelServiceReady, "NotNeeded", "events come from the Broker alone")
@@ -130,13 +130,13 @@ func (w *work) policies(ctx context.Context) error {
 		w.c.Status.MarkEventPoliciesFailed("EventPoliciesGetFailed", "list EventPolicies: %v", err)
 		return fmt.Errorf("list EventPolicies: %w", err)
 	}
-	// Knative's own code decides which apply; it asks a lister.
+	// Knative's code decides which policies apply. It needs a lister, so build one from the list.
 	index := toolscache.NewIndexer(toolscache.MetaNamespaceKeyFunc,
 		toolscache.Indexers{toolscache.NamespaceIndex: toolscache.MetaNamespaceIndexFunc})
 	kind, meta := w.c.Recipient()
 	for i := range list.Items {
 		for _, to := range list.Items[i].Spec.To {
-			if s := to.Selector; s != nil && s.TypeMeta == nil { // Knative's webhook takes that, and its code panics
+			if s := to.Selector; s != nil && s.TypeMeta == nil { // Knative accepts a nil TypeMeta, but then panics on it
 				s.TypeMeta = &metav1.TypeMeta{APIVersion: kind.GroupVersion().String(), Kind: kind.Kind}
 			}
 		}
@@ -144,7 +144,7 @@ func (w *work) policies(ctx context.Context) error {
 			return fmt.Errorf("index EventPolicies: %w", err)
 		}
 	}
-	var owner client.Object // a policy may select it by its labels
+	var owner client.Object // a policy may select the owner by its labels
 	if w.c.Spec.Broker != nil {
 		owner = new(eventingv1.Broker)
 	} else if w.c.Spec.Workflow != nil {
@@ -168,7 +168,7 @@ func (w *work) want() want {
 		p := &w.c.Status.Positions[i]
 		switch p.State {
 		case v1alpha1.Active:
-			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation // the position has an older one during an edit
+			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation // p's own copy lags during an edit
 		case v1alpha1.Moving, v1alpha1.Leaving:
 			out.without = append(out.without, types.UID(p.GroupName()))
 		case v1alpha1.Pending, v1alpha1.Draining, v1alpha1.Held:
@@ -179,8 +179,7 @@ func (w *work) want() want {
 	return out
 }
 
-// attend asks dispatchers, if anything waits for them, and writes the readiness of the address and
-// the subscriptions into the status.
+// attend polls the dispatchers if needed, and records the readiness of the address and the subscriptions in the status.
 func (w *work) attend(ctx context.Context) {
 	manage, status := w.c.Conditions(), &w.c.Status
 	was := make(map[types.UID]eventingduckv1.SubscriberStatus, len(status.Subscribers))
@@ -195,7 +194,7 @@ func (w *work) attend(ctx context.Context) {
 	}
 	known := manage.GetCondition(v1alpha1.ConditionDispatchersReady).IsTrue() && (status.Address != nil || w.c.Spec.Trigger != nil)
 	if known && w.Dispatchers.none(ctx) {
-		known = false // until one is there again, and has been asked
+		known = false // not ready until a new dispatcher starts and replies
 	}
 	var f *finding
 	if !known || w.waits(was) {
@@ -208,7 +207,7 @@ func (w *work) attend(ctx context.Context) {
 	case known || f == nil:
 	case f.replicas == 0:
 		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NoDispatcher", "no dispatcher is running; see the Deployment sidestep-dispatcher")
-	case f.unknown != "" && f.early: // still "Asking"
+	case f.unknown != "" && f.early: // too early to report a failure
 	case f.unknown != "":
 		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NotYetKnown", "%s", f.unknown)
 	default:
@@ -226,8 +225,8 @@ func (w *work) attend(ctx context.Context) {
 	}
 }
 
-// waits reports whether a subscription is not ready that may become so, or a group
-// is to be deleted. was is the status before; nil for the one now.
+// waits reports whether the channel is waiting for the dispatchers, for example to make a subscription ready or to delete a
+// group. The map holds the subscriber statuses to check, and defaults to the current ones.
 func (w *work) waits(was map[types.UID]eventingduckv1.SubscriberStatus) bool {
 	if was == nil {
 		was = make(map[types.UID]eventingduckv1.SubscriberStatus)
@@ -274,8 +273,7 @@ func (w *work) address(ctx context.Context, known bool) {
 	manage.MarkTrue(v1alpha1.ConditionAddressable)
 }
 
-// subscribers says which of spec.subscribers are ready. f is nil where nothing was heard: ready
-// subscribers stay ready.
+// subscribers updates status.subscribers. If f is nil because no dispatcher has replied, ready subscribers stay ready.
 func (w *work) subscribers(was map[types.UID]eventingduckv1.SubscriberStatus, f *finding) {
 	at := make(map[types.UID]*v1alpha1.Position, len(w.c.Status.Positions))
 	for i := range w.c.Status.Positions {

@@ -35,9 +35,9 @@ import (
 // stepPoll is the pause before a step's object is read again after a failure.
 const stepPoll = time.Second
 
-// steps copies the annotations of the objects that subscribers refer to into the positions, and reports whether
-// any has changed. Dispatchers have no right to read such objects. It fails only for a new subscription, which
-// must get no event before its annotations are known.
+// steps copies the annotations of each subscriber's referenced object into its position, because dispatchers may not read those
+// objects. It reports whether any changed. It fails only for a new subscription, which must not receive events before its
+// annotations are known.
 func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -58,7 +58,7 @@ func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	return changed, nil
 }
 
-// step returns the Step that a position is to have now.
+// step returns the up-to-date value for p.Step.
 func (w *work) step(ctx context.Context, p *v1alpha1.Position) (*v1alpha1.Step, error) {
 	s, step := watch.Current(w.c, p), p.Step.DeepCopy()
 	if step == nil || step.Generation != s.Generation || step.Ref != nil && step.URL != s.SubscriberURI.String() {
@@ -85,7 +85,7 @@ func (w *work) step(ctx context.Context, p *v1alpha1.Position) (*v1alpha1.Step, 
 		step.Annotations = stepAnnotations(o.Annotations)
 	case !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) && !meta.IsNoMatchError(err):
 		return nil, err
-	} // else the last known annotations stay: events may still be on their way to a deleted object
+	} // otherwise keep the last known annotations, as events for a deleted object may still be in flight
 	return step, nil
 }
 
@@ -95,11 +95,11 @@ func (w *work) stepRef(ctx context.Context, p *v1alpha1.Position) (*v1alpha1.Obj
 		return t.Ref, nil
 	}
 	if p.Subscriber.Name == nil {
-		return nil, nil // it is no Subscription
+		return nil, nil // the subscriber has no Subscription object
 	}
 	u, err := w.subscription(ctx, *p.Subscriber.Name, p.Subscriber.UID)
 	if apierrors.IsForbidden(err) {
-		return nil, nil // dispatchers read the Service
+		return nil, nil // dispatchers fall back to the Service's annotations
 	}
 	if u == nil {
 		return nil, err
@@ -109,10 +109,10 @@ func (w *work) stepRef(ctx context.Context, p *v1alpha1.Position) (*v1alpha1.Obj
 	return v1alpha1.StepRef(&ref, w.c.Namespace), nil
 }
 
-// maxAnnotation bounds a copied value in bytes, as a channel's status must stay small. No valid value is so long.
+// maxAnnotation limits the bytes of a copied annotation, to keep the channel's status small. Valid values are shorter.
 const maxAnnotation = 4096
 
-// stepAnnotations returns the annotations that are about steps.
+// stepAnnotations returns only the annotations that configure steps.
 func stepAnnotations(all map[string]string) map[string]string {
 	known, kept := new(tables.Annotations).Fields(), maps.Clone(all)
 	for key, text := range all {
@@ -125,7 +125,7 @@ func stepAnnotations(all map[string]string) map[string]string {
 	return kept
 }
 
-// stepObjects watches the metadata of the kinds that subscribers refer to, each from the first reference on.
+// stepObjects watches the metadata of objects that subscribers refer to. It starts watching a kind on first use.
 type stepObjects struct {
 	cache      cache.Cache
 	controller controller.Controller
@@ -135,7 +135,7 @@ type stepObjects struct {
 	informers map[schema.GroupVersionKind]cache.Informer
 }
 
-// watchSteps has c reconcile a channel when the annotations of one of its steps change.
+// watchSteps makes c reconcile a channel when the annotations of one of its steps change.
 func (r *Reconciler) watchSteps(m ctrl.Manager, c controller.Controller) error {
 	objects, err := cache.New(m.GetConfig(), cache.Options{
 		Scheme: m.GetScheme(), Mapper: m.GetRESTMapper(), NewInformer: informers.New,
@@ -148,7 +148,7 @@ func (r *Reconciler) watchSteps(m ctrl.Manager, c controller.Controller) error {
 			return object, nil
 		},
 		DefaultWatchErrorHandler: func(ctx context.Context, r *toolscache.Reflector, err error) {
-			if !apierrors.IsForbidden(err) { // such objects are read at each reconciliation
+			if !apierrors.IsForbidden(err) { // objects that we may not watch are fetched at each reconciliation
 				toolscache.DefaultWatchErrorHandler(ctx, r, err)
 			}
 		},

@@ -35,20 +35,19 @@ import (
 )
 
 const (
-	// configPoll is how often config-sidestep is looked at, in memory.
+	// configPoll is how often the cached config-sidestep is checked for changes.
 	configPoll = 200 * time.Millisecond
-	// openAgain is the pause before opening a backend or store is tried again.
-	openAgain = 5 * time.Second
-	// reportAgain is when a problem that is still there is reported as it is then.
-	reportAgain = time.Minute
-	// unusedFor is how long a backend was not needed by any channel before it is let go:
-	// longer than a cache may be behind.
+	// openRetry is the delay before retrying to open a backend or store.
+	openRetry = 5 * time.Second
+	// reportInterval is how often a persistent problem is reported again.
+	reportInterval = time.Minute
+	// unusedFor is how long a backend must be unused before it is closed. It is longer than a cache can lag.
 	unusedFor = time.Minute
 )
 
 var errStarting = errors.New("config-sidestep has yet to be looked at")
 
-// Servers opens the backends and stores that config-sidestep names; *clusterbackends.Servers is one.
+// Servers opens the backends and stores that config-sidestep names. *clusterbackends.Servers implements it.
 type Servers interface {
 	Open(ctx context.Context, s backends.Spec, logger *slog.Logger) (backend.Backend, error)
 	Renew(ctx context.Context, s backends.Spec) error
@@ -57,26 +56,25 @@ type Servers interface {
 	CompleteClaimStore(ctx context.Context, url, secret string) (string, error)
 }
 
-// System puts config-sidestep into effect: it opens the backends and the payload store that are
-// named there, and only then writes the configuration into sidestep-state, which everybody goes by.
-// It sweeps payloads and renews shared keys, too. It is a manager.Runnable; its other methods may
-// be called from any goroutine.
+// System applies config-sidestep. It opens the configured backends and payload store, and only then writes the configuration to
+// sidestep-state, which all processes follow. It also sweeps payloads and rotates shared keys. It is a manager.Runnable, and its
+// other methods are safe for concurrent use.
 //
 //	config-sidestep --> open: backends, payload store --> sidestep-state --> dispatchers
 //	                      |                                   |
 //	                      '-- fails: problem, tried again     '--> channels: where logs belong
 type System struct {
-	// Reader reads from a cache, Client from and to the API server.
+	// Reader reads from a cache. Client talks directly to the API server.
 	Reader    client.Reader
 	Client    client.Client
 	Namespace string
 	Servers   Servers
-	// Keys of claims.
+	// Keys holds the keys that sign and verify payload claims.
 	Keys        *claimcheck.Keys
 	Dispatchers *Dispatchers
-	// Deployment names the dispatchers' Deployment. Without it an upgrade does not end the hour after a rollback.
+	// Deployment names the dispatchers' Deployment. If it is empty, an upgrade does not close the rollback window early.
 	Deployment string
-	// Roll is used where Dispatchers is nil.
+	// Roll is used if Dispatchers is nil.
 	//
 	// Deprecated: use Dispatchers.
 	Roll *Roll
@@ -85,18 +83,18 @@ type System struct {
 	Logger *slog.Logger
 
 	pool    *backends.Pool
-	stores  *payloadstores.Stores // nil until they were opened
+	stores  *payloadstores.Stores // nil until openStores succeeds
 	changed chan event.TypedGenericEvent[*corev1.ConfigMap]
 	filled  chan event.TypedGenericEvent[*corev1.Namespace]
-	room    atomic.Pointer[claimcheck.Checkroom] // the Checkroom of stores
+	room    atomic.Pointer[claimcheck.Checkroom] // stores.Room(), for use from other goroutines
 	stock   sharedStock
 
-	// Now is the time; nil: time.Now.
+	// Now defaults to time.Now.
 	Now func() time.Time
 
 	// Only Start uses the fields below.
-	looked   string    // the config-sidestep that was put into effect, or refused for good
-	resumed  time.Time // when the state in effect was last opened
+	handled  string    // version of config-sidestep that was last applied or rejected as invalid
+	resumed  time.Time // when resume last tried to open the backends
 	unused   map[string]time.Time
 	reported struct {
 		of string // version of config-sidestep
@@ -108,12 +106,12 @@ type System struct {
 	writing sync.Mutex // held while the state is changed
 
 	mu       sync.Mutex // guards the fields below
-	started  bool       // the state in effect is known, and was opened as far as possible
+	started  bool       // the state has been loaded, and its reachable backends are open
 	state    *clusterbackends.State
 	problem  error
-	spent    map[string]spent // by namespace; replaced as a whole
-	diskFull bool             // of our store
-	// namesFlaw is why the payload store cannot decide on names, or "".
+	spent    map[string]spent // keyed by namespace; replaced, never modified
+	diskFull bool             // the built-in store's disk is full
+	// namesFlaw is the reason why the payload store cannot reserve unique names, or "".
 	namesFlaw string
 }
 
@@ -145,7 +143,7 @@ func (s *System) homeOf(log string) string {
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (s *System) NeedLeaderElection() bool { return true }
 
-// Start looks at config-sidestep until ctx ends.
+// Start applies changes to config-sidestep and runs the background loops until ctx ends.
 func (s *System) Start(ctx context.Context) error {
 	s.Dispatchers = cmp.Or(s.Dispatchers, s.Roll)
 	defer s.sweeping.Wait()
@@ -174,17 +172,17 @@ func (s *System) followConfig(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		pause = configPoll
-		// Settings that meet a bug are reported like others that cannot be used, and channels go on with the last ones.
-		if err := panics.Contain(s.Logger, func() error { return s.look(ctx) }); err != nil && ctx.Err() == nil {
+		// Treat a panic like any other unusable configuration, so that channels keep the previous settings.
+		if err := panics.Contain(s.Logger, func() error { return s.applyConfig(ctx) }); err != nil && ctx.Err() == nil {
 			s.report(ctx, err)
-			pause = openAgain
+			pause = openRetry
 		}
 		s.begin()
 	}
 }
 
-// begin lets channels be reconciled, once the state in effect is known. Earlier they would be said
-// to lack a backend each time that another controller takes over.
+// begin allows channels to be reconciled, once the state has been loaded. Reconciling earlier would make channels report a
+// missing backend after every leader change.
 func (s *System) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -200,8 +198,8 @@ func (s *System) Close(ctx context.Context) error {
 	return errors.Join(err, s.pool.Swap.Close(ctx))
 }
 
-// look puts the present config-sidestep into effect unless it is.
-func (s *System) look(ctx context.Context) error {
+// applyConfig puts the current config-sidestep into effect if it has changed.
+func (s *System) applyConfig(ctx context.Context) error {
 	if err := s.resume(ctx); err != nil {
 		return err
 	}
@@ -209,10 +207,10 @@ func (s *System) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if version(config) != s.looked {
+	if version(config) != s.handled {
 		c, err := watch.Config(config)
 		if err != nil {
-			s.looked = version(config) // it will be no better
+			s.handled = version(config) // do not retry an invalid version
 			s.report(ctx, err)
 			return nil
 		}
@@ -222,8 +220,8 @@ func (s *System) look(ctx context.Context) error {
 		if err := s.accept(ctx, &c); err != nil {
 			return err
 		}
-		s.tellRestart(was, &c, config)
-		s.looked = version(config)
+		s.warnRestartNeeded(was, &c, config)
+		s.handled = version(config)
 		s.resolved()
 	}
 	return s.prune(ctx)
@@ -254,13 +252,13 @@ func (s *System) resume(ctx context.Context) error {
 		s.state = state
 		s.mu.Unlock()
 	}
-	if s.now().Sub(s.resumed) < openAgain {
+	if s.now().Sub(s.resumed) < openRetry {
 		return nil
 	}
 	s.resumed = s.now()
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(state.Backends)) {
-		// One by one, so that the reachable backends are used.
+		// Continue after an error, so that the reachable backends are used.
 		errs = append(errs, s.pool.Add(ctx, state.Backends[id], state.Config.ClaimCheck.Threshold))
 	}
 	if s.stores == nil && len(state.ClaimStores) > 0 {
@@ -269,7 +267,7 @@ func (s *System) resume(ctx context.Context) error {
 	if !state.Empty() {
 		s.setQuotas(state.Config.Quotas)
 	}
-	// A backend that logs are still on is no reason to refuse another one.
+	// Only log the error. An unreachable old backend must not block switching to a new one.
 	if err := errors.Join(errs...); err != nil {
 		s.Logger.Error("what is in effect cannot be opened; trying again", "error", err)
 	}
@@ -307,7 +305,7 @@ func (s *System) accept(ctx context.Context, c *manifest.Config) error {
 	})
 }
 
-// stateMap returns the object that the state is in.
+// stateMap fetches the ConfigMap sidestep-state.
 func (s *System) stateMap(ctx context.Context) (*corev1.ConfigMap, error) {
 	return stateMap(ctx, s.Client, s.Namespace)
 }
@@ -320,7 +318,7 @@ func stateMap(ctx context.Context, c client.Reader, namespace string) (*corev1.C
 	return cm, nil
 }
 
-// update writes a changed state down, and then goes by it.
+// update applies change to a copy of the state, persists the copy, and then makes it the current state.
 func (s *System) update(ctx context.Context, change func(*clusterbackends.State)) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -345,12 +343,12 @@ func (s *System) update(ctx context.Context, change func(*clusterbackends.State)
 	s.state = next
 	s.mu.Unlock()
 	if changed {
-		s.poke() // a reconciliation that heard of the object sooner has read the old state
+		s.poke() // a reconciliation triggered by the ConfigMap update may have read the old state
 	}
 	return nil
 }
 
-// note writes an annotation of the object that the state is in.
+// note applies annotate to the ConfigMap sidestep-state and saves it, retrying on conflicts.
 func (s *System) note(ctx context.Context, annotate func(*corev1.ConfigMap)) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -368,12 +366,12 @@ func (s *System) note(ctx context.Context, annotate func(*corev1.ConfigMap)) err
 	return nil
 }
 
-// report publishes a problem: in an event on config-sidestep and, through Settings, in the
-// channels' conditions. Retries fail in much the same way each time, so they are reported seldom.
+// report publishes a problem as an event on config-sidestep and, through Settings, in the channels' conditions. Repeated failures
+// are reported at most once per reportInterval.
 func (s *System) report(ctx context.Context, err error) {
 	cm, _ := s.configMap(ctx, watch.ConfigName)
 	s.mu.Lock()
-	known := s.problem != nil && s.reported.of == version(cm) && s.now().Sub(s.reported.at) < reportAgain
+	known := s.problem != nil && s.reported.of == version(cm) && s.now().Sub(s.reported.at) < reportInterval
 	if !known {
 		s.problem = err
 		s.reported.of, s.reported.at = version(cm), s.now()
@@ -399,8 +397,8 @@ func (s *System) report(ctx context.Context, err error) {
 	}
 }
 
-// tellRestart reports the changed settings that dispatchers will apply only when they are restarted.
-func (s *System) tellRestart(was *clusterbackends.State, is *manifest.Config, cm *corev1.ConfigMap) {
+// warnRestartNeeded reports changed settings that take effect only when the dispatchers restart.
+func (s *System) warnRestartNeeded(was *clusterbackends.State, is *manifest.Config, cm *corev1.ConfigMap) {
 	if was.Empty() || cm == nil {
 		return
 	}
@@ -412,7 +410,7 @@ func (s *System) tellRestart(was *clusterbackends.State, is *manifest.Config, cm
 	}
 }
 
-// resolved ends a report.
+// resolved clears the reported configuration problem.
 func (s *System) resolved() {
 	s.mu.Lock()
 	was := s.problem
@@ -424,7 +422,7 @@ func (s *System) resolved() {
 	}
 }
 
-// poke makes all channels be reconciled again.
+// poke requeues all channels.
 func (s *System) poke() {
 	select {
 	case s.changed <- event.TypedGenericEvent[*corev1.ConfigMap]{Object: new(corev1.ConfigMap)}:
@@ -432,7 +430,7 @@ func (s *System) poke() {
 	}
 }
 
-// prune lets go of backends that no log is on, and none belongs on.
+// prune closes the backends that hold no log and are no longer configured.
 func (s *System) prune(ctx context.Context) error {
 	s.mu.Lock()
 	state := s.state

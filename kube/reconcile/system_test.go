@@ -31,7 +31,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// fakeServers opens backends in memory, and a folder.
+// fakeServers opens in-memory backends, and a directory as the payload store.
 type fakeServers struct {
 	dir    string
 	down   error
@@ -69,7 +69,7 @@ func (*fakeServers) CompleteClaimStore(_ context.Context, url, _ string) (string
 	return url, nil
 }
 
-// office is a System with the objects of an API server.
+// office is a System with a fake API server.
 type office struct {
 	*System
 	t       *testing.T
@@ -77,7 +77,7 @@ type office struct {
 	events  *events.FakeRecorder
 	time    time.Time
 	lookIn  func() error
-	made    int // ConfigMaps
+	made    int // number of ConfigMaps created
 }
 
 func newOffice(t *testing.T) *office {
@@ -97,7 +97,7 @@ func newOffice(t *testing.T) *office {
 	return o
 }
 
-// restart is another controller that takes over.
+// restart replaces the System, as when another controller takes over.
 func (o *office) restart(c client.Client) {
 	o.t.Helper()
 	keys, err := claimcheck.NewKeys(make([]byte, 32))
@@ -118,7 +118,7 @@ func (o *office) restart(c client.Client) {
 		}
 	})
 	o.System = s
-	o.lookIn = func() error { return s.look(ctx) }
+	o.lookIn = func() error { return s.applyConfig(ctx) }
 }
 
 func (o *office) configure(data map[string]string) {
@@ -134,7 +134,7 @@ func (o *office) configure(data map[string]string) {
 	}
 }
 
-// written is the state as the API server has it.
+// written returns the state stored in the API server.
 func (o *office) written() *clusterbackends.State {
 	o.t.Helper()
 	cm := &corev1.ConfigMap{}
@@ -171,7 +171,7 @@ func (o *office) problem() string {
 	return s.Problem.Error()
 }
 
-// A problem is reported once, and again as it is after a while.
+// A persistent problem is reported once, and again after a while with its latest error.
 func TestWhatIsTriedAgainIsReportedSeldom(t *testing.T) {
 	o := newOffice(t)
 	reported := func() (n int) {
@@ -188,7 +188,7 @@ func TestWhatIsTriedAgainIsReportedSeldom(t *testing.T) {
 	if n := reported(); n != 1 || o.problem() != "port 0 is closed" {
 		t.Errorf("reported %d times, problem %q", n, o.problem())
 	}
-	o.time = o.time.Add(reportAgain)
+	o.time = o.time.Add(reportInterval)
 	o.report(t.Context(), errors.New("later"))
 	o.configure(nats1())
 	o.report(t.Context(), errors.New("another edit"))
@@ -238,7 +238,7 @@ func TestWhatCannotBeUsedLeavesWhatIsInEffect(t *testing.T) {
 	}
 	o.want("embedded", "embedded")
 
-	// Nor does one that is away; a controller that takes over goes on with what was.
+	// An unreachable backend changes nothing either, and a new controller keeps the previous configuration.
 	o.servers.down = errors.New("nobody at home")
 	o.configure(nats1())
 	o.restart(o.Client)
@@ -267,8 +267,7 @@ func TestWhatCannotBeUsedLeavesWhatIsInEffect(t *testing.T) {
 	o.want(nats1ID, "embedded", nats1ID)
 }
 
-// The sweeper forgets a store while another configuration is put into effect: neither
-// undoes what the other wrote.
+// The sweeper removes a payload store while a new configuration is applied. Neither update may overwrite the other.
 func TestChangesOfTheStateAreOneAfterTheOther(t *testing.T) {
 	o := newOffice(t)
 	if err := o.lookIn(); err != nil {
@@ -294,8 +293,7 @@ func TestChangesOfTheStateAreOneAfterTheOther(t *testing.T) {
 	}
 }
 
-// A backend that no log is on is let go; one that a log is on stays, also for a
-// controller that takes over and knows it by the state alone.
+// A backend without logs is closed. One with a log stays open, even in a new controller that knows it only from sidestep-state.
 func TestABackendIsLetGoOnceNoLogIsOnIt(t *testing.T) {
 	o := newOffice(t)
 	look := func(later time.Duration) {
@@ -324,12 +322,12 @@ func TestABackendIsLetGoOnceNoLogIsOnIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	look(2 * unusedFor)
-	o.want("embedded", "embedded", nats1ID) // a cache may be behind
+	o.want("embedded", "embedded", nats1ID) // the backend stays open for now, in case the cache is stale
 	look(2 * unusedFor)
 	o.want("embedded", "embedded")
 }
 
-// What is unsettled keeps payloads, wherever the log is; what cannot be asked keeps all.
+// Unacked records protect their payloads on whichever backend they are. If a backend cannot be queried, all payloads are kept.
 func TestTheOldestRecordIsLookedForWhereverTheLogIs(t *testing.T) {
 	o := newOffice(t)
 	o.configure(nats1())
@@ -396,7 +394,7 @@ func TestEarlyDeletionIsTakenBackBeforeAGroupIsMade(t *testing.T) {
 	}
 }
 
-// What dispatchers apply with a restart alone is said once, when it is changed.
+// A change that needs a dispatcher restart is reported once.
 func TestASettingThatNeedsARestartIsSaid(t *testing.T) {
 	o := newOffice(t)
 	told := func() (all []string) {

@@ -20,18 +20,17 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// templateTimeout bounds the wait for the first list of a kind of makers.
+// templateTimeout limits the wait for reading a channel's owner, including the cache's initial list of that kind.
 const templateTimeout = 2 * time.Second
 
-// template reports differences between a channel and the channelTemplate of its maker, in a condition and in an
-// event on the maker. The API server drops misspelt fields, and Knative applies an edited template to new
-// channels alone.
+// template warns, with a condition and an event, if a channel differs from its owner's channelTemplate. This happens because the
+// API server drops misspelt fields, and Knative applies an edited template only to new channels.
 func (w *work) template(ctx context.Context) {
-	maker := metav1.GetControllerOf(w.c)
-	if maker == nil {
+	owner := metav1.GetControllerOf(w.c)
+	if owner == nil {
 		return
 	}
-	reason, why, err := w.departs(ctx, maker)
+	reason, why, err := w.departs(ctx, owner)
 	manage := w.c.Conditions()
 	switch was := manage.GetCondition(v1alpha1.ConditionTemplateFollowed); {
 	case err != nil:
@@ -41,44 +40,44 @@ func (w *work) template(ctx context.Context) {
 	case was == nil || was.Message != why:
 		manage.MarkFalse(v1alpha1.ConditionTemplateFollowed, reason, "%s", why)
 		edited := &corev1.ObjectReference{
-			APIVersion: maker.APIVersion, Kind: maker.Kind, Namespace: w.c.Namespace, Name: maker.Name, UID: maker.UID,
+			APIVersion: owner.APIVersion, Kind: owner.Kind, Namespace: w.c.Namespace, Name: owner.Name, UID: owner.UID,
 		}
 		w.Events.Eventf(edited, w.c, warning, reason, "Reconcile", "%s", why)
 	}
 }
 
-// departs returns how a channel differs from its maker's template, "" if it does not, and a reason for the
-// condition. A maker that was never edited is read once for all its channels.
-func (w *work) departs(ctx context.Context, maker *metav1.OwnerReference) (reason, why string, err error) {
-	gv, err := schema.ParseGroupVersion(maker.APIVersion)
+// departs returns a condition reason and a message that describes how the channel differs from its owner's template. The message
+// is empty if they match. An owner that was never edited is read only once for all its channels.
+func (w *work) departs(ctx context.Context, owner *metav1.OwnerReference) (reason, why string, err error) {
+	gv, err := schema.ParseGroupVersion(owner.APIVersion)
 	if err != nil || !strings.HasSuffix(gv.Group, "knative.dev") {
 		return "", "", err
 	}
-	switch maker.Kind {
+	switch owner.Kind {
 	case "Sequence", "Parallel", "Channel":
 	default:
-		return "", "", nil // other makers have their template elsewhere
+		return "", "", nil // other kinds have no spec.channelTemplate
 	}
 	ctx, cancel := context.WithTimeout(ctx, templateTimeout)
 	defer cancel()
-	key := types.NamespacedName{Namespace: w.c.Namespace, Name: maker.Name}
+	key := types.NamespacedName{Namespace: w.c.Namespace, Name: owner.Name}
 	meta := new(metav1.PartialObjectMetadata)
-	meta.SetGroupVersionKind(gv.WithKind(maker.Kind))
-	if err := w.Client.Get(ctx, key, meta); err != nil || meta.UID != maker.UID {
+	meta.SetGroupVersionKind(gv.WithKind(owner.Kind))
+	if err := w.Client.Get(ctx, key, meta); err != nil || meta.UID != owner.UID {
 		return "", "", err
 	}
 	edited := meta.Generation > 1
-	unknown, read := w.firstTemplate(maker.UID)
+	unknown, read := w.firstTemplate(owner.UID)
 	if edited || !read {
 		whole := new(unstructured.Unstructured)
-		whole.SetGroupVersionKind(gv.WithKind(maker.Kind))
+		whole.SetGroupVersionKind(gv.WithKind(owner.Kind))
 		if err := w.Direct.Get(ctx, key, whole); err != nil {
 			return "", "", err
 		}
 		if unknown = misspelt(whole); edited {
 			why, err = departure(w.c, whole)
 		} else {
-			w.noteFirstTemplate(maker.UID, unknown)
+			w.noteFirstTemplate(owner.UID, unknown)
 		}
 	}
 	switch {
@@ -90,34 +89,32 @@ func (w *work) departs(ctx context.Context, maker *metav1.OwnerReference) (reaso
 	return "UnknownField", unknown, err
 }
 
-// mostTemplates limits how many makers are remembered. Beyond it all are forgotten, and read again when they
-// are needed.
-const mostTemplates = 50_000
+// maxTemplates limits the size of Reconciler.templates. When that cache is full, it is cleared.
+const maxTemplates = 50_000
 
-// firstTemplate returns the message about misspelt fields in the template of a maker that was never edited.
-// read is false if that maker has yet to be read.
-func (w *work) firstTemplate(maker types.UID) (unknown string, read bool) {
+// firstTemplate returns the cached warning about unknown fields in an unedited owner's template. read is false on a cache miss.
+func (w *work) firstTemplate(owner types.UID) (unknown string, read bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	unknown, read = w.templates[maker]
+	unknown, read = w.templates[owner]
 	return unknown, read
 }
 
-func (w *work) noteFirstTemplate(maker types.UID, unknown string) {
+func (w *work) noteFirstTemplate(owner types.UID, unknown string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.templates == nil || len(w.templates) >= mostTemplates {
+	if w.templates == nil || len(w.templates) >= maxTemplates {
 		w.templates = make(map[types.UID]string)
 	}
-	w.templates[maker] = unknown
+	w.templates[owner] = unknown
 }
 
-// replacing returns the merge patch that turns has into wants. Fields that wants lacks are null.
-func replacing(wants, has any) any {
-	to, isObject := wants.(map[string]any)
-	from, wasObject := has.(map[string]any)
+// replacing returns a merge patch that turns the actual value into the desired one. Removed fields are set to null.
+func replacing(desired, actual any) any {
+	to, isObject := desired.(map[string]any)
+	from, wasObject := actual.(map[string]any)
 	if !isObject || !wasObject {
-		return wants
+		return desired
 	}
 	patch := maps.Clone(to)
 	for field, is := range from {
@@ -126,33 +123,33 @@ func replacing(wants, has any) any {
 	return patch
 }
 
-// departure compares a channel with its maker's template.
-func departure(c *v1alpha1.SidestepChannel, maker *unstructured.Unstructured) (string, error) {
-	wants, _, err := unstructured.NestedMap(maker.Object, "spec", "channelTemplate", "spec")
+// departure returns instructions for making a channel match its owner's template, or "" if it already does.
+func departure(c *v1alpha1.SidestepChannel, owner *unstructured.Unstructured) (string, error) {
+	desired, _, err := unstructured.NestedMap(owner.Object, "spec", "channelTemplate", "spec")
 	if err != nil {
 		return "", err
 	}
-	has, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&c.Spec)
+	actual, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&c.Spec)
 	if err != nil {
 		return "", err
 	}
-	if delivery, ok := has["delivery"].(map[string]any); ok && c.BackoffMax[""] != "" {
+	if delivery, ok := actual["delivery"].(map[string]any); ok && c.BackoffMax[""] != "" {
 		delivery["backoffMax"] = c.BackoffMax[""]
 	}
 	change := make(map[string]any)
 	for _, field := range []string{"shortCircuit", "keepDeadLetters", "retain", "maxBacklog", "carry", "awaitFlows", "deduplicate", "history", "answers", "join", "partitions", "kafka", "delivery"} {
 		if field == "partitions" && c.Spec.Ordering == v1alpha1.PerKey {
-			continue // they cannot change
+			continue // a PerKey channel's partitions cannot change
 		}
-		if wants[field] == nil && field == "delivery" && maker.GetKind() == "Channel" {
-			continue // it has a delivery of its own beside the template's
+		if desired[field] == nil && field == "delivery" && owner.GetKind() == "Channel" {
+			continue // a Channel has its own spec.delivery outside the template
 		}
-		if !equality.Semantic.DeepEqual(wants[field], has[field]) {
-			change[field] = replacing(wants[field], has[field])
+		if !equality.Semantic.DeepEqual(desired[field], actual[field]) {
+			change[field] = replacing(desired[field], actual[field])
 		}
 	}
 	var help []string
-	what := maker.GetKind() + " " + maker.GetName()
+	what := owner.GetKind() + " " + owner.GetName()
 	if len(change) > 0 {
 		patch, err := json.Marshal(map[string]any{"spec": change})
 		if err != nil {
@@ -160,7 +157,7 @@ func departure(c *v1alpha1.SidestepChannel, maker *unstructured.Unstructured) (s
 		}
 		help = append(help, fmt.Sprintf("kubectl -n %s patch sidestepchannel %s --type merge -p '%s'", c.Namespace, c.Name, patch))
 	}
-	if ordering := wants["ordering"]; ordering != nil && ordering != string(c.Spec.Ordering) {
+	if ordering := desired["ordering"]; ordering != nil && ordering != string(c.Spec.Ordering) {
 		help = append(help, fmt.Sprintf("for the ordering kubectl -n %s delete sidestepchannel %s, which is drained and then made anew", c.Namespace, c.Name))
 	}
 	if len(help) == 0 {

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// written is an object as somebody wrote it.
+// written parses text as an unstructured object.
 func written(t *testing.T, text string) *unstructured.Unstructured {
 	t.Helper()
 	u := new(unstructured.Unstructured)
@@ -64,7 +64,7 @@ spec: {channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: Side
 		api, told := apiServer(t, c, sequence), events.NewFakeRecorder(10)
 		w := &work{Reconciler: &Reconciler{Client: api, Direct: api, Events: told}, c: c}
 		w.template(t.Context())
-		w.template(t.Context()) // and not again
+		w.template(t.Context()) // a second call must not emit another event
 		got := c.Conditions().GetCondition(v1alpha1.ConditionTemplateFollowed)
 		if (got != nil) != (tt.want != nil) || len(told.Events) != min(1, len(tt.want)) {
 			t.Errorf("%s: condition %+v, %d events", tt.name, got, len(told.Events))
@@ -110,7 +110,7 @@ spec: {channel: {name: c}, `+delivery+`}
 		if w.formats(t.Context()) {
 			t.Errorf("{%s}: it is asked again", delivery)
 		}
-		// Another generation may want another format.
+		// A new generation clears the format, which may have changed.
 		c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{sub("a", 2)}
 		if next, _ := positions(c, epoch); next[0].Format != "" {
 			t.Errorf("{%s}: it is not asked of the next generation", delivery)

@@ -12,15 +12,15 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// authorized waits until the API server has authorized several requests, each of which takes away a right that the
-// others need. The server authorizes a request when it has the headers, and asks for the body afterwards:
+// authorized is a barrier for requests that each revoke a permission that the others need. It holds back their bodies until all
+// are authorized. This works because the API server authorizes a request from its headers, before it asks for the body:
 //
 //	PATCH ServiceAccount, Expect: 100-continue      --> 100 Continue --.
 //	PATCH ClusterRole, Expect: 100-continue         --> 100 Continue --+--> all bodies are sent
 //	PATCH ClusterRoleBinding, Expect: 100-continue  --> 100 Continue --'
 type authorized struct {
-	left atomic.Int32  // the requests that have no answer yet
-	all  chan struct{} // closed once there are none
+	left atomic.Int32  // requests still waiting for 100 Continue
+	all  chan struct{} // closed when the count reaches zero
 }
 
 func (a *authorized) answered() {
@@ -29,20 +29,20 @@ func (a *authorized) answered() {
 	}
 }
 
-// authorizedMost limits how long a body is held back. A proxy may not pass the server's 100 Continue on.
-const authorizedMost = 5 * time.Second
+// maxBodyDelay limits how long a body is held back, because a proxy might not forward the server's 100 Continue.
+const maxBodyDelay = 5 * time.Second
 
 type authorizedKey struct{}
 
-// authorizeTogether returns a context for n requests.
+// authorizeTogether returns a context for n concurrent requests whose bodies are sent only once all are authorized.
 func authorizeTogether(ctx context.Context, n int) context.Context {
 	a := &authorized{all: make(chan struct{})}
 	a.left.Store(int32(n))
 	return context.WithValue(ctx, authorizedKey{}, a)
 }
 
-// HoldBodies has the clients that are made of c hold back the bodies of requests that are to be authorized together.
-// Uninstall needs such a client.
+// HoldBodies configures c so that its clients can delay the bodies of several requests until all are authorized. Uninstall needs
+// such a client.
 func HoldBodies(c *rest.Config) {
 	c.Wrap(func(next http.RoundTripper) http.RoundTripper { return bodyHolder{next} })
 }
@@ -56,14 +56,14 @@ func (h bodyHolder) RoundTrip(r *http.Request) (*http.Response, error) {
 		return h.next.RoundTrip(r)
 	}
 	answered := sync.OnceFunc(a.answered)
-	defer answered() // it may have been refused
+	defer answered() // a rejected request never gets 100 Continue
 	r = r.Clone(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got100Continue: answered}))
 	r.Header.Set("Expect", "100-continue")
 	r.Body, r.GetBody = &heldBody{ReadCloser: r.Body, ctx: r.Context(), until: a.all}, nil
 	return h.next.RoundTrip(r)
 }
 
-// heldBody is a request's body that cannot be read for a while.
+// heldBody is a request body whose reads block until a channel is closed or maxBodyDelay passes.
 type heldBody struct {
 	io.ReadCloser
 	ctx   context.Context
@@ -74,7 +74,7 @@ type heldBody struct {
 func (b *heldBody) Read(p []byte) (int, error) {
 	select {
 	case <-b.until:
-	case <-time.After(authorizedMost):
+	case <-time.After(maxBodyDelay):
 	case <-b.ctx.Done():
 		return 0, b.ctx.Err()
 	}

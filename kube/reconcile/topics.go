@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// adjust has a log that exists go by spec.kafka, if that has changed.
+// adjust applies changes in spec.kafka to an existing log.
 func (w *work) adjust(ctx context.Context) error {
 	if w.admin.Adjusted(w.description()) {
 		return nil
@@ -20,8 +20,8 @@ func (w *work) adjust(ctx context.Context) error {
 	return nil
 }
 
-// kafkaSettings says in the status where spec.kafka has no effect. The channel works all the same: an
-// installation can change its backend, and come back.
+// kafkaSettings sets a warning condition if spec.kafka is set but the log is not on Kafka. This is not an error, because an
+// installation can switch to another backend and back.
 func (w *work) kafkaSettings() {
 	manage, on := w.c.Conditions(), w.c.Status.Backend
 	if w.c.Spec.Kafka == nil || on == "" || on == manifest.BackendKafka {

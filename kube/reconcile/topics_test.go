@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// A log on Kafka goes by spec.kafka as it is now, and elsewhere the channel says that it does not.
+// A log on Kafka follows changes to spec.kafka. On other backends, the channel reports that spec.kafka has no effect.
 func TestTopicsOfAChannelGoByItsSpec(t *testing.T) {
 	brokers, err := kfake.NewCluster(kfake.NumBrokers(3))
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// mostTraps limits the traps that a condition names.
-const mostTraps = 4
+// maxTraps is the maximum number of likely mistakes listed in a condition.
+const maxTraps = 4
 
-// traps names in a condition the traps that the channel alone shows. Authors of flows seldom may read the dispatchers'
-// log, which names all traps.
+// traps sets a warning condition for likely mistakes that can be detected from this channel alone. The dispatchers log all such
+// mistakes, but flow authors rarely have access to that log.
 func (w *work) traps() {
 	var reason trap.Kind
 	var texts []string
@@ -39,13 +39,13 @@ func (w *work) traps() {
 		}
 	}
 	if len(texts) == 0 {
-		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for a part of Ready
+		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for conditions that Ready depends on
 		return
 	}
-	w.c.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, string(reason), "%s", strings.Join(texts[:min(len(texts), mostTraps)], ". "))
+	w.c.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, string(reason), "%s", strings.Join(texts[:min(len(texts), maxTraps)], ". "))
 }
 
-// channelAt returns the name of the channel whose Service a target is, or "". t may be nil.
+// channelAt returns the name of the channel that t's URL points to, or "". t may be nil.
 func channelAt(t *egress.Target) string {
 	if t == nil {
 		return ""

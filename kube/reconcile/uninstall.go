@@ -19,20 +19,19 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Uninstalling is a finalizer on the objects that a controller needs: its Deployment, its account
-// and its roles. All are deleted at once with the CRD, and channels with a finalizer would then be
-// there for ever. A controller that runs puts it there itself, and takes it away before it ends for
-// good: without a controller nothing could be deleted.
+// Uninstalling is a finalizer on the controller's own Deployment, ServiceAccount and roles. An uninstall deletes them together
+// with the CRD, and without a controller the channels' finalizers would never be removed. The controller adds this finalizer at
+// runtime and removes it before it stops for good, so that it does not block deletion when no controller runs.
 const Uninstalling = "messaging.sidestep.dev/uninstall"
 
 const (
 	uninstallPoll    = 2 * time.Second
 	uninstallTimeout = 20 * time.Second
-	// uninstallOrder is how long after the Deployment the CRD may be deleted: Helm begins with the former.
+	// uninstallOrder is how long to wait for the CRD's deletion after the Deployment's, because Helm deletes the Deployment first.
 	uninstallOrder = 10 * time.Second
 )
 
-// Uninstall watches over the controller's own end. It is a manager.Runnable.
+// Uninstall keeps the controller running during an uninstall until all channels are released. It is a manager.Runnable.
 //
 //	controller starts --> finalizers on Deployment, account, roles
 //	kubectl delete -f --> CRD: channels are being deleted ---+
@@ -41,21 +40,21 @@ const (
 //	                                                         |
 //	                        finalizers removed <-------------+
 type Uninstall struct {
-	// Client reads from the API server. Its configuration has to HoldBodies.
+	// Client reads from the API server. Its rest.Config must have been passed to HoldBodies.
 	Client client.Client
-	// Namespace of the installation.
+	// Namespace is the namespace that Sidestep is installed in.
 	Namespace string
 	Logger    *slog.Logger
 
-	kept  bool      // the finalizers were put on since the start
-	alone time.Time // when the controller was first seen to be deleted, and the CRD not
+	kept  bool      // this process has added the finalizers
+	alone time.Time // when the Deployment was first seen terminating while the CRD was not
 }
 
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (u *Uninstall) NeedLeaderElection() bool { return true }
 
-// own returns the objects with the finalizer, in the order in which they are let go: the objects that
-// nothing depends on, the Deployment that runs this process, and the rights that it needs to let go.
+// own returns the objects that get the finalizer, in the order in which they are released: those that nothing depends on, then
+// the controller's Deployment, then the permissions needed to remove finalizers.
 func (u *Uninstall) own() (leaves []*unstructured.Unstructured, deployment *unstructured.Unstructured, rights []*unstructured.Unstructured) {
 	rbac := schema.GroupVersion{Group: "rbac.authorization.k8s.io", Version: "v1"}
 	object := func(gvk schema.GroupVersionKind, namespace string) *unstructured.Unstructured {
@@ -78,17 +77,17 @@ func (u *Uninstall) own() (leaves []*unstructured.Unstructured, deployment *unst
 	return leaves, deployment, rights
 }
 
-// Start looks until ctx ends.
+// Start maintains the finalizers and polls for an uninstall until ctx ends.
 func (u *Uninstall) Start(ctx context.Context) error {
 	tick := time.NewTicker(uninstallPoll)
 	defer tick.Stop()
 	for {
-		if err := u.contained(ctx, u.look); err != nil && ctx.Err() == nil {
+		if err := u.contained(ctx, u.check); err != nil && ctx.Err() == nil {
 			u.Logger.Warn("cannot see to what the controller needs until it is uninstalled; trying again", "error", err)
 		}
 		select {
 		case <-ctx.Done():
-			// Once all is uninstalled, the controller may not even look.
+			// Forbidden is expected once the controller's roles have been deleted.
 			if err := u.contained(context.WithoutCancel(ctx), u.end); err != nil && !apierrors.IsForbidden(err) {
 				u.Logger.Warn("cannot see to it that the controller can be uninstalled", "error", err)
 			}
@@ -102,12 +101,12 @@ func (u *Uninstall) contained(ctx context.Context, work func(context.Context) er
 	return panics.Contain(u.Logger, func() error { return work(ctx) }, "loop", "uninstall")
 }
 
-func (u *Uninstall) look(ctx context.Context) error {
+func (u *Uninstall) check(ctx context.Context) error {
 	_, deployment, _ := u.own()
 	err := u.Client.Get(ctx, client.ObjectKeyFromObject(deployment), deployment)
 	switch {
 	case apierrors.IsNotFound(err):
-		return nil // it runs elsewhere
+		return nil // the controller does not run as a Deployment
 	case err != nil:
 		return err
 	case deployment.GetDeletionTimestamp().IsZero():
@@ -129,9 +128,8 @@ func (u *Uninstall) look(ctx context.Context) error {
 	return u.letGo(ctx)
 }
 
-// end takes the finalizers away if no controller is to run any more. A deletion in the foreground,
-// such as Argo CD's, has this process end before its Deployment is gone: it then uses the time that
-// it has left.
+// end runs at shutdown, and removes the finalizers if no controller will run again. A foreground deletion, as Argo CD uses, stops
+// this process before its Deployment is gone, so end finishes the uninstall during the termination grace period.
 func (u *Uninstall) end(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, uninstallTimeout)
 	defer cancel()
@@ -146,7 +144,7 @@ func (u *Uninstall) end(ctx context.Context) error {
 		case deployment.GetDeletionTimestamp().IsZero() || !controllerutil.ContainsFinalizer(deployment, Uninstalling):
 			return nil
 		}
-		if err := u.look(ctx); err != nil {
+		if err := u.check(ctx); err != nil {
 			u.Logger.Warn("cannot let go of all that is uninstalled; trying again", "error", err)
 		}
 		if !sleep.For(ctx, uninstallPoll/4) {
@@ -160,8 +158,8 @@ func scaledToNone(deployment *unstructured.Unstructured) bool {
 	return err == nil && found && n == 0
 }
 
-// keep puts the finalizer on the objects that the controller needs, and on the Deployment last: look goes
-// by that one. An upgrade from a release that had finalizers in its files takes them away once.
+// keep adds the finalizer to the controller's objects. The Deployment comes last, because check inspects only that object. An
+// upgrade from a release whose manifests contained the finalizers removes them once, and keep restores them.
 func (u *Uninstall) keep(ctx context.Context) error {
 	leaves, deployment, rights := u.own()
 	for _, o := range append(append(leaves, rights...), deployment) {
@@ -184,8 +182,8 @@ func (u *Uninstall) keep(ctx context.Context) error {
 	return nil
 }
 
-// release lets channels go that are deleted because their kind is, and returns how many it found.
-// alone: their kind is not being deleted, but the controller is.
+// release removes the finalizer from all channels if their CRD is being deleted, and returns how many it released. alone is true
+// if only the controller is being deleted, and not the CRD.
 func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err error) {
 	crd := &unstructured.Unstructured{}
 	crd.SetGroupVersionKind(schema.GroupVersionKind{Group: "apiextensions.k8s.io", Version: "v1", Kind: "CustomResourceDefinition"})
@@ -217,12 +215,11 @@ func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err erro
 	return left, false, nil
 }
 
-// letGo takes our finalizer off the objects being deleted, one after the other, as long as a
-// failure can be tried again: the Deployment tells that it is to be. It goes on although the
-// process is told to stop, as it is when its Deployment is gone.
+// letGo removes our finalizer from the controller's objects. A failure is retried only while the Deployment still has its
+// finalizer. letGo ignores the cancellation of ctx, because releasing the Deployment makes Kubernetes stop this process.
 //
-// The last objects allow the controller to let go of each of them. So the API server authorizes the last requests
-// before any of them has an effect.
+// Releasing any of the last objects revokes the permission to release the others, so those requests are all authorized before any
+// takes effect.
 func (u *Uninstall) letGo(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), uninstallTimeout)
 	defer cancel()
@@ -254,7 +251,7 @@ func (u *Uninstall) letGo(ctx context.Context) error {
 	return g.Wait()
 }
 
-// freeing returns a function that takes our finalizer off an object, nil if it has none.
+// freeing returns a function that removes our finalizer from o, or nil if o does not have it.
 func (u *Uninstall) freeing(ctx context.Context, o *unstructured.Unstructured) (free func(context.Context) error, err error) {
 	if err = u.Client.Get(ctx, client.ObjectKeyFromObject(o), o); err != nil {
 		return nil, client.IgnoreNotFound(err)
@@ -262,7 +259,7 @@ func (u *Uninstall) freeing(ctx context.Context, o *unstructured.Unstructured) (
 	if !controllerutil.ContainsFinalizer(o, Uninstalling) {
 		return nil, nil
 	}
-	// The patch names only our finalizer. A whole list would be refused if another had gone meanwhile.
+	// Patch only our finalizer. Sending the whole list would be rejected if another finalizer had just been removed.
 	remove := client.RawPatch(types.StrategicMergePatchType, []byte(`{"metadata":{"$deleteFromPrimitiveList/finalizers":["`+Uninstalling+`"]}}`))
 	return func(ctx context.Context) error {
 		if err := u.Client.Patch(ctx, o, remove); client.IgnoreNotFound(err) != nil {

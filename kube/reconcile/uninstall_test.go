@@ -18,8 +18,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
 )
 
-// An API server takes its time, and lets nobody do anything whose rights are gone. Some
-// requests fail at first.
+// The fake API server is slow, fails some first attempts, and rejects every request once the controller's roles are gone.
 func TestNothingThatIsUninstalledIsLeftBehind(t *testing.T) {
 	u := &Uninstall{Namespace: "knative-eventing", Logger: slog.New(slog.DiscardHandler)}
 	leaves, deployment, rights := u.own()
@@ -40,7 +39,7 @@ func TestNothingThatIsUninstalledIsLeftBehind(t *testing.T) {
 		Patch: func(ctx context.Context, c client.WithWatch, o client.Object, p client.Patch, opts ...client.PatchOption) error {
 			kind := o.GetObjectKind().GroupVersionKind().Kind
 			if !needed[kind] {
-				time.Sleep(20 * time.Millisecond) // long after those that were asked for with it
+				time.Sleep(20 * time.Millisecond) // arrive later than any concurrent patch of the roles
 			}
 			mu.Lock()
 			refused, first := withoutRights, !failed[kind] && !needed[kind]
@@ -52,7 +51,7 @@ func TestNothingThatIsUninstalledIsLeftBehind(t *testing.T) {
 			case first:
 				return apierrors.NewTimeoutError("busy", 1)
 			case needed[kind]:
-				time.Sleep(50 * time.Millisecond) // until it takes effect
+				time.Sleep(50 * time.Millisecond) // delay before the permissions are lost
 				mu.Lock()
 				withoutRights = true
 				mu.Unlock()
@@ -61,7 +60,7 @@ func TestNothingThatIsUninstalledIsLeftBehind(t *testing.T) {
 		},
 	})
 	for range 2 * len(all) {
-		_ = u.look(t.Context()) // says what is tried again
+		_ = u.check(t.Context()) // errors are expected, and the loop retries
 	}
 	for _, o := range all {
 		left := &unstructured.Unstructured{}

@@ -26,16 +26,16 @@ import (
 const (
 	// unownedAnnotation lists the groups that no flow owns.
 	unownedAnnotation = "sidestep.dev/unowned"
-	// dropAnnotation is set by an operator: "namespace/channel" or "namespace/*", with commas between them.
+	// dropAnnotation lets an operator delete unowned groups. It lists "namespace/channel" or "namespace/*", separated by commas.
 	dropAnnotation = "sidestep.dev/drop-unowned"
 )
 
 const (
-	// searchEvery is how often a backend is asked for groups that the inventory lacks.
-	searchEvery = time.Hour
-	// countEvery is how often the records of an unowned group are counted.
-	countEvery   = 30 * time.Second
-	mostReported = 200
+	// searchInterval is how often a backend is scanned for groups that are missing from the inventory.
+	searchInterval = time.Hour
+	// countInterval is how often the records of an unowned group are counted.
+	countInterval = 30 * time.Second
+	maxReported   = 200
 )
 
 type count struct {
@@ -43,7 +43,7 @@ type count struct {
 	at      time.Time
 }
 
-// search returns the groups of the backends whose turn it is.
+// search lists the groups on every backend that is due for a scan.
 func (k *inventoryKeeper) search(ctx context.Context) (found []inventory.Entry, failed error) {
 	k.mu.Lock()
 	state := k.state
@@ -54,8 +54,8 @@ func (k *inventoryKeeper) search(ctx context.Context) (found []inventory.Entry, 
 			continue
 		}
 		more, err := groupsOn(ctx, lister, id)
-		if k.nextSearch[id] = k.now().Add(searchEvery); err != nil {
-			k.nextSearch[id], failed = k.now().Add(reportAgain), fmt.Errorf("backend %s: %w", id, err)
+		if k.nextSearch[id] = k.now().Add(searchInterval); err != nil {
+			k.nextSearch[id], failed = k.now().Add(reportInterval), fmt.Errorf("backend %s: %w", id, err)
 		}
 		found = append(found, more...)
 	}
@@ -89,10 +89,10 @@ func groupsOn(ctx context.Context, b backend.Lister, id string) (found []invento
 	return found, nil
 }
 
-// contents are what the backends have of a group.
+// contents summarizes what the backends store for a group.
 type contents struct {
 	exists  bool
-	records int64 // with dead letters
+	records int64 // includes dead letters
 	oldest  time.Time
 }
 
@@ -113,23 +113,23 @@ func contentsOf(ctx context.Context, all *swapbackend.Backend, e *inventory.Entr
 
 // countUnowned returns the groups that are not known to be deleted, and their counts.
 func (s *System) countUnowned(ctx context.Context, groups inventory.List, was map[inventory.ID]count) (inventory.List, map[inventory.ID]count) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout) // the next round goes on
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout) // the next round counts the rest
 	defer cancel()
 	counts := make(map[inventory.ID]count)
 	return slices.DeleteFunc(groups, func(e inventory.Entry) bool {
-		if counts[e.ID] = was[e.ID]; s.now().Sub(was[e.ID].at) < countEvery || ctx.Err() != nil {
+		if counts[e.ID] = was[e.ID]; s.now().Sub(was[e.ID].at) < countInterval || ctx.Err() != nil {
 			return false
 		}
 		is, err := contentsOf(ctx, s.pool.Swap, &e)
 		if err == nil {
 			counts[e.ID] = count{is.records, s.now()}
 		}
-		// A deleted channel may have given up a former backend that does not come back: see abandon.
+		// Also forget a removed group that cannot be counted, as its former backend may be gone for good; see work.abandon.
 		return err == nil && !is.exists || err != nil && e.Removed && len(e.Place.Former) > 0
 	}), counts
 }
 
-// oldestUnowned is oldest for the groups that channels lack. Their payloads and keys are needed when their flows come.
+// oldestUnowned returns the time of the oldest record in unowned groups. Restored flows will need those payloads and keys.
 func (s *System) oldestUnowned(ctx context.Context, namespace string, channels []v1alpha1.SidestepChannel) (oldest time.Time, _ error) {
 	for _, e := range s.stock.get().all.Without(entriesOf(channels...)) {
 		if namespace != "" && !strings.HasPrefix(e.Log, namespace+"/") {
@@ -148,7 +148,7 @@ func (s *System) oldestUnowned(ctx context.Context, namespace string, channels [
 func (s *stock) report() string {
 	var b strings.Builder
 	for i, e := range s.unowned {
-		if i == mostReported {
+		if i == maxReported {
 			fmt.Fprintf(&b, "and %d more\n", len(s.unowned)-i)
 			break
 		}

@@ -9,8 +9,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// users are the pods of an installation. The keys of a Secret that a pod mounts show its release:
-// an older pod does not ask for newer keys.
+// users holds an installation's pods. The Secret keys that a pod mounts reveal its release, because older pods do not mount newer keys.
 type users []corev1.Pod
 
 func usersOfSecrets(ctx context.Context, c client.Reader, namespace string) (users, error) {
@@ -23,13 +22,13 @@ func usersOfSecrets(ctx context.Context, c client.Reader, namespace string) (use
 	}), nil
 }
 
-// allTake reports whether each pod that mounts a Secret mounts a certain key of it, too.
+// allTake reports whether every pod that mounts the Secret also mounts the given key.
 func (u users) allTake(secret, key string) bool {
 	return !slices.ContainsFunc(u, func(p corev1.Pod) bool { return mounts(&p, secret, "") && !mounts(&p, secret, key) })
 }
 
-// replaced reports whether there are controllers of two kinds. They mount all there is, so
-// that nothing else reports whether one knows less than this one.
+// replaced reports whether controllers with different images are running. Controllers mount whole Secrets, so the image is the
+// only sign that one of them may be older.
 func (u users) replaced() bool {
 	image := ""
 	for i := range u {
@@ -45,7 +44,7 @@ func (u users) replaced() bool {
 	return false
 }
 
-// mounts reports whether a pod has a volume with a key of a Secret, or with any if key is "".
+// mounts reports whether a pod mounts the given key of a Secret. An empty key matches any key.
 func mounts(p *corev1.Pod, secret, key string) bool {
 	takes := func(name string, items []corev1.KeyToPath) bool {
 		return name == secret && (key == "" || len(items) == 0 ||

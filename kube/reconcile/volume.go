@@ -18,34 +18,33 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// ErrNoVolume is why the store that comes with Sidestep does not start. It never keeps
-// records where they are gone with its pod, and waits for a volume instead.
+// ErrNoVolume means that the built-in store is waiting for a persistent volume. It never falls back to ephemeral storage.
 var ErrNoVolume = errors.New("the store sidestep-store has no volume")
 
-// defaultClass is on the StorageClass that claims get which name none.
+// defaultClass is the annotation that marks a cluster's default StorageClass.
 const defaultClass = "storageclass.kubernetes.io/is-default-class"
 
-// lookTimeout bounds a look at volumes, after something else has failed.
-const lookTimeout = 5 * time.Second
+// checkTimeout limits diagnostic queries, such as checking the store's volumes after a failure.
+const checkTimeout = 5 * time.Second
 
 // Volumes diagnoses volume problems that keep the store from starting.
 type Volumes struct {
 	// Client reads from the API server.
 	Client client.Reader
-	// Namespace of the installation.
+	// Namespace is the namespace that Sidestep is installed in.
 	Namespace string
-	// Replicas of the store.
+	// Replicas is the number of store pods.
 	Replicas int
 }
 
-// Check returns an error that wraps ErrNoVolume, and names the remedy, if a claim of the store's
-// waits for something that will not come by itself.
+// Check returns an error if one of the store's PersistentVolumeClaims cannot be bound without an operator's help. The error wraps
+// ErrNoVolume and suggests a fix.
 func (v *Volumes) Check(ctx context.Context) error {
 	for i := range v.Replicas {
 		claim := new(corev1.PersistentVolumeClaim)
 		key := types.NamespacedName{Namespace: v.Namespace, Name: fmt.Sprint("data-sidestep-store-", i)}
 		if err := v.Client.Get(ctx, key, claim); err != nil {
-			return nil // then it is something else
+			return nil // no evidence of a volume problem
 		}
 		if claim.Status.Phase == corev1.ClaimBound {
 			continue
@@ -62,8 +61,7 @@ func (v *Volumes) Check(ctx context.Context) error {
 	return nil
 }
 
-// waitsFor says why an unbound claim waits in vain, and names the remedy. It returns "" if the
-// claim may still be bound.
+// waitsFor explains why a claim cannot be bound, and suggests a fix. It returns "" if the claim may still be bound.
 func waitsFor(claim *corev1.PersistentVolumeClaim, classes []storagev1.StorageClass) string {
 	switch name := claim.Spec.StorageClassName; {
 	case name == nil && !slices.ContainsFunc(classes, isDefault):
@@ -79,7 +77,7 @@ func waitsFor(claim *corev1.PersistentVolumeClaim, classes []storagev1.StorageCl
 
 func isDefault(c storagev1.StorageClass) bool { return c.Annotations[defaultClass] == "true" }
 
-// Explain wraps s. When the store cannot be reached, its errors then name the volume problem behind that.
+// Explain wraps s so that a failure to reach the built-in store mentions the volume problem that causes it, if any.
 func (v *Volumes) Explain(s Servers) Servers { return explaining{s, v} }
 
 type explaining struct {
@@ -93,7 +91,7 @@ func (e explaining) Open(ctx context.Context, s backends.Spec, logger *slog.Logg
 	if err == nil || s.Kind != manifest.BackendEmbedded {
 		return b, err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkTimeout)
 	defer cancel()
 	if why := e.volumes.Check(ctx); why != nil {
 		return nil, fmt.Errorf("%w (%w)", why, err)

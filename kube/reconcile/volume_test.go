@@ -35,7 +35,7 @@ func TestAStoreWithoutAVolumeSaysWhatCanBeDone(t *testing.T) {
 	fast, none := "fast", ""
 	for name, tt := range map[string]struct {
 		objects []client.Object
-		want    string // "" for no opinion
+		want    string // expected diagnosis, or "" for none
 	}{
 		"no default class":     {[]client.Object{claim(nil, corev1.ClaimPending), storageClass("fast", "false")}, "no default one"},
 		"no class at all":      {[]client.Object{claim(nil, corev1.ClaimPending)}, "kubectl annotate storageclass"},
@@ -54,7 +54,7 @@ func TestAStoreWithoutAVolumeSaysWhatCanBeDone(t *testing.T) {
 	}
 }
 
-// unreachable cannot be opened; but for kafka.
+// unreachable fails to open every backend except Kafka.
 type unreachable struct{ Servers }
 
 func (unreachable) Open(_ context.Context, s backends.Spec, _ *slog.Logger) (backend.Backend, error) {

@@ -18,17 +18,16 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The channels of a deleted Sequence or Parallel drain together. If any has events left, each of its positions gets a
-// channel of held events, also an empty one: dispatchers put these in the place of the deleted channels, so the events
-// can go to their end.
+// The channels of a deleted Sequence or Parallel drain together. If any has events left, every step gets a holding channel, even
+// if it stays empty. Dispatchers substitute these for the deleted channels, so that the events can finish the flow.
 //
-// A flow that was shortened lives on. Its lost positions drain until they are empty, unless it is lengthened again:
-// Knative cannot use a name that is terminating, so then the events are held, and return to the new channel.
+// When a flow is shortened, the positions cut from its end ("lost" positions) drain until they are empty. If it is lengthened
+// again, Knative needs the terminating channel's name, so the events move to a holding channel and from there to the new channel.
 
-// lostPoll is how often a lost position is looked at that has outlasted dispatch.drainOnDelete.
+// lostPoll is how often a step cut from a flow is checked when it is still draining after dispatch.drainOnDelete.
 const lostPoll = 2 * time.Second
 
-// origin returns the name of the channel that c has the held events of, or else its own.
+// origin returns the name of the channel that a holding channel's events came from. For other channels it returns c.Name.
 func origin(c *v1alpha1.SidestepChannel) string {
 	if isHeld(c) {
 		return c.Annotations[adminapi.RemovedAnnotation]
@@ -38,11 +37,11 @@ func origin(c *v1alpha1.SidestepChannel) string {
 
 // flowChannels are the channels of a Sequence or Parallel.
 type flowChannels struct {
-	entrance      *v1alpha1.SidestepChannel // nil: the flow was deleted
+	entrance      *v1alpha1.SidestepChannel // the flow's first channel; nil if the flow was deleted
 	deleted, held []*v1alpha1.SidestepChannel
 }
 
-// flow returns the other channels of the flow that the channel is part of, or has held events of.
+// flow returns the other channels of the Sequence or Parallel that this channel belongs to, or holds events for.
 func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	of := remover.FlowOf(origin(w.c))
 	if of == (remover.Flow{}) {
@@ -68,7 +67,7 @@ func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	return f, nil
 }
 
-// haveEvents reports whether any of the channels has events that it is to deliver or that are in inner flows, or dead letters.
+// haveEvents reports whether any of the channels has undelivered events, dead letters, or events in nested flows.
 func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChannel) (bool, error) {
 	for _, c := range channels {
 		var groups []channel.Group
@@ -86,7 +85,7 @@ func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChan
 			}
 		}
 	}
-	for _, c := range channels { // last, as it reads records
+	for _, c := range channels { // check nested flows last, because that requires reading records
 		if n, err := w.inInnerFlows(ctx, c); err != nil || n > 0 {
 			return err == nil, err
 		}
@@ -107,23 +106,23 @@ func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	return n > 0, err
 }
 
-// flowIsHeld reports whether the channel is part of a deleted flow that has held events, or is about to.
+// flowIsHeld reports whether the channel belongs to a deleted flow that has holding channels, or is about to get them.
 func (w *work) flowIsHeld(ctx context.Context) (bool, error) {
 	if drains, err := w.flowDrains(ctx); err != nil || drains {
 		return drains, err
 	}
-	f, err := w.flow(ctx) // after the count: a channel for events is there before they move
+	f, err := w.flow(ctx) // list after counting, because a holding channel is created before events move to it
 	return f.entrance == nil && len(f.held) > 0, err
 }
 
-// isNeeded reports whether an empty channel of held events has to stay for the events of its flow.
+// isNeeded reports whether an empty holding channel must stay because its flow still has events.
 func (w *work) isNeeded(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil {
 		return false, err
 	}
 	others := slices.Concat(f.deleted, f.held)
-	// Twice, and this one last: events may be moving from one to another.
+	// Check the others twice and this channel last, because events may move between channels during the check.
 	return w.haveEvents(ctx, append(slices.Concat(others, others), w.c))
 }
 
@@ -145,8 +144,8 @@ func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (
 	return err == nil && part.Number >= len(parts), err
 }
 
-// saveRetained moves the retained events of a position that is about to be deleted to the first position of its flow, if that
-// lives, and reports whether it is done. Dispatchers have not moved them all if the flow was lengthened again at once.
+// saveRetained moves p's retained events to the first step of its flow before p is deleted, and reports whether it is done.
+// Dispatchers normally move them, but may not have finished if the flow was shortened and quickly lengthened again.
 func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done bool, _ error) {
 	part := sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))
 	if w.c.Spec.Retain == "" || part.Number == 0 {
@@ -193,8 +192,8 @@ func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alph
 	return nil, "", nil
 }
 
-// adoptLost resumes held events whose flow is back without their position: dispatchers then take them to the steps
-// that remain. Knative gets some time to make the whole flow.
+// adoptLost unpauses a holding channel if its flow has been recreated without the channel's step. Dispatchers then route the
+// events to the remaining steps. It first gives Knative watch.EditMost to create the whole flow.
 func (w *work) adoptLost(ctx context.Context) error {
 	if w.c.Annotations[adminapi.PausedAnnotation] == "" {
 		return nil
@@ -211,8 +210,8 @@ func (w *work) adoptLost(ctx context.Context) error {
 	return w.patch(ctx)
 }
 
-// keepsDraining returns how a position of a flow drains that has left spec.subscribers. It stays for its time of grace,
-// empty or not, as other steps may still answer to it; a lost one has no deadline.
+// keepsDraining returns whether a flow's removed step may still receive events, and whether it is past its drain deadline. Other
+// steps may reply to it during the grace period. A step cut from the end of a live flow has no deadline.
 func (w *work) keepsDraining(ctx context.Context, p *v1alpha1.Position, recent, late bool) (growing, stillLate bool, _ error) {
 	name := nameOf(&p.Subscriber)
 	part := sequence.PartOf(w.c.Name, name)

@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// greetStep is the channel of step n of the Sequence greet, which has three.
+// greetStep returns the channel for step n of the three-step Sequence "greet".
 func greetStep(n int) *v1alpha1.SidestepChannel {
 	name := fmt.Sprint("greet-kn-sequence-", n)
 	c, s := named(name), sub(fmt.Sprint("s", n), 1)
@@ -35,7 +35,7 @@ func greetStep(n int) *v1alpha1.SidestepChannel {
 	return c
 }
 
-// greetObject is the Sequence with so many steps.
+// greetObject returns the Sequence "greet" with the given number of steps.
 func greetObject(steps int) *unstructured.Unstructured {
 	u := &unstructured.Unstructured{Object: map[string]any{"spec": map[string]any{"steps": slices.Repeat([]any{map[string]any{}}, steps)}}}
 	u.SetGroupVersionKind(sequenceKind)
@@ -44,7 +44,7 @@ func greetObject(steps int) *unstructured.Unstructured {
 	return u
 }
 
-// deletedGreet has all channels of greet deleted, with an event for its second step.
+// deletedGreet deletes all channels of the Sequence "greet" while an event waits for its second step.
 func deletedGreet(t *testing.T) *removal {
 	t.Helper()
 	r := remove(t, greetStep(0))
@@ -65,7 +65,7 @@ func deletedGreet(t *testing.T) *removal {
 	return r
 }
 
-// origins returns where the held channels are from, and the names of the others.
+// origins returns the source channel of each holding channel, and the names of all other channels.
 func origins(all []v1alpha1.SidestepChannel) (held, others []string) {
 	for i := range all {
 		if c := &all[i]; isHeld(c) {
@@ -80,7 +80,7 @@ func origins(all []v1alpha1.SidestepChannel) (held, others []string) {
 
 func TestADeletedFlowIsHeldWhole(t *testing.T) {
 	r := deletedGreet(t)
-	r.now = time.Now() // when the API server has deleted the later steps
+	r.now = time.Now() // match the deletion timestamps of the later steps
 	if _, others := origins(r.round()); len(others) != 3 {
 		t.Fatalf("%q drain, want all three", others)
 	}
@@ -96,7 +96,7 @@ func TestADeletedFlowIsHeldWhole(t *testing.T) {
 		t.Fatalf("later %q are held, want all three", held)
 	}
 	at := slices.IndexFunc(all, func(c v1alpha1.SidestepChannel) bool { return origin(&c) == want[1] })
-	r.settle("a", "n/"+all[at].Name, "s1")
+	r.ack("a", "n/"+all[at].Name, "s1")
 	if r.round(); len(r.round()) > 0 {
 		t.Error("channels stay although the event is delivered")
 	}
@@ -150,7 +150,7 @@ type lateWriter struct {
 }
 
 func (b *lateWriter) write(ctx context.Context, log string) {
-	b.once.Do(func() { _ = b.Publish(ctx, log, &backend.Record{Data: []byte("late")}) }) // the test counts it
+	b.once.Do(func() { _ = b.Publish(ctx, log, &backend.Record{Data: []byte("late")}) }) // the test detects a missing record
 }
 
 func (b *lateWriter) DeleteLog(ctx context.Context, log string) error {
@@ -193,7 +193,7 @@ func TestLostPosition_StaysUntilItsRetainedEventsHaveMoved(t *testing.T) {
 	if len(r.round()) != 1 || !r.served() {
 		t.Fatal("it has left with a retained event")
 	}
-	r.settle("a", retained, "s2")
+	r.ack("a", retained, "s2")
 	if r.round(); len(r.round()) > 0 {
 		t.Error("it stays although the event has moved")
 	}

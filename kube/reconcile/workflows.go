@@ -13,22 +13,22 @@ import (
 
 var errOlderRelease = errors.New("a workflow waits for the upgrade to end")
 
-// mayRunWorkflow fails for the new channel of a workflow while a dispatcher runs that knows none. It would mistake its events
-// for events of a channel without subscriptions, and delete their payloads.
+// mayRunWorkflow returns an error for a new workflow channel while any dispatcher lacks workflow support. That dispatcher would
+// see a channel without subscriptions, and delete the events' payloads.
 func (w *work) mayRunWorkflow() error {
 	if w.c.Spec.Workflow == nil {
 		return nil
 	}
 	switch f := w.Dispatchers.Await(w.key(), want{uid: w.c.UID, workflows: true}); {
 	case f == nil:
-		return errBehind // they are being asked
+		return errBehind // the dispatchers have not replied yet
 	case f.former != "":
 		return fmt.Errorf("%w: %s", errOlderRelease, f.former)
 	}
 	return nil
 }
 
-// Upgraded fails unless all dispatchers say that they know webhooks and schedule.after.
+// Upgraded returns an error unless all dispatchers report support for webhooks and schedule.after.
 func (r *Dispatchers) Upgraded(ctx context.Context) error {
 	replicas, err := r.replicas(ctx)
 	if err != nil {
@@ -48,10 +48,10 @@ func (r *Dispatchers) Upgraded(ctx context.Context) error {
 	return nil
 }
 
-// Grants asks one dispatcher after the other about a workflow's Secrets, which the controller may not read. It returns by name
-// what would grant each, or "", and nil if no dispatcher knows.
+// Grants asks the dispatchers in turn about a workflow's Secrets, which the controller may not read. The result maps each name to
+// instructions for granting it, or to "" if it is granted. It is nil if no dispatcher knows.
 func (r *Dispatchers) Grants(ctx context.Context, workflow types.NamespacedName, names []string) map[string]string {
-	replicas, _ := r.replicas(ctx) // none after an error
+	replicas, _ := r.replicas(ctx) // empty on error
 	for _, to := range replicas {
 		a, err := r.caller.Call(ctx, to.address, &dispatcherstatus.Call{Channels: []string{workflow.String()}, Secrets: names})
 		if err == nil && len(a.Secrets) > 0 {

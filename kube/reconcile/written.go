@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// cacheWait bounds the wait for the cache to show a write: versions go back when etcd is restored.
+// cacheWait limits the wait for a write to appear in the cache, because resource versions decrease when etcd is restored.
 const cacheWait = 5 * time.Second
 
 // writes remembers the last write to each object until the cache shows it. A reconciliation of an older version
@@ -24,7 +24,7 @@ type write struct {
 	at      time.Time
 }
 
-// note remembers an object as the API server has returned it.
+// note records the resource version that the API server returned for a write.
 func (w *writes) note(o client.Object) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -15,18 +15,17 @@ import (
 	"time"
 )
 
-// certificateLife is how long a certificate is valid: should nobody renew it, somebody
-// has that long to notice.
+// certificateLife is how long a certificate is valid. It is long, to give operators time to notice that rotation has stopped.
 const certificateLife = 365 * 24 * time.Hour
 
-// Certificates returns the ring of a server's certificate for a host. Its client, the API server,
-// trusts the certificate itself, and learns of it from a field that it watches.
+// Certificates returns a Ring of self-signed server certificates for host. The client, the API server, trusts them directly
+// through the webhook's caBundle.
 func Certificates(host string) *Ring {
 	return certificates([]string{host}, x509.ExtKeyUsageServerAuth)
 }
 
-// Members returns the ring of a certificate that several servers share. They show it to their
-// clients, which call them by any of the hosts, and to each other.
+// Members returns a Ring for a certificate that several servers share. It is valid for all the given hosts, and also as a client
+// certificate between the servers.
 func Members(hosts ...string) *Ring {
 	return certificates(hosts, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
 }
@@ -55,7 +54,7 @@ func certificates(hosts []string, usage ...x509.ExtKeyUsage) *Ring {
 	}
 }
 
-// ParseCertificate reads a key of such a ring.
+// ParseCertificate parses a PEM certificate and private key, as stored by the Certificates and Members rings.
 func ParseCertificate(key []byte) (*tls.Certificate, error) {
 	c, err := tls.X509KeyPair(key, key)
 	if err != nil {
@@ -76,7 +75,7 @@ func makeCertificate(hosts []string, usage []x509.ExtKeyUsage, now time.Time) ([
 	template := &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{Organization: []string{"sidestep"}},
-		NotBefore:    now.Add(-time.Hour), // clocks differ
+		NotBefore:    now.Add(-time.Hour), // allow for clock skew
 		NotAfter:     now.Add(certificateLife),
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  usage,

@@ -1,18 +1,17 @@
-// Package ring renews keys that are kept in a Secret, without a moment at which a valid signature
-// is not trusted. It is pure: the next state follows from the current state and the time.
+// Package ring rotates keys stored in a Secret so that valid signatures are trusted at all times. It does no I/O: the next state
+// depends on the current state and the time.
 //
 //	current              signs
 //	current, next        signs with current; both are trusted    \ each for the
 //	current, former      signs with the new key; both are         / overlap at least
 //	current              signs
 //
-// Verifiers get the next key before it signs, and keep the former key while its signatures may be
-// under way. Several processes may turn the same Secret: the later process gets a conflict, and
-// sees the other's result.
+// Verifiers get the next key before it signs, and keep the former key while its signatures may still be in use. If several
+// processes rotate the same Secret at once, all but one get a conflict and use the winner's result.
 //
-// Signatures of a [Signing] key stay in logs for as long as their reader may be away. So its former
-// keys are kept until no record is left from their time.
+// Signatures by a [Signing] key stay in logs for as long as a consumer is down. Former signing keys are therefore kept until no
+// record from their time remains.
 //
-// By hand: taking the annotation [Changed] away begins a turn at once. Emptying the Secret forgets
-// everything: a stolen key is trusted no more once everybody has heard of that.
+// To start a rotation manually, remove the annotation [Changed]. To revoke a stolen key, empty the Secret; the key is rejected
+// once all processes have reloaded the Secret.
 package ring

@@ -8,31 +8,30 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// The content of a Secret. Current and Next have both halves, Former the public one.
+// These are the entries of a ring's Secret. Current and Next hold key pairs, and Former holds only a public key.
 const (
 	Current = "current"
 	Next    = "next"
 	Former  = "former"
 )
 
-// Changed is an annotation of the Secret: when its content was changed last.
+// Changed is the annotation that records when the Secret's keys last changed.
 const Changed = "sidestep.dev/changed"
 
 // Ring describes the keys in a Secret, and their lifetimes. All keys are PEM.
 type Ring struct {
-	// Make makes a key.
+	// Make generates a new key.
 	Make func(now time.Time) ([]byte, error)
-	// Public is the public half of a key.
+	// Public returns the public part of a key.
 	Public func(key []byte) ([]byte, error)
-	// Usable tells why a key cannot be used, or not any more.
+	// Usable returns an error if a key is invalid or has expired.
 	Usable func(key []byte, now time.Time) error
-	// Age is how long a key signs before there is a next one; Overlap how long it takes until all
-	// have heard of a change, and earlier signatures have been used.
+	// Age is how long a key signs before its rotation begins. Overlap is the time needed for all processes to see a change, and
+	// for earlier signatures to be consumed.
 	Age, Overlap time.Duration
 }
 
-// Turn brings a Secret up to date, and reports whether it did. A Secret may be empty. An error
-// changes nothing.
+// Turn performs the next rotation step if one is due, and reports whether it changed s. s may be empty. On error, s is unchanged.
 func (r *Ring) Turn(s *corev1.Secret, now time.Time) (changed bool, err error) {
 	current := s.Data[Current]
 	if len(current) == 0 || r.Usable(current, now) != nil {
@@ -42,9 +41,9 @@ func (r *Ring) Turn(s *corev1.Secret, now time.Time) (changed bool, err error) {
 	since, err := time.Parse(time.RFC3339, s.Annotations[Changed])
 	switch {
 	case err != nil && (len(next) > 0 || len(former) > 0):
-		stamp(s, now) // in the middle of a turn: its time begins again
+		stamp(s, now) // the timestamp was lost mid-rotation, so restart the overlap
 		return true, nil
-	case err != nil: // or else: begin a turn
+	case err != nil: // a missing timestamp starts a rotation
 	case len(next) == 0 && len(former) == 0 && now.Sub(since) < r.Age:
 		return false, nil
 	case (len(next) > 0 || len(former) > 0) && now.Sub(since) < r.Overlap:
@@ -71,7 +70,7 @@ func (r *Ring) Turn(s *corev1.Secret, now time.Time) (changed bool, err error) {
 	return true, nil
 }
 
-// begin puts a key in that signs at once: there is none, or none that is any good.
+// begin installs a current key without any overlap. It is used when the Secret has no usable current key.
 func (r *Ring) begin(s *corev1.Secret, now time.Time) error {
 	key := s.Data[Next]
 	if len(key) == 0 || r.Usable(key, now) != nil {

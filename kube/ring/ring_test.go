@@ -17,8 +17,7 @@ import (
 
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// letters is a ring whose keys are a, b, c …, with A, B, C … as public halves. A key
-// that is "bad" cannot be used.
+// letters returns a Ring whose keys are a, b, c and so on, with the public keys A, B, C. The key "bad" is unusable.
 func letters() *Ring {
 	made := byte('a' - 1)
 	return &Ring{
@@ -45,8 +44,8 @@ func turn(t *testing.T, r *Ring, s *corev1.Secret, at time.Duration) bool {
 	return changed
 }
 
-// look is what signs, and what is trusted.
-func look(t *testing.T, r *Ring, s *corev1.Secret) string {
+// describe returns the signing key and the trusted keys as a string, such as "a by A".
+func describe(t *testing.T, r *Ring, s *corev1.Secret) string {
 	t.Helper()
 	trusted, err := r.Trusted(s)
 	if err != nil {
@@ -73,8 +72,8 @@ func TestAKeyIsTrustedBeforeItSignsAndAfterwards(t *testing.T) {
 		{22 * time.Hour, "b by BC"},
 	} {
 		changed := turn(t, r, s, step.at)
-		if changed != (step.want != "") || changed && look(t, r, s) != step.want {
-			t.Errorf("at %v: %s, changed %v; want %q", step.at, look(t, r, s), changed, step.want)
+		if changed != (step.want != "") || changed && describe(t, r, s) != step.want {
+			t.Errorf("at %v: %s, changed %v; want %q", step.at, describe(t, r, s), changed, step.want)
 		}
 	}
 }
@@ -83,34 +82,33 @@ func TestByHand(t *testing.T) {
 	r, s := letters(), new(corev1.Secret)
 	turn(t, r, s, 0)
 	delete(s.Annotations, Changed)
-	if turn(t, r, s, time.Minute); look(t, r, s) != "a by AB" {
-		t.Errorf("without the annotation: %s", look(t, r, s))
+	if turn(t, r, s, time.Minute); describe(t, r, s) != "a by AB" {
+		t.Errorf("without the annotation: %s", describe(t, r, s))
 	}
-	// In the middle of a turn nothing is hurried.
+	// Removing the annotation in mid-rotation does not shorten the overlap.
 	delete(s.Annotations, Changed)
 	turn(t, r, s, 2*time.Minute)
-	if turn(t, r, s, time.Hour); look(t, r, s) != "a by AB" {
-		t.Errorf("too soon: %s", look(t, r, s))
+	if turn(t, r, s, time.Hour); describe(t, r, s) != "a by AB" {
+		t.Errorf("too soon: %s", describe(t, r, s))
 	}
-	if turn(t, r, s, time.Hour+2*time.Minute); look(t, r, s) != "b by BA" {
-		t.Errorf("got %s", look(t, r, s))
+	if turn(t, r, s, time.Hour+2*time.Minute); describe(t, r, s) != "b by BA" {
+		t.Errorf("got %s", describe(t, r, s))
 	}
 	s.Data = nil
-	if turn(t, r, s, time.Hour+3*time.Minute); look(t, r, s) != "c by C" {
-		t.Errorf("after it was emptied: %s", look(t, r, s))
+	if turn(t, r, s, time.Hour+3*time.Minute); describe(t, r, s) != "c by C" {
+		t.Errorf("after it was emptied: %s", describe(t, r, s))
 	}
 	s.Data[Current] = []byte("bad")
-	if turn(t, r, s, time.Hour+4*time.Minute); look(t, r, s) != "d by D" {
-		t.Errorf("after somebody broke it: %s", look(t, r, s))
+	if turn(t, r, s, time.Hour+4*time.Minute); describe(t, r, s) != "d by D" {
+		t.Errorf("after somebody broke it: %s", describe(t, r, s))
 	}
 	s.Data[Current], s.Data[Next] = []byte("bad"), []byte("n")
-	if turn(t, r, s, time.Hour+5*time.Minute); look(t, r, s) != "n by N" {
-		t.Errorf("with a next one: %s", look(t, r, s))
+	if turn(t, r, s, time.Hour+5*time.Minute); describe(t, r, s) != "n by N" {
+		t.Errorf("with a next one: %s", describe(t, r, s))
 	}
 }
 
-// TestWhatSignsIsAlwaysTrusted: whatever signed at some moment is trusted an Overlap
-// before and after, for those who turn it as often as they should.
+// A key is trusted from one Overlap before it signs until one Overlap after, provided that Turn is called often enough.
 func TestWhatSignsIsAlwaysTrusted(t *testing.T) {
 	for seed := range uint64(50) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
@@ -131,7 +129,7 @@ func TestWhatSignsIsAlwaysTrusted(t *testing.T) {
 		}
 		for _, m := range moments {
 			for _, o := range moments {
-				// What was there at the start could not be told of before.
+				// The first key is exempt, because it cannot have been published in advance.
 				if m.signs != "a" && (m.at-o.at).Abs() < r.Overlap-20*time.Minute && !strings.Contains(o.trusted, strings.ToUpper(m.signs)) {
 					t.Fatalf("seed %d: at %v %s signs, but at %v only %s is trusted", seed, m.at, m.signs, o.at, o.trusted)
 				}
@@ -184,8 +182,7 @@ func TestSlipsAreTrustedByTheirPublicHalvesAlone(t *testing.T) {
 	}
 }
 
-// TestAServerIsTrustedThroughoutATurn has a client with each state's bundle talk to a
-// server with each next one's certificate.
+// A client with the trust bundle of one rotation phase must accept the server certificate of the next phase.
 func TestAServerIsTrustedThroughoutATurn(t *testing.T) {
 	const host = "injector.example.svc"
 	r, s := Certificates(host), new(corev1.Secret)
@@ -224,7 +221,7 @@ func TestAServerIsTrustedThroughoutATurn(t *testing.T) {
 	}
 }
 
-// shake is what a client makes of a server's certificate.
+// shake returns an error unless a client that trusts bundle accepts the server's certificate.
 func shake(t *testing.T, host string, bundle, key []byte, now time.Time) error {
 	t.Helper()
 	c, err := ParseCertificate(key)

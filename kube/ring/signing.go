@@ -11,43 +11,41 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// The entries of the Secret with the keys that sign records. SigningKey is the key that signs, for
-// dispatchers that know only one key. SigningKeys has all keys; see package signing.
+// These are the entries of the Secret whose keys sign records. SigningKeys holds all keys; see package signing. SigningKey holds
+// only the current one, for older dispatchers.
 const (
 	SigningKey  = "key"
 	SigningKeys = signing.File
 )
 
-// Leaked is an annotation by hand: the key that signs is known to others.
+// Leaked is an annotation that an operator sets on the Secret when the current signing key is compromised.
 const Leaked = "sidestep.dev/leaked"
 
-// Signing renews keys whose signatures are in logs, for as long as records are:
+// Signing rotates the keys that sign log records. It keeps an old key for as long as records signed with it may exist:
 //
 //	signs          signs, next          signs, former          signs
 //	      Age              Overlap             until no record is left that former has signed
 //
-// A key that has leaked is replaced in the same way, without waiting for its age. It is still
-// accepted in records then, which only the broker's clients can write, and no more in links.
+// A leaked key is rotated in the same way, without waiting for Age. It is then rejected in links, but still accepted in records,
+// which only the broker's clients can write.
 type Signing struct {
-	// Age is how long a key signs; Overlap how long it takes until all have heard of a
-	// change.
+	// Age is how long a key signs. Overlap is the time needed for all processes to see a change.
 	Age, Overlap time.Duration
-	// Known: each process knows of more than one key. Without it none is replaced.
+	// Known is true if every process supports multiple keys. Keys are rotated only then.
 	Known bool
-	// Oldest is when the oldest record of all logs was stored; zero if there is none. It is
-	// asked only if there is a former key, which an error keeps, as does nil.
+	// Oldest returns the storage time of the oldest record in any log, or zero if there is none. It is called only if there is a
+	// former key. If Oldest is nil or fails, former keys are kept.
 	Oldest func() (time.Time, error)
-	// Links is how long a link is good.
+	// Links is how long a signed link stays valid.
 	Links time.Duration
 }
 
-// SigningKeyRing returns an installation's ring, without the fields that only a running
-// installation can fill.
+// SigningKeyRing returns the default rotation settings. The caller sets Known and Oldest.
 func SigningKeyRing() Signing {
 	return Signing{Age: 90 * 24 * time.Hour, Overlap: 10 * time.Minute, Links: 24 * time.Hour}
 }
 
-// Turn brings a Secret up to date, and reports whether it did. An error changes nothing.
+// Turn performs the next rotation step if one is due, and reports whether it changed s. On error, s is unchanged.
 func (r *Signing) Turn(s *corev1.Secret, now time.Time) (changed bool, err error) {
 	if len(s.Data[SigningKey]) == 0 || len(s.Data[SigningKeys]) == 0 {
 		return true, r.begin(s, now)
@@ -61,7 +59,7 @@ func (r *Signing) Turn(s *corev1.Secret, now time.Time) (changed bool, err error
 	next := slices.IndexFunc(keys, func(k signing.Key) bool { return k.Role == signing.Next })
 	due := next < 0 && (leaked || now.Sub(since) >= r.Age) || next > 0 && now.Sub(since) >= r.Overlap
 	switch {
-	case next > 0 && noTime != nil: // in the middle of a turn: its time begins again
+	case next > 0 && noTime != nil: // the timestamp was lost mid-rotation, so restart the overlap
 		stamp(s, now)
 		return true, nil
 	case due && r.Known && next < 0:
@@ -79,7 +77,7 @@ func (r *Signing) Turn(s *corev1.Secret, now time.Time) (changed bool, err error
 	return true, nil
 }
 
-// begin goes on with the one key of a former release, or makes one.
+// begin initializes the key list with the single key of an older release, or with a new key.
 func (r *Signing) begin(s *corev1.Secret, now time.Time) error {
 	keys := []signing.Key{{Bytes: newSecret()}}
 	if one := s.Data[SigningKey]; len(one) > 0 {
@@ -93,7 +91,7 @@ func (r *Signing) begin(s *corev1.Secret, now time.Time) error {
 	return nil
 }
 
-// forget leaves out former keys that nothing refers to any more.
+// forget returns keys without the former keys that no record or link still needs.
 func (r *Signing) forget(keys []signing.Key, now time.Time) []signing.Key {
 	former := func(k signing.Key) bool {
 		return !k.Until.IsZero() && now.Sub(k.Until) > r.Links+r.Overlap

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// keyring tells keys by letters, in the order in which they are seen.
+// keyring is a test Signing ring that names its keys a, b, c in order of appearance.
 type keyring struct {
 	t      *testing.T
 	secret corev1.Secret
@@ -28,7 +28,7 @@ func newKeyring(t *testing.T) *keyring {
 	return k
 }
 
-// at is what there is after a turn: "a b:next" is a that signs, and b.
+// at calls Turn at the given time and describes the keys. "a b:next" means that a signs and b is next.
 func (k *keyring) at(after time.Duration) string {
 	k.t.Helper()
 	before := string(k.secret.Data[SigningKeys])
@@ -78,7 +78,7 @@ func TestAFormerKeyIsKeptWhileThereAreRecordsThatItSigned(t *testing.T) {
 	k.want(101*time.Hour, "b a:former")
 	k.oldest = start.Add(50 * time.Hour)
 	k.want(150*time.Hour, "b a:former")
-	k.oldest = start.Add(101*time.Hour + time.Minute) // somebody had not heard of b by then
+	k.oldest = start.Add(101*time.Hour + time.Minute) // a lagging process may still have signed this record with key a
 	k.want(151*time.Hour, "b a:former")
 	k.oldest, k.down = time.Time{}, errors.New("a broker is away")
 	k.want(152*time.Hour, "b a:former")
@@ -89,7 +89,7 @@ func TestAFormerKeyIsKeptWhileThereAreRecordsThatItSigned(t *testing.T) {
 func TestNoKeySignsThatSomebodyDoesNotKnow(t *testing.T) {
 	k := newKeyring(t)
 	one := signing.Format([]signing.Key{{Bytes: []byte(strings.Repeat("o", signing.MinBytes))}})
-	k.secret.Data = map[string][]byte{SigningKey: []byte(strings.TrimSpace(string(one)))} // of a former release
+	k.secret.Data = map[string][]byte{SigningKey: []byte(strings.TrimSpace(string(one)))} // an older release's single key
 	k.Known = false
 	k.want(0, "a")
 	if k.seen[0] != strings.Repeat("o", signing.MinBytes) {
@@ -98,7 +98,7 @@ func TestNoKeySignsThatSomebodyDoesNotKnow(t *testing.T) {
 	k.want(1000*time.Hour, "a")
 	k.Known = true
 	k.want(1001*time.Hour, "a b:next")
-	k.Known = false // a former release is back
+	k.Known = false // simulate a rollback to an older release
 	k.want(1010*time.Hour, "a b:next")
 	k.Known = true
 	k.want(1011*time.Hour, "b a:former")
@@ -113,7 +113,7 @@ func TestALeakedKeyIsReplacedAtOnceAndSignsNoLinks(t *testing.T) {
 	k.want(62*time.Minute, "b a:leaked")
 	k.want(63*time.Minute+k.Links, "b a:leaked")
 	k.want(3*time.Hour+k.Links, "b")
-	// Who empties it wants to have nothing to do with any of them.
+	// Emptying the Secret revokes all existing keys.
 	k.secret.Data = nil
 	k.want(20*time.Hour, "c")
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// Slips returns the ring of the key that dispatchers sign slips with. A change is heard of within about
-// two minutes: that is how long a kubelet may take to renew a volume. A slip may be used for five more.
+// Slips returns the Ring for the key that signs routing slips. The overlap covers the two minutes that a kubelet may take to
+// update a volume, plus the five minutes for which a slip is valid.
 func Slips() *Ring {
 	return &Ring{
 		Make: func(time.Time) ([]byte, error) {

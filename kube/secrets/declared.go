@@ -13,7 +13,7 @@ import (
 // Declared returns the names of the Secrets in a workflow's definition, which is JSON.
 func Declared(definition string) []string {
 	var file struct{ Use struct{ Secrets []string } }
-	_ = json.Unmarshal([]byte(definition), &file) // its mistakes are reported elsewhere
+	_ = json.Unmarshal([]byte(definition), &file) // an invalid definition is reported elsewhere
 	names := file.Use.Secrets
 	if hook := webhook.In(definition); hook != nil && hook.Secret != "" && !slices.Contains(names, hook.Secret) {
 		names = append(names, hook.Secret)
@@ -21,8 +21,8 @@ func Declared(definition string) []string {
 	return names
 }
 
-// Remedies returns by name what would grant each Secret, and "" if it is granted. It leaves out those that it cannot ask about,
-// and those that the definition does not declare: the caller may be anybody.
+// Remedies maps each named Secret to instructions for granting it, or to "" if it is granted. It omits Secrets that cannot be
+// checked right now. Because the caller is untrusted, it also omits those that the definition does not declare.
 func (g *Granted) Remedies(ctx context.Context, namespace, definition string, names []string) map[string]string {
 	remedies := make(map[string]string)
 	for _, name := range Declared(definition) {

@@ -17,17 +17,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// WorkflowLabel must be "true" on a Secret that workflows use. The right to get it is not enough: dispatchers have that for
-// their own Secrets, and may have been given it for a whole namespace.
+// WorkflowLabel must be "true" on every Secret that workflows use. RBAC access alone is not enough, because dispatchers can read
+// their own Secrets, and may have been given access to a whole namespace.
 const WorkflowLabel = "sidestep.dev/for-workflows"
 
 const (
-	// A Secret that was read is used for poll. While the API server is away, it is used until it is oldest.
-	oldest      = 5 * time.Minute
+	// maxAge is how long a cached Secret stays in use while the API server is down. Normally it is reread after the poll interval.
+	maxAge      = 5 * time.Minute
 	readTimeout = 5 * time.Second
 )
 
-// Granted has the Secrets that namespaces grant to their workflows. Its methods may be called from any goroutine.
+// Granted caches the Secrets that namespaces grant to their workflows. It is safe for concurrent use.
 type Granted struct {
 	// Reader reads from the API server.
 	Reader client.Reader
@@ -37,11 +37,11 @@ type Granted struct {
 	known   map[types.NamespacedName]grant
 }
 
-// grant is the keys of a Secret, or why there are none.
+// grant is the cached result of reading a Secret.
 type grant struct {
 	keys map[string]string
 	err  error
-	// asked is the last attempt to read it, and answered the last attempt that the API server has answered.
+	// asked is the time of the last read attempt. answered is the last time that the API server responded.
 	asked, answered time.Time
 }
 
@@ -50,7 +50,7 @@ func (g *Granted) Read(ctx context.Context, namespace, name string) (map[string]
 	key := types.NamespacedName{Namespace: namespace, Name: name}
 	last := g.last(key)
 	if time.Since(last.asked) >= poll {
-		// Other calls share the request, so it does not end with this call.
+		// Concurrent calls share this request, so one caller's context must not cancel it.
 		_, _, _ = g.reading.Do(key.String(), func() (any, error) { g.refresh(context.WithoutCancel(ctx), key); return nil, nil })
 		last = g.last(key)
 	}
@@ -70,7 +70,7 @@ func (g *Granted) refresh(ctx context.Context, key types.NamespacedName) {
 	now := time.Now()
 	next := grant{keys: keys, err: err, answered: now}
 	if errors.Is(err, channel.ErrSecretsAway) {
-		if next = g.known[key]; now.Sub(next.answered) >= oldest {
+		if next = g.known[key]; now.Sub(next.answered) >= maxAge {
 			next = grant{err: err}
 		}
 	}
@@ -78,7 +78,7 @@ func (g *Granted) refresh(ctx context.Context, key types.NamespacedName) {
 	if g.known == nil {
 		g.known = map[types.NamespacedName]grant{}
 	}
-	maps.DeleteFunc(g.known, func(_ types.NamespacedName, unused grant) bool { return now.Sub(unused.asked) >= oldest })
+	maps.DeleteFunc(g.known, func(_ types.NamespacedName, unused grant) bool { return now.Sub(unused.asked) >= maxAge })
 	g.known[key] = next
 }
 

@@ -14,7 +14,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// oneSecret is an API server with one Secret, or an error.
+// oneSecret is a fake client that returns one Secret, or an error.
 type oneSecret struct {
 	client.Reader
 	secret *corev1.Secret
@@ -46,8 +46,8 @@ func TestAGrantIsFollowedAndOutlastsAShortOutage(t *testing.T) {
 		after(poll/2, "map[token:one]", 2)
 		after(poll/2, "map[token:two]", 3)
 		api.err = errors.New("no route")
-		after(oldest/2, "map[token:two]", 4)
-		after(oldest/2, "map[] secrets cannot be read for now", 5)
+		after(maxAge/2, "map[token:two]", 4)
+		after(maxAge/2, "map[] secrets cannot be read for now", 5)
 		api.err = nil
 		after(poll, "map[token:two]", 6)
 		api.err = apierrors.NewForbidden(corev1.Resource("secrets"), "s", errors.New("no role"))

@@ -1,15 +1,15 @@
-// Package secrets keeps Secrets as files, for clients that read files anew whenever they connect: a
-// Secret that is changed is a rotation.
+// Package secrets mirrors Secrets to files. Clients reread the files whenever they connect, so changing a Secret rotates their
+// credentials.
 //
 //	Secret --get, every now and then--> Mirror --> DIR/<who>/<key> --> natsbackend, kafkabackend, S3
 //
-// Granted has the Secrets of other namespaces, for workflows, in memory alone.
+// Granted provides workflows with Secrets from their own namespaces, and keeps these only in memory.
 //
-// Secrets are got by name: to watch them would be to be allowed to list them.
+// Secrets are polled by name, because a watch would need permission to list them.
 //
 // # Goroutines
 //
-// None: Run is the caller's.
+// The package starts none. The caller runs Mirror.Run.
 package secrets
 
 import (
@@ -35,21 +35,20 @@ import (
 // Role is the name of the Role that says which Secrets may be read.
 const Role = "sidestep-secrets"
 
-// poll is how often Secrets are looked at again.
+// poll is how often Secrets are reread.
 const poll = 10 * time.Second
 
-// Mirror keeps Secrets of one namespace as files. Its fields are not changed once it is
-// used; its methods may be called from any goroutine.
+// Mirror copies Secrets of one namespace to files. It is safe for concurrent use. Its fields must not change after first use.
 type Mirror struct {
 	// Reader reads from the API server.
 	Reader    client.Reader
 	Namespace string
-	// Dir is a folder in memory, made if it is missing.
+	// Dir is a directory on an in-memory file system. It is created if it is missing.
 	Dir    string
 	Logger *slog.Logger
 
 	mu     sync.Mutex
-	folder map[string]*folder // by the name given to Keep
+	folder map[string]*folder // keyed by the name passed to Keep
 }
 
 type folder struct {
@@ -57,8 +56,8 @@ type folder struct {
 	keys   map[string][]byte
 }
 
-// Keep reads a Secret and keeps it as files from then on. The caller chooses the name, under which
-// there is one Secret at a time. It returns the paths of the files by the Secret's keys.
+// Keep starts mirroring a Secret into the subdirectory named by who, replacing any Secret that was mirrored there. It returns the
+// file path for each of the Secret's keys.
 func (m *Mirror) Keep(ctx context.Context, who, secret string) (map[string]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -85,7 +84,7 @@ func (m *Mirror) Keep(ctx context.Context, who, secret string) (map[string]strin
 	return files, nil
 }
 
-// Run looks for changes until ctx ends.
+// Run calls Refresh periodically until ctx ends.
 func (m *Mirror) Run(ctx context.Context) {
 	tick := time.NewTicker(poll)
 	defer tick.Stop()
@@ -99,8 +98,7 @@ func (m *Mirror) Run(ctx context.Context) {
 	}
 }
 
-// Refresh looks for changes once. A Secret that cannot be read leaves the files as they
-// are: the API server may be away.
+// Refresh rereads all mirrored Secrets. If a read fails, the files stay unchanged, because the API server may just be down.
 func (m *Mirror) Refresh(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -126,14 +124,14 @@ func (m *Mirror) read(ctx context.Context, name string) (map[string][]byte, erro
 		return nil, fmt.Errorf("read Secret %s/%s: %w", m.Namespace, name, err)
 	}
 	for key := range s.Data {
-		if key != filepath.Base(key) || strings.HasPrefix(key, "..") { // the API server allows neither
+		if key != filepath.Base(key) || strings.HasPrefix(key, "..") { // the API server rejects such keys anyway
 			return nil, fmt.Errorf("read Secret %s/%s: key %q is no name of a file", m.Namespace, name, key)
 		}
 	}
 	return s.Data, nil
 }
 
-// write replaces the files with data, each in one step.
+// write updates the files to match data, replacing each one atomically.
 func (m *Mirror) write(who string, f *folder, data map[string][]byte) error {
 	dir := filepath.Join(m.Dir, who)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -82,7 +82,7 @@ func TestASecretIsFilesAndSoIsItsRotation(t *testing.T) {
 	if content(t, files["password"]) != "two" {
 		t.Error("a Secret that was deleted took its files with it")
 	}
-	// Another Secret in its place: the same file.
+	// Mirroring a different Secret under the same name reuses the same file.
 	if _, err := m.Keep(ctx, "kafka", "t"); err != nil {
 		t.Fatal(err)
 	}

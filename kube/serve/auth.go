@@ -38,8 +38,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// verifierPause is how long to wait before the API server is asked again for the
-// keys that tokens are signed with.
+// verifierPause is the minimum delay between attempts to fetch the token verification keys from the API server.
 const verifierPause = 5 * time.Second
 
 // access authorizes senders, and gets tokens for outgoing events.
@@ -49,7 +48,7 @@ type access struct {
 	policies policylisters.EventPolicyLister
 	bundles  corev1listers.ConfigMapNamespaceLister
 	tokens   *auth.OIDCTokenProvider
-	// verify reports whether a token is of the subject and for the audience.
+	// verify returns an error unless the token is valid for the given subject and audience.
 	verify func(ctx context.Context, flags feature.Flags, audience, subject, authorization string) error
 	logger *slog.Logger
 
@@ -63,7 +62,7 @@ type access struct {
 	tried    time.Time
 }
 
-// indexed returns the index of an informer of the cache.
+// indexed returns the cache's indexer for a kind of object.
 func (p *process) indexed(ctx context.Context, of client.Object) (toolscache.Indexer, error) {
 	i, err := p.cache.GetInformer(ctx, of)
 	if err != nil {
@@ -85,7 +84,7 @@ func newAccess(ctx context.Context, p *process) (*access, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Knative's code need not log: its errors say the same.
+	// Silence Knative's logging, which only duplicates the errors that it returns.
 	ctx = logging.WithLogger(ctx, zap.NewNop().Sugar())
 	ctx = injection.WithConfig(ctx, p.API)
 	ctx = context.WithValue(ctx, kubeclient.Key{}, kube)
@@ -113,7 +112,7 @@ func (a *access) clientTLS(caCerts string) (*tls.Config, error) {
 	return eventingtls.GetTLSClientConfig(eventingtls.ClientConfig{CACerts: &caCerts, TrustBundleConfigMapLister: a.bundles})
 }
 
-// admit returns an ingress.Handler.Admit for requests with TLS, or without.
+// admit returns the ingress.Handler.Admit function for the TLS port if secure is true, and otherwise for the plain port.
 func (a *access) admit(secure bool) func(context.Context, *channel.Channel, string) (func(*event.Event) error, error) {
 	return func(ctx context.Context, c *channel.Channel, authorization string) (func(*event.Event) error, error) {
 		flags := a.features()
@@ -167,13 +166,12 @@ func (a *access) verifyToken(ctx context.Context, flags feature.Flags, audience,
 	}
 	req := (&http.Request{Method: http.MethodPost, Header: http.Header{}, Body: http.NoBody}).WithContext(ctx)
 	req.Header.Set(auth.AuthHeaderKey, authorization)
-	// The verifier's own way to say whose token it is: it is the subject's if
-	// the request is found to be from it.
+	// The verifier only works on requests, so wrap the token in one and check that it comes from the claimed subject.
 	return v.VerifyRequestFromSubject(ctx, flags, &audience, subject, req, discard{})
 }
 
-// authorize applies the policies of a channel, as Knative's Verifier does; some
-// need the event.
+// authorize applies a channel's EventPolicies like Knative's Verifier. Policies can filter on event attributes, so it may return
+// a function that finishes the check on the event.
 func (a *access) authorize(flags feature.Flags, c *v1alpha1.SidestepChannel, subject string) (func(*event.Event) error, error) {
 	kind, to := c.Recipient()
 	refused := ingress.Refuse(http.StatusForbidden, fmt.Sprintf("%s may not send to %s %s: name it in an EventPolicy (from.ref or from.sub)",
@@ -230,8 +228,8 @@ func (a *access) ready() *auth.Verifier {
 	return a.verifier
 }
 
-// once is a configmap.Watcher that tells the features as they are now, and nothing later: newer
-// features are passed with each request.
+// once is a configmap.Watcher that delivers the current feature flags a single time. No updates are needed, because every request
+// passes the latest flags.
 type once struct{ flags feature.Flags }
 
 func (o *once) Watch(name string, observers ...configmap.Observer) {
@@ -248,7 +246,7 @@ func (o *once) Watch(name string, observers ...configmap.Observer) {
 // Start implements configmap.Watcher.
 func (o *once) Start(<-chan struct{}) error { return nil }
 
-// discard drops the verifier's response, as access answers itself.
+// discard is a ResponseWriter that drops the verifier's response, because we write our own.
 type discard struct{}
 
 func (discard) Header() http.Header         { return http.Header{} }

@@ -9,8 +9,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// bundles lists the ConfigMaps of the system namespace to Knative's code, which looks there for
-// trust bundles.
+// bundles is a lister for the ConfigMaps in the system namespace, in which Knative's code looks for trust bundles.
 type bundles struct {
 	reader    client.Reader
 	namespace string

@@ -19,19 +19,17 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
-// slipKeyPoll is how often the file of the key for slips is looked at. A kubelet takes
-// a minute or two to renew it.
+// slipKeyPoll is how often the routing slip key file is reread. A kubelet takes a minute or two to update it.
 const slipKeyPoll = 5 * time.Second
 
 // colocation is this process's state for steps that share a pod.
 type colocation struct {
 	keyFile string
-	content []byte // of it
+	content []byte // last contents read from keyFile
 	found   atomic.Pointer[pods.Found]
 }
 
-// key reads the key that slips are signed with; without a file there is none, and no
-// chain runs in a pod.
+// key reads the key that signs routing slips. It returns nil if no file is configured, which disables running chains in pods.
 func (c *colocation) key() (ed25519.PrivateKey, error) {
 	if c.keyFile == "" {
 		return nil, nil
@@ -54,11 +52,10 @@ func (c *colocation) byReference(url string) bool { return c.found.Load().ByRefe
 // behindProxy implements watch.Options.BehindProxy.
 func (c *colocation) behindProxy(url string) bool { return c.found.Load().BehindProxy(url) }
 
-// podsPoll is how often a dispatcher that may not read Pods asks whether it may by now.
+// podsPoll is how often a dispatcher without permission to read Pods checks whether it has been granted.
 const podsPoll = time.Minute
 
-// mayReadPods reports whether the API server lets this process watch the Pods of the cluster.
-// To read them is a role of its own, which may be left out.
+// mayReadPods reports whether this process may watch the cluster's Pods. That permission is in a separate, optional role.
 func mayReadPods(ctx context.Context, api kubernetes.Interface) (bool, error) {
 	return mayWatch(ctx, api, authorizationv1.ResourceAttributes{Resource: "pods"}, endpointSlices)
 }
@@ -79,8 +76,8 @@ func mayWatch(ctx context.Context, api kubernetes.Interface, kinds ...authorizat
 	return true, nil
 }
 
-// watchPods runs a watcher of Pods once this process may read them, and until then one
-// without. Where no chain runs in a pod, Pods are not read at all.
+// watchPods runs a pods.Watcher. The watcher runs with NoPods until this process has permission to read Pods, and permanently if
+// chains in pods are disabled.
 func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watcher func() *pods.Watcher) error {
 	wanted := p.colocation.keyFile != ""
 	if wanted {
@@ -109,7 +106,7 @@ func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watch
 	return watcher().Run(ctx)
 }
 
-// reason returns why a right is missing.
+// reason describes a failed permission check for the log.
 func reason(err error) string {
 	if err != nil {
 		return err.Error()
@@ -131,8 +128,8 @@ func (p *process) awaitPods(ctx context.Context, api kubernetes.Interface) {
 	}
 }
 
-// podsWatcher finds which steps share a pod, and has a replica go by it. changed is called when a
-// step is to get payloads in another way than before.
+// podsWatcher returns a watcher that tells r which steps share a pod. It calls changed whenever a step's payload mode or proxy
+// status changes.
 func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher {
 	return &pods.Watcher{
 		Cache: p.cache, ClusterDomain: p.ClusterDomain, Self: p.Namespace + "/" + p.Pod, Logger: p.Logger,
@@ -149,7 +146,7 @@ func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher 
 	}
 }
 
-// renewSlipKey has a replica sign with the file's current key, until ctx ends.
+// renewSlipKey reloads the routing slip key into r whenever its file changes, until ctx ends.
 func (p *process) renewSlipKey(ctx context.Context, r *replica.Replica) {
 	c := &p.colocation
 	if c.keyFile == "" {

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
-// The role to read Pods may be left out, and may come while a dispatcher runs.
+// The role for reading Pods is optional, and may be granted while a dispatcher runs.
 func TestPodsAreReadOnlyByWhoMayAndWantsTo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var may atomic.Bool
@@ -34,7 +34,7 @@ func TestPodsAreReadOnlyByWhoMayAndWantsTo(t *testing.T) {
 		for _, tt := range []struct {
 			name, keyFile string
 			says          int
-			then          bool // Pods are read once the role is there
+			then          bool // whether Pods are read after the role is granted
 		}{
 			{"chains run in pods", "/etc/key", 1, true},
 			{"no chain does", "", 0, false},

@@ -24,16 +24,15 @@ import (
 )
 
 const (
-	// settingPoll is how often the setting is looked at, in memory.
+	// settingPoll is how often the cached setting for direct calls is checked.
 	settingPoll = time.Second
-	// servingPoll is how often the API server is asked whether Knative Serving is there, and may be
-	// looked at.
+	// servingPoll is how often to check whether Knative Serving is installed and this process may watch it.
 	servingPoll = time.Minute
 	// guardPoll is how often the API server is asked whether the ingress authorizes requests.
 	guardPoll = 10 * time.Second
 )
 
-// followed hands on tables, and tells a Router of the tables that are in effect.
+// followed is a watch.Applier that also passes each applied table to a Router.
 type followed struct {
 	watch.Applier
 	router *direct.Router
@@ -48,8 +47,8 @@ func (f followed) Apply(t *channel.Table) (uint64, error) {
 	return epoch, err
 }
 
-// callDirectly calls Knative Services without the gateway for as long as that is wanted, until ctx ends.
-// run watches the objects needed for that until its context ends, or they can be watched no more.
+// callDirectly calls run whenever direct calls to Knative Services are enabled and possible, until ctx ends. run should watch
+// Serving's objects until its context ends or the watch fails.
 func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wanted func() bool, run func(context.Context) error) {
 	var asked time.Time
 	told := ""
@@ -74,8 +73,8 @@ func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wa
 	}
 }
 
-// mayWatchServing reports whether Knative Serving is installed, and this process may watch its
-// ingresses. That Serving is missing is no error.
+// mayWatchServing reports whether Knative Serving is installed and this process may watch its KIngresses. It is not an error if
+// Serving is missing.
 func mayWatchServing(ctx context.Context, api kubernetes.Interface) (bool, error) {
 	found, err := api.Discovery().ServerResourcesForGroupVersion(direct.IngressKind.GroupVersion().String())
 	switch {
@@ -100,7 +99,7 @@ func mayWatchServing(ctx context.Context, api kubernetes.Interface) (bool, error
 var errNoServingRole = errors.New("this dispatcher may not read KIngresses: " +
 	"set dispatcher.readIngresses in the Helm chart, or apply config/200-roles-serving.yaml from Sidestep's repository")
 
-// runWhile runs something for as long as it is wanted.
+// runWhile calls run, and cancels its context when wanted returns false.
 func runWhile(ctx context.Context, wanted func() bool, run func(context.Context) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	var looking sync.WaitGroup
@@ -114,7 +113,7 @@ func runWhile(ctx context.Context, wanted func() bool, run func(context.Context)
 	return run(ctx)
 }
 
-// respectGuards has run go around no ingress that authorizes requests, unless the settings say so.
+// respectGuards calls run, and meanwhile keeps the Router from bypassing an ingress that checks authorization, unless configured to.
 func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, run func(context.Context) error) error {
 	look := func() error {
 		if p.resources.now().Config.Dispatch.PastGuards {
@@ -127,7 +126,7 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 		}
 		return err
 	}
-	for p.colocation.found.Load() == nil { // it tells of a mesh
+	for p.colocation.found.Load() == nil { // wait for pod discovery, which detects a mesh
 		if !sleep.For(ctx, settingPoll/10) {
 			return nil
 		}
@@ -141,14 +140,14 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 	defer stop()
 	looking.Go(func() {
 		for sleep.For(ctx, guardPoll) {
-			_ = look() // without an answer the last one counts: nobody can change the ingress then
+			_ = look() // on error keep the last result; the ingress cannot change while the API server is down
 		}
 	})
 	return run(ctx)
 }
 
-// withAutoscalers has watch run with the objects of Serving's autoscaler if this process may watch
-// them, and without for as long as it may not.
+// withAutoscalers calls watch, telling it whether this process may watch Serving's autoscaler objects. If that permission is
+// granted later, it cancels watch so that the caller can restart it.
 func (p *process) withAutoscalers(ctx context.Context, api kubernetes.Interface, watch func(ctx context.Context, autoscalers bool) error) error {
 	if mayWatchAutoscalers(ctx, api) {
 		return watch(ctx, true)
@@ -185,8 +184,8 @@ func mayWatchAutoscalers(ctx context.Context, api kubernetes.Interface) bool {
 	return may && err == nil
 }
 
-// watchServing has a Router watch until ctx ends, or Knative Serving or the right to look at it has
-// gone. autoscalers is passed to Router.Run.
+// watchServing runs router until ctx ends, Knative Serving is uninstalled, or the permission to watch it is revoked. autoscalers
+// is passed to Router.Run.
 func watchServing(ctx context.Context, api *rest.Config, router *direct.Router, autoscalers bool) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)

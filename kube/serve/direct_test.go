@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// Knative Serving, the role and the setting may each come and go while a dispatcher runs. Who has none
-// of it hears nothing of it.
+// Knative Serving, the role and the setting may each be added or removed while a dispatcher runs. Without any of them, nothing is
+// logged.
 func TestIngressesAreWatchedWhereThatIsWantedPossibleAndAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wanted, installed, may, watched atomic.Bool
@@ -98,7 +98,7 @@ func TestIngressesAreWatchedWhereThatIsWantedPossibleAndAllowed(t *testing.T) {
 	})
 }
 
-// The right to look at autoscalers may be given while a dispatcher runs.
+// Permission to watch autoscalers may be granted while a dispatcher runs.
 func TestAutoscalersAreWatchedOnceTheyMayBe(t *testing.T) {
 	kinds := []metav1.APIResource{
 		{Name: "podautoscalers", Kind: "PodAutoscaler"},

@@ -1,4 +1,4 @@
-// Package serve is a dispatcher process on a cluster.
+// Package serve runs a dispatcher process in a Kubernetes cluster.
 //
 //	API server --> cache --> watch.Watcher --> table, places --> replica.Replica
 //	                 |                                        ^    ^    ^    ^
@@ -9,16 +9,15 @@
 //	                 |-- config-features, EventPolicies --> access ----------'
 //	                 '-- config-features --> EventTypes of incoming events, if these are wanted
 //
-// access authorizes senders with Knative's own code (eventing's pkg/auth), which verifies tokens
-// and applies the policies. Tokens that were verified are remembered until they expire.
+// Senders are authorized with Knative's own code (eventing's pkg/auth), which verifies tokens and applies EventPolicies. Verified
+// tokens are cached until they expire.
 //
-// Where Knative Serving is installed, and config-sidestep wants its Services to be called directly,
-// a direct.Router tells the replica the servers behind their URLs. It has a cache of its own, as
-// its kinds may come and go.
+// If Knative Serving is installed and config-sidestep enables direct calls, a direct.Router resolves step URLs to servers. It has
+// a separate cache, because Serving's CRDs may be installed or removed at any time.
 //
 // # Goroutines
 //
-// Run starts and awaits the caches with their informers, the two Watchers, the Router, and the
-// replica with its servers; and with the replica the loops that follow the state, keep Secrets as
-// files, make EventTypes, start scheduled runs, and renew the key for slips.
+// Run starts the caches and their informers, the two Watchers, the Router, and the replica with its servers, and waits for all of
+// them. The replica runs the loops that follow sidestep-state, mirror Secrets, create EventTypes, start scheduled runs, and
+// reload the routing slip key.
 package serve

@@ -29,40 +29,38 @@ import (
 )
 
 const (
-	// maxEventTypes bounds the EventTypes of one Broker or channel. A source that names an order
-	// or a file would make one for each of these.
+	// maxEventTypes limits the EventTypes per Broker or channel. Without it, a source attribute that contains an order ID or a
+	// file name would create one EventType per order or file.
 	maxEventTypes = 100
-	// maxEventTypeBytes bounds a type with its source; longer ones get no EventType.
+	// maxEventTypeBytes limits the combined length of type and source. Events that exceed it get no EventType.
 	maxEventTypeBytes = 1 << 10
 
-	// eventTypesPause is how long new types are gathered, and eventTypesAgain the pause after the
-	// API server has refused one.
+	// eventTypesPause is how long new types are batched. eventTypesRetry is the delay after an API server error.
 	eventTypesPause = time.Second
-	eventTypesAgain = 10 * time.Second
-	// eventTypesForget is how long it is remembered that one was made: somebody may delete it.
+	eventTypesRetry = 10 * time.Second
+	// eventTypesForget is how often the cache of created EventTypes is cleared, so that deleted ones are recreated.
 	eventTypesForget = 10 * time.Minute
 
 	// ownerLabel has the UID of the Broker or channel that an EventType was made for.
 	ownerLabel = "messaging.sidestep.dev/event-type-of"
 )
 
-// eventTypes makes the EventTypes of the events that enter Brokers and channels, while Knative's
-// feature eventtype-auto-create is on.
+// eventTypes creates EventTypes for the events that enter Brokers and channels, if Knative's eventtype-auto-create is on.
 type eventTypes struct {
 	features func() feature.Flags
 	object   func(key string) *v1alpha1.SidestepChannel
 	api      client.Client
 	logger   *slog.Logger
 
-	fresh chan struct{} // one place: there is something to make
+	fresh chan struct{} // signals that a new type was seen; capacity 1
 	mu    sync.RWMutex
-	seen  map[types.NamespacedName]*seenTypes // by channel
+	seen  map[types.NamespacedName]*seenTypes // keyed by channel
 }
 
 // seenTypes are the types of the events that entered one channel.
 type seenTypes struct {
-	made map[typeAndSource]bool // false: there is no EventType yet
-	full bool                   // it was logged that there are too many
+	made map[typeAndSource]bool // false until the EventType has been created
+	full bool                   // the limit was reached and logged
 }
 
 type typeAndSource struct{ eventType, source string }
@@ -82,7 +80,7 @@ func newEventTypes(p *process) (*eventTypes, error) {
 	}, nil
 }
 
-// entered is the replica.Engine.Entered.
+// entered implements replica.Engine.Entered. It queues an EventType for creation if e's type and source are new.
 func (t *eventTypes) entered(c *channel.Channel, e *event.Event) {
 	if !t.features().IsEnabled(feature.EvenTypeAutoCreate) || len(e.Type)+len(e.Source) > maxEventTypeBytes {
 		return
@@ -104,15 +102,15 @@ func (t *eventTypes) entered(c *channel.Channel, e *event.Event) {
 	switch {
 	case of.has(is):
 	case len(of.made) >= maxEventTypes:
-		t.isFull(name, of)
+		t.markFull(name, of)
 	default:
 		of.made[typeAndSource{strings.Clone(e.Type), strings.Clone(e.Source)}] = false
 		t.wake()
 	}
 }
 
-// isFull says once that a channel gets no more EventTypes. It is called with t.mu held.
-func (t *eventTypes) isFull(name types.NamespacedName, of *seenTypes) {
+// markFull records that a channel has reached maxEventTypes, and logs it once. The caller must hold t.mu.
+func (t *eventTypes) markFull(name types.NamespacedName, of *seenTypes) {
 	if !of.full {
 		t.logger.Warn("no more EventTypes are made for a Broker or channel: its events have too many types and sources",
 			"channel", name.String(), "most", maxEventTypes)
@@ -132,7 +130,7 @@ func (t *eventTypes) wake() {
 	}
 }
 
-// run makes EventTypes until ctx ends.
+// run creates queued EventTypes until ctx ends.
 func (t *eventTypes) run(ctx context.Context) {
 	forget := time.NewTicker(eventTypesForget)
 	defer forget.Stop()
@@ -148,7 +146,7 @@ func (t *eventTypes) run(ctx context.Context) {
 		pause := eventTypesPause
 		if err := t.makeAll(ctx); err != nil && ctx.Err() == nil {
 			t.logger.Warn("EventTypes cannot be made; trying again", "error", err)
-			pause = eventTypesAgain
+			pause = eventTypesRetry
 			t.wake()
 		}
 		select {
@@ -159,7 +157,7 @@ func (t *eventTypes) run(ctx context.Context) {
 	}
 }
 
-// forget has the types of later events checked anew, and drops channels that are gone.
+// forget clears the cache of seen types so that they are checked again, and drops deleted channels.
 func (t *eventTypes) forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,7 +170,7 @@ func (t *eventTypes) forget() {
 	}
 }
 
-// makeAll makes the EventTypes that are missing, as far as they are known to be.
+// makeAll creates all queued EventTypes.
 func (t *eventTypes) makeAll(ctx context.Context) error {
 	missing := make(map[types.NamespacedName][]typeAndSource)
 	t.mu.RLock()
@@ -188,7 +186,7 @@ func (t *eventTypes) makeAll(ctx context.Context) error {
 	for name, all := range missing {
 		c := t.object(watch.Key(name.Namespace, name.Name))
 		if c == nil {
-			continue // it is being removed, and its EventTypes go with it
+			continue // the channel is being deleted, along with its EventTypes
 		}
 		made, full, err := t.makeFor(ctx, c, all)
 		t.done(name, made, full)
@@ -205,12 +203,11 @@ func (t *eventTypes) done(name types.NamespacedName, made []typeAndSource, full 
 		of.made[is] = true
 	}
 	if full {
-		t.isFull(name, of)
+		t.markFull(name, of)
 	}
 }
 
-// makeFor makes EventTypes of one channel, as long as there is room for them, and returns the types
-// that need no other attempt.
+// makeFor creates one channel's EventTypes, up to maxEventTypes. It returns the types that need no retry.
 func (t *eventTypes) makeFor(
 	ctx context.Context, c *v1alpha1.SidestepChannel, all []typeAndSource,
 ) (made []typeAndSource, full bool, err error) {
@@ -242,7 +239,7 @@ func (t *eventTypes) makeFor(
 	return made, false, errors.Join(errs...)
 }
 
-// create makes an EventType. An error means that it is worth another attempt.
+// create creates an EventType. It returns an error only if a retry may help.
 func (t *eventTypes) create(ctx context.Context, et *eventingv1beta3.EventType) error {
 	switch err := t.api.Create(ctx, et); {
 	case err == nil, apierrors.IsAlreadyExists(err): // made by hand, or by another dispatcher just now
@@ -255,7 +252,7 @@ func (t *eventTypes) create(ctx context.Context, et *eventingv1beta3.EventType) 
 	}
 }
 
-// eventTypeOf returns the EventType as Knative's own Brokers and channels make it, with a label.
+// eventTypeOf builds the same EventType as Knative's own Brokers and channels, and adds ownerLabel.
 func eventTypeOf(apiVersion, kind string, owner *metav1.ObjectMeta, is typeAndSource) *eventingv1beta3.EventType {
 	source := ""
 	if u, err := apis.ParseURL(is.source); err == nil {
@@ -282,6 +279,6 @@ func eventTypeOf(apiVersion, kind string, owner *metav1.ObjectMeta, is typeAndSo
 
 // eventTypeName returns the name that Knative would give the EventType, so that there are never two.
 func eventTypeName(owner *metav1.ObjectMeta, is typeAndSource) string {
-	sum := md5.Sum([]byte(is.eventType + is.source + owner.Namespace + owner.Name)) // see above
+	sum := md5.Sum([]byte(is.eventType + is.source + owner.Namespace + owner.Name)) // must match Knative's hash
 	return utils.ToDNS1123Subdomain(fmt.Sprintf("et-%s-%x", owner.Name, sum))
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// The name is that of the example in Knative's own test.
+// The expected name comes from Knative's own test.
 func TestAnEventTypeIsCalledAsKnativeCallsIt(t *testing.T) {
 	owner := &metav1.ObjectMeta{Namespace: "default", Name: "example"}
 	if got := eventTypeName(owner, typeAndSource{"events.type", "events.source"}); got != "et-example-eaed2996d719048dfae11b607d68b7ad" {
@@ -74,7 +74,7 @@ func TestEventTypesAreBounded(t *testing.T) {
 		}
 		one.forget()
 	}
-	for _, r := range []*eventTypes{one, replica()} { // one that has learned it, and one that sees them all
+	for _, r := range []*eventTypes{one, replica()} { // a replica that has already hit the limit, and a fresh one
 		log.Reset()
 		enter(r, 0, 2*maxEventTypes)
 		want := 1

@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// failureRecorder makes Kubernetes events of CloudEvents that failed for good and went to no dead
-// letter sink, and of Triggers that answer each other in a circle.
+// failureRecorder emits Kubernetes events about Trigger cycles, and about CloudEvents that failed permanently and have no dead
+// letter sink.
 type failureRecorder struct {
 	events  events.EventRecorder
 	channel func(key string) *v1alpha1.SidestepChannel
@@ -34,7 +34,7 @@ func newFailureRecorder(ctx context.Context, kube kubernetes.Interface, channel 
 func (t *failureRecorder) lost(l telemetry.Lost) {
 	about := t.about(l.Channel)
 	if about == nil {
-		return // it was deleted meanwhile
+		return // the channel has been deleted
 	}
 	namespace, _, _ := strings.Cut(l.Channel, "/")
 	reason, rest := "EventsDropped", "dropped, as there is no dead letter sink: name one in delivery.deadLetterSink"
@@ -49,15 +49,15 @@ func (t *failureRecorder) lost(l telemetry.Lost) {
 	t.events.Eventf(about, nil, corev1.EventTypeWarning, reason, "Deliver", "%d %s failed for good, as %s: %s", l.Events, events, l.Why, rest)
 }
 
-// circle is the replica.Engine.Circle.
+// circle implements replica.Engine.Circle. It emits a warning about a cycle of Triggers.
 func (t *failureRecorder) circle(broker string, triggers []string) {
 	if about := t.about(broker); about != nil {
 		t.events.Eventf(about, nil, corev1.EventTypeWarning, dispatcherstatus.CircleReason, "Deliver", "%s", dispatcherstatus.CircleMessage(triggers))
 	}
 }
 
-// about returns the object that people know a channel by: its Broker or workflow, or else the channel itself;
-// nil if it is gone.
+// about returns the user-facing object for a channel: its Broker, its workflow, or else the channel itself. It returns nil if the
+// channel is gone.
 func (t *failureRecorder) about(key string) *corev1.ObjectReference {
 	c := t.channel(key)
 	if c != nil && c.Spec.Trigger != nil {

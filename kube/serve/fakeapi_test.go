@@ -9,8 +9,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 )
 
-// fakeAPI is an API server that says what there is and what is allowed. The one of client-go knows
-// every kind, and takes most of a minute to compile.
+// fakeAPI is a minimal fake clientset for discovery and access reviews. client-go's own fake takes most of a minute to compile.
 type fakeAPI struct {
 	kubernetes.Interface
 	clienttesting.Fake

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/with/postgres"
 )
 
-// openHistory prepares the database of runs, and waits for nothing.
+// openHistory sets up the run history database without blocking.
 func (p *process) openHistory() {
 	p.history = &runhistory.Keeper{
 		Default: historydb.NewClient(p.History, p.HistoryCertificates), Postgres: postgres.Open, Secrets: p.mirror.Keep, Logger: p.Logger,
@@ -21,7 +21,7 @@ func (p *process) openHistory() {
 	p.history.Register(p.registry)
 }
 
-// useHistory follows the controller's decision, so that all dispatchers record in the same place or none does.
+// useHistory applies the controller's history settings, so that either all dispatchers record to the same database or none does.
 func (p *process) useHistory() {
 	state := new(corev1.ConfigMap)
 	// The cache fails only if there is no such object, which turns history off.

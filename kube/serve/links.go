@@ -6,8 +6,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/ingress"
 )
 
-// linkBase returns a function for the base URL of links to payloads. It follows the transport-encryption
-// that is set when a link is made: with "strict" no part of an event is sent in the open.
+// linkBase returns a function that gives the base URL for payload links. The URL uses HTTPS while transport-encryption is
+// "strict", so that no part of an event is sent unencrypted.
 func (a *access) linkBase(dispatcher string) func() string {
 	return func() string {
 		if a.features().IsStrictTransportEncryption() {
@@ -17,7 +17,7 @@ func (a *access) linkBase(dispatcher string) func() string {
 	}
 }
 
-// links serves links: with "strict" over TLS alone, as events are taken. Older links are redirected.
+// links wraps the handler for payload links. While transport-encryption is "strict", it redirects HTTP requests to HTTPS.
 func (a *access) links(dispatcher string, payloads http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS == nil && a.features().IsStrictTransportEncryption() {
@@ -28,7 +28,7 @@ func (a *access) links(dispatcher string, payloads http.Handler) http.Handler {
 	})
 }
 
-// admitLink returns the same for the links of answers, on the port without TLS.
+// admitLink returns a check for answer links on the plain HTTP port. It redirects to HTTPS while transport-encryption is "strict".
 func (a *access) admitLink(dispatcher string) func() error {
 	return func() error {
 		if a.features().IsStrictTransportEncryption() {

@@ -9,7 +9,7 @@ import (
 	"knative.dev/eventing/pkg/apis/feature"
 )
 
-// The mode may change while links are in use: what is made next leads to where it is served.
+// transport-encryption may change at runtime, and new links must use the scheme that is then served.
 func TestLinksGoByTLSAloneWhileTheModeIsStrict(t *testing.T) {
 	var flags feature.Flags
 	g := &access{features: func() feature.Flags { return flags }}

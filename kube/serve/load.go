@@ -8,14 +8,14 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// loadOf tells the controller how much this process has to do.
+// loadOf returns a function that measures this process's load for the controller.
 func loadOf(r *replica.Replica) func(waiting bool) *dispatcherstatus.Load {
 	began := time.Now()
 	return func(waiting bool) *dispatcherstatus.Load {
 		l := r.Load(waiting)
 		var used syscall.Rusage
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-			return nil // then it is as if it had not answered
+			return nil // the controller treats a missing load like a missing reply
 		}
 		return &dispatcherstatus.Load{
 			Began: began, Processor: time.Duration(used.Utime.Nano() + used.Stime.Nano()),

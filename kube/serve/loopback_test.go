@@ -35,14 +35,14 @@ func TestADispatcherInAPodCallsNobodyOnLoopback(t *testing.T) {
 	client := func(pod string) *egress.Client {
 		p := &process{Config: Config{Pod: pod}, router: direct.New("", slog.New(slog.DiscardHandler))}
 		c := p.egress()
-		c.TLS = nil // as there are no trust bundles here
+		c.TLS = nil // the test has no trust bundles
 		out := egress.New(c)
 		t.Cleanup(out.Close)
 		return out
 	}
 	inPod, alone := client("dispatcher-1"), client("")
 	for _, host := range []string{"127.0.0.1", "127.8.8.8", "localhost", "0.0.0.0", "[::ffff:127.0.0.1]", "[::ffff:7f00:1]", "[::1]", "[::]"} {
-		for way, size := range map[string]int{"small": 1, "large": 3 << 20} { // on connections of our own, and through net/http
+		for way, size := range map[string]int{"small": 1, "large": 3 << 20} { // exercises both our own HTTP client and net/http
 			r := &egress.Request{
 				Target: &egress.Target{URL: "http://" + host + ":" + port + "/debug"}, PreferReply: true,
 				Event: &event.Event{Data: make([]byte, size), Attributes: []event.Attribute{

@@ -13,17 +13,16 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// peer is where a dispatcher connects to.
+// peer is a destination that a dispatcher connects to.
 type peer struct {
-	namespace string // "": it is no pod
+	namespace string // "" if the peer is not a pod
 	labels    labels.Set
 	ip        string
 	port      int32
 	udp       bool
 }
 
-// allows reports whether an egress policy lets its pods connect to a peer, as the API describes it: an
-// empty list stands for all.
+// allows reports whether an egress NetworkPolicy permits connecting to a peer. As in Kubernetes, an empty list matches everything.
 func allows(t *testing.T, p *networkingv1.NetworkPolicy, to peer) bool {
 	t.Helper()
 	matches := func(s *metav1.LabelSelector, set labels.Set) bool {

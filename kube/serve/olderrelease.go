@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// followOlderRelease has a dispatcher know whether programs of an older release run beside it, and
-// restricts it accordingly, until ctx ends.
+// followOlderRelease polls sidestep-state until ctx ends. While an older release may run alongside, it disables the features of d
+// that the older release lacks.
 func (p *process) followOlderRelease(ctx context.Context, d *channel.Dispatcher) {
 	tick := time.NewTicker(statePoll)
 	defer tick.Stop()
@@ -22,7 +22,7 @@ func (p *process) followOlderRelease(ctx context.Context, d *channel.Dispatcher)
 			is := clusterbackends.BesideOlderRelease(state, time.Now())
 			p.earlySteps.Store(!is && clusterbackends.StepsBeginEarly(state))
 			d.SetBesideOlderRelease(is)
-			p.besideOlderRelease.Store(is) // last: former tells of it
+			p.besideOlderRelease.Store(is) // set last, because p.former reports it to the rollback
 		}
 		select {
 		case <-ctx.Done():

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 )
 
-// followReplyKeys gives filters the keys of Knative's RequestReplies. It returns once it has read them, as a Broker
-// would drop replies until then. Without the right to read them it warns, and all other Triggers work.
+// followReplyKeys keeps keys in sync with the Secret of Knative's RequestReply. It blocks until the first read, because a Broker
+// would drop replies without the keys. If it may not read the Secret, it logs a warning; other Triggers still work.
 func (p *process) followReplyKeys(ctx context.Context, keys *filter.ReplyKeys) error {
 	informer := toolscache.NewSharedInformer(toolscache.NewListWatchFromClient(
 		p.kube.CoreV1().RESTClient(), "secrets", p.Namespace, fields.OneTermEqualSelector("metadata.name", filter.ReplyKeysSecret),

@@ -30,15 +30,14 @@ import (
 )
 
 const (
-	// statePoll is how often the state is looked at, in memory.
+	// statePoll is how often the cached sidestep-state is checked for changes.
 	statePoll = 200 * time.Millisecond
-	// openAgain is the pause before opening a backend or store is tried again, and formerAgain the
-	// pause for a former payload store.
-	openAgain   = 5 * time.Second
-	formerAgain = time.Minute
+	// openRetry is the delay before retrying to open a backend or store. formerRetry is the delay for a former payload store.
+	openRetry   = 5 * time.Second
+	formerRetry = time.Minute
 )
 
-// Servers opens the backends and stores that config-sidestep names; *clusterbackends.Servers is one.
+// Servers opens the backends and stores that config-sidestep names. *clusterbackends.Servers implements it.
 type Servers interface {
 	Open(ctx context.Context, s backends.Spec, logger *slog.Logger) (backend.Backend, error)
 	Renew(ctx context.Context, s backends.Spec) error
@@ -46,8 +45,8 @@ type Servers interface {
 	CompleteClaimStore(ctx context.Context, url, secret string) (string, error)
 }
 
-// resources are the backends and the payload stores that the state names. They follow it; the
-// controller decides. They implement dispatcherstatus.Resources.
+// resources keeps open the backends and payload stores that the controller lists in sidestep-state. It implements
+// dispatcherstatus.Resources.
 type resources struct {
 	reader    client.Reader
 	namespace string
@@ -58,8 +57,8 @@ type resources struct {
 
 	mu      sync.Mutex // guards the fields below
 	state   *clusterbackends.State
-	version string            // of the object that it is from
-	failed  map[string]string // why backends cannot be used, by ID
+	version string            // version of the ConfigMap that state was read from
+	failed  map[string]string // errors of unusable backends, keyed by ID
 }
 
 var _ dispatcherstatus.Resources = (*resources)(nil)
@@ -71,7 +70,7 @@ func newResources(reader client.Reader, namespace string, servers Servers, logge
 	}
 	swap := swapbackend.New(swapbackend.Config{
 		Home: func(log string) string { return s.now().Homes.OfLog(log) }, Logger: logger,
-		Copying: channel.KeepPayloads(func() *claimcheck.Checkroom { return s.stores.Room() }), // they are open before any log is read
+		Copying: channel.KeepPayloads(func() *claimcheck.Checkroom { return s.stores.Room() }), // s.stores is set before any log is read
 	})
 	s.pool = backends.NewPool(swap, servers.Open, logger)
 	return s
@@ -98,9 +97,8 @@ func (s *resources) read(ctx context.Context) (*clusterbackends.State, string, e
 	return state, string(cm.UID) + cm.ResourceVersion, err
 }
 
-// open waits until there is a state, the backend that channels belong on unless their namespace
-// says otherwise, and the payload store, unless that store's server is away. Other backends are tried once: a
-// namespace's broker that is away keeps nobody from the others.
+// open blocks until the state exists and the default backend is open. It also opens the payload store, but does not wait for one
+// whose server is down. Other backends are tried only once, so that one namespace's unavailable broker does not block the others.
 func (s *resources) open(ctx context.Context, keys *claimcheck.Keys, observer claimcheck.Observer) error {
 	for told := ""; ; {
 		err := s.tryOpen(ctx, keys, observer)
@@ -146,10 +144,9 @@ func (s *resources) tryOpen(ctx context.Context, keys *claimcheck.Keys, observer
 	return err
 }
 
-// run follows the state until ctx ends. changed is called when other backends can be
-// used than before.
+// run applies changes to sidestep-state until ctx ends. It calls changed when the usable backends may have changed.
 func (s *resources) run(ctx context.Context, changed func()) {
-	s.note("payload store", s.stores.Follow(ctx)) // if it was away at the start, this has it tried again soon
+	s.note("payload store", s.stores.Follow(ctx)) // schedules an early retry if the store was down at startup
 	for tried := time.Now(); ; {
 		select {
 		case <-ctx.Done():
@@ -162,9 +159,9 @@ func (s *resources) run(ctx context.Context, changed func()) {
 			continue
 		}
 		s.mu.Lock()
-		same, pause := version == s.version, formerAgain
+		same, pause := version == s.version, formerRetry
 		if len(s.failed) > 0 {
-			pause = openAgain
+			pause = openRetry
 		}
 		s.mu.Unlock()
 		if state.Empty() || same && time.Since(tried) < pause {
@@ -174,13 +171,13 @@ func (s *resources) run(ctx context.Context, changed func()) {
 		s.note("payload store", s.stores.Follow(ctx))
 		s.note(clusterbackends.StateName, nil)
 		tried = time.Now()
-		if !same || pause == openAgain {
+		if !same || pause == openRetry {
 			changed()
 		}
 	}
 }
 
-// use goes by a state, as far as its backends can be opened.
+// use makes state the current state, and opens as many of its backends as it can.
 func (s *resources) use(ctx context.Context, state *clusterbackends.State, version string) {
 	s.mu.Lock()
 	s.state, s.version = state, version
@@ -196,7 +193,7 @@ func (s *resources) use(ctx context.Context, state *clusterbackends.State, versi
 	s.pool.Keep(ctx, func(id string) bool { _, used := state.Backends[id]; return used })
 }
 
-// note records why a backend or store cannot be used, or with a nil error that it can.
+// note records and logs the error of a backend or store. A nil error clears it.
 func (s *resources) note(id string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,7 +213,7 @@ func (s *resources) Backends() map[string]string {
 	for id := range s.state.Backends {
 		all[id] = s.failed[id]
 	}
-	s.mu.Unlock() // the holder of the backends' lock may be about to ask for the state
+	s.mu.Unlock() // unlock first, because the swap backend reads the state while holding its own lock
 	for id, why := range all {
 		if why == "" && s.pool.Swap.Member(id) == nil {
 			all[id] = "it is being opened"
@@ -245,7 +242,7 @@ func (s *resources) gauges(reg prometheus.Registerer) {
 	telemetry.Expiry(reg, s.pool.Swap.Expiring, s.pool.Swap.Expired, s.pool.Swap.Growing)
 }
 
-// payloads returns the engine's Claims. at says where links are served.
+// payloads returns the engine's Claims. The function at returns the base URL for payload links.
 func (s *resources) payloads(at func() string, spool string) (*channel.Claims, error) {
 	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at, SpoolDir: spool})
 }
@@ -262,10 +259,10 @@ func (s *resources) close(ctx context.Context) error {
 // ledger is the list of payload stores in the state, which the controller writes.
 type ledger struct{ s *resources }
 
-// Stores implements claims.Ledger.
+// Stores implements payloadstores.Ledger.
 func (l ledger) Stores() []string { return slices.Clone(l.s.now().ClaimStores) }
 
 var errNotOurs = errors.New("the controller alone decides where payloads are")
 
-// SetStores implements claims.Ledger.
+// SetStores implements payloadstores.Ledger.
 func (l ledger) SetStores([]string) error { return errNotOurs }

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// inMemory are servers, each a store in memory.
+// inMemory implements Servers with in-memory backends.
 type inMemory struct{}
 
 func (inMemory) Open(context.Context, backends.Spec, *slog.Logger) (backend.Backend, error) {
@@ -32,7 +32,7 @@ func (inMemory) CompleteClaimStore(_ context.Context, url, _ string) (string, er
 	return url, nil
 }
 
-// resourcesOn go by a state with two backends.
+// resourcesOn returns resources for a state with two backends.
 func resourcesOn(t *testing.T) (*resources, map[string]string) {
 	t.Helper()
 	specs := map[string]backends.Spec{"embedded": {Kind: "embedded"}, "nats": {Kind: "nats"}}
@@ -77,8 +77,8 @@ func TestMetricsTellHowManyLogsMove(t *testing.T) {
 	want("0")
 }
 
-// Who publishes to a log whose place is not known asks for its home, and holds a lock
-// meanwhile that the controller wants, too.
+// Publishing to a log without a placement looks up its default backend while holding a lock that status requests also need. The
+// two must not deadlock.
 func TestTheStatusHoldsUpNobodyWhoPublishes(t *testing.T) {
 	s, _ := resourcesOn(t)
 	var all sync.WaitGroup

@@ -51,41 +51,39 @@ import (
 
 const closeTimeout = 5 * time.Second
 
-// Config of a dispatcher process.
+// Config configures a dispatcher process.
 type Config struct {
-	// API server and how to identify to it.
+	// API holds the address of the API server and the credentials for it.
 	API *rest.Config
-	// Namespace of the installation.
+	// Namespace is the namespace that Sidestep is installed in.
 	Namespace string
-	// Pod is the name of the pod that this is, "" if it is none: by it its next container
-	// takes over from the last one, and pods of its zone are preferred.
+	// Pod is the name of this process's pod, or "" outside a pod. It lets a restarted container take over from its predecessor,
+	// and lets the dispatcher prefer pods in its own zone.
 	Pod string
-	// Channels restricts the process to the channels of this namespace; "": all.
+	// Channels, if not empty, restricts the process to the channels in that namespace.
 	Channels string
-	// Dispatcher is the host name of the dispatchers' Service; ClusterDomain
-	// ends the host names of all Services.
+	// Dispatcher is the host name of the dispatchers' Service. ClusterDomain is the cluster's DNS suffix.
 	Dispatcher, ClusterDomain string
-	// Store says how the store that comes with Sidestep is reached.
+	// Store describes how to connect to the built-in store.
 	Store clusterbackends.Store
-	// History is HOST:PORT of the pod of history, and HistoryCertificates the folder of its Secret.
+	// History is the HOST:PORT of the history pod. HistoryCertificates is the directory where its Secret is mounted.
 	History, HistoryCertificates string
 	// Servers, if set, replaces the code that opens backends and stores.
 	Servers Servers
-	// KeyFile holds the key that signs internal headers, the same for all dispatchers; beside it are
-	// all accepted keys, see package signing.
+	// KeyFile holds the key that signs internal headers, which all dispatchers share. The list of all accepted keys is in the
+	// same directory; see package signing.
 	KeyFile string
 	// Secrets is a folder in memory for the Secrets that config-sidestep names.
 	Secrets string
-	// Spool is channel.ClaimsConfig.SpoolDir.
+	// Spool is passed on as channel.ClaimsConfig.SpoolDir.
 	Spool string
-	// SlipKeyFile holds the key that slips are signed with, in PEM; "": no chain runs in
-	// a pod.
+	// SlipKeyFile holds the PEM key that signs routing slips. If it is empty, chains do not run in pods.
 	SlipKeyFile string
 	// TLSSecret is the name of the Secret with the certificate.
 	TLSSecret string
-	// Listen, ListenTLS and Admin are addresses; ListenTLS "" for none.
+	// Listen, ListenTLS and Admin are the addresses to listen on. An empty ListenTLS disables TLS.
 	Listen, ListenTLS, Admin string
-	// Linger and Drain are replica.Config's.
+	// Linger and Drain are passed on to replica.Config.
 	Linger, Drain time.Duration
 	Logger        *slog.Logger
 }
@@ -93,7 +91,7 @@ type Config struct {
 // process is a running dispatcher.
 type process struct {
 	Config
-	keys       []signing.Key // when it began; afterwards they are followed
+	keys       []signing.Key // signing keys read at startup; not updated on rotation
 	claimKeys  claimcheck.Keys
 	kube       kubernetes.Interface
 	cache      cache.Cache
@@ -106,21 +104,20 @@ type process struct {
 	watcher    *watch.Watcher
 	eventTypes *eventTypes
 	colocation colocation
-	tracer     *telemetry.Tracer // nil: none
+	tracer     *telemetry.Tracer // nil if tracing is off
 	replica    *replica.Replica
 	failures   *failureRecorder
 	router     *direct.Router
-	// besideOlderRelease and earlySteps: see followOlderRelease.
+	// followOlderRelease keeps besideOlderRelease and earlySteps in sync with sidestep-state.
 	besideOlderRelease, earlySteps atomic.Bool
 
-	// Goroutines that are needed until the last event is delivered run in work, which outlives the
-	// context of Run.
-	work    context.Context // the process's life
+	// work is the context for goroutines that must run until the last event is delivered. It outlives Run's context.
+	work    context.Context
 	running sync.WaitGroup
 	failed  chan error // errors of goroutines that should not end by themselves
 }
 
-// Run serves until ctx ends, and then stops in order.
+// Run serves until ctx ends, and then shuts down gracefully.
 func Run(ctx context.Context, c Config) (err error) {
 	p := &process{
 		Config: c, colocation: colocation{keyFile: c.SlipKeyFile}, router: direct.New(c.ClusterDomain, c.Logger),
@@ -160,14 +157,14 @@ func Run(ctx context.Context, c Config) (err error) {
 	return p.serve(ctx)
 }
 
-// inTime closes something although ctx has ended, and does not wait for ever.
+// inTime calls closing with a fresh timeout, even if ctx has already ended.
 func inTime(ctx context.Context, closing func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	return closing(ctx)
 }
 
-// watch begins to follow the objects of the cluster.
+// watch starts the cache of Kubernetes objects, and sets up the components that read from it.
 func (p *process) watch(ctx context.Context) (err error) {
 	if p.cache, err = newCache(p.Config); err != nil {
 		return err
@@ -216,7 +213,7 @@ func (p *process) useKeys(keys []signing.Key) error {
 	return signing.Use(keys, &p.claimKeys, p.replica.Dispatcher)
 }
 
-// serve delivers events until ctx ends, or something ends that should not.
+// serve delivers events until ctx ends or a background goroutine fails.
 func (p *process) serve(ctx context.Context) error {
 	r := p.replica
 	status := dispatcherstatus.NewHandler(table{r.Dispatcher})
@@ -259,7 +256,7 @@ func (p *process) serve(ctx context.Context) error {
 		Run: []func(context.Context){
 			p.mirror.Run,
 			p.history.Run,
-			leads.Run, // ends with the engine
+			leads.Run, // holds the Leases until the engine has stopped
 			func(ctx context.Context) { p.resources.run(ctx, func() { p.changed(r) }) },
 			func(ctx context.Context) { p.resources.pool.Watch(ctx, func() {}) },
 			func(ctx context.Context) { p.renewSlipKey(ctx, r) },
@@ -270,13 +267,13 @@ func (p *process) serve(ctx context.Context) error {
 		},
 	})
 	if ctx.Err() == nil && err == nil {
-		err = context.Cause(serving) // one of ours ended by itself
+		err = context.Cause(serving) // a background goroutine exited unexpectedly
 	}
 	return err
 }
 
-// begin waits for the first table. A container that was restarted gets requests before anybody knows that
-// it is not ready: without a table it would answer that there are no such channels.
+// begin waits for the first table. A restarted container receives requests before it is marked unready, and without a table it
+// would respond that the channels do not exist.
 func (p *process) begin(ctx context.Context) error {
 	toolscache.WaitForCacheSync(ctx.Done(), p.watcher.Synced)
 	return ctx.Err()
@@ -289,7 +286,7 @@ func unlessStopped(ctx context.Context, err error) error {
 	return err
 }
 
-// changed gives a replica the settings that the state has now.
+// changed applies the current settings from sidestep-state to r.
 func (p *process) changed(r *replica.Replica) {
 	if err := r.Use(settings.Of(&p.resources.now().Config)); err != nil {
 		p.Logger.Error("settings stay as they were", "error", err)
@@ -399,9 +396,8 @@ func (p *process) egress() egress.Config {
 	return c
 }
 
-// refuseLoopback returns an egress.Config.Refuse that keeps events from the loopback of the dispatcher's pod:
-// the admin server trusts callers there, as users need the right to forward a port of the pod. A proxy that
-// runs in the pod may be called.
+// refuseLoopback returns an egress.Config.Refuse that blocks sending events to the dispatcher's own loopback address. The admin
+// server trusts loopback callers, because users need port-forward permission to get there. An HTTP proxy in the pod is exempt.
 func refuseLoopback(proxy func(*http.Request) (*url.URL, error)) func(to netip.AddrPort) error {
 	var proxies []string // ports of proxies in the pod
 	for _, scheme := range []string{"http", "https"} {

@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// scheduled tells a Scheduler of each table that is applied.
+// scheduled is a watch.Applier that also passes each applied table to a Scheduler.
 type scheduled struct {
 	watch.Applier
 	schedules *schedule.Scheduler

@@ -72,7 +72,7 @@ func FuzzSubject(f *testing.F) {
 func TestTheTransportThatTheModeDoesNotAllowIsNotFound(t *testing.T) {
 	tests := []struct {
 		mode           string
-		plain, secured bool // are let in
+		plain, secured bool // whether HTTP and HTTPS requests are admitted
 	}{
 		{"disabled", true, false},
 		{"permissive", true, true},

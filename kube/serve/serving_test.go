@@ -24,8 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// servingAPI answers as an API server does that has a KIngress and EndpointSlices, until Knative
-// Serving is uninstalled.
+// servingAPI is a fake API server with a KIngress and EndpointSlices. It can simulate uninstalling Knative Serving.
 type servingAPI struct {
 	ingresses, slices []json.RawMessage
 	gone              atomic.Bool
@@ -68,7 +67,7 @@ func (a *servingAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case a.gone.Load():
 		refuse(http.StatusNotFound, "NotFound")
 	case q.Has("sendInitialEvents"):
-		refuse(http.StatusUnprocessableEntity, "Invalid") // an API server that does not do that
+		refuse(http.StatusUnprocessableEntity, "Invalid") // streaming lists are not supported
 	case q.Has("watch"):
 		_ = http.NewResponseController(w).Flush()
 		for !a.gone.Load() && r.Context().Err() == nil {

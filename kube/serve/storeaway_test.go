@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// withStoreAt are servers whose payload store is on the NATS server with a URL.
+// withStoreAt implements Servers with a payload store on the NATS server at a given URL.
 type withStoreAt struct {
 	inMemory
 	url string

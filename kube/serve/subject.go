@@ -13,7 +13,7 @@ var (
 	errBadToken = errors.New("the token is not a JWT")
 )
 
-// maxExpires is far enough away, and no overflow: the year 9999.
+// maxExpires caps a token's expiry at the end of the year 9999, to avoid overflow.
 const maxExpires = 253402300799
 
 // subjectOf returns the subject and expiry that a token claims. Neither is verified yet.
@@ -32,7 +32,7 @@ func subjectOf(authorization string) (subject string, expires time.Time, err err
 	}
 	var c struct {
 		Subject string  `json:"sub"`
-		Expires float64 `json:"exp"` // seconds, with a fraction perhaps (RFC 7519, 2)
+		Expires float64 `json:"exp"` // Unix seconds, possibly fractional (RFC 7519, section 2)
 	}
 	if err := json.Unmarshal(claims, &c); err != nil || c.Subject == "" {
 		return "", time.Time{}, errBadToken

@@ -13,13 +13,13 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// certificates are the server's certificate, as it is in a Secret just now.
+// certificates provides the server's TLS certificate from a Secret, and reloads it when the Secret changes.
 type certificates struct {
 	reader client.Reader
 	secret types.NamespacedName
 
 	mu      sync.Mutex
-	version string // of the Secret that current is from
+	version string // resource version of the Secret that was last loaded
 	current *tls.Certificate
 }
 
@@ -41,7 +41,7 @@ func (c *certificates) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error)
 	}
 	switch {
 	case c.current != nil:
-		return c.current, nil // the last good one
+		return c.current, nil // on error, keep serving the last valid certificate
 	case err != nil:
 		return nil, err
 	}

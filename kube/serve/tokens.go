@@ -10,19 +10,17 @@ import (
 // maxTokens bounds the tokens that are remembered: about 1 MiB.
 const maxTokens = 4096
 
-// tokens remembers verified tokens, until they expire: to verify a signature costs more than all
-// else that is done with an event. The policies are still applied to each request. The least
-// recently used token is forgotten first.
+// tokens is an LRU cache of verified tokens, which are kept until they expire. Verifying a signature costs more than all other
+// work on an event. Policies are still applied to every request.
 type tokens struct {
-	now func() time.Time // nil: time.Now
+	now func() time.Time // defaults to time.Now
 
 	mu    sync.Mutex
 	known map[tokenKey]*list.Element
-	order list.List // of *token, the last used first
+	order list.List // *token values, most recently used first
 }
 
-// tokenKey is the hash of a token with the audience that it was verified for: no token
-// is kept.
+// tokenKey is a hash of a token and the audience that it was verified for. The token itself is never stored.
 type tokenKey [sha256.Size]byte
 
 type token struct {
@@ -77,7 +75,7 @@ func (t *tokens) add(key tokenKey, expires time.Time) {
 	t.known[key] = t.order.PushFront(&token{key, expires})
 }
 
-// forget is called with t.mu held.
+// forget removes a cache entry. The caller must hold t.mu.
 func (t *tokens) forget(e *list.Element) {
 	k, _ := t.order.Remove(e).(*token)
 	delete(t.known, k.key)

@@ -32,7 +32,7 @@ func TestTokensAreRememberedUntilTheyExpire(t *testing.T) {
 	if m.has(one) || len(m.known) != 0 || m.order.Len() != 0 {
 		t.Error("it is known when it has expired")
 	}
-	m.add(one, now) // too late
+	m.add(one, now) // already expired
 	if m.has(one) {
 		t.Error("one that has expired was added")
 	}
@@ -54,7 +54,7 @@ func TestTheTokenThatWasUsedLongestAgoIsForgotten(t *testing.T) {
 	}
 }
 
-// A token is verified once; who it is of may be refused at any time.
+// A token is verified only once, but its subject is authorized on every request.
 func TestATokenIsVerifiedOnce(t *testing.T) {
 	flags, err := feature.NewFlagsConfigFromMap(map[string]string{
 		"authentication-oidc": "enabled", "default-authorization-mode": "allow-same-namespace",
@@ -110,7 +110,7 @@ func TestATokenIsVerifiedOnce(t *testing.T) {
 	verified = 0
 	late := token("system:serviceaccount:n:s", time.Now().Add(-time.Second))
 	for range 2 {
-		if err := admit(late); err != nil { // the verifier's to refuse
+		if err := admit(late); err != nil { // rejecting expired tokens is the job of the verifier, which is fake here
 			t.Error(err)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/with/otlp"
 )
 
-// newTracer returns the tracer that Knative's config-observability asks for when the process
-// starts, as in all parts of Knative. Events go on without spans where it cannot be had.
+// newTracer returns the tracer configured in config-observability. Like other Knative components, it reads that ConfigMap only at
+// startup. On error, events are delivered without tracing.
 func (p *process) newTracer(ctx context.Context) *telemetry.Tracer {
 	t, err := p.openTracer(ctx)
 	if err != nil {

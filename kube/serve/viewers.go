@@ -16,10 +16,10 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// reviewTimeout bounds the questions to the API server.
+// reviewTimeout limits the token review and access review calls to the API server.
 const reviewTimeout = 10 * time.Second
 
-// viewers shows events to the users that may read their channels. A user has to do two things:
+// viewers controls access to events on the admin server. To view a channel's events, a user has to do two things:
 //
 //	to come through the pod's loopback  which takes the right to forward a port of the pod:
 //	                                    scrapers of metrics come by the pod's address
@@ -28,7 +28,7 @@ const reviewTimeout = 10 * time.Second
 // To act on the events, a user must also be allowed to update the channels.
 type viewers struct {
 	api            kubernetes.Interface
-	namespace, pod string // of this dispatcher
+	namespace, pod string // this dispatcher's namespace and pod name
 }
 
 // admit implements replica.Life.Guard.
@@ -45,13 +45,13 @@ func (v *viewers) admitActors(w http.ResponseWriter, r *http.Request, namespace 
 // Kubernetes ClusterRole that allows it.
 func (v *viewers) admitTo(verb, role string, w http.ResponseWriter, r *http.Request, namespace string) bool {
 	if !overLoopback(r) {
-		http.Error(w, "what events say is not shown at this address. "+v.way(r), http.StatusForbidden)
+		http.Error(w, "what events say is not shown at this address. "+v.instructions(r), http.StatusForbidden)
 		return false
 	}
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if !ok || token == "" {
 		w.Header().Set("WWW-Authenticate", "Bearer")
-		http.Error(w, "there is no token. "+v.way(r), http.StatusUnauthorized)
+		http.Error(w, "there is no token. "+v.instructions(r), http.StatusUnauthorized)
 		return false
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), reviewTimeout)
@@ -59,7 +59,7 @@ func (v *viewers) admitTo(verb, role string, w http.ResponseWriter, r *http.Requ
 	user, err := v.userOf(ctx, token)
 	if err == nil && user == nil {
 		w.Header().Set("WWW-Authenticate", `Bearer error="invalid_token"`)
-		http.Error(w, "the API server does not know the token, or it has expired. "+v.way(r), http.StatusUnauthorized)
+		http.Error(w, "the API server does not know the token, or it has expired. "+v.instructions(r), http.StatusUnauthorized)
 		return false
 	}
 	allowed := false
@@ -79,8 +79,8 @@ func (v *viewers) admitTo(verb, role string, w http.ResponseWriter, r *http.Requ
 	return err == nil && allowed
 }
 
-// way tells how to get in.
-func (v *viewers) way(r *http.Request) string {
+// instructions returns the text that tells a rejected user how to get access.
+func (v *viewers) instructions(r *http.Request) string {
 	port := "9090"
 	if at, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 		if _, p, err := net.SplitHostPort(at.String()); err == nil {
@@ -109,7 +109,7 @@ func isLoopback(address string) bool {
 	return ip != nil && ip.IsLoopback()
 }
 
-// userOf returns the user whose token it is, nil if the token is not valid.
+// userOf returns the user that a token belongs to, or nil if the token is invalid.
 func (v *viewers) userOf(ctx context.Context, token string) (*authenticationv1.UserInfo, error) {
 	review, err := v.api.AuthenticationV1().TokenReviews().Create(ctx, &authenticationv1.TokenReview{
 		Spec: authenticationv1.TokenReviewSpec{Token: token},
@@ -120,7 +120,7 @@ func (v *viewers) userOf(ctx context.Context, token string) (*authenticationv1.U
 	return &review.Status.User, nil
 }
 
-// may reports whether a user may apply a verb to all channels of a namespace; "": of all namespaces.
+// may reports whether a user may apply a verb to all channels in a namespace. An empty namespace means all namespaces.
 func (v *viewers) may(ctx context.Context, user *authenticationv1.UserInfo, verb, namespace string) (bool, error) {
 	extra := make(map[string]authorizationv1.ExtraValue, len(user.Extra))
 	for name, values := range user.Extra {

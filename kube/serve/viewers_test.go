@@ -15,8 +15,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// reviewer answers as an API server does on which "ann" may get the channels of team-a, and
-// "root" may get and update those of all namespaces. The token of each is their name.
+// reviewer returns viewers backed by a fake API server. The user "ann" may get channels in team-a, and "root" may get and update
+// them everywhere. Each user's token is their name.
 func reviewer(t *testing.T) *viewers {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -75,7 +75,7 @@ func TestWhatEventsSayIsForThoseWhoMayReadTheirChannels(t *testing.T) {
 		{"127.0.0.1:9090", "127.0.0.1:4000", "ann", "", 403, "?namespace=NAME"},
 		{"127.0.0.1:9090", "127.0.0.1:4000", "", "team-a", 401, "there is no token"},
 		{"127.0.0.1:9090", "127.0.0.1:4000", "nobody", "team-a", 401, "does not know the token"},
-		// By the pod's address no token helps: it would travel in the open.
+		// Requests to the pod IP are rejected even with a valid token, which would travel unencrypted.
 		{"10.1.2.3:9090", "10.1.9.9:4000", "root", "team-a", 403, "kubectl -n knative-eventing port-forward pod/sidestep-dispatcher-x 9090"},
 		{"10.1.2.3:9090", "127.0.0.1:4000", "root", "team-a", 403, "not shown at this address"},
 	} {
@@ -109,7 +109,7 @@ func TestOnlyWhoMayUpdateChannelsActsOnWhatIsInThem(t *testing.T) {
 	}
 }
 
-// forwarded is a request through the pod's loopback.
+// forwarded returns a request that appears to arrive on the pod's loopback address.
 func forwarded(token string) *http.Request {
 	r := httptest.NewRequest(http.MethodGet, "/debug/hops", nil)
 	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, net.Addr(&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9090})))

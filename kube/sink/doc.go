@@ -1,5 +1,4 @@
-// Package sink finds out where a Destination leads: to a URL, or to the address of any object
-// that has one.
+// Package sink resolves a Knative Destination, which is a URL or a reference to any addressable object.
 //
 // # Goroutines
 //

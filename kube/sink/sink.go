@@ -15,17 +15,15 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// Resolver turns destinations into addresses, by the rules of Knative's.
+// Resolver turns destinations into addresses, following the same rules as Knative's resolver.
 type Resolver struct {
-	// Reader reads objects of any kind; not from a cache, which would watch
-	// each kind that was ever asked for.
+	// Reader reads objects of any kind. It should be uncached, because a cache would watch every kind that was ever requested.
 	Reader client.Reader
-	// Domain of the cluster.
+	// Domain is the cluster's DNS suffix.
 	Domain string
 }
 
-// Resolve returns the address of a destination. A ref without a namespace is to one in the
-// given one.
+// Resolve returns the address of a destination. namespace is the default for a ref that has none.
 func (s Resolver) Resolve(ctx context.Context, d *duckv1.Destination, namespace string) (*duckv1.Addressable, error) {
 	if d.Ref == nil {
 		if d.URI == nil || !d.URI.URL().IsAbs() || d.URI.Host == "" {
@@ -97,7 +95,7 @@ func (s Resolver) address(ref *duckv1.KReference, d *duckv1.Destination, u *unst
 	return a.DeepCopy(), nil
 }
 
-// selectAddress returns the address with the name, if a name is asked for, or else the first.
+// selectAddress returns the address with the given name, or the first address if no name is given.
 func selectAddress(t *duckv1.AddressableType, name *string) *duckv1.Addressable {
 	all := t.Status.Addresses
 	if name != nil && *name != "" {
@@ -114,7 +112,7 @@ func selectAddress(t *duckv1.AddressableType, name *string) *duckv1.Addressable 
 	return t.Status.Address
 }
 
-// Source returns the state of a source of events.
+// Source fetches the Knative event source that ref names.
 func (s Resolver) Source(ctx context.Context, ref *duckv1.KReference) (*duckv1.Source, error) {
 	u, err := s.find(ctx, ref)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
 )
 
-// dispatchers are the pods that are asked.
+// dispatchers is the label selector for dispatcher pods.
 const dispatchers = "app.kubernetes.io/name=sidestep,app.kubernetes.io/component=dispatcher"
 
 // adminPort is the name of the port that the admin server has in a pod.
@@ -104,7 +104,7 @@ func newCluster(config *rest.Config) (*cluster, error) {
 	return &cluster{config: config, http: client, base: strings.TrimSuffix(base.String(), "/")}, nil
 }
 
-// call asks the API server, and reads its answer into v.
+// call sends a request to the API server, and decodes the JSON response into v.
 func (c *cluster) call(ctx context.Context, method, path string, body, v any) error {
 	var text []byte
 	if body != nil {
@@ -141,7 +141,7 @@ func (c *cluster) call(ctx context.Context, method, path string, body, v any) er
 	return json.Unmarshal(answer, v)
 }
 
-// dispatchers lists the pods that run.
+// dispatchers lists the running dispatcher pods.
 func (c *cluster) dispatchers(ctx context.Context, namespace string) ([]corev1.Pod, error) {
 	var list corev1.PodList
 	path := "/api/v1/namespaces/" + url.PathEscape(namespace) + "/pods?labelSelector=" + url.QueryEscape(dispatchers)
@@ -158,7 +158,7 @@ func (c *cluster) dispatchers(ctx context.Context, namespace string) ([]corev1.P
 	return list.Items, nil
 }
 
-// unbound adds to a refusal the command with which an administrator lets the user reach the dispatchers.
+// unbound extends a Forbidden error with the command that an administrator can run to give the user access.
 func unbound(err error, namespace string) error {
 	if !forbidden(err) {
 		return err

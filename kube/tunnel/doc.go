@@ -1,11 +1,11 @@
-// Package tunnel leads from a person's kubeconfig to the admin addresses of all dispatchers of a
-// cluster, as "kubectl port-forward" does, but without a port that listens here.
+// Package tunnel uses a kubeconfig to connect to the admin servers of all dispatchers in a cluster. It works like "kubectl
+// port-forward", but opens no local port.
 //
 //	adminapi.Client -- HTTP --> stream -- API server, pods/portforward --> loopback of the pod
 //
-// The user's own token goes along: dispatchers ask the API server whose it is, and which rights
-// that user has in the namespace of a flow.
+// Requests carry the user's token. Dispatchers ask the API server to authenticate it, and to check the user's permissions in the
+// flow's namespace.
 //
-// Goroutines: one for each connection, which reads its error stream, and ends with it; and the
-// library's for each pod, which end with Fleet.Close.
+// Each connection has a goroutine that reads its error stream until it closes. client-go also runs goroutines for each pod, which
+// exit on Fleet.Close.
 package tunnel

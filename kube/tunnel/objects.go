@@ -14,7 +14,7 @@ import (
 func (c *cluster) objects(ctx context.Context, of capture.Resource, namespace, name string) ([]map[string]any, error) {
 	path := "/apis/" + of.APIVersion
 	if !strings.Contains(of.APIVersion, "/") {
-		path = "/api/" + of.APIVersion // Kubernetes' own
+		path = "/api/" + of.APIVersion // the core API group
 	}
 	path += "/namespaces/" + url.PathEscape(namespace) + "/" + of.Plural
 	if name != "" {

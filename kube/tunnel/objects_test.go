@@ -31,7 +31,7 @@ func TestAFlowIsReadFromTheClusterWithTheUsersRights(t *testing.T) {
 			w.WriteHeader(http.StatusForbidden)
 			io.WriteString(w, `{"kind":"Status","message":"you may not"}`)
 		case !known:
-			http.NotFound(w, r) // as for a group that is not installed
+			http.NotFound(w, r) // the response for an API group that is not installed
 		default:
 			io.WriteString(w, answer)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// refusal is an answer of the API server other than 2xx.
+// refusal is a non-2xx response from the API server.
 type refusal struct {
 	status int
 	text   string
@@ -53,7 +53,7 @@ type named struct {
 	ReplyURI string `json:"replyUri"`
 }
 
-// channelsPath returns the API path of the SidestepChannels of a namespace, or for "" of all namespaces.
+// channelsPath returns the API path of the SidestepChannels in a namespace. An empty namespace means all namespaces.
 func channelsPath(namespace string) string {
 	const group, kind = "/apis/messaging.sidestep.dev/v1alpha1", "/sidestepchannels"
 	if namespace == "" {
@@ -77,7 +77,7 @@ func (c *channel) subscribers() []named {
 	return all
 }
 
-// subscriptions returns their names.
+// subscriptions returns the names of the channel's subscriptions.
 func (c *channel) subscriptions() (names []string) {
 	for _, s := range c.subscribers() {
 		names = append(names, s.Name)
@@ -85,7 +85,7 @@ func (c *channel) subscriptions() (names []string) {
 	return names
 }
 
-// acting returns c with the user's rights, or with the rights of the ServiceAccount whose token it is given.
+// acting returns a client that authenticates with a ServiceAccount's token. If account is empty, it returns c.
 func (c *cluster) acting(token, account string) (*cluster, error) {
 	if account == "" {
 		return c, nil
@@ -95,7 +95,7 @@ func (c *cluster) acting(token, account string) (*cluster, error) {
 	return newCluster(config)
 }
 
-// pausing returns a function that pauses steps, or has them go on, by an annotation of their channels.
+// pausing returns a function that pauses or resumes steps by annotating their channels.
 func (c *cluster) pausing() func(context.Context, []adminapi.Step, bool) error {
 	return func(ctx context.Context, steps []adminapi.Step, paused bool) error {
 		of := make(map[string][]string)
@@ -121,10 +121,10 @@ func (c *cluster) pausing() func(context.Context, []adminapi.Step, bool) error {
 	}
 }
 
-// patchTries is how often a channel is read anew that others change at the same time.
+// patchTries is the number of attempts to patch a channel when updates conflict.
 const patchTries = 10
 
-// pause has subscriptions of a channel, "namespace/name", be paused or go on.
+// pause pauses or resumes the named subscriptions of a channel, which is given as "namespace/name".
 func (c *cluster) pause(ctx context.Context, of string, names []string, paused bool) (err error) {
 	namespace, name, _ := strings.Cut(of, "/")
 	path := channelsPath(namespace) + "/" + url.PathEscape(name)
@@ -133,7 +133,7 @@ func (c *cluster) pause(ctx context.Context, of string, names []string, paused b
 		if err := c.call(ctx, http.MethodGet, path, nil, is); err != nil {
 			return err
 		}
-		var says any // nil takes the annotation away
+		var says any // nil deletes the annotation
 		if text := adminapi.SetPaused(is.Annotations[adminapi.PausedAnnotation], is.subscriptions(), names, paused); text != "" {
 			says = text
 		}

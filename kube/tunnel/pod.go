@@ -19,25 +19,25 @@ import (
 	"k8s.io/client-go/transport/spdy"
 )
 
-// pod is a way to one pod's loopback, which is opened when it is needed.
+// pod is a port-forward tunnel to one pod. It is opened on first use.
 type pod struct {
 	*cluster
 	namespace, name string
 	port            int32
 
-	mu    sync.Mutex
-	way   httpstream.Connection // nil: not open
-	calls int
+	mu     sync.Mutex
+	tunnel httpstream.Connection // nil until the tunnel is opened
+	calls  int
 }
 
-// dial is for an http.Transport: a connection to the port.
+// dial opens a connection to the pod's port. It implements http.Transport.DialContext.
 func (p *pod) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	type dialed struct {
 		conn net.Conn
 		err  error
 	}
 	result := make(chan dialed, 1)
-	go func() { // the library knows no contexts
+	go func() { // client-go's dialer does not take a context
 		conn, err := p.open()
 		result <- dialed{conn, err}
 	}()
@@ -57,43 +57,42 @@ func (p *pod) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 func (p *pod) open() (net.Conn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.way != nil {
+	if p.tunnel != nil {
 		select {
-		case <-p.way.CloseChan():
-			p.way = nil
+		case <-p.tunnel.CloseChan():
+			p.tunnel = nil
 		default:
 		}
 	}
-	if p.way == nil {
-		way, err := p.connect()
+	if p.tunnel == nil {
+		tunnel, err := p.connect()
 		if err != nil {
 			return nil, fmt.Errorf("forward port %d of pod %s/%s: %w", p.port, p.namespace, p.name, err)
 		}
-		p.way = way
+		p.tunnel = tunnel
 	}
 	p.calls++
 	headers := make(http.Header)
 	headers.Set(corev1.PortHeader, strconv.Itoa(int(p.port)))
 	headers.Set(corev1.PortForwardRequestIDHeader, strconv.Itoa(p.calls))
 	headers.Set(corev1.StreamType, corev1.StreamTypeError)
-	problems, err := p.way.CreateStream(headers)
+	problems, err := p.tunnel.CreateStream(headers)
 	if err != nil {
 		return nil, fmt.Errorf("open a stream to pod %s: %w", p.name, err)
 	}
-	problems.Close() // nothing is written there
+	problems.Close() // close our side, as we only read from the error stream
 	headers.Set(corev1.StreamType, corev1.StreamTypeData)
-	data, err := p.way.CreateStream(headers)
+	data, err := p.tunnel.CreateStream(headers)
 	if err != nil {
-		p.way.RemoveStreams(problems)
+		p.tunnel.RemoveStreams(problems)
 		return nil, fmt.Errorf("open a stream to pod %s: %w", p.name, err)
 	}
-	s := &stream{Stream: data, pod: p, way: p.way, problems: problems, told: make(chan struct{})}
+	s := &stream{Stream: data, pod: p, tunnel: p.tunnel, problems: problems, problemRead: make(chan struct{})}
 	go s.listen()
 	return s, nil
 }
 
-// connect opens the way, over WebSockets or, where the API server or a proxy does not know that,
-// SPDY.
+// connect opens the tunnel over WebSockets, and falls back to SPDY if the API server or a proxy does not support them.
 func (p *pod) connect() (httpstream.Connection, error) {
 	at, err := url.Parse(p.base + "/api/v1/namespaces/" + url.PathEscape(p.namespace) + "/pods/" + url.PathEscape(p.name) + "/portforward")
 	if err != nil {
@@ -111,45 +110,45 @@ func (p *pod) connect() (httpstream.Connection, error) {
 	dialer := portforward.NewFallbackDialer(newer, older, func(err error) bool {
 		return httpstream.IsUpgradeFailure(err) || httpstream.IsHTTPSProxyError(err)
 	})
-	way, _, err := dialer.Dial(portforward.PortForwardProtocolV1Name)
-	return way, err
+	tunnel, _, err := dialer.Dial(portforward.PortForwardProtocolV1Name)
+	return tunnel, err
 }
 
 func (p *pod) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.way != nil {
-		p.way.Close()
+	if p.tunnel != nil {
+		p.tunnel.Close()
 	}
 }
 
-// stream is a connection to the port.
+// stream is a net.Conn to the pod's forwarded port.
 type stream struct {
 	httpstream.Stream
-	pod      *pod
-	way      httpstream.Connection
-	problems httpstream.Stream
-	told     chan struct{} // closed when nothing more is said about problems
-	problem  string
+	pod         *pod
+	tunnel      httpstream.Connection
+	problems    httpstream.Stream
+	problemRead chan struct{} // closed once the error stream has been read
+	problem     string
 }
 
 // maxProblem limits the size of an error text that is read.
 const maxProblem = 4 << 10
 
 func (s *stream) listen() {
-	defer close(s.told)
-	text, _ := io.ReadAll(io.LimitReader(s.problems, maxProblem)) // or it ends with the way
+	defer close(s.problemRead)
+	text, _ := io.ReadAll(io.LimitReader(s.problems, maxProblem)) // a read error only means that the tunnel closed
 	s.problem = strings.TrimSpace(string(text))
 }
 
-// Read says why a connection ended, if the pod's node has said so.
+// Read implements io.Reader. It replaces EOF with the error that the pod's node reported, if any.
 func (s *stream) Read(b []byte) (int, error) {
 	n, err := s.Stream.Read(b)
 	if n == 0 && errors.Is(err, io.EOF) {
 		select {
-		case <-s.told:
+		case <-s.problemRead:
 			switch {
-			case strings.Contains(s.problem, "connection refused"): // with much about the node before it
+			case strings.Contains(s.problem, "connection refused"): // replace the node's verbose message
 				err = fmt.Errorf("pod %s does not answer at port %d: it is starting, or has just ended", s.pod.name, s.pod.port)
 			case s.problem != "":
 				err = fmt.Errorf("pod %s: %s", s.pod.name, s.problem)
@@ -162,7 +161,7 @@ func (s *stream) Read(b []byte) (int, error) {
 
 func (s *stream) Close() error {
 	err := s.Reset()
-	s.way.RemoveStreams(s.Stream, s.problems)
+	s.tunnel.RemoveStreams(s.Stream, s.problems)
 	return err
 }
 

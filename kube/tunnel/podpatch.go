@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// injectLabel has a pod get a sidecar, which may call the steps at the ports of portsAnnotation.
+// injectLabel requests a sidecar for a pod. portsAnnotation lists the step ports that the sidecar may call.
 const (
 	injectLabel     = "sidestep.dev/inject"
 	portsAnnotation = "sidestep.dev/ports"
@@ -30,7 +30,7 @@ type workload struct {
 	deployment *appsv1.Deployment
 }
 
-// together implements command.Fleet.Together. It changes nothing.
+// together implements command.Fleet.Together. It only returns a script, and does not modify the cluster.
 func (c *cluster) together(ctx context.Context, services []string) (string, error) {
 	namespace, _, _ := strings.Cut(services[0], "/")
 	var all appsv1.DeploymentList
@@ -76,7 +76,7 @@ func (h *workload) find(all []appsv1.Deployment) error {
 	return nil
 }
 
-// port returns where the step of the Service listens in its pod.
+// port returns the container port that the Service's first port targets.
 func (h *workload) port() (int32, error) {
 	if len(h.service.Spec.Ports) == 0 {
 		return 0, fmt.Errorf("the Service %s has no port", h.service.Name)
@@ -95,8 +95,8 @@ func (h *workload) port() (int32, error) {
 	return 0, fmt.Errorf("no container of %s has the port %s of Service %s", h.deployment.Name, p.TargetPort.StrVal, h.service.Name)
 }
 
-// move has the containers of all homes run in the pods of the first, in an order in which each Service
-// has its step at any time.
+// move returns a shell script that moves the containers of all workloads into the first workload's pods. The commands are ordered
+// so that every Service stays available.
 func move(namespace string, homes []workload) (string, error) {
 	first := homes[0].deployment
 	into := first.Spec.Template.Spec.DeepCopy()
@@ -150,7 +150,7 @@ func move(namespace string, homes []workload) (string, error) {
 	for _, h := range homes[1:] {
 		selector := make(map[string]any)
 		for key := range h.service.Spec.Selector {
-			selector[key] = nil // unless it is among the first one's
+			selector[key] = nil // delete the key, unless the next loop sets it again
 		}
 		for key, value := range homes[0].service.Spec.Selector {
 			selector[key] = value
@@ -184,7 +184,7 @@ func parts(s *corev1.PodSpec) map[string]any {
 	return out
 }
 
-// conflict tells why the containers of a pod cannot run in another one, or nil.
+// conflict returns an error if the containers of one pod spec cannot be merged into another.
 func conflict(name string, from, into *corev1.PodSpec) error {
 	var why []string
 	for _, c := range from.Containers {

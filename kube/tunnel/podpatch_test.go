@@ -15,7 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// shop has steps in Deployments of their own, behind Services.
+// shop is a fixture in which each step has its own Deployment and Service.
 type shop struct {
 	services    map[string]*corev1.Service
 	deployments appsv1.DeploymentList
@@ -77,7 +77,7 @@ func TestStepsMoveIntoThePodsOfTheFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, rest, _ := strings.Cut(text, "<<'EOF'\n")
-	object, after, _ := strings.Cut(rest, "\nEOF\n") // as a shell ends it
+	object, after, _ := strings.Cut(rest, "\nEOF\n") // cut at the end of the here-document
 	patch, err := yaml.YAMLToJSON([]byte(object))
 	if err != nil {
 		t.Fatalf("%v\n%s", err, text)

@@ -14,14 +14,13 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// removed has the events of removed flows: the controller makes a SidestepChannel for each
-// subscription's events.
+// removed gives access to the undelivered events of removed flows. The controller holds them in one SidestepChannel per subscription.
 type removed struct {
 	*cluster
-	namespace string // "": all
+	namespace string // "" means all namespaces
 }
 
-// held lists these channels.
+// held lists the channels that hold events of removed flows.
 func (r *removed) held(ctx context.Context, namespace string) ([]channel, error) {
 	var all struct{ Items []channel }
 	if err := r.call(ctx, http.MethodGet, channelsPath(namespace), nil, &all); err != nil {
@@ -49,7 +48,7 @@ func (r *removed) Removed(ctx context.Context) (all []adminapi.Removed, err erro
 	for i := range held {
 		c := &held[i]
 		if c.Status.Lag == 0 && c.Annotations[adminapi.PausedAnnotation] == "" {
-			continue // it stays for a while when its events are delivered
+			continue // already delivered; the empty channel lingers for a while
 		}
 		one := adminapi.Removed{Events: c.Status.Lag}
 		one.Kind, one.Name = c.flow()
@@ -101,7 +100,7 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 	return nil
 }
 
-// answers fails if the channel is gone that gets the answers of a step, unless it is held with the step's flow.
+// answers returns an error if c's step replies to a deleted channel, unless a holding channel in flow stands in for it.
 func (r *removed) answers(ctx context.Context, c *channel, flow []channel) error {
 	next := adminapi.NextChannel(c.Annotations[adminapi.RemovedAnnotation], c.subscribers()[0].Name)
 	to, err := url.Parse(c.subscribers()[0].ReplyURI)

@@ -14,12 +14,11 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// tokenSeconds is how long a token lives that is made for one command: as long as the longest
-// answer of a dispatcher.
+// tokenSeconds is the lifetime of a token created for one command. It covers a dispatcher's longest-running response.
 const tokenSeconds = 3600
 
-// token returns the user's own token or, if account is named or the user has none, a token of a ServiceAccount.
-// For users without a token it remembers the last account of each namespace, and sets an empty account to that.
+// token returns the user's token, or a ServiceAccount's if *account is set or the user has no token. For users without a token,
+// it remembers the last account used in each namespace, and fills it in when *account is empty.
 func (c *cluster) token(ctx context.Context, namespace string, account *string) (string, error) {
 	own, err := tokenSentBy(ctx, c.config)
 	named := *account != ""
@@ -44,7 +43,7 @@ func (c *cluster) token(ctx context.Context, namespace string, account *string) 
 	case err != nil && !named:
 		return "", fmt.Errorf("%w.\nIt was named last: --service-account NAME names another one", err)
 	case err == nil && named && last != "" && os.MkdirAll(filepath.Dir(last), 0o700) == nil:
-		_ = os.WriteFile(last, []byte(*account), 0o600) // or else it has to be named again
+		_ = os.WriteFile(last, []byte(*account), 0o600) // on failure, the user must name the account again
 	}
 	return made, err
 }
@@ -79,8 +78,8 @@ func (s *tokenCatcher) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, errCaught
 }
 
-// tokenSentBy returns the token that requests to the API server carry, wherever the kubeconfig has it
-// from: a file, or a program of the cloud. No request leaves.
+// tokenSentBy returns the bearer token that config adds to requests, whether it comes from a file or a credential plugin. It
+// sends no request.
 func tokenSentBy(ctx context.Context, config *rest.Config) (string, error) {
 	see := new(tokenCatcher)
 	through, err := rest.HTTPWrappersForConfig(config, see)

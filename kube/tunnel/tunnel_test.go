@@ -22,16 +22,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
 )
 
-// apiServer answers as an API server does whose nodes forward ports of two pods.
+// apiServer is a fake API server that supports port forwarding to two pods.
 type apiServer struct {
 	t      *testing.T
-	admin  string // where their admin servers are
+	admin  string // address of the pods' admin server
 	broken string // the pod whose port nobody listens on
 	mu     sync.Mutex
 	asked  []string
-	paused string // the annotation of shop/orders
-	others int    // times that somebody else is quicker to change it
-	// certificates let users in, too.
+	paused string // pause annotation of the channel shop/orders
+	others int    // number of patches that fail with a conflict
+	// certificates makes the server also accept users who have a client certificate.
 	certificates bool
 }
 
@@ -65,7 +65,7 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// orders is a channel with two subscriptions.
+// orders serves a SidestepChannel with two subscriptions.
 func (s *apiServer) orders(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,10 +97,10 @@ func (s *apiServer) orders(w http.ResponseWriter, r *http.Request) {
 		s.others, adminapi.PausedAnnotation, s.paused)
 }
 
-// forward is what a node does, in the protocol that all API servers know.
+// forward serves a port-forward request over SPDY, as a node would.
 func (s *apiServer) forward(w http.ResponseWriter, r *http.Request, pod string) {
 	if _, err := httpstream.Handshake(r, w, []string{portforward.PortForwardProtocolV1Name}); err != nil {
-		return // WebSockets, which this one does not know
+		return // this server does not support WebSockets
 	}
 	problems := make(map[string]httpstream.Stream)
 	conn := spdy.NewResponseUpgrader().UpgradeResponse(w, r, func(stream httpstream.Stream, sent <-chan struct{}) error {
@@ -133,7 +133,7 @@ func (s *apiServer) forward(w http.ResponseWriter, r *http.Request, pod string) 
 	}
 }
 
-// steps is an admin server with one step, which only the bearer of a token is told of.
+// steps starts an admin server that reports one step, and only to requests with the given token.
 func steps(t *testing.T, token string) string {
 	t.Helper()
 	admin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -176,7 +176,7 @@ func TestAllDispatchersAreAskedWithTheUsersToken(t *testing.T) {
 	if f.Namespace != "shop" || len(f.Dispatchers) != 2 {
 		t.Fatalf("reached %+v", f)
 	}
-	for range 2 { // the second time on the same way
+	for range 2 { // the second round reuses the tunnel
 		for _, d := range f.Dispatchers {
 			all, err := d.Flows(t.Context(), adminapi.Choice{})
 			if err != nil || len(all) != 1 || all[0].Lag != 3 {

@@ -8,9 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// admits reports whether c is certain to admit the events of a subscription with the identity from,
-// "namespace/serviceaccount". Where a policy has to look at the event, the answer is no: ingress
-// looks at it.
+// admits reports whether c is certain to accept events from the given "namespace/serviceaccount". It returns false if a policy
+// depends on the event, which the ingress must then check.
 func admits(flags feature.Flags, rules map[string]rule, c *v1alpha1.SidestepChannel, from string) bool {
 	if !flags.IsOIDCAuthentication() {
 		return true

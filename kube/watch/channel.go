@@ -26,55 +26,51 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Options of a table.
+// Options configures how Table builds a table.
 type Options struct {
-	// ClusterDomain ends the host names of Services, "" means cluster.local.
+	// ClusterDomain is the cluster's DNS suffix. It defaults to cluster.local.
 	ClusterDomain string
-	// Dispatcher is the host name of the dispatchers' Service, under which
-	// channels have paths.
+	// Dispatcher is the host name of the dispatchers' Service, which serves each channel at /namespace/name.
 	Dispatcher string
-	// ByReference reports whether a subscriber takes large payloads by reference, by its
-	// URL; nil: none does.
+	// ByReference, if not nil, reports whether the subscriber at url takes large payloads by reference.
 	ByReference func(url string) bool
-	// BehindProxy reports whether a subscriber is called through a proxy, by its URL; nil: none is known to be.
+	// BehindProxy, if not nil, reports whether the subscriber at url is called through a proxy.
 	BehindProxy func(url string) bool
-	// Unrepeatable reports whether a subscriber must not be called twice for one event, by
-	// its URL; nil: none says so.
+	// Unrepeatable, if not nil, reports whether the subscriber at url must not be called twice for one event.
 	Unrepeatable func(url string) bool
-	// AnswersWithin returns how long a subscriber may take for a late answer, by its URL; nil: none answers late.
+	// AnswersWithin, if not nil, returns how long the subscriber at url may take to send a late answer.
 	AnswersWithin func(url string) time.Duration
-	// Limits returns a subscriber's limits, by its URL; nil: no subscriber has any.
+	// Limits, if not nil, returns the limits of the subscriber at url.
 	Limits func(url string) Limits
-	// Shadow returns a subscriber's shadow, or nil. A nil func: no subscriber has one.
+	// Shadow, if not nil, returns a subscriber's shadow service, or nil if it has none.
 	Shadow func(subscriber *egress.Target) *channel.Shadow
-	// ShortCircuit is for channels that do not say. channel.Unsaid: the default in their status.
+	// ShortCircuit is the default for channels that do not set it. channel.Unsaid uses the default in each channel's status.
 	ShortCircuit channel.ShortCircuit
-	// MaxBacklog is for channels that do not say. 0: any number.
+	// MaxBacklog is the default for channels that do not set it. Zero means unlimited.
 	MaxBacklog int64
-	// NoAnswers is for channels that do not say.
+	// NoAnswers is the default for channels that do not set spec.answers.
 	NoAnswers bool
-	// Retry is how many attempts may follow the first at a subscriber without a delivery.
+	// Retry is the number of retries for a subscriber without a delivery spec.
 	Retry int
-	// Anonymous: no subscription has an identity or shows a token, as OIDC is off.
+	// Anonymous is true if OIDC is off, so that subscriptions have no identity and send no token.
 	Anonymous bool
-	// Admits reports whether a channel is certain to admit a subscription's events. nil: it always
-	// would. Where it might not be, the reply takes the way from outside, and is looked at there.
+	// Admits reports whether c is certain to accept events from an identity. If not, replies are sent over HTTP so that the
+	// ingress can check them. A nil Admits accepts everything.
 	Admits func(c *v1alpha1.SidestepChannel, from string) bool
-	// MayWait reports whether the events of a Sequence that is being edited may still wait for that: see
-	// EditMost. nil: they do not.
+	// MayWait reports whether a Sequence's events may keep waiting for an edit to finish; see EditMost. A nil MayWait means no.
 	MayWait func(flow string) bool
-	// Filter compiles the filter of a Trigger's channel. nil: Filter does, for each table.
+	// Filter compiles the filter of a Trigger's channel. If it is nil, filters are recompiled for every table.
 	Filter func(c *v1alpha1.SidestepChannel) (*filter.Filter, error)
 
-	// services are set by a Watcher. The functions above overrule them.
+	// services holds the Service annotations that a Watcher collects. The functions above take precedence.
 	services services
-	// logger gets panics; nil: the default logger.
+	// logger logs recovered panics. If it is nil, the default logger is used.
 	logger *slog.Logger
 }
 
 // Problem is a subscription that cannot be used.
 type Problem struct {
-	// Channel is "namespace/name"; Subscription the UID.
+	// Channel is the channel's "namespace/name", and Subscription is the subscription's UID.
 	Channel, Subscription string
 	Err                   error
 }
@@ -82,7 +78,7 @@ type Problem struct {
 // Key returns an object's key in tables and on the wire: "namespace/name".
 func Key(namespace, name string) string { return namespace + "/" + name }
 
-// Known reports whether dispatchers have a place for the channel: its log exists, and its spec can be read.
+// Known reports whether a channel belongs in the dispatchers' table: its log exists and its spec is readable.
 func Known(c *v1alpha1.SidestepChannel) bool { return c.Status.Backend != "" && c.Unreadable == "" }
 
 // Table makes the table of channels, and the entries for the dispatcher's status. Unusable channels
@@ -123,18 +119,18 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map
 
 type builder struct {
 	Options
-	// byHost and byKey have the channels that take events from outside. Triggers and removed subscriptions take none.
+	// byHost and byKey index the channels that accept outside events, which excludes those of Triggers and removed subscriptions.
 	byHost map[string]*v1alpha1.SidestepChannel
 	byKey  map[string]*v1alpha1.SidestepChannel
-	// byUID has the channel that delivers to a subscription, by the subscription's UID.
+	// byUID maps a subscription's UID to its channel.
 	byUID     map[string]*v1alpha1.SidestepChannel
 	branches  map[string][]int // see branchesOf
 	problems  []Problem
-	limitedBy map[string]string // tables.Step.LimitedBy, by the UID of a subscription
+	limitedBy map[string]string // tables.Step.LimitedBy, keyed by subscription UID
 }
 
-// index adds c to the maps. A dispatcher refuses a whole table in which two channels have the same host
-// name or subscription: here the older channel gets it.
+// index adds c to the builder's maps. If two channels share a host name or a subscription, the older one wins, because a
+// dispatcher would reject a table with duplicates.
 func (b *builder) index(c *v1alpha1.SidestepChannel) {
 	if c.Spec.Trigger == nil && !isClosed(c) {
 		host := sequence.Host(c.Namespace, c.Name, b.ClusterDomain)
@@ -148,7 +144,7 @@ func (b *builder) index(c *v1alpha1.SidestepChannel) {
 	}
 }
 
-// older returns the channel that was made first; one for events of a removed subscription comes after all others.
+// older returns the channel that was created first. A channel that holds a removed subscription's events always counts as newer.
 // a may be nil.
 func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	if a != nil && isHeld(a) != isHeld(b) {
@@ -166,15 +162,15 @@ func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 
 func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
 
-// ReturnedLabel marks a channel that has the waiting events of another channel, for a return to an older release.
+// ReturnedLabel marks a channel that received another channel's waiting events during a rollback to an older release.
 const ReturnedLabel = "sidestep.dev/returned"
 
-// isClosed reports whether c has the step of another channel, but not its filter or EventPolicy.
+// isClosed reports whether c must reject outside events, because they would reach its step without the original filter or EventPolicy.
 func isClosed(c *v1alpha1.SidestepChannel) bool {
 	return isHeld(c) || c.Labels[ReturnedLabel] != "" || outlivesWorkflow(c)
 }
 
-// claim reports whether c delivers to a subscription. It does so once, also if its status names it twice.
+// claim reports whether c owns a subscription. It returns true only once per UID, even if the status lists the UID twice.
 func (b *builder) claim(c *v1alpha1.SidestepChannel, uid string) bool {
 	if b.byUID[uid] != c {
 		return false
@@ -187,7 +183,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	out := b.build(c).Channel(decodeChannel(c))
 	host := out.Hosts[0]
 	out.URL, out.Draining = "http://"+host, !c.DeletionTimestamp.IsZero()
-	out.Shared = c.Status.EarlyDeletion != v1alpha1.EarlyAllowed // a group may be made before any table has its subscription
+	out.Shared = c.Status.EarlyDeletion != v1alpha1.EarlyAllowed // a new group may exist before it is in any table
 	if p := c.Status.Place; p != nil {
 		out.Partitions = p.Partitions
 	}
@@ -201,10 +197,10 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	}
 	out.Broker, out.Webhook, out.KeepsInput = c.Spec.Broker != nil, webhookOf(c), keepsInput(c)
 	if t := c.Spec.Trigger; t != nil {
-		out.Hosts = nil     // it has no Service
-		f, _ := b.filter(c) // CheckSubscriber tells of it
+		out.Hosts = nil     // a Trigger's channel has no Service
+		f, _ := b.filter(c) // CheckSubscriber reports an invalid filter
 		out.Trigger = &channel.Trigger{Broker: t.Broker, Filter: f}
-		out.Join = joinOf(&c.Spec) // with its types
+		out.Join = joinOf(&c.Spec) // includes the event types to join
 	} else if isClosed(c) {
 		out.Hosts, out.Closed = nil, true
 	} else if owner := b.byHost[host]; owner != c {
@@ -234,7 +230,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 		if err != nil {
 			b.warn(c, spec, err)
 			if out.Trigger != nil && spec.UID != "" {
-				// It gets no new events, and its events in the Broker's log wait until it can be used.
+				// An unusable Trigger gets no new events. Its events in the Broker's log wait until it is fixed.
 				out.Trigger = new(channel.Trigger)
 				out.Subscriptions = append(out.Subscriptions, &channel.Subscription{UID: p.GroupName(), Namespace: c.Namespace, Paused: true})
 			}
@@ -248,7 +244,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	return out, entry
 }
 
-// Paused reports whether a channel's annotation names a subscription.
+// Paused reports whether c's pause annotation covers the subscription s.
 func Paused(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) bool {
 	return s.Name != nil && adminapi.IsPaused(c.Annotations[adminapi.PausedAnnotation], *s.Name)
 }
@@ -305,7 +301,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	from := b.identity(c, s)
 	in.Subscriber, err = b.destination(c.Namespace, s.SubscriberURI, s.SubscriberCACerts, s.SubscriberAudience, from)
 	if err != nil && c.Spec.Trigger != nil {
-		// As with Knative's own Brokers events for it become dead letters.
+		// As in Knative's own Brokers, events for an invalid subscriber URL become dead letters.
 		in.Subscriber, err = &channel.Destination{Target: egress.Target{URL: s.SubscriberURI.String()}}, nil
 	}
 	if err != nil {
@@ -324,7 +320,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if w := c.Spec.Workflow; w != nil {
 		out := b.build(c).Subscription(decodeChannel(c), in)
 		out.Step = in.Name
-		out.Paused = b.Admits != nil && !b.Anonymous && from == "" // OIDC was turned on just now: calls without its account would fail
+		out.Paused = b.Admits != nil && !b.Anonymous && from == "" // OIDC was just enabled; wait for the ServiceAccount
 		out.Workflow, err = b.workflow(c.Namespace, w, from)
 		return out, err
 	}
@@ -333,7 +329,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	}
 	if in.Subscriber != nil && in.Subscriber.Channel == "" {
 		address := in.Subscriber.Target.URL
-		if object == nil || object.Ref == nil || object.URL != address { // it may be an earlier subscriber's
+		if object == nil || object.Ref == nil || object.URL != address { // object may describe a previous subscriber
 			in.Step = b.stepAt(address)
 		} else if in.Step, err = b.services.stepOf(c.Namespace, object); err != nil {
 			b.warn(c, s, fmt.Errorf("%s %s: %w", object.Ref.Kind, object.Ref.Name, err))
@@ -359,7 +355,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	return out, nil
 }
 
-// warn reports a problem of a subscription. Two problems of one become one, as a Watcher remembers one of each.
+// warn records a subscription's problem. It merges multiple problems, because a Watcher tracks one per subscription.
 func (b *builder) warn(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec, err error) {
 	if n := len(b.problems); n > 0 && b.problems[n-1].Subscription == string(s.UID) {
 		b.problems[n-1].Err = errors.Join(b.problems[n-1].Err, err)
@@ -368,7 +364,7 @@ func (b *builder) warn(c *v1alpha1.SidestepChannel, s *eventingduckv1.Subscriber
 	b.problems = append(b.problems, Problem{Key(c.Namespace, c.Name), string(s.UID), err})
 }
 
-// stepAt describes a subscriber by the Service at its URL.
+// stepAt returns a step's settings, taken from the annotations of the Service at address.
 func (o *Options) stepAt(address string) (s tables.Step) {
 	s = o.services.withShadow(o.services.at(address), address)
 	if o.ByReference != nil {
@@ -406,7 +402,7 @@ func (b *builder) identity(c *v1alpha1.SidestepChannel, s *eventingduckv1.Subscr
 	return ""
 }
 
-// destination returns where u leads, nil for nowhere.
+// destination converts u to an in-process channel or an HTTP target. It returns nil if u is empty.
 func (b *builder) destination(namespace string, u *apis.URL, caCerts, audience *string, identity string) (*channel.Destination, error) {
 	if u.IsEmpty() {
 		return nil, nil
@@ -451,7 +447,7 @@ func format(c *v1alpha1.SidestepChannel, p *v1alpha1.Position, s *eventingduckv1
 	if d := c.Spec.Delivery; asked == v1alpha1.FormatOfChannel && d != nil && d.Format != nil {
 		asked = v1alpha1.Format(*d.Format)
 	}
-	if d := s.Delivery; d != nil && d.Format != nil { // a later Knative may hand it on
+	if d := s.Delivery; d != nil && d.Format != nil { // a future Knative version may copy the format here
 		asked = v1alpha1.Format(*d.Format)
 	}
 	if asked == v1alpha1.FormatJSON {

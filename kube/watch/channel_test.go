@@ -22,7 +22,7 @@ import (
 
 func ptr[T any](v T) *T { return &v }
 
-// accountOf is the ServiceAccount that Knative makes for a Subscription.
+// accountOf returns the name of the ServiceAccount that Knative creates for a Subscription.
 func accountOf(subscription string) *string {
 	return ptr(auth.GetOIDCServiceAccountNameForResource(messagingv1.SchemeGroupVersion.WithKind("Subscription"), metav1.ObjectMeta{Name: subscription}))
 }
@@ -36,7 +36,7 @@ func parsed(t *testing.T, s string) *apis.URL {
 	return u
 }
 
-// made is a channel with a log, and with an Active position for each subscriber.
+// made returns a channel that has a log, and an Active position for each subscriber.
 func made(name string, subs ...eventingduckv1.SubscriberSpec) *v1alpha1.SidestepChannel {
 	c := &v1alpha1.SidestepChannel{}
 	c.Namespace, c.Name, c.UID = "n", name, types.UID("uid-"+name)
@@ -100,7 +100,7 @@ func TestASequenceBecomesATableWithRepliesInProcess(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
-	// A channel as a subscriber gets the event, in process as well.
+	// A subscriber that is one of our channels also receives the event in-process.
 	if s := table.Channels[1].Subscriptions[0]; s.Subscriber != nil || s.Reply == nil || s.Reply.Channel != "n/a" {
 		t.Errorf("a channel by its path is not found: %+v", s)
 	}
@@ -112,7 +112,7 @@ func TestASequenceBecomesATableWithRepliesInProcess(t *testing.T) {
 	}
 }
 
-// What a subscriber takes by reference its reply's address need not.
+// Passing payloads by reference applies to the subscriber only, not to its reply address.
 func TestWhoTakesPayloadsByReferenceIsAskedByTheSubscribersURL(t *testing.T) {
 	c := made("a", eventingduckv1.SubscriberSpec{
 		UID: "1", SubscriberURI: parsed(t, "http://step.n.svc.cluster.local/x"), ReplyURI: parsed(t, "http://other.n.svc.cluster.local"),
@@ -160,7 +160,7 @@ func TestPositionsDecideWhoIsDeliveredTo(t *testing.T) {
 		if len(got.Subscriptions) == 1 != delivered {
 			t.Errorf("%s: %d subscriptions", state, len(got.Subscriptions))
 		}
-		// A group that nobody delivers from is not passed by.
+		// Short-circuiting must be off while a group gets no deliveries, or that group would miss events.
 		if got.ShortCircuit == channel.Always != delivered {
 			t.Errorf("%s: short circuit %v", state, got.ShortCircuit)
 		}
@@ -256,7 +256,7 @@ func TestAReplyThatAPolicyHasToLookAtTakesTheWayFromOutside(t *testing.T) {
 			t.Errorf("%s: %v", tt.name, got)
 		}
 	}
-	// And then with a token.
+	// A reply that the channel might not admit is sent over HTTP, with a token.
 	c := made("a", eventingduckv1.SubscriberSpec{
 		UID: "1", Name: ptr("s"), ReplyURI: parsed(t, "http://b-kn-channel.n.svc.cluster.local"), ReplyAudience: ptr("aud"),
 		Auth: &duckv1.AuthStatus{ServiceAccountName: accountOf("s")},

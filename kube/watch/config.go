@@ -10,15 +10,15 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// The ConfigMaps in the system namespace that are read.
+// These are the ConfigMaps that Sidestep reads from the system namespace.
 const (
 	ConfigName        = "config-sidestep"
 	FeaturesName      = "config-features"
 	ObservabilityName = "config-observability"
 )
 
-// Config decodes config-sidestep or config-observability, with the same code as a file of a
-// standalone process; nil is the default. The error is of type manifest.Problems.
+// Config decodes config-sidestep or config-observability with the parser for standalone configuration files. A nil cm yields the
+// defaults. The error is of type manifest.Problems.
 func Config(cm *corev1.ConfigMap) (manifest.Config, error) {
 	if cm == nil {
 		cm = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: ConfigName}}

@@ -47,13 +47,13 @@ func joinOf(s *v1alpha1.SidestepChannelSpec) *join.Spec {
 	}
 	var err error
 	if spec.Within, err = join.ParseWithin(j.Within); err != nil {
-		return nil // neither the CRD nor the controller lets that through
+		return nil // already rejected by the CRD or the controller
 	}
 	spec.Continue = j.OnTimeout == join.Continue
 	return &spec
 }
 
-// keepFor parses how long events are kept; negative: not at all.
+// keepFor parses a retention period. A negative result means that events are not retained at all.
 func keepFor(text string) time.Duration {
 	d, err := time.ParseDuration(text)
 	if err == nil && d <= 0 {
@@ -62,7 +62,7 @@ func keepFor(text string) time.Duration {
 	return d
 }
 
-// decodeDelivery parses a delivery spec but for its format. Of the dead letter sink it only notes that there is one.
+// decodeDelivery parses a delivery spec, except for its format. For the dead letter sink, it only records whether one is set.
 func decodeDelivery(d *eventingduckv1.DeliverySpec) (_ *sequence.Delivery, err error) {
 	out := new(sequence.Delivery)
 	if d == nil {
@@ -95,7 +95,7 @@ func decodeDelivery(d *eventingduckv1.DeliverySpec) (_ *sequence.Delivery, err e
 	return out, err
 }
 
-// backoffMax parses delivery.backoffMax of a subscriber; 0: it has none.
+// backoffMax parses a subscriber's delivery.backoffMax. It returns 0 if the field is not set.
 func backoffMax(c *v1alpha1.SidestepChannel, uid types.UID) (time.Duration, error) {
 	text := c.BackoffMax[uid]
 	if t := c.Spec.Trigger; t != nil {

@@ -6,15 +6,13 @@
 //	EventPolicies ------+                    |           +--> Places: where the logs are
 //	                                         +--> Features, for ingress
 //
-// Table is a pure function: the controller uses the same one to tell a user why a subscription
-// cannot be used. A reply to one of our channels is published in process where the channel would
-// admit it anyhow: with OIDC on, Knative writes EventPolicies that let each step of a Sequence send
-// to the next channel. A step's annotations are in its position's Step, or else on the Service at its
-// address: see KeepServices. A channel's annotation names its paused subscriptions: Knative's
-// controllers make Subscriptions anew.
+// Table is a pure function, so the controller also uses it to tell users why a subscription is unusable. A reply to one of our
+// channels is published in-process if the channel is certain to admit it. With OIDC on, Knative writes EventPolicies that let
+// each step of a Sequence send to the next channel. A step's annotations come from Position.Step, or else from the Service at its
+// address; see KeepServices. Paused subscriptions are listed in an annotation on the channel, because Knative's controllers
+// recreate Subscriptions.
 //
 // # Goroutines
 //
-// Watcher.Run and the informers that it starts, which it awaits. While the API
-// server is away the last table stays.
+// Watcher.Run starts informers and waits for them. While the API server is down, the last table stays in effect.
 package watch

@@ -9,19 +9,19 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// EditMost is how long nothing of a Sequence is delivered while Knative changes its Subscriptions. The
-// controller says when all agree: then each position has the generation that its subscription has. An edit that
-// changes the steps has no such limit: by half of it, events would miss a step.
+// EditMost is the maximum time for which a Sequence is paused while Knative updates its Subscriptions. The edit is complete when
+// every position has its subscription's generation. The limit does not apply if the edit changes the steps, because a
+// half-applied edit would make events skip a step.
 const EditMost = time.Minute
 
-// edited returns the Sequences that are being edited, by namespace and the beginning of their channels' names.
+// edited returns the Sequences that are being edited, keyed by namespace and the prefix of their channels' names.
 func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 	edited := make(map[string]bool)
 	if b.MayWait == nil {
 		return edited
 	}
 	changesSteps := make(map[string]bool)
-	replies := make(map[[2]string]bool) // by flow and address
+	replies := make(map[[2]string]bool) // keyed by flow and reply address
 	for _, c := range channels {
 		for i := range c.Status.Positions {
 			p := &c.Status.Positions[i]
@@ -38,8 +38,8 @@ func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 				edited[flow] = true
 				changesSteps[flow] = changesSteps[flow] || ChangesStep(&p.Subscriber, now)
 			}
-			// A new last step may be there before any other has changed. Then two steps answer to the
-			// Sequence's reply, and [a, b] on its way to [a, x, b] would be taken for [a, b, b].
+			// A new last step may appear before the other steps change, so an edit from [a, b] to [a, x, b] briefly looks like
+			// [a, b, b]. Detect this by two steps having the same reply address.
 			if reply := [2]string{flow, now.ReplyURI.String()}; c.DeletionTimestamp.IsZero() {
 				if replies[reply] {
 					edited[flow], changesSteps[flow] = true, true
@@ -59,13 +59,13 @@ func ChangesStep(was, now *eventingduckv1.SubscriberSpec) bool {
 	return was.SubscriberURI.String() != now.SubscriberURI.String()
 }
 
-// edit is an edit of a Sequence, as far as this dispatcher has seen it.
+// edit tracks an ongoing edit of a Sequence.
 type edit struct {
 	since      time.Time
 	late, seen bool
 }
 
-// mayWait implements Options.MayWait. It is called with each edit for each table.
+// mayWait implements Options.MayWait. It is called for each ongoing edit whenever a table is built.
 func (w *Watcher) mayWait(flow string) bool {
 	e := w.edits[flow]
 	if e == nil {
@@ -83,7 +83,7 @@ func (w *Watcher) mayWait(flow string) bool {
 	return !e.late
 }
 
-// endEdits forgets the edits that the last table no longer had.
+// endEdits forgets the edits that were no longer in progress when the last table was built.
 func (w *Watcher) endEdits() {
 	for flow, e := range w.edits {
 		if !e.seen {

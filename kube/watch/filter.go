@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Filter compiles the filter of a channel's Trigger; nil: all events, or there is no Trigger.
+// Filter compiles the filter of a Trigger's channel. It returns nil if all events match, or if c is not a Trigger's channel.
 func Filter(c *v1alpha1.SidestepChannel) (*filter.Filter, error) { return filterWith(c, nil) }
 
 func filterWith(c *v1alpha1.SidestepChannel, keys *filter.ReplyKeys) (*filter.Filter, error) {
@@ -27,7 +27,7 @@ func filterWith(c *v1alpha1.SidestepChannel, keys *filter.ReplyKeys) (*filter.Fi
 
 // FilterDoubts returns the parts of a Trigger's filter that no event can match.
 func FilterDoubts(t *v1alpha1.TriggerOfChannel) []string {
-	s := spec(t, new(filter.ReplyKeys)) // dispatchers have the keys
+	s := spec(t, new(filter.ReplyKeys)) // a placeholder, as only dispatchers have the real keys
 	return s.Doubts()
 }
 
@@ -35,7 +35,7 @@ func spec(t *v1alpha1.TriggerOfChannel, keys *filter.ReplyKeys) filter.Spec {
 	return filter.Spec{Attributes: t.Attributes, All: specs(t.Filters, t.Workflow != ""), ReplyKeys: keys}
 }
 
-// specs reads the exact values of a workflow as patterns, for which Knative has no dialect.
+// specs converts Knative filters. Workflows set patterns to treat exact values as patterns, because Knative has no such dialect.
 func specs(all []eventingv1.SubscriptionsAPIFilter, patterns bool) []filter.Spec {
 	out := make([]filter.Spec, len(all))
 	for i := range all {
@@ -57,22 +57,21 @@ func (b *builder) filter(c *v1alpha1.SidestepChannel) (*filter.Filter, error) {
 	return Filter(c)
 }
 
-// compiled is the result of compiling a filter. Expressions are not compiled anew for each table.
+// compiled is a cached compilation result, so that filters are not recompiled for every table.
 type compiled struct {
 	generation int64
 	filter     *filter.Filter
 	err        error
 }
 
-// keepFilters returns Options.Filter for one table, and the filters that it was asked for, which
-// are kept for the next table.
+// keepFilters returns an Options.Filter that reuses the previous table's compiled filters, and the cache to pass in for the next table.
 func keepFilters(
 	was map[types.UID]compiled, keys *filter.ReplyKeys,
 ) (get func(*v1alpha1.SidestepChannel) (*filter.Filter, error), is map[types.UID]compiled) {
 	is = make(map[types.UID]compiled)
 	return func(c *v1alpha1.SidestepChannel) (*filter.Filter, error) {
 		if c.Spec.Trigger == nil {
-			return nil, nil // no filter
+			return nil, nil
 		}
 		f, known := is[c.UID]
 		if !known {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// ofBroker is the channel of a Broker that is ready.
+// ofBroker returns the channel of a ready Broker.
 func ofBroker(name string) *v1alpha1.SidestepChannel {
 	c := made(name + "-kn-broker")
 	c.Spec.Broker = &v1alpha1.BrokerOfChannel{Name: name, UID: types.UID("uid-" + name)}
@@ -20,7 +20,7 @@ func ofBroker(name string) *v1alpha1.SidestepChannel {
 	return c
 }
 
-// ofTrigger is the channel of a Trigger of that Broker.
+// ofTrigger returns the channel of a Trigger on the given Broker.
 func ofTrigger(t *testing.T, name, broker string) *v1alpha1.SidestepChannel {
 	t.Helper()
 	c := made(name + "-kn-trigger")
@@ -79,7 +79,7 @@ func TestATriggerWhoseFilterCannotBeUsedGetsNothingNewAndKeepsWhatItHas(t *testi
 	}
 }
 
-// A Trigger may name what nobody can call: its events become dead letters.
+// A Trigger may have a subscriber URL that cannot be called. Its events then become dead letters.
 func TestATriggerMayHaveAnySubscriber(t *testing.T) {
 	c := ofTrigger(t, "t", "b")
 	c.Spec.Trigger.Subscriber.SubscriberURI = parsed(t, "bad://uri")

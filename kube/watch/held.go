@@ -9,16 +9,16 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The controller holds the events of a deleted Sequence or Parallel in a channel for each of its positions. In a table
-// these take the place of the deleted channels, so that their events can go to the end of the flow:
+// The controller moves the events of a deleted Sequence or Parallel to one holding channel per step. In the table, these replace
+// the deleted channels, so that the events can still finish the flow:
 //
 //	removed-1f (from greet-kn-sequence-0)  --reply to greet-kn-sequence-1-->  removed-a4 (from greet-kn-sequence-1)
 
-// heldPosition names a subscription of a flow, which has the same name each time that the flow is made.
+// heldPosition identifies a flow's subscription by name, which stays the same when the flow is recreated.
 type heldPosition struct{ namespace, subscription string }
 
-// replaceDeleted puts the channels of held events in the place of their flow's deleted channels. built has the table's
-// channel for each of them, with its one subscription.
+// replaceDeleted wires up holding channels in place of their flow's deleted channels. built maps each holding channel to its
+// table entry, which has one subscription.
 func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Channel) {
 	newest := make(map[heldPosition]*v1alpha1.SidestepChannel)
 	for c, out := range built {
@@ -42,7 +42,7 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 		if s.Reply == nil {
 			continue
 		}
-		// Behind the entrance of a flow each channel has one subscription, of its own name.
+		// Every channel after a flow's first has exactly one subscription, named like the channel.
 		next := adminapi.NextChannel(heldFrom(c), s.Name)
 		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
 			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}
@@ -52,7 +52,7 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 
 func heldFrom(c *v1alpha1.SidestepChannel) string { return c.Annotations[adminapi.RemovedAnnotation] }
 
-// isAddressOf reports whether an address is one that a channel has while it exists.
+// isAddressOf reports whether address points to the named channel, which need not exist.
 func (b *builder) isAddressOf(address, namespace, name string) bool {
 	u, err := url.Parse(address)
 	return err == nil && (u.Hostname() == sequence.Host(namespace, name, b.ClusterDomain) ||

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// The channel for a removed Trigger's events has its step, but neither its filter nor its Broker's EventPolicy.
+// A removed Trigger's holding channel delivers to its subscriber, but lacks its filter and its Broker's EventPolicy.
 func TestNoAddressLeadsToTheEventsOfARemovedSubscription(t *testing.T) {
 	wantClosed(t, map[string]string{adminapi.RemovedAnnotation: "pay-kn-trigger"}, nil)
 }

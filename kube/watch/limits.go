@@ -7,10 +7,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// One dispatcher counts a limit, so it has to run all steps and workflows that use it. A workflow may use several limits. These are then
-// one group, which goes by the Lease of its first name. A Service that no workflow calls is a group of its own.
+// A single dispatcher enforces a limit, so it must run all steps and workflows that use the limit. Limits used by the same
+// workflow therefore form a group, which shares the Lease of its alphabetically first name. A Service that no workflow calls is
+// its own group.
 
-// limitGroups leads from the name of a limit towards the first name of its group.
+// limitGroups is a union-find structure over limit names. The root of a group is its alphabetically first name.
 type limitGroups map[string]string
 
 func (g limitGroups) first(name string) string {
@@ -46,7 +47,7 @@ func (b *builder) limitsOf(s *channel.Subscription) (names []string) {
 	return names
 }
 
-// assignLimits leaves each group of subscriptions to the dispatcher that has its Lease.
+// assignLimits sets Elsewhere on each limited subscription whose Lease this dispatcher does not hold.
 func (b *builder) assignLimits(t *channel.Table) {
 	if b.services.leads == nil {
 		return
@@ -66,7 +67,7 @@ func (b *builder) assignLimits(t *channel.Table) {
 	}
 }
 
-// CheckTargetKind returns an error if a workflow would not keep to the limits of a target. It knows those of the Service at an address.
+// CheckTargetKind returns an error if a workflow's target has limits but is not a Service. Workflows only enforce a Service's limits.
 func CheckTargetKind(kind string, annotations map[string]string) error {
 	if a, _ := readAnnotations(annotations); a.Limited() && kind != "Service" {
 		return errors.New("has a limit, which a workflow's target can have only if it is a Service; make it the step of a Sequence, and name that here")

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// stepWith builds a subscription whose position has an object, beside a Service n/pay with a shadow and large payloads by reference.
+// stepWith builds a subscription whose Position.Step is object. A Service n/pay also exists, with a shadow and payloads by reference.
 func stepWith(t *testing.T, address string, object *v1alpha1.Step) (*channel.Subscription, []Problem) {
 	t.Helper()
 	c := made("a", eventingduckv1.SubscriberSpec{UID: "1", SubscriberURI: parsed(t, address)})
@@ -28,7 +28,7 @@ func stepWith(t *testing.T, address string, object *v1alpha1.Step) (*channel.Sub
 	return table.Channels[0].Subscriptions[0], problems
 }
 
-// Serving leaves an annotation on its Service after it was taken off the Knative Service.
+// When an annotation is removed from a Knative Service, Serving leaves it on the Kubernetes Service.
 func TestAKnativeServiceOverrulesItsService(t *testing.T) {
 	const pay = "http://pay.n.svc.cluster.local"
 	ref := &v1alpha1.ObjectRef{APIVersion: "serving.knative.dev/v1", Kind: "Service", Name: "pay"}

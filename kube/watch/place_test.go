@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// fakePlaces are backends of which some are open.
+// fakePlaces implements Places with a configurable set of open backends.
 type fakePlaces struct {
 	open map[string]bool
 	at   map[string]swapbackend.Place
@@ -77,13 +77,13 @@ func TestAChannelIsInTheTableOnceItsBackendIsOpen(t *testing.T) {
 	want("a")
 	places.open["y"] = true
 	want("a", "b")
-	// One that moves to where we cannot go stays, where it was.
+	// A channel that moves to an unopened backend keeps its previous placement.
 	w.known["n/a"] = at("a", "z")
 	want("a", "b")
 	if places.at["n/a"].Home != "x" {
 		t.Errorf("it is at %+v", places.at["n/a"])
 	}
-	// One that is gone is left.
+	// A deleted channel's log is unregistered.
 	delete(w.known, "n/b")
 	want("a")
 	if got := slices.Collect(maps.Keys(places.at)); !slices.Equal(got, []string{"n/a"}) {

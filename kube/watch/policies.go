@@ -11,9 +11,9 @@ import (
 
 // rule is an EventPolicy's rule for senders.
 type rule struct {
-	// from are subjects of tokens. A subject that ends in * matches as a prefix.
+	// from lists the allowed token subjects. A subject that ends in * matches as a prefix.
 	from []string
-	// filtered: the event decides as well.
+	// filtered is true if the policy also filters on the event.
 	filtered bool
 }
 
@@ -33,9 +33,8 @@ func (w *Watcher) setPolicy(key string, object any) (news bool) {
 	return !known || r.filtered != old.filtered || !slices.Equal(r.from, old.from)
 }
 
-// permits reports whether the policies of c let in every event that is sent as subject.
-// As at ingress, the first policy that names the subject decides. If one of them is not
-// known here, ingress is left to find out.
+// permits reports whether c's policies allow every event from subject. As at the ingress, the first policy that names the subject
+// decides. If any policy is not loaded yet, it returns false and leaves the check to the ingress.
 func permits(rules map[string]rule, c *v1alpha1.SidestepChannel, subject string) bool {
 	applied := make([]rule, 0, len(c.Status.Policies))
 	for _, p := range c.Status.Policies {
@@ -53,7 +52,7 @@ func permits(rules map[string]rule, c *v1alpha1.SidestepChannel, subject string)
 	return false
 }
 
-// covers reports whether a policy that names pattern means subject, as Knative reads it.
+// covers reports whether a policy's subject pattern matches subject, using Knative's rules.
 func covers(pattern, subject string) bool {
 	if start, open := strings.CutSuffix(pattern, "*"); open && strings.HasPrefix(subject, start) {
 		return true

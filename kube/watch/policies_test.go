@@ -34,8 +34,7 @@ func withOIDC(t *testing.T) feature.Flags {
 	return f
 }
 
-// sequencePolicy is what Knative's Sequence controller writes for a channel after the
-// first, with the status that its EventPolicy controller gives it.
+// sequencePolicy returns the EventPolicy, including its status, that Knative creates for an inner channel of a Sequence.
 func sequencePolicy(to *v1alpha1.SidestepChannel, from, account string) *eventingv1alpha1.EventPolicy {
 	s, sub, c := &flowsv1.Sequence{}, &messagingv1.Subscription{}, &eventingduckv1.Channelable{}
 	s.Namespace, s.Name = "n", "seq"
@@ -105,7 +104,7 @@ func TestASequenceIsShortCircuitedWhereItsOwnPolicyAllowsTheHandOver(t *testing.
 	}
 }
 
-// What is let in here is let in by Knative's own code, whatever the event.
+// Any sender that we admit must also be admitted by Knative's own code, for every event.
 func TestPoliciesAreReadAsKnativeReadsThem(t *testing.T) {
 	const subject = "system:serviceaccount:n:sa"
 	to := made("b")

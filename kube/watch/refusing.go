@@ -15,9 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// lacksGroup reports whether a channel is meant to deliver its events, but its log has no group to keep them yet.
-// Knative gives a flow its address before its Subscriptions are ready, and a step's Service may come much later.
-// Any other channel without subscriptions drops its events, as Knative's channels do.
+// lacksGroup reports whether a channel expects a subscriber but has no consumer group yet, so that events would be lost. Knative
+// publishes a flow's address before its Subscriptions are ready, and a step's Service may be created much later. Other channels
+// without subscriptions drop their events, as Knative's channels do.
 func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 	for i := range c.Status.Positions {
 		if c.Status.Positions[i].Delivered() {
@@ -44,15 +44,15 @@ func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
 	return all
 }
 
-// lackingFilter returns the name of a filter's Subscription that has no group in the first channel of a Parallel, or "". Its
-// branch would miss the events that the channel takes now.
+// lackingFilter returns the name of a filter Subscription that has no group yet in a Parallel's first channel, or "". That
+// filter's branch would miss any events accepted now.
 func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 	lacking := slices.Clone(b.branches[Key(c.Namespace, c.Name)])
 	for i := 0; i < len(c.Status.Positions) && len(lacking) > 0; i++ {
 		p := &c.Status.Positions[i]
 		name := Current(c, p).Name
 		if name == nil {
-			return "" // nothing says which branch it is
+			return "" // an unnamed subscriber cannot be matched to a branch
 		}
 		if part := sequence.PartOf(c.Name, *name); part.Filter && p.Delivered() {
 			lacking = slices.DeleteFunc(lacking, func(number int) bool { return number == part.Number })
@@ -64,11 +64,11 @@ func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 	return c.Name + "-filter-" + strconv.Itoa(slices.Min(lacking))
 }
 
-// channelOrStandIn is channel, but after a panic it returns a channel that refuses events and delivers none: its stored
-// events wait, and all other channels go on.
+// channelOrStandIn calls b.channel. If that panics, it returns a placeholder that neither accepts nor delivers events, so that
+// the stored events wait and other channels keep working.
 func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Channel, entry dispatcherstatus.Entry) {
 	var own []*channel.Subscription
-	if c.Spec.Trigger != nil { // without its subscription, the Broker would pass over the Trigger's events
+	if c.Spec.Trigger != nil { // keep a paused subscription, or the Broker would skip this Trigger's events
 		for i := range c.Status.Positions {
 			if uid := c.Status.Positions[i].GroupName(); uid != "" && b.byUID[uid] == c && own == nil {
 				own = append(own, &channel.Subscription{UID: uid, Namespace: c.Namespace, Paused: true})

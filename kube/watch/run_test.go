@@ -23,9 +23,9 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// objects is a cache of informers that get what a test gives them.
+// objects is a fake cache whose informers the test feeds.
 type objects struct {
-	cache.Cache // what a Watcher does not use
+	cache.Cache // supplies the methods that a Watcher never calls
 
 	running sync.WaitGroup
 	mu      sync.Mutex
@@ -48,7 +48,7 @@ func (o *objects) GetInformer(ctx context.Context, of client.Object, _ ...cache.
 	return i, nil
 }
 
-// appliedTables hands on what is applied.
+// appliedTables is an Applier that passes each table to the test.
 type appliedTables struct {
 	applier
 	got chan *channel.Table

@@ -19,31 +19,29 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The annotations that a Watcher reads from a Service, about its steps.
+// These annotations on a Service configure how its steps are called.
 const (
-	// RepeatableAnnotation is "false" if they must not be called twice for one event, as far
-	// as that can be helped.
+	// RepeatableAnnotation is "false" if Sidestep must avoid calling the steps twice for one event.
 	RepeatableAnnotation = "sidestep.dev/repeatable"
-	// InFlightAnnotation is how many events they take at a time together, and RateAnnotation how
-	// many a second.
+	// InFlightAnnotation limits the concurrent calls to all of a Service's steps. RateAnnotation limits the calls per second.
 	InFlightAnnotation = "sidestep.dev/max-in-flight"
 	RateAnnotation     = "sidestep.dev/rate"
-	// LateAnnotation is how long they may take to post an answer to their link.
+	// LateAnnotation is how long a step may take to post a late answer to its answer link.
 	LateAnnotation = "sidestep.dev/answers-within"
 	// ShadowAnnotation names another Service of the namespace, or a URL, that gets the same events.
 	ShadowAnnotation = "sidestep.dev/shadow"
-	// ShadowShareAnnotation says which part of them.
+	// ShadowShareAnnotation is the fraction of events that the shadow receives.
 	ShadowShareAnnotation = "sidestep.dev/shadow-share"
 )
 
 const defaultDomain = "cluster.local"
 
-// Limits of the steps of a Service.
+// Limits holds the call limits of a Service's steps.
 type Limits struct {
-	// MaxInFlight and Rate are egress.Target's.
+	// MaxInFlight and Rate have the same meaning as in egress.Target.
 	MaxInFlight int
 	Rate        float64
-	// Elsewhere: another dispatcher sends them events.
+	// Elsewhere is true if another dispatcher is responsible for calling the steps.
 	Elsewhere bool
 }
 
@@ -97,7 +95,7 @@ func (w *Watcher) setService(key string, object any) (news bool) {
 	return news
 }
 
-// readAnnotations parses annotations. It replaces each invalid value by the most careful one, and says so in its error.
+// readAnnotations parses a step's annotations. It replaces each invalid value with the safest one, and reports that in the error.
 func readAnnotations(says map[string]string) (s service, bad error) {
 	if len(says) == 0 {
 		return s, nil
@@ -109,7 +107,7 @@ func readAnnotations(says map[string]string) (s service, bad error) {
 			continue
 		}
 		if err := field.Read(says[name]); err != nil {
-			_ = field.Read(field.Careful) // it is valid
+			_ = field.Read(field.Careful) // the fallback value always parses
 			bad = errors.Join(bad, fmt.Errorf("annotation %s: %w; %s is taken", name, err, field.Careful))
 		}
 	}
@@ -130,14 +128,14 @@ func isShadow(text string) bool {
 	return err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 }
 
-// services describes steps for one table. The zero value knows no Service.
+// services is a snapshot of the Services' step settings, used to build one table. The zero value is empty.
 type services struct {
 	byHost map[string]tables.Step
 	domain string
 	leads  func(key string) bool
 }
 
-// askServices makes o use the annotations of the Services that are known now.
+// askServices stores a snapshot of the Services' current annotations in o.
 func (w *Watcher) askServices(o *Options) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -154,7 +152,7 @@ func (all *services) host(namespace, name string) string {
 	return name + "." + namespace + ".svc." + cmp.Or(all.domain, defaultDomain)
 }
 
-// step describes the steps of an object. A shadow's name becomes its host name.
+// step converts an object's annotations to step settings. It expands a shadow's Service name to a host name.
 func (all *services) step(namespace, name string, a service) tables.Step {
 	if a.Shadow != "" && !strings.Contains(a.Shadow, "://") {
 		a.Shadow = all.host(namespace, a.Shadow)
@@ -165,7 +163,7 @@ func (all *services) step(namespace, name string, a service) tables.Step {
 	return tables.Step{Annotations: a, LimitedBy: Key(namespace, name), Elsewhere: all.leads != nil && !all.leads(Key(namespace, name))}
 }
 
-// at describes the steps of the Service at an address.
+// at returns the step settings of the Service at address.
 func (all *services) at(address string) tables.Step {
 	if len(all.byHost) == 0 {
 		return tables.Step{}
@@ -173,26 +171,26 @@ func (all *services) at(address string) tables.Step {
 	return all.byHost[strings.ToLower(parseURL(address).Hostname())]
 }
 
-// stepOf describes a subscriber by the object that its ref names. The error is readAnnotations'.
+// stepOf returns step settings from the object that a subscriber's ref names. The error reports invalid annotations.
 func (all *services) stepOf(namespace string, object *v1alpha1.Step) (tables.Step, error) {
 	a, err := readAnnotations(object.Annotations)
 	if in, name := sequence.ServiceAt(parseURL(object.URL).Hostname()); in != namespace || name != object.Ref.Name {
-		a.LimitKey = Key(namespace, object.Ref.Name) // the host is not its own
+		a.LimitKey = Key(namespace, object.Ref.Name) // the host is not this object's, so it cannot key the limit
 	}
 	a.IDPerLink = a.AnswersWithin > 0 && object.Ref.Kind == "JobSink"
 	return all.withShadow(all.step(namespace, object.Ref.Name, a), object.URL), err
 }
 
-// withShadow adds the URL and the limits of its shadow to the step at an address.
+// withShadow fills in the URL and limits of the shadow of s. address is the step's own URL.
 func (all *services) withShadow(s tables.Step, address string) tables.Step {
 	if s.ShadowURL = s.Shadow; s.Shadow != "" && !strings.Contains(s.Shadow, "://") {
-		// A shadow that is a Service is called as the step is, but for the name.
+		// A shadow Service is called with the same scheme and port as the step.
 		u := parseURL(address)
 		s.ShadowURL = u.Scheme + "://" + strings.TrimSuffix(s.Shadow+":"+u.Port(), ":")
 	}
 	shadow := all.at(s.ShadowURL)
 	if s.OfShadow = shadow.Annotations; shadow.Elsewhere && !s.Limited() {
-		s.ShadowURL = "" // the dispatcher that keeps to the shadow's limits calls it
+		s.ShadowURL = "" // only the dispatcher that enforces the shadow's limits may call it
 	}
 	return s
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// lastTable keeps what was applied last.
+// lastTable is an Applier that remembers the latest table.
 type lastTable struct {
 	applier
 	table *channel.Table
@@ -96,7 +96,7 @@ func TestAServiceSaysThatItsStepsAnswerLate(t *testing.T) {
 	}
 }
 
-// Limits are those of the Service, and one dispatcher alone sends events to it.
+// A step's limits come from its Service, and only one dispatcher calls a limited Service.
 func TestAServiceLimitsWhatItsStepsGet(t *testing.T) {
 	says := func(inFlight, rate string) *corev1.Service {
 		s := &corev1.Service{}
@@ -129,7 +129,7 @@ func TestAServiceLimitsWhatItsStepsGet(t *testing.T) {
 		{says("4", ""), true, 4, 0},
 		{says("4", "30/m"), false, 4, 0.5},
 		{says("", "100"), true, 0, 100},
-		{says("many", "few"), true, 1, 1}, // somebody wanted it to get less than others
+		{says("many", "few"), true, 1, 1}, // invalid limits fall back to 1
 		{says("", ""), false, 0, 0},
 	} {
 		leads = tt.leads
@@ -163,7 +163,7 @@ func TestAChannelSaysWhatIsPaused(t *testing.T) {
 }
 
 func TestTheCacheKeepsWhatAServiceSaysOfRepeats(t *testing.T) {
-	bare := func(any) (any, error) { return &corev1.Service{}, nil } // keeps nothing
+	bare := func(any) (any, error) { return &corev1.Service{}, nil } // a transform that drops all fields
 	s := &corev1.Service{}
 	s.Annotations = map[string]string{RepeatableAnnotation: "false", "other": "x"}
 	for _, says := range []string{"false", ""} {

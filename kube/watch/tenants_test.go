@@ -30,7 +30,7 @@ func (nobody) Send(context.Context, *egress.Request, egress.Format, time.Duratio
 	return egress.Result{Status: 202}
 }
 
-// engine is a Dispatcher, which refuses a table that contradicts itself.
+// engine returns a real Dispatcher, which rejects inconsistent tables.
 func engine(t *testing.T) *channel.Dispatcher {
 	t.Helper()
 	d, err := channel.New(channel.Config{
@@ -43,7 +43,7 @@ func engine(t *testing.T) *channel.Dispatcher {
 	return d
 }
 
-// inNamespace is made in another namespace, at a time of its own.
+// inNamespace returns a channel with the given namespace and creation time.
 func inNamespace(namespace, name string, at int64, subs ...eventingduckv1.SubscriberSpec) *v1alpha1.SidestepChannel {
 	c := made(name, subs...)
 	c.Namespace, c.UID, c.CreationTimestamp = namespace, types.UID(namespace+"-"+name), metav1.Unix(at, 0)
@@ -81,7 +81,7 @@ func TestAWrongChannelCostsItselfAlone(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			d := engine(t)
 			all := append(slices.Clone(tt.channels), inNamespace("b", "orders", 1, sub("theirs")))
-			for range 2 { // whatever comes first
+			for range 2 { // the order of the channels must not matter
 				table, _, problems := Table(all, Options{})
 				if len(problems) != 1 || !strings.Contains(problems[0].Err.Error(), tt.problem) {
 					t.Errorf("problems are %v, want %q", problems, tt.problem)
@@ -110,7 +110,7 @@ func hostOf(namespace, name string) string {
 	return table.Channels[0].Hosts[0]
 }
 
-// refusing is an Applier that takes no table while it has an error.
+// refusing is an Applier that rejects every table while its error is set.
 type refusing struct {
 	applier
 	mu    sync.Mutex
@@ -149,7 +149,7 @@ func TestNobodyIsReadyWithoutATable(t *testing.T) {
 	}()
 	<-a.asked
 	w.Mark()
-	<-a.asked // so that the first table has been dealt with
+	<-a.asked // wait until the first table has been handled
 	if w.Synced() {
 		t.Error("it is ready, and knows no channel")
 	}
@@ -185,8 +185,7 @@ func TestASubscriptionSpeaksForItsOwnAccountAlone(t *testing.T) {
 	}
 }
 
-// A Trigger's channel gets what its filter lets through. Its address is that of the dispatchers, with a
-// path, and there it takes nothing from outside.
+// A Trigger's channel receives only events that pass its filter. Its path on the dispatchers accepts nothing from outside.
 func TestNoAddressLeadsPastABroker(t *testing.T) {
 	trigger := inNamespace("b", "t", 1, eventingduckv1.SubscriberSpec{UID: "t", SubscriberURI: parsed(t, "http://x")})
 	trigger.Spec.Trigger = &v1alpha1.TriggerOfChannel{Broker: "b/broker", Subscriber: trigger.Spec.Subscribers[0]}
@@ -211,7 +210,7 @@ func TestNoAddressLeadsPastABroker(t *testing.T) {
 				t.Errorf("%s is reached past the door: %+v", address, d)
 			}
 		}
-		// And the door is closed.
+		// The dispatcher also refuses outside events for the channel.
 		d := engine(t)
 		if _, err := d.Apply(table); err != nil {
 			t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// One URL that cannot be read keeps no other channel from anybody: they come in one list.
+// Channels are decoded as one list, so an invalid URL in one must not break the others.
 func TestAChannelThatCannotBeReadGoesOnAsBefore(t *testing.T) {
 	read := func(uri string) *v1alpha1.SidestepChannelList {
 		t.Helper()

@@ -29,35 +29,34 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// After each table a Watcher rests restFactor times as long as the table took, at most restMost. Else it would
-// make tables without a pause while many objects change, with the processor time that events need.
+// After building a table, the Watcher sleeps restFactor times as long as the build took, up to maxRest. Otherwise a burst of
+// changes would take CPU time away from delivering events.
 const (
 	restFactor = 9
-	restMost   = 250 * time.Millisecond
+	maxRest    = 250 * time.Millisecond
 )
 
-// Applier takes the tables; *channel.Dispatcher is one.
+// Applier puts a table into effect. *channel.Dispatcher implements it.
 type Applier interface {
 	Apply(t *channel.Table) (uint64, error)
 }
 
-// Places takes where logs are; *swapbackend.Backend is one.
+// Places tracks which backends each log is on. *swapbackend.Backend implements it.
 type Places interface {
 	// Set fails if the log's backends are not all open.
 	Set(log string, p swapbackend.Place) error
 	Leave(log string)
 }
 
-// Watcher keeps a dispatcher's table as the API server's objects say. Its fields
-// are not changed once it runs.
+// Watcher keeps a dispatcher's table in sync with the Kubernetes objects. Its fields must not change once it runs.
 type Watcher struct {
-	// Cache has the objects; ConfigMaps only of the system namespace.
+	// Cache supplies the watched objects. Its ConfigMaps must be limited to the system namespace.
 	Cache   cache.Cache
 	Applier Applier
 	Status  *dispatcherstatus.Handler
-	// Places is told where the logs of a table are before it is applied; may be nil.
+	// Places, if not nil, receives the placement of each log before a table is applied.
 	Places Places
-	// Options of the tables. ShortCircuit, Retry, MaxBacklog and NoAnswers, if set, are asked for each.
+	// Options configures the tables. The four functions below, if set, override the fields of the same name for each table.
 	Options      Options
 	ShortCircuit func() channel.ShortCircuit
 	Retry        func() int
@@ -67,8 +66,7 @@ type Watcher struct {
 	ReplyKeys *filter.ReplyKeys
 	// Trust, if set, is called when the trust bundles may have changed.
 	Trust func()
-	// Leads reports whether this dispatcher alone sends events to the steps of a Service with
-	// limits, "namespace/name"; nil: it does.
+	// Leads reports whether this dispatcher is the one that calls a limited Service ("namespace/name"). Nil means always.
 	Leads  func(service string) bool
 	Logger *slog.Logger
 
@@ -79,18 +77,17 @@ type Watcher struct {
 	mu       sync.Mutex // guards the fields below
 	known    map[string]*v1alpha1.SidestepChannel
 	services map[string]service // only the Services with annotations of ours
-	rules    map[string]rule    // of EventPolicies
-	dirty    chan struct{}      // one place
-	make     sync.Once          // makes dirty
+	rules    map[string]rule    // EventPolicy rules, keyed by "namespace/name"
+	dirty    chan struct{}      // requests a new table; capacity 1
+	make     sync.Once          // initializes the dirty channel
 
-	placed   map[string]bool   // channels in the table whose place was taken
-	problems map[string]string // logged already, by subscription
+	placed   map[string]bool   // channels whose log is registered with Places
+	problems map[string]string // problems already logged, keyed by subscription
 	filters  map[types.UID]compiled
-	edits    map[string]*edit // of Sequences, by flow
+	edits    map[string]*edit // ongoing Sequence edits, keyed by flow
 }
 
-// Synced reports whether a table with all objects that existed at the start was applied: only then
-// is the replica fit to take events.
+// Synced reports whether the first complete table has been applied. The replica must not accept events before then.
 func (w *Watcher) Synced() bool { return w.synced.Load() }
 
 // Features returns the flags in config-features, never nil.
@@ -109,8 +106,7 @@ func (w *Watcher) Channel(key string) *v1alpha1.SidestepChannel {
 	return nil
 }
 
-// Run watches until ctx ends. The Cache must have been started, or be started
-// meanwhile.
+// Run watches until ctx ends. The caller must start the Cache, before or during the call.
 func (w *Watcher) Run(ctx context.Context) error {
 	w.known = make(map[string]*v1alpha1.SidestepChannel)
 	w.services = make(map[string]service)
@@ -136,21 +132,21 @@ func (w *Watcher) Run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("watch %T: %w", on.object, err)
 		}
-		defer informer.RemoveEventHandler(registered) // the cache ends, too
+		defer informer.RemoveEventHandler(registered) // an error is harmless, as the cache stops too
 		synced = append(synced, registered.HasSynced)
 	}
 	if !toolscache.WaitForCacheSync(ctx.Done(), synced...) {
-		return nil // told to stop
+		return nil // ctx ended
 	}
 	for {
 		began := time.Now()
 		if err := panics.Contain(w.Logger, w.apply); err == nil {
 			w.synced.Store(true)
 		} else if !errors.Is(err, channel.ErrStopped) {
-			// The table contradicts itself. The previous table stays.
+			// The table is inconsistent, so the previous one stays in effect.
 			w.Logger.Error("the table cannot be applied; going on as before", "error", err)
 		}
-		if !sleep.For(ctx, min(restFactor*time.Since(began), restMost)) {
+		if !sleep.For(ctx, min(restFactor*time.Since(began), maxRest)) {
 			return nil
 		}
 		select {
@@ -162,7 +158,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 }
 
 func (w *Watcher) handler(set func(key string, object any) (news bool)) toolscache.ResourceEventHandler {
-	// An informer ends the process on a handler's panic. Here only that change is left out.
+	// A panic in an informer's handler would crash the process. Recover, and skip only this change.
 	store := func(key string, object any) {
 		_ = panics.Contain(w.Logger, func() error {
 			if set(key, object) {
@@ -187,8 +183,7 @@ func (w *Watcher) handler(set func(key string, object any) (news bool)) toolscac
 	}
 }
 
-// Mark makes the Watcher build the table anew: something that it depends on, beside objects, has
-// changed.
+// Mark schedules a rebuild of the table. Call it when an input other than the watched objects changes.
 func (w *Watcher) Mark() {
 	select {
 	case w.pending() <- struct{}{}:
@@ -212,7 +207,7 @@ func (w *Watcher) setChannel(key string, object any) (news bool) {
 	if c.Unreadable != "" {
 		w.Logger.Error("a channel cannot be read; going on with what it said before, if that is known", "channel", key, "error", c.Unreadable)
 		if was := w.known[key]; was != nil && was.UID == c.UID {
-			is := *was // its spec
+			is := *was // keep the last readable spec
 			is.ObjectMeta, is.Status = c.ObjectMeta, c.Status
 			c = &is
 		}
@@ -247,8 +242,7 @@ func (w *Watcher) setConfigMap(key string, object any) (news bool) {
 	return true
 }
 
-// apply makes the table from the current objects, and applies it. Changes that come meanwhile are
-// in the next one.
+// apply builds a table from the current objects and applies it. The next call picks up concurrent changes.
 func (w *Watcher) apply() error {
 	w.mu.Lock()
 	known, rules := maps.Clone(w.known), maps.Clone(w.rules)
@@ -287,8 +281,8 @@ func (w *Watcher) apply() error {
 	return nil
 }
 
-// place tells where the logs are. A channel whose log is where this replica cannot go yet
-// stays where it was, or is not in the table yet.
+// place registers each log's placement with w.Places. If this replica has not opened the backend yet, the channel keeps its
+// previous placement, or is removed from known if it has none.
 func (w *Watcher) place(known map[string]*v1alpha1.SidestepChannel) (problems []Problem) {
 	if w.Places == nil {
 		return nil
@@ -314,7 +308,7 @@ func (w *Watcher) place(known map[string]*v1alpha1.SidestepChannel) (problems []
 	return problems
 }
 
-// leave forgets where the logs are of channels that are in the table no more.
+// leave unregisters the logs of channels that are no longer in the table.
 func (w *Watcher) leave(known map[string]*v1alpha1.SidestepChannel) {
 	for key := range w.placed {
 		if c := known[key]; c == nil || !Known(c) {

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// whole returns the subscriber of a workflow's channel with all its fields, which Consumers leaves out. Any other is whole.
+// whole returns the full spec of a workflow's subscriber, of which Spec.Consumers omits some fields. Otherwise it returns s.
 func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *eventingduckv1.SubscriberSpec {
 	if w := c.Spec.Workflow; w != nil && w.Subscriber.UID == s.UID {
 		return &w.Subscriber
@@ -22,14 +22,14 @@ func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *event
 	return s
 }
 
-// outlivesWorkflow reports whether c has the runs that a removed workflow has left. Its annotations say so too, but they can be
-// edited by people who may not write workflows.
+// outlivesWorkflow reports whether c holds the leftover runs of a deleted workflow. It does not rely on annotations, which users
+// without write access to workflows can edit.
 func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
 	w := c.Spec.Workflow
 	return w != nil && (w.Subscriber.Name == nil || *w.Subscriber.Name != c.Name)
 }
 
-// workflow returns the step of a workflow's channel. Only its targets get tokens of the identity.
+// workflow builds the step that runs a channel's workflow. OIDC tokens for identity are sent only to its declared targets.
 func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, identity string) (*flow.Workflow, error) {
 	step := &flow.Workflow{Definition: w.Definition, Hosts: w.Hosts, Broker: w.Broker, Listens: Listens(w)}
 	step.Targets, step.Refusals = make(map[string]flow.Destination, len(w.Targets)), make(map[string]string)
@@ -46,7 +46,7 @@ func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, iden
 		if err != nil {
 			return nil, fmt.Errorf("target %s: %w", name, err)
 		}
-		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" { // its ingress would give no answer
+		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" { // sending via the ingress would return no answer
 			to = &channel.Destination{Channel: Key(inner.Namespace, inner.Name)}
 			step.Refusals[to.Channel] = notAdmitted(inner)
 			if wantsSignature(inner, namespace) {
@@ -76,7 +76,7 @@ func keepsInput(c *v1alpha1.SidestepChannel) bool {
 	return c.Spec.Workflow != nil && workflow.KeepsInput(c.Spec.Workflow.Definition)
 }
 
-// wantsSignature reports whether the flows of a namespace are strangers to the webhook of c. Their events must not go past its ingress.
+// wantsSignature reports whether c is a webhook in another namespace. Events for it must then pass the ingress's signature check.
 func wantsSignature(c *v1alpha1.SidestepChannel, namespace string) bool {
 	return c.Namespace != namespace && webhookOf(c) != nil
 }
@@ -86,7 +86,7 @@ func notAdmitted(c *v1alpha1.SidestepChannel) string {
 	return fmt.Sprintf("the workflow may not send to %s %s: name it in an EventPolicy without filters (from.ref)", kind.Kind, to.Name)
 }
 
-// Listens returns the listens of a workflow as a table has them.
+// Listens converts a workflow's listen filters to the table's type.
 func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	for _, l := range w.Listens {
 		one := flow.Listen{Filter: l.Filter, Attributes: l.Attributes}
@@ -98,8 +98,8 @@ func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	return all
 }
 
-// ownWorkflow returns the channel of the workflow that a Trigger's channel was made for, or nil. No EventPolicy needs to name
-// that sender: the workflow has asked for the events.
+// ownWorkflow returns the channel of the workflow that owns the Trigger channel c, or nil. Events on this route need no
+// EventPolicy, because the workflow itself subscribed to them.
 func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination {
 	t := c.Spec.Trigger
 	if t == nil || t.Workflow == "" || t.Subscriber.SubscriberURI == nil {
@@ -114,6 +114,6 @@ func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination 
 
 // CheckTarget returns an error if an object with these annotations cannot be the target of a workflow.
 func CheckTarget(annotations map[string]string) error {
-	a, _ := readAnnotations(annotations) // an invalid value counts as the careful choice
+	a, _ := readAnnotations(annotations) // invalid values fall back to the safest setting
 	return a.CheckTarget()
 }

@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// gauge tells at GET /work how much a step has to do; the rest is the step's.
+// gauge wraps a step's handler, and reports its call count and peak concurrency at GET /work.
 type gauge struct {
 	http.Handler
 
 	mu          sync.Mutex
 	calls, busy int
-	most        int // calls under way at a time, since it was asked last
+	peak        int // peak number of concurrent calls since the last GET /work
 }
 
 // ServeHTTP implements http.Handler.
@@ -19,8 +19,8 @@ func (g *gauge) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet && r.URL.Path == "/work" {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		answer(w, map[string]int{"calls": g.calls, "most": g.most})
-		g.most = g.busy
+		answer(w, map[string]int{"calls": g.calls, "most": g.peak})
+		g.peak = g.busy
 		return
 	}
 	if r.Method != http.MethodGet {
@@ -35,5 +35,5 @@ func (g *gauge) add(n int) {
 	defer g.mu.Unlock()
 	g.busy += n
 	g.calls += max(n, 0)
-	g.most = max(g.most, g.busy)
+	g.peak = max(g.peak, g.busy)
 }

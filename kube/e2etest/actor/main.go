@@ -10,9 +10,8 @@
 //	           [--held]                                      held orders wait until POST /decide/N lets N be decided
 //	actor try                                                a stranger: it makes the requests that POST / tells it to
 //
-// GET /report tells, in JSON, what a collector, a client, a shop or an answering step has seen, and
-// GET /work how much a step has to do; POST /stop ends posting. With a key and a certificate
-// in PEM in TLS_KEY it serves https.
+// GET /report returns, as JSON, what a collector, client, shop or answering step has seen. GET /work returns a step's load. POST
+// /stop stops a client. If TLS_KEY holds a PEM key and certificate, the actor serves HTTPS.
 package main
 
 import (
@@ -99,7 +98,7 @@ func run(ctx context.Context, args []string) error {
 	return serve(ctx, *listen, mux, play)
 }
 
-// serve until ctx ends, and then finish what was begun.
+// serve serves h until ctx ends, and then shuts down gracefully.
 func serve(ctx context.Context, address string, h http.Handler, play func(context.Context)) error {
 	server := &http.Server{Addr: address, Handler: h, ReadHeaderTimeout: 10 * time.Second}
 	failed := make(chan error, 1)

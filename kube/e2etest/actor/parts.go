@@ -27,12 +27,12 @@ const (
 // step answers with the event it got.
 type step struct {
 	name  string
-	typ   string // of the answer; "": the event's
+	typ   string // event type of the answer; "" keeps the request's type
 	delay time.Duration
 	fail  float64
 
 	mu    sync.Mutex
-	calls map[string]int // by the event's id
+	calls map[string]int // call counts, keyed by event ID
 }
 
 func (s *step) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -67,17 +67,17 @@ func (s *step) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-// arrival is one event at the end of its flow.
+// arrival records that an event reached the end of its flow.
 type arrival struct {
 	Times int    `json:"times"`
-	Way   string `json:"way"`            // the last
-	Link  string `json:"link,omitempty"` // to its data, if it came by reference
+	Way   string `json:"way"`            // the steps that the latest copy passed through
+	Link  string `json:"link,omitempty"` // URL of the data, if it was passed by reference
 }
 
 type collector struct {
 	mu    sync.Mutex
 	came  map[string]*arrival
-	wrong []string // events that came with other data than they were sent with
+	wrong []string // events that arrived with corrupted data
 }
 
 func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -112,29 +112,29 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// maxPosting is how many requests of a client are under way at most.
+// maxPosting limits a client's concurrent requests.
 const maxPosting = 64
 
-// client posts events, and keeps which were accepted.
+// client posts events and records which were accepted.
 type client struct {
-	to     []string // each in turn
+	to     []string // target URLs, used round-robin
 	every  time.Duration
 	data   int
-	events int // 0: no end
+	events int // number of events to post; 0 means unlimited
 
-	life string // tells this process's events from an earlier process's
+	life string // random event ID prefix, unique to this process
 	stop chan struct{}
 	once sync.Once
 
 	mu       sync.Mutex
 	accepted []string
-	refused  map[string]int // by status or error
+	refused  map[string]int // failure counts, keyed by status or error text
 	posting  int
 }
 
 func newClient() *client {
 	b := make([]byte, 4)
-	_, _ = rand.Read(b) // it does not fail
+	_, _ = rand.Read(b) // never fails
 	return &client{life: hex.EncodeToString(b), stop: make(chan struct{}), refused: map[string]int{}}
 }
 

@@ -9,16 +9,16 @@ import (
 	"os"
 )
 
-// How the data of a request came, if not by value.
+// These are the ways in which a request can refer to its data.
 const (
 	byLink = "link" // a URL of a dispatcher
-	byFile = "file" // one in the pod's memory
+	byFile = "file" // a file in the pod's in-memory volume
 )
 
 const referenceHeader = "Ce-Dataref"
 
-// payload returns the data of a request: its body, or the payload that it refers to. The header
-// says that it was Sidestep that put the reference there.
+// payload returns a request's body, or the payload that the request refers to. The Sidestep-Claim header marks a reference that
+// Sidestep added.
 func payload(r *http.Request) (data []byte, via string, err error) {
 	if r.Header.Get("Sidestep-Claim") == "" {
 		data, err = io.ReadAll(r.Body)
@@ -40,7 +40,7 @@ func payload(r *http.Request) (data []byte, via string, err error) {
 	return data, byLink, err
 }
 
-// fetch reads a linked payload, in two parts: a receiver may want the one or the other alone.
+// fetch downloads a linked payload in two parts, to check that range requests work.
 func fetch(r *http.Request, link string) ([]byte, error) {
 	const first = 1000
 	var data []byte

@@ -16,29 +16,29 @@ import (
 	"time"
 )
 
-// attempt is a request that a stranger is told to make.
+// attempt describes a request that a test wants sent from this pod.
 type attempt struct {
 	Method string            `json:"method"`
-	URL    string            `json:"url"` // nats: is a store without TLS, tls: one with it
+	URL    string            `json:"url"` // HTTP URL, or a store's nats: (plain) or tls: URL
 	Header map[string]string `json:"header"`
 	Body   string            `json:"body"`
-	CA     string            `json:"ca"` // in PEM, for https
+	CA     string            `json:"ca"` // trusted certificates for HTTPS, in PEM
 
-	User     string `json:"user"` // for a store
+	User     string `json:"user"` // login name for a store
 	Password string `json:"password"`
 }
 
 // outcome is the result of an attempt.
 type outcome struct {
-	Reached bool   `json:"reached"` // something took the connection
+	Reached bool   `json:"reached"` // the TCP connection was accepted
 	Status  int    `json:"status"`
 	Text    string `json:"text"` // the answer, or the error
 }
 
-// attemptTimeout bounds an attempt; where a NetworkPolicy applies, packets are dropped.
+// attemptTimeout bounds an attempt, which would otherwise hang when a NetworkPolicy drops its packets.
 const attemptTimeout = 10 * time.Second
 
-// stranger makes requests that a test tells it to, from its own pod.
+// stranger sends the request described in the body from this pod, and responds with the outcome.
 func stranger(w http.ResponseWriter, r *http.Request) {
 	var a attempt
 	if err := json.NewDecoder(r.Body).Decode(&a); err != nil {
@@ -88,7 +88,7 @@ func (a *attempt) http(ctx context.Context, dial dialer) (status int, text strin
 	return res.StatusCode, string(b), err
 }
 
-// store logs in to a NATS server and returns its answer: PONG if it lets in.
+// store logs in to a NATS server and returns its reply, which is PONG on success.
 func (a *attempt) store(ctx context.Context, dial dialer) (string, error) {
 	u, err := url.Parse(a.URL)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// approver promises an answer to each event, and clicks its link a moment later.
+// approver responds 202 to each event, and posts to the event's answer link after a delay.
 type approver struct {
 	ctx   context.Context
 	delay time.Duration
@@ -31,7 +31,7 @@ func (a *approver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}()
 }
 
-// click reports false if it is worth trying again.
+// click posts an approval to link. It returns false if the caller should retry.
 func (a *approver) click(link string) bool {
 	r, err := http.NewRequestWithContext(a.ctx, http.MethodPost, link+"?answer=approved", http.NoBody)
 	if err != nil {
@@ -46,7 +46,7 @@ func (a *approver) click(link string) bool {
 	return res.StatusCode < http.StatusInternalServerError
 }
 
-// unjoin answers a joined event with its first part, whose way is then those of all parts.
+// unjoin answers a joined event with its first part. The answer's Ce-Way header lists the paths of all parts.
 func unjoin(w http.ResponseWriter, r *http.Request) {
 	var joined struct {
 		Parts []struct {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Path of the endpoint on a dispatcher's admin server.
+// Path is the status endpoint on a dispatcher's admin server.
 const Path = "/rollcall"
 
 // Limits on the exchange: the channels in a call, and the sizes of a call and an answer.
@@ -16,107 +16,103 @@ const (
 	maxAnswerBytes = 64 << 20
 )
 
-// Call asks after channels, by "namespace/name".
+// Call is a request for the status of channels, each given as "namespace/name".
 type Call struct {
 	Channels []string `json:"channels"`
-	// Load asks how much the replica has to do, too.
+	// Load also requests the replica's load.
 	Load bool `json:"load,omitempty"`
-	// Waiting asks how many events wait, with Load. All replicas would tell the same.
+	// Waiting adds the backlog to the load report. All replicas report the same backlog.
 	Waiting bool `json:"waiting,omitempty"`
-	// Secrets asks whether these are granted to the workflow of the only channel.
+	// Secrets lists Secrets whose grants to check. Channels must then hold only the workflow's channel.
 	Secrets []string `json:"secrets,omitempty"`
 }
 
 // Answer is a replica's report of its state.
 type Answer struct {
-	// Epoch is the current table's epoch, 0 before the first; Observed is the oldest that anything in
-	// the replica still works from.
+	// Epoch is the epoch of the current table, or 0 if there is none yet. Observed is the oldest epoch still in use.
 	Epoch    uint64 `json:"epoch"`
 	Observed uint64 `json:"observed"`
-	// ObservedOf is Observed for each channel that was asked after: the oldest table by which
-	// something may still reach it. Older releases leave it out.
+	// ObservedOf holds, for each requested channel, the oldest epoch whose in-flight work may still reach that channel. Older
+	// releases omit it.
 	ObservedOf map[string]uint64 `json:"observedOf,omitempty"`
-	// Channels that were asked after and that are in the current table.
+	// Channels holds the requested channels that are in the current table.
 	Channels map[string]Channel `json:"channels"`
-	// Backends that the replica wants to use, by their IDs: why it cannot, "" if it
-	// does.
+	// Backends maps the ID of each backend that the replica needs to its error, or to "" if the backend works.
 	Backends map[string]string `json:"backends,omitempty"`
-	// Storing are the ids of the payload stores that it may write to.
+	// Storing lists the IDs of the payload stores that the replica may write to.
 	Storing []string `json:"storing,omitempty"`
-	// Partitions: the replica knows logs in several partitions. Older releases leave it out.
+	// Partitions is true if the replica supports partitioned logs. Older releases omit it.
 	Partitions bool `json:"partitions,omitempty"`
-	// EarlySteps: the replica can handle the record of an event that another replica has begun with.
-	// Older releases leave it out.
+	// EarlySteps is true if the replica can handle the record of an event that another replica has already started processing.
+	// Older releases omit it.
 	EarlySteps bool `json:"earlySteps,omitempty"`
-	// Workflows: the replica runs the channels of workflows. Older releases leave it out.
+	// Workflows is true if the replica can run workflows. Older releases omit it.
 	Workflows bool `json:"workflows,omitempty"`
-	// Webhooks: the replica checks the signatures of webhooks, and follows schedule.after. Older releases leave it out.
+	// Webhooks is true if the replica verifies webhook signatures and supports schedule.after. Older releases omit it.
 	Webhooks bool `json:"webhooks,omitempty"`
-	// NotBesideFormer is why programs of an older release cannot run beside the replica, "" if
-	// they can. Releases that know nothing of it leave it out.
+	// NotBesideFormer is the reason why an older release cannot run alongside the replica, or "" if it can. Releases that predate
+	// the field omit it.
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`
-	// Circles are the Triggers that answer each other in a circle just now, by the channel of their Broker.
+	// Circles lists the Triggers whose replies currently form a cycle, keyed by their Broker's channel.
 	Circles map[string][]string `json:"circles,omitempty"`
-	// Secrets that were asked after: what would grant each, or "". Those of which the replica knows nothing are left out.
+	// Secrets maps each requested Secret to instructions for granting it, or to "" if it is granted. Unknown ones are omitted.
 	Secrets map[string]string `json:"secrets,omitempty"`
-	// Load is there if it was asked for. Releases that know nothing of it leave it out.
+	// Load is set if the call requested it. Older releases omit it.
 	Load *Load `json:"load,omitempty"`
 }
 
-// Load is how much a replica has to do.
+// Load describes how busy a replica is.
 type Load struct {
 	// Began is when the replica started. The numbers below count from then on.
 	Began time.Time `json:"began"`
-	// Processor is the time that it has used, of all cores together.
+	// Processor is the CPU time that the replica has used, summed over all cores.
 	Processor time.Duration `json:"processorNs"`
-	// Ended are the records that it has settled.
+	// Ended counts the records that the replica has finished processing.
 	Ended float64 `json:"ended"`
-	// InFlight are the records that it has under way.
+	// InFlight is the number of records that the replica is processing.
 	InFlight int `json:"inFlight"`
-	// Places is the used share of the window of the replica's busiest step, from 0 to 1.
+	// Places is the fraction of call slots in use at the replica's busiest step, from 0 to 1.
 	Places float64 `json:"places"`
-	// Waiting are the events that all replicas together have yet to settle; negative if that is not
-	// known, or was not asked for.
+	// Waiting is the number of unacked events across all replicas. It is negative if unknown or not requested.
 	Waiting int64 `json:"waiting"`
 }
 
-// Place is where a log is: see swapbackend.Place.
+// Place names the backends that a log is on. See swapbackend.Place.
 type Place struct {
 	Home   string   `json:"home"`
 	Next   string   `json:"next,omitempty"`
 	Former []string `json:"former,omitempty"`
 }
 
-// Equal reports whether both are the same.
+// Equal reports whether p and q are the same placement.
 func (p Place) Equal(q Place) bool {
 	return p.Home == q.Home && p.Next == q.Next && slices.Equal(p.Former, q.Former)
 }
 
-// Moving reports whether a move is under way.
+// Moving reports whether the log is moving between backends.
 func (p Place) Moving() bool { return p.Next != "" || len(p.Former) > 0 }
 
-// Channel as it is in a replica's table.
+// Channel is the state of a channel in a replica's table.
 type Channel struct {
-	// UID of the object: one of the same name made anew is another channel.
+	// UID distinguishes the channel from a recreated one with the same name.
 	UID string `json:"uid"`
-	// Draining: it takes nothing from outside any more.
+	// Draining is true if the channel no longer accepts events from outside.
 	Draining bool `json:"draining,omitempty"`
-	// Changed is the first epoch of a table in which it was Draining, or not, and
-	// had exactly these Subscriptions.
+	// Changed is the epoch in which Draining or the set of subscriptions last changed.
 	Changed uint64 `json:"changed"`
-	// Subscriptions by their UID.
+	// Subscriptions is keyed by subscription UID.
 	Subscriptions map[string]Subscription `json:"subscriptions"`
-	// Shared: no payload is deleted early, see channel.Channel.
+	// Shared is true if payloads are not deleted early. See channel.Channel.
 	Shared bool `json:"shared,omitempty"`
-	// Place of the log, and whether the replica is there in full: it receives from all of
-	// it, and nobody publishes by a former one.
+	// Place is the log's placement. Joined is true once the replica receives from all backends in Place, and no publish still
+	// uses an earlier placement.
 	Place  Place `json:"place,omitzero"`
 	Joined bool  `json:"joined,omitempty"`
 }
 
-// Subscription as it is in a replica's table.
+// Subscription is the state of a subscription in a replica's table.
 type Subscription struct {
-	// Generation of the object that the table was made from.
+	// Generation is the generation of the Kubernetes object that the table was built from.
 	Generation int64 `json:"generation"`
 	// Error is why records cannot be received just now, "" if they can.
 	Error string `json:"error,omitempty"`
@@ -129,15 +125,15 @@ func (a *Answer) observed(channel string) uint64 {
 	return a.Observed
 }
 
-// Knows reports whether the replica resolves the channel.
+// Knows reports whether the channel is in the replica's table.
 func (a *Answer) Knows(channel, uid string) bool {
 	c, ok := a.Channels[channel]
 	return ok && c.UID == uid
 }
 
-// Has returns "" if the replica delivers to a subscription, of this generation or a later one, and
-// nothing in it reaches the channel any more by a table in which that had other subscriptions.
-// Otherwise it returns the reason.
+// Has returns "" if the subscription is active on the replica, and otherwise the reason. Active means that the replica delivers
+// to this generation or a later one, and that no in-flight event can reach the channel through a table with different
+// subscriptions.
 func (a *Answer) Has(channel, uid, subscription string, generation int64) (why string) {
 	c, ok := a.Channels[channel]
 	switch s, has := c.Subscriptions[subscription]; {
@@ -152,8 +148,7 @@ func (a *Answer) Has(channel, uid, subscription string, generation int64) (why s
 	}
 }
 
-// Closed reports whether the replica accepts no more events for the channel from outside, and
-// has none under way that it accepted before.
+// Closed reports whether the replica has stopped accepting outside events for the channel, and has none still in flight.
 func (a *Answer) Closed(channel, uid string) bool {
 	c, ok := a.Channels[channel]
 	if !ok || c.UID != uid {
@@ -162,8 +157,7 @@ func (a *Answer) Closed(channel, uid string) bool {
 	return c.Draining && a.observed(channel) >= c.Changed
 }
 
-// Without reports whether nothing in the replica works with the subscription any more, or with
-// the channel if subscription is "".
+// Without reports whether the replica has stopped using the subscription, or the whole channel if subscription is "".
 func (a *Answer) Without(channel, uid, subscription string) bool {
 	c, ok := a.Channels[channel]
 	if !ok || c.UID != uid {
@@ -175,20 +169,18 @@ func (a *Answer) Without(channel, uid, subscription string) bool {
 	return a.observed(channel) >= c.Changed
 }
 
-// Shares reports whether the replica has stopped deleting payloads of the channel early, so
-// that another group may be made.
+// Shares reports whether the replica has stopped deleting the channel's payloads early, so that a consumer group can be added.
 func (a *Answer) Shares(channel, uid string) bool {
 	c, ok := a.Channels[channel]
 	return !ok || c.UID != uid || c.Shared
 }
 
-// At returns "" if the replica publishes to and receives from exactly the backends in a log's
-// place. Otherwise it returns the reason.
+// At returns "" if the replica uses exactly the backends in p for the channel's log. Otherwise it returns the reason.
 func (a *Answer) At(channel, uid string, p Place) (why string) {
 	c, ok := a.Channels[channel]
 	switch {
 	case !ok || c.UID != uid:
-		return "" // it neither publishes nor receives
+		return "" // the replica does not use this log at all
 	case !c.Place.Equal(p):
 		return a.cannot(p, "has yet to learn where the log is")
 	case !c.Joined:
@@ -197,14 +189,14 @@ func (a *Answer) At(channel, uid string, p Place) (why string) {
 	return ""
 }
 
-// cannot returns why a backend of a place cannot be used, or otherwise if all can.
-func (a *Answer) cannot(p Place, otherwise string) string {
+// cannot returns the reason why one of p's backends is unusable. If all are usable, it returns the fallback text.
+func (a *Answer) cannot(p Place, fallback string) string {
 	for _, id := range append([]string{p.Home, p.Next}, p.Former...) {
 		if err := a.Backends[id]; err != "" {
 			return a.Uses(id)
 		}
 	}
-	return otherwise
+	return fallback
 }
 
 // Uses returns why the replica does not use a backend, or "" if it does.

@@ -9,13 +9,13 @@ import (
 	"net/http"
 )
 
-// Caller asks replicas.
+// Caller is the client for the dispatchers' status endpoint.
 type Caller struct {
-	// Client makes the calls; nil: http.DefaultClient.
+	// Client defaults to http.DefaultClient.
 	Client *http.Client
 }
 
-// Call asks the replica whose admin server has the address host:port.
+// Call queries the replica whose admin server listens at address (host:port).
 func (c Caller) Call(ctx context.Context, address string, call *Call) (*Answer, error) {
 	body, err := json.Marshal(call)
 	if err != nil {

@@ -1,6 +1,5 @@
-// Package dispatcherstatus is how the controller learns the status of the dispatchers. A subscription
-// is ready only when every replica works from a table that has it, and nothing works from an
-// older one any more.
+// Package dispatcherstatus is the protocol with which the controller polls the dispatchers. A subscription is ready only when
+// every replica has applied a table that contains it, and has finished all work based on older tables.
 //
 //	controller                          dispatcher
 //	   |  POST /rollcall                    |
@@ -11,8 +10,8 @@
 //	   v
 //	Answer.Has, Answer.Without
 //
-// A replica is asked about a channel only while that is unready. The package does not depend on
-// Kubernetes: only names of channels and subscriptions are exchanged.
+// The controller polls for a channel only while the channel is not ready. The package does not depend on Kubernetes, because only
+// the names of channels and subscriptions are exchanged.
 //
 // Goroutines: none.
 package dispatcherstatus

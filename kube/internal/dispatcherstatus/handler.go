@@ -15,7 +15,7 @@ type Entry struct {
 	UID      string
 	Draining bool
 	Shared   bool
-	// Subscriptions are generations by UID.
+	// Subscriptions maps each subscription's UID to its generation.
 	Subscriptions map[string]int64
 }
 
@@ -24,32 +24,30 @@ type Table interface {
 	Epoch() uint64
 	Observed() uint64
 	ObservedOf(channels ...string) map[string]uint64
-	// Receiving is why records for a subscription cannot be received just now,
-	// or nil.
+	// Receiving returns the error that currently keeps a subscription from receiving records, or nil.
 	Receiving(uid string) error
 }
 
 // Resources gives a Handler the state of the backends and payload stores.
 type Resources interface {
-	// Backends and Storing are Answer's.
+	// Backends and Storing supply the Answer fields of the same names.
 	Backends() map[string]string
 	Storing() []string
-	// Place of a log, and whether it is joined in full.
+	// Place returns a log's placement, and whether the replica has fully switched to it.
 	Place(log string) (p Place, joined bool)
 }
 
-// Handler answers calls. Its methods may be called from any goroutine.
+// Handler serves a dispatcher's status endpoint. It is safe for concurrent use.
 type Handler struct {
 	// Resources may be nil; set it before the first call.
 	Resources Resources
-	// Former is Answer.NotBesideFormer; may be nil. Set it before the first call.
+	// Former, if not nil, supplies Answer.NotBesideFormer. Set it before the first call.
 	Former func() string
-	// Load is Answer.Load; may be nil. It is told whether to ask how many events wait. Set it before the
-	// first call.
+	// Load, if not nil, supplies Answer.Load, including the backlog if waiting is true. Set it before the first call.
 	Load func(waiting bool) *Load
-	// Circles is Answer.Circles; may be nil. Set it before the first call.
+	// Circles, if not nil, supplies Answer.Circles. Set it before the first call.
 	Circles func() map[string][]string
-	// Grants is Answer.Secrets; may be nil. Set it before the first call.
+	// Grants, if not nil, supplies Answer.Secrets. Set it before the first call.
 	Grants func(ctx context.Context, channel string, names []string) map[string]string
 
 	table Table
@@ -63,7 +61,7 @@ type noted struct {
 	changed uint64
 }
 
-// NewHandler makes a Handler that knows nothing yet.
+// NewHandler returns a Handler with no channels.
 func NewHandler(t Table) *Handler { return &Handler{table: t, channels: map[string]noted{}} }
 
 // Applied stores the entries of an epoch's table, by "namespace/name". It is called after each
@@ -82,8 +80,8 @@ func (r *Handler) Applied(epoch uint64, entries map[string]Entry) {
 	r.channels = next
 }
 
-// sameKeys compares the UIDs alone: a new generation changes where a subscription's events go, not
-// which groups get them.
+// sameKeys reports whether a and b have the same subscription UIDs. It ignores generations, because a new generation does not
+// change which consumer groups receive an event.
 func sameKeys(a, b map[string]int64) bool {
 	if len(a) != len(b) {
 		return false
@@ -168,5 +166,5 @@ func (r *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		a.Secrets = r.Grants(req.Context(), c.Channels[0], c.Secrets)
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(a) // fails only if the caller has gone
+	_ = json.NewEncoder(w).Encode(a) // fails only if the caller has disconnected
 }

@@ -2,5 +2,5 @@ package dispatcherstatus
 
 import "errors"
 
-// ErrOlder says that the answer of a dispatcher lacks something that this release has.
+// ErrOlder means that a dispatcher runs an older release, which lacks a required feature.
 var ErrOlder = errors.New("is of an older release")

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// fakeResources are those of a dispatcher which the test holds.
+// fakeResources implements Resources with values that the test sets.
 type fakeResources struct {
 	backends map[string]string
 	place    Place
@@ -31,7 +31,7 @@ func TestAReplicaIsAtAPlaceOnlyOnceItHasJoinedIt(t *testing.T) {
 			t.Errorf("why is %q, want %q", why, part)
 		}
 	}
-	want("") // it does not work with the channel at all
+	want("") // the replica does not have the channel yet
 	f.applyObserved(r, one("u", map[string]int64{"a": 1}))
 	want("cannot use backend b: refused")
 	resources.backends["b"] = ""

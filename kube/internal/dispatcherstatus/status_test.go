@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeTable is a dispatcher whose tables the test holds.
+// fakeTable implements Table with values that the test sets.
 type fakeTable struct {
 	epoch, observed uint64
 	broken          map[string]error
@@ -42,7 +42,7 @@ func one(uid string, subs map[string]int64) entries {
 	return entries{"n/c": {UID: uid, Subscriptions: subs}}
 }
 
-// call asks over HTTP, as the controller does.
+// call queries the Handler over HTTP, as the controller does.
 func call(t *testing.T, r *Handler) *Answer {
 	t.Helper()
 	s := httptest.NewServer(r)
@@ -66,11 +66,11 @@ func TestASubscriptionIsThereOnlyOnceNothingWorksFromATableWithoutIt(t *testing.
 	}
 	want("does not know the channel")
 	f.applyObserved(r, one("other", map[string]int64{"b": 2}))
-	want("does not know the channel") // it is another one of the same name
+	want("does not know the channel") // same name, different UID
 	f.applyObserved(r, one("u", map[string]int64{"a": 1}))
 	want("does not know the subscription")
 	f.applyObserved(r, one("u", map[string]int64{"a": 1, "b": 1}))
-	want("does not know the subscription") // an older generation of it
+	want("does not know the subscription") // the replica has an older generation
 	f.apply(r, one("u", map[string]int64{"b": 2}))
 	want("under way")
 	f.observed = f.epoch

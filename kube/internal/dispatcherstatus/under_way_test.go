@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
 
-// slow steps take ten minutes.
+// slow simulates steps that take ten minutes.
 type slow struct{}
 
 func (slow) Send(context.Context, *egress.Request, egress.Format, time.Duration) egress.Result {
@@ -26,7 +26,7 @@ type table struct{ *channel.Dispatcher }
 
 func (table) Receiving(string) error { return nil }
 
-// flow is a step in ns/NAME that answers to ns/NAME-replies, which has other subscriptions.
+// flow returns a channel ns/NAME whose step replies to ns/NAME-replies. others are the reply channel's subscriptions.
 func flow(ns, name string, others ...string) []*channel.Channel {
 	replies := &channel.Channel{Namespace: ns, Name: name + "-replies"}
 	for _, uid := range others {
@@ -78,7 +78,7 @@ func TestALongCallHoldsUpNewSubscriptionsOnlyWhereItsAnswerGoes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		synctest.Wait() // the step is called
+		synctest.Wait() // wait until the step has been called
 		apply(append(flow("a", "long", "new"), flow("b", "other", "elsewhere")...)...)
 		if why := has("b/other-replies", "elsewhere"); why != "" {
 			t.Errorf("a subscription that the call has nothing to do with %s", why)

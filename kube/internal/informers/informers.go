@@ -1,4 +1,4 @@
-// Package informers keeps a bug that one object meets in a cache's transform or event handler from ending the process.
+// Package informers recovers from panics in cache transforms and event handlers, so that one object cannot crash the process.
 package informers
 
 import (
@@ -11,15 +11,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// New is a cache's NewInformer. It also covers the predicates and map functions of controllers, which run in event
-// handlers. Panics go to slog's default logger.
+// New returns an informer that recovers from panics and logs them to slog's default logger. Use it as a cache's NewInformer. It
+// also protects controllers' predicates and map functions, which run in event handlers.
 func New(from toolscache.ListerWatcher, kind runtime.Object, resync time.Duration, indexers toolscache.Indexers) toolscache.SharedIndexInformer {
 	return informer{toolscache.NewSharedIndexInformer(from, kind, resync, indexers)}
 }
 
 type informer struct{ toolscache.SharedIndexInformer }
 
-// SetTransform caches an object whole if its transform panics: an error would fail the list of all objects.
+// SetTransform wraps transform so that a panic caches the object untransformed. An error would fail the entire list.
 func (i informer) SetTransform(transform toolscache.TransformFunc) error {
 	if transform == nil {
 		return i.SharedIndexInformer.SetTransform(nil)
@@ -63,7 +63,7 @@ func (h handler) OnDelete(object any) {
 	h.inner.OnDelete(object)
 }
 
-// contain must be deferred.
+// contain recovers from a panic and logs it with the object's key. It must be deferred.
 func contain(object any) {
 	if v := recover(); v != nil {
 		key, _ := toolscache.DeletionHandlingMetaNamespaceKeyFunc(object)

@@ -1,6 +1,6 @@
-// Package inventory lists which subscription each stored group belongs to.
+// Package inventory records which subscription each stored consumer group belongs to.
 //
-// Groups are named by UIDs, and so are their side logs, signed headers and links. Flows that are applied to a new cluster have
-// other UIDs and no status. The inventory is in the ConfigMap sidestep-state, which is in the backup, so a subscription finds its
-// former group by its name.
+// Groups, side logs, signed headers and links are named after UIDs. Flows that are applied to a new cluster get new UIDs and have
+// no status. The inventory is backed up with the ConfigMap sidestep-state, so a restored subscription can look up its former
+// group by subscription name.
 package inventory

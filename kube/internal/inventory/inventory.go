@@ -22,30 +22,30 @@ const (
 	maxDecoded = 64 << 20
 )
 
-// ID names a group.
+// ID identifies a consumer group on a log.
 type ID struct {
 	Log   string `json:"log"`
 	Group string `json:"group"`
 }
 
-// Entry describes a group, with the facts about it that are in no file of its flow.
+// Entry describes a consumer group, including the state that cannot be recovered from its flow's manifests.
 type Entry struct {
 	ID
-	// Name of its subscription; "" if the group was found in a backend.
+	// Name is the subscription's name, or "" if the group was only discovered in a backend.
 	Name  string         `json:"name,omitempty"`
 	Place v1alpha1.Place `json:"place"`
-	// Removed: no flow is expected to come for it.
+	// Removed is true if no flow is expected to adopt the group.
 	Removed bool `json:"removed,omitempty"`
-	// Paused is the annotation of its channel that pauses subscriptions.
+	// Paused is the value of the channel's annotation that pauses subscriptions.
 	Paused string `json:"paused,omitempty"`
-	// Listens of its workflow include those of former definitions, which waiting runs may have.
+	// Listens holds the workflow's listen filters, including those of earlier definitions that waiting runs may still use.
 	Listens []v1alpha1.Listen `json:"listens,omitempty"`
 }
 
 // List is sorted by log and group.
 type List []Entry
 
-// Sorted makes a List of entries, in place. Of two with one ID it keeps the first.
+// Sorted sorts the entries in place and removes duplicate IDs, keeping the first.
 func Sorted(all []Entry) List {
 	slices.SortStableFunc(all, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Log, b.Log), cmp.Compare(a.Group, b.Group)) })
 	return slices.CompactFunc(all, func(a, b Entry) bool { return a.ID == b.ID })
@@ -71,7 +71,7 @@ func (l List) Without(others List) (rest List) {
 	return rest
 }
 
-// Encode returns the value for Key.
+// Encode returns the list as gzipped JSON, to be stored under Key.
 func (l List) Encode() ([]byte, error) {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
@@ -84,7 +84,7 @@ func (l List) Encode() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// Decode undoes Encode. No bytes are an empty List.
+// Decode is the inverse of Encode. Empty input yields an empty List.
 func Decode(b []byte) (List, error) {
 	if len(b) == 0 {
 		return nil, nil

@@ -1,11 +1,11 @@
-// Package ordershop is for tests: the customers, the approver and the bank of an order workflow, and a reference for how each order ends.
+// Package ordershop simulates the customers, approver and bank of an order workflow for tests, and checks each order's outcome.
 //
 //	order --> charge --> approval, by a link --+--> refund, unless approved --> end
 //	                 '-> cancellation, heard --'
 //
 // # Goroutines
 //
-// Shop.Run starts and awaits one for each order.
+// Shop.Run starts one goroutine per order and waits for all of them.
 package ordershop
 
 import (
@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Order returns the file of the workflow "order", for a Shop at url and a Broker "news". A later version listens with
-// another filter, so that runs of the former one depend on theirs being kept.
+// Order returns the definition of the workflow "order", which uses a Shop at url and the Broker "news". Each version listens with
+// a different filter, so runs of an earlier version only finish if their filter is preserved.
 func Order(url string, version int) string {
 	return fmt.Sprintf(`document:
   {dsl: '1.0.3', namespace: shop, name: order, version: '%[2]d', metadata: {sidestep.dev/broker: news, sidestep.dev/channel: {deduplicate: 2h, delivery: {retry: 20}}}}
@@ -50,7 +50,7 @@ do:
 `, url, version)
 }
 
-// Refund returns the file of the workflow "refund".
+// Refund returns the definition of the workflow "refund".
 func Refund(url string) string {
 	return fmt.Sprintf(`document: {dsl: '1.0.3', namespace: shop, name: refund, version: '1'}
 do:
@@ -59,15 +59,15 @@ do:
 `, url)
 }
 
-// reference returns how order n is to end.
+// reference returns the expected outcome of order n.
 func reference(n int) string { return []string{"yes", "no", "cancelled"}[n%3] }
 
-// Shop is the server that the workflows call, and their client. Its fields are not changed once it is used.
+// Shop starts the workflows and serves their calls. Its fields must not change after first use.
 type Shop struct {
-	// Workflow and Broker are addresses.
+	// Workflow and Broker are the URLs that orders and cancellations are posted to.
 	Workflow, Broker string
 	Client           *http.Client
-	// Orders are posted, one after each Every.
+	// Orders is the number of orders to post, and Every is the interval between them.
 	Orders int
 	Every  time.Duration
 	// Think returns when the approver or the customer of an order has decided, or ctx has ended.
@@ -93,10 +93,10 @@ func (s *Shop) order(n int) *order {
 	return s.orders[n]
 }
 
-// Report says how far the orders are.
+// Report summarizes the progress of the orders.
 type Report struct {
 	Asked, Ended int
-	// Wrong are the orders that have ended otherwise than the reference.
+	// Wrong describes the orders that ended with an unexpected outcome.
 	Wrong []string
 }
 
@@ -153,7 +153,7 @@ func (s *Shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// Run posts the orders, and decides each as the reference says, until all is done or ctx ends.
+// Run posts the orders and drives each to its expected outcome. It returns when all are decided or ctx ends.
 func (s *Shop) Run(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -190,7 +190,7 @@ func (s *Shop) post(ctx context.Context, url, body string, headers ...string) {
 	for pause := time.Duration(0); sleep.For(ctx, pause); pause = 500 * time.Millisecond {
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
 		if err != nil {
-			return // the order does not end, which the test reports
+			return // the test will report the unfinished order
 		}
 		for i := 0; i < len(headers); i += 2 {
 			r.Header.Set(headers[i], headers[i+1])

@@ -12,7 +12,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// The example of docs/late-answers.md runs as it stands there, but for the port.
+// This test runs the example from docs/late-answers.md, changing only the port.
 func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	python, err := exec.LookPath("python3")
 	if err != nil {
@@ -34,7 +34,7 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	}
 	s, tab := visitFlows(t, flows+"---\n"+block("yaml"))
 	l.Close()
-	steps := exec.CommandContext(tab, python, "-c", block("python")) // the dispatcher tries again until they listen
+	steps := exec.CommandContext(tab, python, "-c", block("python")) // no need to wait: the dispatcher retries until the steps listen
 	out, err := steps.StdoutPipe()
 	if err == nil {
 		err = steps.Start()
@@ -43,7 +43,7 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = steps.Process.Kill() // or it has ended
+		_ = steps.Process.Kill() // fails only if the process has already exited
 		_ = steps.Wait()
 	})
 	lines := bufio.NewScanner(out)
@@ -69,8 +69,8 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	defer cancel()
 	do(t, person, chromedp.Navigate(link), says("main", "waits for your answer"))
 	order("small", "20")
-	prints("order of 20 is shipped")                                                                    // and to open the link has not answered
-	if _, err := chromedp.RunResponse(person, chromedp.Click("button", chromedp.ByQuery)); err != nil { // which waits for the next page
+	prints("order of 20 is shipped")                                                                    // merely opening the link must not approve the large order
+	if _, err := chromedp.RunResponse(person, chromedp.Click("button", chromedp.ByQuery)); err != nil { // RunResponse waits for the next page
 		t.Fatal(err)
 	}
 	do(t, person, says("main", "the flow goes on"))

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// checkoutWorkflow keeps its data in history.
+// checkoutWorkflow is a sample workflow that records its data in history.
 //
 //go:embed testdata/checkout.yaml
 var checkoutWorkflow string
@@ -50,7 +50,7 @@ func (s *stage) checkOut(ctx context.Context, order, customer int, card, total s
 	return nil
 }
 
-// checkOutSome starts the nth of many runs, of which a few go wrong or wait.
+// checkOutSome starts the nth sample run. Depending on n, a few of the runs fail or wait.
 func (s *stage) checkOutSome(ctx context.Context, n int) error {
 	card, total := "credit", "40"
 	switch {

@@ -8,7 +8,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// findChromium is the browser on PATH, "" if there is none.
+// findChromium returns the path of a Chromium on PATH, or "" if there is none.
 func findChromium() string {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
@@ -18,8 +18,7 @@ func findChromium() string {
 	return ""
 }
 
-// browse starts a browser that knows nothing and calls nobody by itself. folder is empty, and
-// gets what it writes.
+// browse starts a browser with a fresh profile in the empty directory folder. The browser makes no requests of its own.
 func browse(ctx context.Context, path, folder string) (context.Context, context.CancelFunc) {
 	options := []chromedp.ExecAllocatorOption{
 		chromedp.ExecPath(path), chromedp.UserDataDir(folder), chromedp.Headless, chromedp.DisableGPU,

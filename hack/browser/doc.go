@@ -1,5 +1,5 @@
-// Command browser takes pictures of the page at the admin address, in a real browser, into docs/.
-// Its tests do there what people do.
+// Command browser takes screenshots of the admin web page in a real browser, and writes them to docs/. Its tests operate the page
+// as a user would.
 //
 //	stage: dispatcher standalone, flows, steps that answer or fail, events
 //	  ^

@@ -10,7 +10,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// The list goes on behind its first page, and its events are chosen by flow and time.
+// The event list can load further pages, and can be filtered by flow and time.
 func TestTheListOfEventsGoesOnWithOlderOnes(t *testing.T) {
 	s, tab := visit(t)
 	post(t, s, "the-first", "a lamp")
@@ -29,7 +29,7 @@ func TestTheListOfEventsGoesOnWithOlderOnes(t *testing.T) {
 		choose(`[data-look="before"]`, "2020-01-31T14:05:30"), says("#view", "No such event is remembered"))
 }
 
-// choose sets a field as people do.
+// choose sets a form field as a user would.
 func choose(selector, value string) chromedp.Action {
 	return chromedp.Evaluate(fmt.Sprintf(`{
 		const field = document.querySelector(%q)
@@ -38,7 +38,7 @@ func choose(selector, value string) chromedp.Action {
 	}`, selector, value), nil)
 }
 
-// A page without events has the command that posts the first one, and it does.
+// With no events yet, the page shows a command that posts the first one. That command must work.
 func TestAFirstEventIsAtHand(t *testing.T) {
 	s, tab := visit(t)
 	var command string
@@ -52,7 +52,7 @@ func TestAFirstEventIsAtHand(t *testing.T) {
 	do(t, tab, says(".event", "by-hand"), click(`nav a[href="#flows"]`), click(`[data-do="post"][data-flow="Brokermedia/studio"]`),
 		says(".post code", s.events+"/media/studio-kn-broker"), chromedp.Text(".post pre", &command, chromedp.ByQuery),
 		click(`[data-do="copy"]`), says(`[data-do="copy"]`, "Copied"))
-	run("a-picture") // of the type that the Triggers want
+	run("a-picture") // this event has the type that the Triggers match
 	for end := time.Now().Add(20 * time.Second); s.calls("thumb") == 0; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("no Trigger wants the event of\n%s", command)

@@ -10,7 +10,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// lists waits until the list has just these runs.
+// lists waits until the list shows exactly the given runs.
 func lists(ids string) chromedp.Action {
 	return until(fmt.Sprintf(`[...document.querySelectorAll(".runs .id")].map(e => e.textContent).sort().join(" ") === %q`, ids))
 }
@@ -42,7 +42,7 @@ func TestFinishedRunsAreFoundAndDrawnOnTheirOwnDefinition(t *testing.T) {
 
 	text, err := os.ReadFile(s.flowsFile())
 	edited := strings.NewReplacer("'1.0.0'", "'1.1.0'", ".total / 5", "(.total // 0) / 5", "- ship:", "- send:").Replace(string(text))
-	next := s.flowsFile() + ".next" // a file that is written in place is empty for a moment, which removes its flows
+	next := s.flowsFile() + ".next" // replace the file atomically: a briefly empty file would remove its flows
 	if err := errors.Join(err, os.WriteFile(next, []byte(edited), 0o600), os.Rename(next, s.flowsFile())); err != nil {
 		t.Fatal(err)
 	}

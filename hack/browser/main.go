@@ -26,11 +26,11 @@ func main() {
 	}
 }
 
-// picture is one that is taken.
+// picture describes a screenshot to take.
 type picture struct {
 	name          string
-	at            string // behind the address of the page
-	ready         string // what has to be there
+	at            string // URL fragment to open
+	ready         string // CSS selector to wait for
 	width, height int64
 	scheme        string
 }
@@ -40,7 +40,7 @@ var pictures = []picture{
 	{"page-dark.png", "#event?id=order-40&source=/till/4", ".timeline", 1180, 680, "dark"},
 }
 
-// historyPictures have a stage of their own.
+// historyPictures are taken from a separate dispatcher.
 var historyPictures = []picture{
 	{"page-run.png", "#event?id=order-1234&task=pay/charge", ".attempts", 1180, 890, "light"},
 	{"page-runs.png", "#runs", ".chart", 1180, 780, "light"},
@@ -75,7 +75,7 @@ func takePictures(ctx context.Context, to string, history time.Duration) (err er
 	if err := s.addPod(ctx, sidecar); err != nil {
 		return err
 	}
-	time.Sleep(3 * time.Second) // until the files were read again
+	time.Sleep(3 * time.Second) // wait for the dispatcher to reload its files
 	trading, endTrade := context.WithCancel(ctx)
 	traded := make(chan error, 1)
 	go func() { traded <- s.trade(trading) }()
@@ -84,7 +84,7 @@ func takePictures(ctx context.Context, to string, history time.Duration) (err er
 	case err := <-traded:
 		traded <- nil
 		return err
-	case <-time.After(70 * time.Second): // of which the page shows a minute
+	case <-time.After(70 * time.Second): // the page shows the last minute of traffic
 	}
 	return s.takeAll(ctx, path, pictures, to)
 }
@@ -116,7 +116,7 @@ func (s *stage) takeAll(ctx context.Context, chromium string, pictures []picture
 	return nil
 }
 
-// trade has something go on until ctx ends, of which a little goes wrong.
+// trade generates sample traffic, with a few failures, until ctx ends.
 func (s *stage) trade(ctx context.Context) error {
 	for i, began := 0, time.Now(); ; i++ {
 		s.broken.Store(i == 40)

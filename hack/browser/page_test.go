@@ -18,7 +18,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// Made once for all tests.
+// Paths of the programs, found or built once for all tests.
 var chromium, dispatcher, sidecar string
 
 func TestMain(m *testing.M) {
@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// visit opens the page of a stage of its own.
+// visit starts a fresh dispatcher with steps, and opens its page in a browser.
 func visit(t *testing.T, flags ...string) (*stage, context.Context) {
 	t.Helper()
 	return visitFlows(t, flows, flags...)
@@ -59,7 +59,7 @@ func visitFlows(t *testing.T, flows string, flags ...string) (*stage, context.Co
 				t.Errorf("the page calls another host: %s", e.Request.URL)
 			}
 		case *log.EventEntryAdded:
-			// Browsers log each status of 400 or more, also that of a flow which has failed.
+			// Browsers log every status of 400 or more as an error. Ignore the expected 502 of a failed flow.
 			if e.Entry.Level == log.LevelError && !(strings.Contains(e.Entry.URL, "/api/v1/send?") && strings.Contains(e.Entry.Text, "502")) {
 				t.Errorf("the console says %s (%s)", e.Entry.Text, e.Entry.URL)
 			}
@@ -71,10 +71,10 @@ func visitFlows(t *testing.T, flows string, flags ...string) (*stage, context.Co
 	return s, tab
 }
 
-// newStage opens a stage, and a browser that has visited nothing.
+// newStage starts a dispatcher with steps, and a browser with no page open.
 func newStage(t *testing.T, flows string, flags ...string) (*stage, context.Context) {
 	t.Helper()
-	// Cleanups run when the context of the test has ended: the dispatcher is to end by itself.
+	// t.Context ends before cleanups run. Detach from it, so that the dispatcher can shut down gracefully.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute)
 	t.Cleanup(cancel)
 	s, err := open(ctx, dispatcher, t.TempDir(), flows, flags...)
@@ -107,12 +107,12 @@ func do(t *testing.T, tab context.Context, actions ...chromedp.Action) {
 	}
 }
 
-// until waits for a condition, in JavaScript.
+// until waits until a JavaScript expression is true.
 func until(condition string) chromedp.Action {
 	return chromedp.Poll(condition, nil, chromedp.WithPollingInterval(50*time.Millisecond), chromedp.WithPollingTimeout(time.Minute))
 }
 
-// says waits until a part of the page has a text.
+// says waits until an element that matches selector contains text.
 func says(selector, text string) chromedp.Action {
 	return until(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
 }
@@ -132,7 +132,7 @@ func click(selector string) chromedp.Action {
 	})(document.querySelector(%q))`, selector))
 }
 
-// wantCalls waits until a step has taken so many events, and wants no more.
+// wantCalls waits until a step has received want events, and fails the test if it has received more.
 func wantCalls(t *testing.T, s *stage, step string, want int) {
 	t.Helper()
 	for end := time.Now().Add(20 * time.Second); s.calls(step) < want && time.Now().Before(end); {
@@ -163,7 +163,7 @@ func TestFollowAnEvent(t *testing.T) {
 		says(".timeline li:nth-child(4)", "answered 202"))
 }
 
-// What a search found is sent again: the others are still there, and the page says so.
+// Redriving a search result sends only the matching dead letters. The others remain, and the page says so.
 func TestDeadLettersThatASearchDidNotFind(t *testing.T) {
 	s, tab := visit(t)
 	s.broken.Store(true)
@@ -189,7 +189,7 @@ func TestEscapeClosesWhatWasOpenedLast(t *testing.T) {
 		click(`[data-do="redrive"]`), says("#note", "1 sent again."), escape, until(`document.querySelector("#note").hidden`))
 }
 
-// overlaps is true while labels of a time axis cover each other, or leave the screen.
+// overlaps is a script that reports whether labels of a time axis overlap or run off the screen.
 const overlaps = `(() => {
 	const seen = [...document.querySelectorAll(".axis i")].filter(i => getComputedStyle(i).visibility === "visible").map(i => i.getBoundingClientRect())
 	return seen.some((a, n) => a.right > innerWidth || seen.slice(n + 1).some(b => a.left < b.right && b.left < a.right))
@@ -220,11 +220,11 @@ func TestSendADeadLetterAgain(t *testing.T) {
 	do(t, tab,
 		click(".letters li:first-child input"), says(".acts", "Send 1 again"), click(`[data-do="redrive"]`),
 		says("#note", "1 sent again."), says("h1", "1 dead letter"))
-	wantCalls(t, s, "ship", 1) // the one that was chosen
-	do(t, tab,                 // whoever is asked may say no
+	wantCalls(t, s, "ship", 1) // only the selected dead letter
+	do(t, tab,                 // the user can decline the confirmation
 		click(`[data-do="drop"]`), says("#question", "Drop 1 dead letter?"),
 		chromedp.Evaluate(`document.querySelector("#question").onclose = () => { window.answered = true }; 0`, nil),
-		click(`#question [value="no"]`), until(`window.answered`), // the event comes a frame after the click
+		click(`#question [value="no"]`), until(`window.answered`), // the close event fires one frame after the click
 		says("h1", "1 dead letter"),
 		click(`[data-do="drop"]`), click(`#question [value="yes"]`), says("#note", "1 dropped."), says("h1", "No dead letter"))
 	wantCalls(t, s, "ship", 1)
@@ -327,15 +327,14 @@ spec:
 	s, tab := visitFlows(t, many.String())
 	do(t, tab, says("h1", "All 1000 flows"), until(`document.querySelectorAll(".flow").length < 200`))
 	do(t, tab, chromedp.SendKeys("#find", "flow-999", chromedp.ByQuery), until(`document.querySelectorAll(".flow").length === 1`))
-	s.broken.Store(true) // the worst comes first, wherever it was
+	s.broken.Store(true) // a failing flow must move to the top of the list
 	if err := s.post(t.Context(), "team-19/flow-999-kn-sequence-0", "1", "order", ""); err != nil {
 		t.Fatal(err)
 	}
 	do(t, tab, chromedp.Navigate("about:blank"), chromedp.Navigate(s.page), says(".flow:first-of-type h2", "flow-999"), says(".flow:first-of-type .box", "failed"))
 }
 
-// Everything is there for people who see little or nothing, and on a phone: landmarks, names,
-// contrast, and no scrolling sideways.
+// The page must work for visually impaired users and on a phone: landmarks, names, contrast, and no horizontal scrolling.
 func TestThePageIsAccessible(t *testing.T) {
 	npm, err := exec.LookPath("npm")
 	if err != nil {

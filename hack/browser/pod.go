@@ -25,7 +25,7 @@ spec:
     - ref: {apiVersion: v1, kind: Service, name: index}
 `
 
-// addPod puts a sidecar beside steps of their own, and has the dispatcher run a flow there.
+// addPod starts more steps with a sidecar, and adds a flow that runs in that simulated pod.
 func (s *stage) addPod(ctx context.Context, sidecar string) error {
 	services, ports, steps := "", []string{}, []string{}
 	for _, name := range []string{"crop", "read", "index"} {

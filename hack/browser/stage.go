@@ -23,26 +23,26 @@ import (
 // stage is a dispatcher with some flows, and the steps that they call.
 type stage struct {
 	folder string
-	events string // where they are posted
+	events string // base URL for posting events
 	page   string
 	steps  []net.Listener
-	// Broken has the step "ship" refuse all that comes.
+	// broken makes the step "ship" reject every event.
 	broken atomic.Bool
-	// Unwell has it answer 503, so that it is called again.
+	// unwell makes the step "ship" respond with 503, so that it is retried.
 	unwell atomic.Bool
-	// Hangs has it answer once that is no longer set.
+	// hangs blocks the step "ship" for as long as it is set.
 	hangs atomic.Bool
-	// Ran counts the calls of each step that it answered.
+	// mu guards ran, which counts the answered calls of each step.
 	mu  sync.Mutex
 	ran map[string]int
 
 	dispatcher *exec.Cmd
-	sidecar    *exec.Cmd // nil: none
+	sidecar    *exec.Cmd // nil until addPod is called
 	log        strings.Builder
 	read       sync.WaitGroup
 }
 
-// flows are what the stage runs: STEPS is the address of the steps.
+// flows is the default YAML for the dispatcher. STEPS is a placeholder for the address of the steps.
 const flows = `
 apiVersion: flows.knative.dev/v1
 kind: Sequence
@@ -78,7 +78,7 @@ metadata: {name: label, namespace: media}
 spec: {broker: studio, filter: {attributes: {type: picture}}, subscriber: {uri: "STEPS/label"}}
 `
 
-// open starts it, with what it runs and with flags for the dispatcher.
+// open starts the steps, and a dispatcher with the given flows and flags.
 func open(ctx context.Context, dispatcher, folder, flows string, flags ...string) (*stage, error) {
 	s := &stage{folder: folder, ran: make(map[string]int)}
 	steps, err := s.serve("")
@@ -115,7 +115,7 @@ var (
 	pageAt   = regexp.MustCompile(` page=(\S+)`)
 )
 
-// follow reads the log until it ends, and closes ready when it names the page, or ends before.
+// follow reads the dispatcher's log to its end. It closes ready when the log shows the page's URL, or ends without it.
 func (s *stage) follow(log io.Reader, ready chan struct{}) {
 	said := false
 	for lines := bufio.NewScanner(log); lines.Scan(); {
@@ -137,7 +137,7 @@ func (s *stage) follow(log io.Reader, ready chan struct{}) {
 	}
 }
 
-// close ends it.
+// close stops the steps and all child processes.
 func (s *stage) close() error {
 	var err error
 	for _, l := range s.steps {
@@ -156,7 +156,7 @@ func (s *stage) close() error {
 	return err
 }
 
-// serve serves steps until the stage is closed: all, by their paths, or the one of a path.
+// serve starts a server for steps, which runs until the stage is closed. If only is set, all requests go to that path.
 func (s *stage) serve(only string) (net.Listener, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -164,7 +164,7 @@ func (s *stage) serve(only string) (net.Listener, error) {
 	}
 	s.steps = append(s.steps, l)
 	s.read.Go(func() {
-		_ = http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // until it is closed
+		_ = http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // returns when l is closed
 			r.URL.Path = cmp.Or(only, r.URL.Path)
 			s.step(w, r)
 		}))
@@ -172,7 +172,7 @@ func (s *stage) serve(only string) (net.Listener, error) {
 	return l, nil
 }
 
-// step is each of the steps: it answers with what it got, and the last ones of a flow with nothing.
+// step handles all steps. It echoes the event, except that the last step of a flow sends no reply.
 func (s *stage) step(w http.ResponseWriter, r *http.Request) {
 	name := strings.Trim(r.URL.Path, "/")
 	data, err := io.ReadAll(r.Body)
@@ -236,7 +236,7 @@ func (s *stage) post(ctx context.Context, channel, id, kind, data string) error 
 	return nil
 }
 
-// build makes a program of this repository, unless SIDESTEP_NAME says where it is.
+// build compiles a program of this repository, unless the variable SIDESTEP_<NAME> points to a prebuilt one.
 func build(ctx context.Context, folder, name string) (string, error) {
 	if made := os.Getenv("SIDESTEP_" + strings.ToUpper(name)); made != "" {
 		return made, nil

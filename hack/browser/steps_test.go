@@ -11,7 +11,7 @@ import (
 
 func boxOf(step string) string { return `.box[data-step="` + step + `"]` }
 
-// The details of a step show its last hour. How many events wait is noted once a minute, and when somebody scrapes.
+// A step's details chart its last hour. The backlog is sampled once a minute, and at each metrics scrape.
 func TestAStepShowsItsLastHour(t *testing.T) {
 	s, tab := visit(t)
 	s.broken.Store(true)
@@ -33,7 +33,7 @@ func TestAStepShowsItsLastHour(t *testing.T) {
 	do(t, tab, says(".hour li:nth-child(3)", "1 at most, 1 now"), chromedp.WaitVisible(".hour .lag rect", chromedp.ByQuery))
 }
 
-// A step with a shadow, and Triggers that call one address.
+// shadowed declares a step with a shadow service, and Triggers that all call the same address.
 const shadowed = `---
 apiVersion: flows.knative.dev/v1
 kind: Sequence
@@ -68,7 +68,7 @@ func TestTriggersHaveTheirNamesAndFilters(t *testing.T) {
 		click(boxOf("media/archive")), says(".details dd", "events with type=film"))
 }
 
-// A step that hangs is shown with what it has, and since when.
+// For a step that hangs, the page shows which events it is processing, and for how long.
 func TestAStepShowsWhatItWorksOn(t *testing.T) {
 	s, tab := visit(t)
 	s.hangs.Store(true)
@@ -76,7 +76,7 @@ func TestAStepShowsWhatItWorksOn(t *testing.T) {
 	post(t, s, "order-1", "a lamp")
 	ship := boxOf("shop/orders-kn-sequence-2")
 	do(t, tab, says(ship, "at work for"), click(ship), says(".running li", "order-1 for"), says(".running li", "its timeout ends in"))
-	// The event counts at the step that has it, though its record is in the log of the first step.
+	// The event is counted at the step that processes it, although its record is in the first step's log.
 	do(t, tab, says(".details dd", "1 event, the oldest for"), click(boxOf("shop/orders-kn-sequence-0")), says(".details dd", "1/min"),
 		until(`!document.querySelector(".details").textContent.includes("1 event")`), click(ship), says(".running li", "order-1 for"))
 	do(t, tab, click(".running a"), says(".fate", "under way"), says(".fates", "at ship"), says(".timeline", "has it now"), chromedp.NavigateBack(), says(".running li", "order-1"))
@@ -84,7 +84,7 @@ func TestAStepShowsWhatItWorksOn(t *testing.T) {
 	do(t, tab, until(`!document.querySelector(".running")`))
 }
 
-// Events that wait an hour for their next attempt are tried when somebody says that the step is well again.
+// The user can retry at once the events whose next attempt is an hour away.
 func TestTryNowWhatWaitsAtAStep(t *testing.T) {
 	s, tab := visitFlows(t, strings.ReplaceAll(flows, "retry: 1, backoffDelay: PT0.1S", "retry: 6, backoffDelay: PT1H"))
 	s.unwell.Store(true)
@@ -97,7 +97,7 @@ func TestTryNowWhatWaitsAtAStep(t *testing.T) {
 	wantCalls(t, s, "ship", 2)
 }
 
-// The only flow is not "1 of 1", and a dead letter has the name of its step and the reason that commands give.
+// A single flow is not labeled "1 of 1". A dead letter shows its step's name, and the same reason as the command line does.
 func TestThePageSaysThingsAsPeopleDo(t *testing.T) {
 	s, tab := visitFlows(t, `
 apiVersion: v1

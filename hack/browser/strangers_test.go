@@ -59,8 +59,7 @@ func TestAPageWhoseNameLeadsHereReadsNothing(t *testing.T) {
 	}
 }
 
-// "sidestep ui" serves its page only to a browser that has opened the whole link, be it by a click in another
-// page.
+// "sidestep ui" serves its page only to a browser that has opened the full link. Clicking that link on another page works too.
 func TestOnlyTheLinkOpensThePageOfTheCommand(t *testing.T) {
 	s, tab := newStage(t, flows)
 	sidestep, err := build(t.Context(), t.TempDir(), "sidestep")

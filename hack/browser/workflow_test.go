@@ -21,17 +21,17 @@ var screenshots = flag.String("screenshots", "", "`FOLDER` for pictures of the w
 
 func taskBox(path string) string { return fmt.Sprintf(`.task[data-task=%q]`, path) }
 
-// has waits until just these tasks, in the order of the definition, fit a selector.
+// has waits until exactly the given tasks, in definition order, match a selector.
 func has(selector, paths string) chromedp.Action {
 	return until(fmt.Sprintf(`[...document.querySelectorAll(%q)].map(e => e.dataset.task).join(" ") === %q`, ".task"+selector, paths))
 }
 
-// line waits until the line between two places of the top list is, or is not, drawn as taken.
+// line waits until the edge between two top-level tasks is drawn as taken, or as not taken.
 func line(from, to int, taken bool) chromedp.Action {
 	return until(fmt.Sprintf(`document.querySelector('[data-line="%d %d read"]')?.matches(".direct") === %t`, from, to, taken))
 }
 
-// flaws lists what makes the picture hard to read.
+// flaws is a script that lists the layout problems of the workflow diagram.
 const flaws = `(() => {
 	const boxes = [...document.querySelectorAll(".task")].map(e => ({ e, path: e.dataset.task, at: e.getBoundingClientRect() }))
 	const all = boxes.length === 30 ? [] : [boxes.length + " tasks"]
@@ -115,10 +115,10 @@ func TestAWorkflowIsDrawnWithItsRuns(t *testing.T) {
 
 	do(t, tab, goTo("#event?id=urgent"), says(".fates", "at task "+dead+" of order"), has(".level2", dead), has(".level1", "deliver/prepare/parcel/ship"),
 		says(taskBox(dead)+" q", "Answered 422: no such street: <b>Elm</b>"), line(2, 6, true), line(2, 4, false),
-		until(`!document.querySelector('[data-line="0 1 deliver/prepare/invoice"]').matches(".direct")`)) // its fork has failed
+		until(`!document.querySelector('[data-line="0 1 deliver/prepare/invoice"]').matches(".direct")`)) // not taken, because the enclosing fork failed
 	readable("dead")
 
-	order("again", `{"total": 0}`, "wait=60", http.StatusBadGateway) // rates are those of the last minute
+	order("again", `{"total": 0}`, "wait=60", http.StatusBadGateway) // start another run, because rates cover only the last minute
 	do(t, tab, goTo("#flows"), says(taskBox("check"), "/min"), says(taskBox("deliver/prepare/parcel/ship"), "failed"),
 		click(`[data-do="tasks"]`), has("", ""))
 }

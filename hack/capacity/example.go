@@ -6,13 +6,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capacity"
 )
 
-// example is the load that the page begins with.
+// example is the sample load at the start of docs/capacity.md.
 var example = capacity.Load{
 	Events: 5000, Size: 4 << 10, Steps: 5, Channels: 2000, Mode: capacity.Always, Broker: capacity.NATS, Cores: 2, Zones: 1, Copies: 1,
 	Disk: capacity.DefaultDisk,
 }
 
-// withExample returns the page with the model's plan for the example between its markers.
+// withExample returns page with its example section replaced by the plan that the model computes.
 func withExample(page []byte) ([]byte, error) {
 	const name = "capacity-example"
 	plan, err := example.Plan()

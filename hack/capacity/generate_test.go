@@ -13,7 +13,7 @@ import (
 // capacityFolder is where "go generate" runs this program.
 const capacityFolder = "../../internal/admin/capacity"
 
-// The model has the figures of the pages, and the pages those of the model.
+// measured.go must match the benchmark results, and the example in the docs must match the model.
 func TestPagesAndModelAgree(t *testing.T) {
 	t.Parallel()
 	const what = "run \"make generate\", and commit what changes"
@@ -86,8 +86,8 @@ func TestCostsAreMedians(t *testing.T) {
 	}
 }
 
-// The processor time of a sequence was also measured apart, on another day, on a machine that may have
-// been faster: both are near each other, or one of them is wrong.
+// Another benchmark also measured the CPU time per sequence, possibly on a faster machine. If the model is far from that figure,
+// one of the two is wrong.
 func TestTheModelIsNearToWhatWasMeasuredApart(t *testing.T) {
 	t.Parallel()
 	perf, err := os.ReadFile(filepath.Join(capacityFolder, resultsPage))

@@ -1,5 +1,5 @@
-// Command capacity makes measured.go from the figures in hack/bench/RESULTS.md, and then the example of
-// docs/capacity.md with the model. It runs in internal/admin/capacity.
+// Command capacity generates measured.go from the figures in hack/bench/RESULTS.md, and then updates the example in
+// docs/capacity.md. It must run in internal/admin/capacity.
 package main
 
 import (
@@ -25,7 +25,7 @@ const (
 	exampleArg   = "example"
 )
 
-// run makes the file first, and then has itself compiled again with it: the example is the model's.
+// run writes measured.go, and then recompiles and reruns this program, so that the example uses the new figures.
 func run() error {
 	if len(os.Args) > 1 && os.Args[1] == exampleArg {
 		page, err := os.ReadFile(capacityPage)
@@ -61,7 +61,7 @@ func write(path string, was, next []byte) error {
 	return os.WriteFile(path, next, 0o644)
 }
 
-// measured returns the content of measured.go. dir is where the path of the results begins.
+// measured returns the content of measured.go. The path of RESULTS.md is resolved relative to dir.
 func measured(dir string) ([]byte, error) {
 	results, err := os.ReadFile(filepath.Join(dir, resultsPage))
 	if err != nil {

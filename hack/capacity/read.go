@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// part returns the text of a page between the markers of a name.
+// part returns the text between the markers of the named section.
 func part(page, name string) (string, error) {
 	_, rest, begins := strings.Cut(page, "<!-- "+name+":begin -->")
 	text, _, ends := strings.Cut(rest, "<!-- "+name+":end -->")
@@ -17,7 +17,7 @@ func part(page, name string) (string, error) {
 	return text, nil
 }
 
-// rows returns the cells of all tables in a text, without the tables' heads.
+// rows returns the rows of all Markdown tables in text, without the separator lines.
 func rows(text string) (all [][]string) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -45,7 +45,7 @@ func row(text, name string) ([]string, error) {
 
 var leading = regexp.MustCompile(`^[0-9][0-9,]*(\.[0-9]+)?`)
 
-// number returns the number at the beginning of a cell: the median, if its range follows.
+// number parses the number at the start of a cell. For "median (min–max)", that is the median.
 func number(cell string) (float64, error) {
 	n := leading.FindString(cell)
 	if n == "" {
@@ -54,7 +54,7 @@ func number(cell string) (float64, error) {
 	return strconv.ParseFloat(strings.ReplaceAll(n, ",", ""), 64)
 }
 
-// most returns the greatest number of a row's cells that are in a unit.
+// most returns the largest number in the named row, among the cells with the given unit.
 func most(text, name, unit string) (most float64, err error) {
 	cells, err := row(text, name)
 	if err != nil {
@@ -62,7 +62,7 @@ func most(text, name, unit string) (most float64, err error) {
 	}
 	for _, cell := range cells {
 		if strings.HasPrefix(cell, "<") || !strings.HasSuffix(cell, unit) {
-			continue // the goal, or whether it is reached
+			continue // skip cells that hold a target or a verdict, not a measurement
 		}
 		n, err := number(cell)
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capacity"
 )
 
-// How a dispatcher with many channels was measured, by broker: sections of hack/bench/RESULTS.md.
+// restingSections maps each broker to the section of hack/bench/RESULTS.md that has the idle cost of many channels.
 var restingSections = map[string]string{capacity.Embedded: "scale", capacity.NATS: "scale-nats", capacity.Kafka: "scale-kafka"}
 
 var (
@@ -92,7 +92,7 @@ func readCosts(text string) (costs []capacity.Cost, sizes []int64, err error) {
 	if len(all) == 0 {
 		return nil, nil, errors.New("nothing was measured")
 	}
-	for _, cells := range all[1:] { // after the head
+	for _, cells := range all[1:] { // skip the header row
 		if len(cells) != 7 {
 			return nil, nil, fmt.Errorf("a row has %d columns, want 7", len(cells))
 		}

@@ -26,8 +26,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// objects is how many of each kind are generated. The seeds are fixed: a
-// failure comes back.
+// objects is how many objects of each kind are generated. The seeds are fixed, so failures are reproducible.
 const objects = 2000
 
 func TestSequencesExpandAsKnativesReconcilerDoes(t *testing.T) {
@@ -127,7 +126,7 @@ func TestChildNameIsKmetas(t *testing.T) {
 	}
 }
 
-// TestDurationsAreKnatives: what we take Knative takes, and it means the same.
+// Knative must accept every duration that we accept, and parse it to the same value.
 func TestDurationsAreKnatives(t *testing.T) {
 	g := generator{rand.New(rand.NewPCG(5, 0))}
 	taken := 0
@@ -161,7 +160,7 @@ func TestADurationThatKnativeCannotTellFromZeroIsKeptByUs(t *testing.T) {
 	}
 }
 
-// channel is what Knative makes, in our words.
+// channel holds the fields by which Knative's channels and ours are compared.
 type channel struct {
 	APIVersion, Kind, Namespace, Name string
 	Spec                              sequence.ChannelSpec
@@ -196,7 +195,7 @@ func compare(t *testing.T, seed uint64, channels []channel, subs []*messagingv1.
 	}
 }
 
-// physical is the channel that Sequence's and Parallel's reconcilers create.
+// physical returns the channel that Knative's Sequence and Parallel reconcilers would create.
 func physical(t *testing.T, tpl *messagingv1.ChannelTemplateSpec, namespace, name string) channel {
 	t.Helper()
 	u, err := duck.NewPhysicalChannel(tpl.TypeMeta, metav1.ObjectMeta{Name: name, Namespace: namespace}, duck.WithPhysicalChannelSpec(tpl.Spec))
@@ -223,8 +222,7 @@ func readChannel(t *testing.T, u json.Marshaler) channel {
 	return channel{APIVersion: o.APIVersion, Kind: o.Kind, Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Spec: channelSpec(o.Spec)}
 }
 
-// webhook is the context in which Knative's webhook works, with the
-// experimental fields of the delivery spec allowed.
+// webhook returns a context like that of Knative's webhook, with the experimental delivery fields enabled.
 func webhook() context.Context {
 	ctx := feature.ToContext(context.Background(), feature.Flags{
 		feature.DeliveryTimeout:    feature.Enabled,
@@ -244,7 +242,7 @@ func channelSpec(raw *runtime.RawExtension) sequence.ChannelSpec {
 	}
 	if raw != nil {
 		if err := json.Unmarshal(raw.Raw, &s); err != nil {
-			panic(err) // the generator wrote it
+			panic(err) // the generator produces only valid values
 		}
 	}
 	return sequence.ChannelSpec{Ordering: s.Ordering, ShortCircuit: s.ShortCircuit, Delivery: delivery(s.Delivery)}
@@ -285,7 +283,7 @@ func length(s *string) *time.Duration {
 	}
 	d, err := sequence.ParseDuration(*s)
 	if err != nil {
-		panic(err) // the generator wrote it
+		panic(err) // the generator produces only valid values
 	}
 	return &d
 }

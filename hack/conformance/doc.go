@@ -1,8 +1,6 @@
-// Package conformance holds package sequence against the real thing: it runs
-// the resource constructors, defaults and validation of knative.dev/eventing
-// v0.50.0, and our own, on many generated objects, and compares what they
-// make. It is a module of its own, so that Knative's dependencies stay out of
-// the main one:
+// Package conformance checks package sequence against Knative itself. It runs the resource constructors, defaults and validation
+// of knative.dev/eventing v0.50.0, and our own, on many generated objects, and compares the results. It is a separate module, so
+// that Knative's dependencies stay out of the main one:
 //
 //	cd hack/conformance && go test ./...
 //
@@ -10,7 +8,6 @@
 //	        |                                                                        | equal?
 //	        +---> sequence.Sequence ---> Expand -------------------------------------+
 //
-// It also holds the records of kafkabackend against the CloudEvents SDK's own
-// Kafka client, in both directions, on a real broker. The folder openapi has a
-// validator judge the requests of workflows.
+// It also checks on a real broker that kafkabackend and the CloudEvents SDK's Kafka client can read each other's records. The
+// tests in openapi check the requests of workflows with a third-party validator.
 package conformance

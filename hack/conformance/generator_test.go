@@ -14,7 +14,7 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 )
 
-// generator makes valid objects, with every field now present and now absent.
+// generator produces valid objects in which each optional field is randomly present or absent.
 type generator struct{ *rand.Rand }
 
 func (g generator) sequence() *flowsv1.Sequence {
@@ -124,7 +124,7 @@ func (g generator) delivery() *eventingduckv1.DeliverySpec {
 	return d
 }
 
-// name is a DNS-1123 label of at most most bytes, often a long one.
+// name returns a random DNS-1123 label up to the given length, often a long one.
 func (g generator) name(most int) string {
 	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
 	n := 1 + g.IntN(most)
@@ -142,9 +142,8 @@ func (g generator) name(most int) string {
 	return b.String()
 }
 
-// durationText is an ISO 8601 duration, or something that looks like one. Its
-// numbers are within what Knative can tell apart: below its 16 bits, and with
-// fractions of a tenth, in fields where it does not round them.
+// durationText returns an ISO 8601 duration, sometimes with a typo. Its numbers stay within Knative's precision: they fit in 16
+// bits, and have tenths only in fields where Knative does not round them.
 func (g generator) durationText() string {
 	var b strings.Builder
 	b.WriteByte('P')
@@ -155,7 +154,7 @@ func (g generator) durationText() string {
 		g.fields(&b, "HMS", true)
 	}
 	s := b.String()
-	if g.IntN(10) == 0 { // a slip of the pen
+	if g.IntN(10) == 0 { // insert a typo
 		at := g.IntN(len(s) + 1)
 		s = s[:at] + string("PTDHMS- +"[g.IntN(9)]) + s[at:]
 	}

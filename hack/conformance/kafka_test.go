@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(kafkabroker.RunTests(m)) }
 
-// kafkaLog is a log on a real broker, and the topic that it is to other programs.
+// kafkaLog creates a log on a real broker, and also returns its topic for use by other clients.
 func kafkaLog(t *testing.T) (b *kafkabackend.Backend, log, topic, address string) {
 	t.Helper()
 	address = kafkabroker.Shared(t).Address
@@ -58,7 +58,7 @@ func saramaConfig() *sarama.Config {
 	return c
 }
 
-// sample events are awkward ones: what does not survive HTTP headers, or no data.
+// sampleEvents returns edge cases: events without data, or with values that HTTP headers cannot carry unencoded.
 func sampleEvents(t *testing.T) []cloudevents.Event {
 	t.Helper()
 	var all []cloudevents.Event
@@ -81,7 +81,7 @@ func sampleEvents(t *testing.T) []cloudevents.Event {
 	return all
 }
 
-// checkEvent compares what we read of a record with the SDK's event.
+// checkEvent compares the event that we decoded with the SDK's event.
 func checkEvent(t *testing.T, got *event.Event, want *cloudevents.Event) {
 	t.Helper()
 	for name, pair := range map[string][2]string{

@@ -11,14 +11,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// act is some events through one sample.
+// act is one part of the demo: a few events sent through one sample flow.
 type act struct {
 	object string // Kind/name
 	title  string
 	about  string
 	scenes []scene
-	// answers is how many calls must have been answered well for an event
-	// to be through, beside one that wrote a file: those of filters.
+	// An event is finished once a step has written its file, and the filter steps have responded successfully. filter identifies
+	// those steps, and answers is the number of responses to expect.
 	filter  string
 	answers int
 }
@@ -70,12 +70,12 @@ func acts() []act {
 	}
 }
 
-// sums are what the acts come to.
+// sums holds the totals over all acts.
 type sums struct {
 	events, files, dead, calls, short, writes int
 }
 
-// play posts the events of all acts, one after another, and draws their ways.
+// play posts the events of all acts one at a time, and draws their timelines.
 func (st *stage) play(ctx context.Context) error {
 	run := newRun()
 	var all sums
@@ -106,7 +106,7 @@ func (st *stage) play(ctx context.Context) error {
 	return st.playCrash(ctx, len(acts())+2, run)
 }
 
-// show posts one event, waits until all of its way is known, and draws it.
+// show posts one event, waits for all its hops, and draws its timeline.
 func (st *stage) show(ctx context.Context, a *act, url string, l *letter, all *sums) error {
 	at, took, err := post(ctx, &st.client, url, l)
 	if err != nil {
@@ -133,7 +133,7 @@ func (st *stage) show(ctx context.Context, a *act, url string, l *letter, all *s
 	return nil
 }
 
-// arrived names the files that an event has become.
+// arrived formats the list of files that the steps wrote for an event.
 func (st *stage) arrived(files []kept, dead bool) string {
 	s := st.screen
 	mark := s.Green(s.Sign("✓", "ok"))
@@ -151,8 +151,8 @@ func (st *stage) arrived(files []kept, dead bool) string {
 	return b.String()
 }
 
-// through tells that nothing more is to come of an event: a file was written,
-// by a call that the dispatcher knows about, and the filters have answered.
+// through reports whether an event is finished: its file is written, the dispatcher has reported that call, and the filters have
+// responded.
 func (a *act) through(d *timeline.Drawer, hops []adminapi.Hop, files []kept) bool {
 	answers, ends := 0, 0
 	for i := range hops {
@@ -170,7 +170,7 @@ func (a *act) through(d *timeline.Drawer, hops []adminapi.Hop, files []kept) boo
 	return len(files) > 0 && ends > 0 && answers >= a.answers
 }
 
-// stay shows hops as they come, until the user ends it.
+// stay prints hops live until the user interrupts the demo.
 func (st *stage) stay(ctx context.Context) error {
 	l, err := readLetter("mine", pictureType, filepath.Join(st.pictures, "dunes.jpg"))
 	if err != nil {

@@ -16,13 +16,13 @@ import (
 
 const module = "github.com/sidestep-dev/sidestep"
 
-// What is built.
+// The packages that the demo builds.
 const (
 	dispatcherPackage = "./cmd/dispatcher"
 	stepsPackage      = "./config/samples/steps"
 )
 
-// moduleRoot is the folder of this module, wherever in it the demo was started.
+// moduleRoot returns this module's root directory, from any working directory inside it.
 func moduleRoot(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	root := strings.TrimSpace(string(out))
@@ -36,8 +36,7 @@ func moduleRoot(ctx context.Context) (string, error) {
 	return root, nil
 }
 
-// buildAll builds the programs into bin, one after another: the second finds
-// much of the first one's work in the cache.
+// buildAll builds the programs into bin one after another, so that the second benefits from the build cache.
 func buildAll(ctx context.Context, s *terminal.Screen, root, bin string) error {
 	for _, pkg := range []string{dispatcherPackage, stepsPackage} {
 		t := s.Task("build " + pkg)
@@ -50,14 +49,14 @@ func buildAll(ctx context.Context, s *terminal.Screen, root, bin string) error {
 	return nil
 }
 
-// build notes each package that is compiled, or module that is fetched.
+// build compiles pkg, and reports each compiled package or downloaded module to t as progress.
 func build(ctx context.Context, root, out, pkg string, t *terminal.Task) error {
 	var said bytes.Buffer
 	var counting sync.WaitGroup
 	defer counting.Wait()
 	counted, stop := context.WithCancel(ctx)
 	defer stop()
-	count := sync.OnceFunc(func() { // where there is nothing to compile, there is nothing to count
+	count := sync.OnceFunc(func() { // count the packages only once something has to be compiled
 		counting.Go(func() {
 			if n := stale(counted, root, pkg); n > 0 {
 				t.More(n)
@@ -68,7 +67,7 @@ func build(ctx context.Context, root, out, pkg string, t *terminal.Task) error {
 	cmd.Stderr = &lines{emit: func(l string) {
 		t.Note(l)
 		count()
-		// Bare import paths are progress; what else there is may be an error.
+		// Bare import paths are progress output. Keep the other lines, which may be errors.
 		if strings.ContainsAny(l, " \t") {
 			fmt.Fprintln(&said, l)
 		}
@@ -79,8 +78,8 @@ func build(ctx context.Context, root, out, pkg string, t *terminal.Task) error {
 	return nil
 }
 
-// goCommand runs a verb of go with the settings that make a first build quick. The demo needs no client of Kubernetes, Kafka, S3 or
-// gRPC, which are most of the code. SQLite compiles in half the time without inlining, and the compiler is faster if it collects less garbage.
+// goCommand returns a go command that is tuned for a fast first build. It omits the Kubernetes, Kafka, S3 and gRPC clients, which
+// are most of the code. It also disables inlining in SQLite (half the compile time), and lets the compiler run fewer GC cycles.
 func goCommand(ctx context.Context, root, verb string, args ...string) *exec.Cmd {
 	quick := []string{verb, "-tags=lean", "-gcflags=github.com/ncruces/go-sqlite3-wasm/...=-l"}
 	cmd := exec.CommandContext(ctx, "go", append(quick, args...)...)
@@ -89,7 +88,7 @@ func goCommand(ctx context.Context, root, verb string, args ...string) *exec.Cmd
 	return cmd
 }
 
-// stale is how many packages are still to be compiled for pkg; 0 if that cannot be told.
+// stale returns how many packages still need compiling for pkg, or 0 if that is unknown.
 func stale(ctx context.Context, root, pkg string) int {
 	cmd := goCommand(ctx, root, "list", "-deps", "-f", "{{if .Stale}}{{.ImportPath}}{{end}}", pkg)
 	out, err := cmd.Output()

@@ -12,22 +12,21 @@ import (
 	"time"
 )
 
-// grace is how long a child may take to end once it was told to.
+// grace is how long a child may take to exit after it is asked to stop.
 const grace = 15 * time.Second
 
-// child is a process that must not end before it is told to.
+// child is a child process. It is an error for it to exit before it is stopped.
 type child struct {
 	name    string
 	cmd     *exec.Cmd
 	said    tail
-	claimed atomic.Bool   // its end is stop's, or else the failure's, to report
+	claimed atomic.Bool   // set by whichever reports the exit first: stop, or the handler of an unexpected exit
 	ended   chan struct{} // closed when err is set
 	err     error
 }
 
-// startChild runs a program. out and log get the lines it prints to stdout and
-// stderr. If it ends by itself, fail is called with the reason. It
-// has no context: it is for stop to end the children in their order.
+// startChild runs a program, and passes its stdout lines to out and its stderr lines to log. If the program exits by itself, fail
+// is called with the reason. There is no context, because the children must be stopped in a fixed order.
 func startChild(fail func(error), out, log func(string), path string, args ...string) (*child, error) {
 	c := &child{name: filepath.Base(path), cmd: exec.Command(path, args...), ended: make(chan struct{})}
 	c.cmd.SysProcAttr = childAttr()
@@ -54,11 +53,10 @@ func (c *child) explain(err error) error {
 	return fmt.Errorf("the %s %w (%s); it last said:%s", c.name, err, c.cmd.ProcessState, &c.said)
 }
 
-// moment is how long an error that may come of a child's end waits for that to
-// be known, which then has ended ctx and is the better reason.
+// moment is how long to wait after an error to see whether a child has died. If so, its exit is the better error to report.
 const moment = time.Second
 
-// endsSoon waits for the end of ctx, a moment at most.
+// endsSoon reports whether ctx ends within the duration moment.
 func endsSoon(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
@@ -71,12 +69,12 @@ func endsSoon(ctx context.Context) bool {
 // kill ends the child as a crash would.
 func (c *child) kill() {
 	c.claimed.Store(true)
-	_ = c.cmd.Process.Kill() // or else it has ended
+	_ = c.cmd.Process.Kill() // fails only if the child has already exited
 	<-c.ended
 }
 
-// stop asks the child to end, and kills it if it does not. A child that has
-// ended by itself is no error here: that was reported. Nor is a second stop.
+// stop asks the child to exit, and kills it if it does not. It returns nil on a second call, and for a child that exited by
+// itself, because that was already reported.
 func (c *child) stop() error {
 	if c == nil {
 		return nil

@@ -2,8 +2,7 @@ package main
 
 import "syscall"
 
-// childAttr keeps Ctrl-C from the children, which are ended in order, and kills
-// them should the demo be killed.
+// childAttr shields child processes from Ctrl-C, so that the demo can stop them in order. They are killed if the demo dies.
 func childAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

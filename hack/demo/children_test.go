@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// beChild is what the test binary does when a test starts it as a child.
+// beChild is the test binary's main function when a test starts it as a child process.
 func beChild() {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGTERM)

@@ -4,5 +4,5 @@ package main
 
 import "syscall"
 
-// childAttr keeps Ctrl-C from the children, which are ended in order.
+// childAttr shields child processes from Ctrl-C, so that the demo can stop them in order.
 func childAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

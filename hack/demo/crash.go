@@ -42,7 +42,7 @@ func (st *stage) playCrash(ctx context.Context, act int, run string) error {
 	return nil
 }
 
-// awaitHistory returns a run once it has completed.
+// awaitHistory polls history until the run has completed, and returns it.
 func (st *stage) awaitHistory(ctx context.Context, id string) (*adminapi.RecordedRun, error) {
 	api := &adminapi.Client{URL: st.admin, HTTP: &st.client}
 	for sleep.For(ctx, 100*time.Millisecond) {

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// The whole of it: the real binaries, built here, and the real samples.
+// This end-to-end test builds the real binaries, and runs the real samples.
 func TestTheDemoSeesEveryEventArrive(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")

@@ -1,5 +1,5 @@
-// Command demo shows events going through the samples of this repository: it
-// builds what is needed, runs it, posts pictures, and draws each one's way.
+// Command demo sends events through the sample flows of this repository. It builds and starts the programs, posts pictures, and
+// draws each event's timeline.
 //
 //	           go build                    start on free ports
 //	source ---------------> binaries --+--------------------> steps
@@ -19,9 +19,6 @@
 // end, and all else is removed. It needs no network, no broker and no
 // configuration. The exit status is 0 if every event was seen to arrive.
 //
-// Goroutines: one for each child (started by startChild, ends with the child,
-// awaited by child.stop), with those of os/exec that read what it prints; one
-// that reads the stream of hops (watchHops, awaited by its stop function);
-// the goroutines of the server that the workflow calls (openShop, closed by strike); and
-// that of a terminal.Task.
+// The demo runs one goroutine per child process (child.stop waits for it), plus those of os/exec. Others read the stream of hops
+// (watchHops), serve the workflow's calls (from openShop until strike), and animate a terminal.Task.
 package main

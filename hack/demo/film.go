@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 )
 
-// The film of the demo: the eye wanders over a picture of the repository.
+// The demo's sample video pans across one of the repository's pictures.
 const (
 	filmFile   = "wander.y4m"
 	filmType   = "dev.sidestep.samples.film"
@@ -19,7 +19,7 @@ const (
 	filmFrames = 125 // 5 s
 )
 
-// letter is the event of a scene.
+// letter returns the event to post for a scene.
 func (st *stage) letter(id string, sc scene) (letter, error) {
 	if sc.file != filmFile {
 		return readLetter(id, sc.kind, filepath.Join(st.pictures, sc.file))
@@ -60,7 +60,7 @@ func makeFilm(to, from string) error {
 	return f.Close()
 }
 
-// writeFrame writes what is seen of the picture at one moment.
+// writeFrame writes frame i of the video, which is a crop of the picture.
 func writeFrame(w *bufio.Writer, picture image.Image, i int) error {
 	p, ok := picture.(*image.YCbCr)
 	if !ok || p.SubsampleRatio != image.YCbCrSubsampleRatio420 {
@@ -70,7 +70,7 @@ func writeFrame(w *bufio.Writer, picture image.Image, i int) error {
 	if wide < 0 || high < 0 {
 		return fmt.Errorf("%s is smaller than the film", filmSource)
 	}
-	// Even places: a sample of colour is for two by two of light.
+	// Coordinates must be even, because one chroma sample covers 2x2 luma samples.
 	x, y := wide*i/filmFrames/2*2, high*i/filmFrames/2*2
 	if _, err := w.WriteString("FRAME\n"); err != nil {
 		return err

@@ -7,18 +7,18 @@ import (
 	"path/filepath"
 )
 
-// folders are where things are kept while the demo runs.
+// folders holds the demo's working directories.
 type folders struct {
-	bin      string // what was built
-	samples  string // the YAML with the addresses of the day
+	bin      string // compiled binaries
+	samples  string // sample YAML, rewritten with this run's addresses
 	log      string // the dispatcher's data
-	pictures string // what the steps collect
+	pictures string // files that the steps write
 
-	remove []string // afterwards
+	remove []string // directories to delete at the end
 }
 
-// makeFolders makes them all; data is where the log and the pictures are to
-// stay, "" for a temporary folder in which only the pictures do.
+// makeFolders creates the directories. The log and the pictures are kept in data. If data is "", they go to a temporary
+// directory, and only the pictures are kept.
 func makeFolders(data string) (*folders, error) {
 	work, err := os.MkdirTemp("", "sidestep-demo-")
 	if err != nil {
@@ -32,7 +32,7 @@ func makeFolders(data string) (*folders, error) {
 	}
 	f.remove = []string{f.bin, f.samples, f.log}
 	if data != "" {
-		// The children have a working directory of their own.
+		// The path must be absolute, because the children have their own working directory.
 		if data, err = filepath.Abs(data); err != nil {
 			return nil, errors.Join(fmt.Errorf("find folder: %w", err), os.RemoveAll(work))
 		}
@@ -47,13 +47,13 @@ func makeFolders(data string) (*folders, error) {
 	return f, nil
 }
 
-// clean removes what nobody wants to see afterwards, and what is empty.
+// clean removes the temporary directories, and the pictures directory if it is empty.
 func (f *folders) clean() error {
 	var errs []error
 	for _, dir := range f.remove {
 		errs = append(errs, os.RemoveAll(dir))
 	}
-	// Fails, as it should, where there are pictures.
+	// os.Remove fails on a non-empty directory, which preserves any pictures.
 	_ = os.Remove(f.pictures)
 	_ = os.Remove(filepath.Dir(f.pictures))
 	return errors.Join(errs...)

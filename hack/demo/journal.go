@@ -14,20 +14,20 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// kept is a line of the steps: a file that was written.
+// kept is the JSON line that a step prints after it writes a file.
 type kept struct {
 	ID    string `json:"id"`
 	File  string `json:"file"`
 	Bytes int    `json:"bytes"`
 }
 
-// journal collects what is seen of events, by their ids.
+// journal collects the hops and files of each event, by event ID.
 type journal struct {
 	mu      sync.Mutex
 	hops    map[string][]adminapi.Hop
 	kept    map[string][]kept
-	changed chan struct{}       // closed, and made anew, at each change
-	live    func(*adminapi.Hop) // is shown hops as they come
+	changed chan struct{}       // closed and replaced at each change
+	live    func(*adminapi.Hop) // if set, called with each new hop
 }
 
 func newJournal() *journal {
@@ -38,7 +38,7 @@ func (j *journal) addHop(h *adminapi.Hop) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.live != nil {
-		j.live(h) // and keep nothing: this may go on for days
+		j.live(h) // do not store the hop: live mode may run for days
 		return
 	}
 	j.hops[h.ID] = append(j.hops[h.ID], *h)
@@ -66,7 +66,7 @@ func (j *journal) showLive(show func(*adminapi.Hop)) {
 	j.live = show
 }
 
-// await returns what is known of an event as soon as that is all.
+// await waits until the function all accepts an event's hops and files as complete, and returns them.
 func (j *journal) await(ctx context.Context, id string, all func([]adminapi.Hop, []kept) bool) ([]adminapi.Hop, []kept, error) {
 	for {
 		j.mu.Lock()
@@ -86,8 +86,8 @@ func (j *journal) await(ctx context.Context, id string, all func([]adminapi.Hop,
 	}
 }
 
-// watchHops reads the dispatcher's stream into the journal. When it returns, no
-// hop that begins later is missed. stop ends it and waits for that.
+// watchHops streams the dispatcher's hops into the journal. Every hop that begins after it returns is captured. stop ends the
+// stream, and waits for the reader to exit.
 func watchHops(ctx context.Context, fail func(error), j *journal, url string) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)

@@ -6,13 +6,13 @@ import (
 	"sync"
 )
 
-// lines is an io.Writer that hands on whole lines. It belongs to one goroutine.
+// lines is an io.Writer that calls emit for each complete line. It is not safe for concurrent use.
 type lines struct {
 	emit func(line string)
 	rest []byte
 }
 
-// maxLine bounds what is kept of a line without an end.
+// maxLine limits the buffer for an unterminated line.
 const maxLine = 1 << 20
 
 func (l *lines) Write(p []byte) (int, error) {
@@ -32,7 +32,7 @@ func (l *lines) Write(p []byte) (int, error) {
 	}
 }
 
-// tail keeps the last lines that were added, from any goroutine.
+// tail keeps the most recently added lines. It is safe for concurrent use.
 type tail struct {
 	mu    sync.Mutex
 	lines []string

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// limit bounds the demo once everything is built: it takes a few seconds.
+// limit is the timeout for the demo, excluding the build. It normally takes a few seconds.
 const limit = 2 * time.Minute
 
 func main() {
@@ -38,7 +38,7 @@ var (
 	errTooLong     = fmt.Errorf("not over after %v", limit)
 )
 
-// options are what the flags say.
+// options holds the command-line flags.
 type options struct {
 	stay  bool
 	plain bool
@@ -64,8 +64,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	return o, nil
 }
 
-// run builds, starts, shows and cleans up; what goes wrong on the way, and in
-// cleaning up, is in the error.
+// run builds and starts the programs, plays the demo, and cleans up. Its error includes any cleanup failure.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
 	o, err := parse(args, stderr)
 	if err != nil {
@@ -86,7 +85,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return cause(ctx, err)
 	}
 
-	// From here on a child that ends, or the limit, ends everything.
+	// From here on, a child's exit or the timeout aborts the demo.
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	guard := time.AfterFunc(limit, func() { fail(errTooLong) })
@@ -107,8 +106,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return st.stay(ctx)
 }
 
-// cause is why ctx ended, if it did: errors that follow from that explain
-// nothing.
+// cause returns why ctx ended, since err is then only a consequence. If ctx is still live, it returns err.
 func cause(ctx context.Context, err error) error {
 	switch c := context.Cause(ctx); {
 	case c == nil:
@@ -120,6 +118,5 @@ func cause(ctx context.Context, err error) error {
 	}
 }
 
-// interrupted reports whether it was the user who ended the context: what cancels
-// for another reason says which.
+// interrupted reports whether the user cancelled the demo. Every other cancellation has its own cause.
 func interrupted(c error) bool { return errors.Is(c, context.Canceled) }

@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// addressAnnotation of a Service says where it is reached from the dispatcher.
+// addressAnnotation is the annotation with the address at which the dispatcher reaches a Service.
 const addressAnnotation = "sidestep.dev/address"
 
 // rewriteAll copies the YAML files of a folder, with the Services' addresses
@@ -36,8 +36,7 @@ func rewriteAll(from, to string, addresses map[string]string) error {
 	return nil
 }
 
-// rewrite replaces the address of every Service by that of the step with the
-// Service's name, and leaves all else as it is, comments too.
+// rewrite sets each Service's address to that of the step with the same name. It preserves everything else, even comments.
 func rewrite(data []byte, addresses map[string]string) ([]byte, error) {
 	var out bytes.Buffer
 	enc := yaml.NewEncoder(&out)
@@ -90,7 +89,7 @@ func setAddress(doc *yaml.Node, addresses map[string]string) error {
 	return nil
 }
 
-// field is the value of a mapping's key, nil if there is none.
+// field returns the value of key in a YAML mapping, or nil.
 func field(n *yaml.Node, key string) *yaml.Node {
 	if n == nil || n.Kind != yaml.MappingNode {
 		return nil

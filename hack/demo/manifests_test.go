@@ -11,8 +11,7 @@ import (
 
 const samples = "../../config/samples"
 
-// The copy says what the samples say, but for the addresses: what is compared
-// is each line that has something to say.
+// The rewritten samples must equal the originals, except for the addresses and insignificant white space.
 func TestOnlyAddressesAreRewritten(t *testing.T) {
 	t.Parallel()
 	addresses := make(map[string]string)
@@ -38,8 +37,7 @@ func TestOnlyAddressesAreRewritten(t *testing.T) {
 	}
 }
 
-// said is text without what YAML does not care about: how far lists are
-// indented, and empty lines.
+// said normalizes YAML text by dropping list indentation and empty lines.
 func said(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {

@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// What the demo says of its events.
+// Attributes of the demo's events.
 const (
 	eventSource = "/sidestep/demo"
 	pictureType = "dev.sidestep.samples.picture"
-	// badType is what the step flaky wants nothing of.
+	// badType is the event type that the step "flaky" always rejects.
 	badType = pictureType + ".bad"
 )
 
-// letter is an event to be posted: a picture of the repository.
+// letter is an event to post. Its data is one of the repository's pictures.
 type letter struct {
 	id   string
 	kind string // the CloudEvents type
@@ -42,7 +42,7 @@ func (l *letter) subject() string {
 
 func (l *letter) contentType() string { return http.DetectContentType(l.data) }
 
-// headers are those of a CloudEvent in binary mode, names and values in turn.
+// headers returns the event's binary-mode HTTP headers, as alternating names and values.
 func (l *letter) headers() []string {
 	return []string{
 		"ce-specversion", "1.0",
@@ -72,14 +72,14 @@ func post(ctx context.Context, client *http.Client, url string, l *letter) (at t
 	}
 	took = time.Since(at)
 	defer resp.Body.Close()
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, 1024)) // for the message
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, 1024)) // only for the error message
 	if resp.StatusCode != http.StatusAccepted {
 		return at, took, fmt.Errorf("post %s to %s: got %s, want 202: %s", l.id, url, resp.Status, bytes.TrimSpace(body))
 	}
 	return at, took, nil
 }
 
-// curl is a command line that does what post does.
+// curl returns a curl command that is equivalent to post.
 func curl(url string, l *letter) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "curl -v %s", quote(url))
@@ -91,5 +91,5 @@ func curl(url string, l *letter) string {
 	return b.String()
 }
 
-// quote makes one word of s for a shell.
+// quote quotes s as a single shell word.
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 )
 
-// shop is the plain HTTP services that the workflow calls.
+// shop serves the plain HTTP endpoints that the workflow calls.
 type shop struct {
 	server          http.Server
 	charges, pianos atomic.Int64
-	// shipsPiano is closed by the first call for a piano, which lasts until its caller is gone.
+	// shipsPiano is closed at the first request to ship a piano. That request hangs until its caller disconnects.
 	shipsPiano chan struct{}
 }
 

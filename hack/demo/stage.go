@@ -14,25 +14,24 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// stage is the running steps and dispatcher.
+// stage holds the running steps and dispatcher.
 type stage struct {
 	screen   *terminal.Screen
 	folders  *folders
-	pictures string // those of the repository
+	pictures string // directory of the repository's sample pictures
 	journal  *journal
-	names    map[string]string // of steps, by address
-	fail     func(error)       // ends the demo
+	names    map[string]string // step names, by address
+	fail     func(error)       // aborts the demo
 
 	steps, dispatcher *child
 	shop              *shop
 	stopWatching      func()
-	urls              map[string]string // of what takes events, by name
-	admin             string            // URL
+	urls              map[string]string // URLs that accept events, by Kind/name
+	admin             string            // URL of the admin server
 	client            http.Client
 }
 
-// raise starts everything, and returns when events can be posted. The stage is
-// to be struck, also after an error.
+// raise starts all processes, and returns when events can be posted. The caller must call strike, even after an error.
 func raise(ctx context.Context, fail func(error), s *terminal.Screen, root string, f *folders) (*stage, error) {
 	st := &stage{
 		screen: s, folders: f, journal: newJournal(), fail: fail,
@@ -65,7 +64,7 @@ func (st *stage) raiseDispatcher(ctx context.Context) error {
 	return err
 }
 
-// strike ends the dispatcher first: it drains into the steps.
+// strike stops all processes. The dispatcher stops first, because it needs the steps while it drains.
 func (st *stage) strike() error {
 	if st.stopWatching != nil {
 		st.stopWatching()
@@ -78,12 +77,12 @@ func (st *stage) strike() error {
 	return err
 }
 
-// awaited collects named values from a child's lines until all are there.
+// awaited collects named values from a child's output until it has the expected number.
 type awaited struct {
 	mu     sync.Mutex
 	values map[string]string
 	want   int
-	all    chan struct{} // closed when there are as many as wanted
+	all    chan struct{} // closed once values has want entries
 }
 
 func await(want int) *awaited {
@@ -102,7 +101,7 @@ func (a *awaited) set(name, value string) {
 	}
 }
 
-// wait returns the values, which do not change any more.
+// wait blocks until all values are collected, and returns them.
 func (a *awaited) wait(ctx context.Context) (map[string]string, error) {
 	select {
 	case <-a.all:
@@ -148,7 +147,7 @@ func (st *stage) startSteps(ctx context.Context) (addresses map[string]string, e
 
 func (st *stage) startDispatcher(ctx context.Context) (err error) {
 	const adminKey = "admin"
-	ready := await(6) // pics, prints, studio, films, order and the admin server
+	ready := await(6) // the five flows (pics, prints, studio, films, order) and the admin server
 	out := func(line string) {
 		var l struct{ Kind, Name, URL string }
 		if json.Unmarshal([]byte(line), &l) == nil && l.URL != "" {
@@ -173,7 +172,7 @@ func (st *stage) startDispatcher(ctx context.Context) (err error) {
 	return nil
 }
 
-// adminAddress finds where the admin server is in a line of the log.
+// adminAddress extracts the admin server's address from a log line.
 func adminAddress(line string) (string, bool) {
 	if !strings.Contains(line, "msg=serving ") {
 		return "", false
@@ -186,5 +185,5 @@ func adminAddress(line string) (string, bool) {
 	return "", false
 }
 
-// newRun is a word that tells one run's events from another's.
+// newRun returns a random prefix for the event IDs of this demo run.
 func newRun() string { return strings.ToLower(rand.Text()[:4]) }

@@ -20,7 +20,7 @@ import (
 //go:embed order.yaml
 var orderWorkflow string
 
-// openShop starts the shop, and puts the workflow beside the samples.
+// openShop starts the shop's server, and writes the workflow's YAML to the samples directory.
 func (st *stage) openShop() error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -28,7 +28,7 @@ func (st *stage) openShop() error {
 	}
 	st.shop = &shop{shipsPiano: make(chan struct{})}
 	st.shop.server = http.Server{ReadHeaderTimeout: time.Minute, Handler: st.shop}
-	go func() { _ = st.shop.server.Serve(l) }() // ends with Close
+	go func() { _ = st.shop.server.Serve(l) }() // returns when the server is closed
 	text := strings.ReplaceAll(orderWorkflow, "http://shop/", "http://"+l.Addr().String()+"/")
 	return os.WriteFile(filepath.Join(st.folders.samples, "order.yaml"), []byte(text), 0o640)
 }
@@ -57,7 +57,7 @@ func (st *stage) playWorkflow(ctx context.Context, act int, run string) error {
 	return nil
 }
 
-// order starts a run, and returns its output if it waits.
+// order starts a workflow run. If waits is true, it waits for the run's output and returns it.
 func (st *stage) order(ctx context.Context, id, input string, waits bool) (output []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, st.urls["Workflow/order"], strings.NewReader(input))
 	if err != nil {

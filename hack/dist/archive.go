@@ -15,20 +15,20 @@ import (
 	"strings"
 )
 
-// file is one in an archive.
+// file is an entry of an archive.
 type file struct {
 	name    string
 	mode    int64
 	content []byte
 }
 
-// archives packs each platform's programs, with what their licenses want to be with them.
+// archives packs each platform's programs together with the required license texts.
 func (r *release) archives(chosen []platform, built []program) error {
 	for _, p := range chosen {
 		var files []file
 		var programs []program
 		for _, b := range built {
-			// The controller is of no use outside a cluster, and there it is an image.
+			// The controller runs only in a cluster, so it ships only as an image.
 			if b.String() != p.String() || b.name == "controller" {
 				continue
 			}
@@ -60,7 +60,7 @@ func (r *release) archive(windows bool, name string, files []file) error {
 	return errors.Join(r.tarball(&out, name, files), r.write(name+".tar.gz", out.Bytes()))
 }
 
-// tarball has the files in a folder.
+// tarball writes a .tar.gz archive with the files under the given folder.
 func (r *release) tarball(out io.Writer, folder string, files []file) error {
 	z := gzip.NewWriter(out)
 	w := tar.NewWriter(z)
@@ -89,7 +89,7 @@ func (r *release) zip(out io.Writer, folder string, files []file) error {
 	return w.Close()
 }
 
-// tarFolder packs a folder, in the order of the names.
+// tarFolder packs a directory into a tar file, with its entries sorted by name.
 func (r *release) tarFolder(name, dir string) error {
 	out, err := os.Create(filepath.Join(r.out, name))
 	if err != nil {

@@ -8,20 +8,19 @@ import (
 	"strings"
 )
 
-// platform is what programs are built for.
+// platform is a build target.
 type platform struct {
 	os, arch string
 	tags     string
-	programs []string // in cmd/
+	programs []string // directory names in cmd/
 }
 
 func (p platform) String() string { return p.os + "/" + p.arch }
 
-// cli shows and runs flows, from any machine.
+// cli is the name of the command-line tool, which is built for every platform.
 const cli = "sidestep"
 
-// Linux has what runs on a cluster as well. Elsewhere the dispatcher is without it, and half as
-// large; the sidecar needs a Unix.
+// Only Linux builds have cluster support. Without it, the dispatcher is half the size. The sidecar needs a Unix system.
 var (
 	onCluster = []string{"controller", "dispatcher", "sidecar"}
 	platforms = []platform{
@@ -49,15 +48,15 @@ func choose(names string) ([]platform, error) {
 	return chosen, nil
 }
 
-// program is one that was built.
+// program is a compiled binary.
 type program struct {
 	platform
 	name string
 	path string
 }
 
-// build compiles the programs of a platform into dir. What the linker is told stands in for
-// what Go would find out about the checkout, which depends on tags.
+// build compiles a platform's programs into dir. Linker flags set the version and commit, because Go's own VCS stamping depends
+// on the checkout's git tags.
 func (r *release) build(ctx context.Context, p platform, dir string) ([]program, error) {
 	const where = "github.com/sidestep-dev/sidestep/internal/base/version"
 	link := fmt.Sprintf("-s -w -X %s.release=%s -X '%s.commit=%s'", where, r.version, where, r.commit)
@@ -75,7 +74,7 @@ func (r *release) build(ctx context.Context, p platform, dir string) ([]program,
 	return built, nil
 }
 
-// suffix of the names of programs.
+// suffix returns the file extension of executables.
 func (p platform) suffix() string {
 	if p.os == "windows" {
 		return ".exe"

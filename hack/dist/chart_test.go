@@ -20,7 +20,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// charted makes the chart and reads it as Helm does. path is where it is unpacked.
+// charted builds the chart and loads it as Helm does. path is the directory where it is unpacked.
 func charted(t *testing.T) (c *chart.Chart, r *release, path string) {
 	t.Helper()
 	r = &release{version: "v0.1.0", registry: "registry.example/sidestep", root: "../..", out: t.TempDir(), log: io.Discard}
@@ -41,7 +41,7 @@ func charted(t *testing.T) (c *chart.Chart, r *release, path string) {
 	return c, r, filepath.Join(r.out, "sidestep")
 }
 
-// objects by their kinds and names.
+// objects holds Kubernetes objects, keyed by kind and name.
 type objects map[string]map[string]any
 
 func parse(t *testing.T, text string, into objects) {
@@ -63,7 +63,7 @@ func parse(t *testing.T, text string, into objects) {
 	}
 }
 
-// at is what stands in an object at a path; a number is a place in a list.
+// at returns the value at a path in an object. A number in the path is a list index.
 func at(v any, path ...any) any {
 	for _, p := range path {
 		switch p := p.(type) {
@@ -86,7 +86,7 @@ func render(t *testing.T, c *chart.Chart, values string) (objects, error) {
 	return renderOn(t, nil, c, values)
 }
 
-// renderOn renders for a cluster that has some objects.
+// renderOn renders the chart as if the cluster already held the given objects.
 func renderOn(t *testing.T, cluster objects, c *chart.Chart, values string) (objects, error) {
 	t.Helper()
 	var v map[string]any
@@ -231,7 +231,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 	}
 }
 
-// The settings that the chart takes are those that there are.
+// The chart's schema must list exactly the settings that exist.
 func TestTheSchemaKnowsAllSettings(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/configuration.md")

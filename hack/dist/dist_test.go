@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// made is a release for one platform, with the smallest of the programs.
+// made builds a release for one platform, with only the smallest program.
 func made(t *testing.T) *release {
 	t.Helper()
 	r := &release{version: "v0.0.1", registry: "registry.example/sidestep", root: "../..", out: filepath.Join(t.TempDir(), "dist"), log: io.Discard}
@@ -53,7 +53,7 @@ func TestImagesAreReadByOthers(t *testing.T) {
 	t.Parallel()
 	r := made(t)
 	archive := filepath.Join(r.out, "sidestep-v0.0.1-sidecar-image.tar")
-	// As older versions of Docker do.
+	// Read the archive as older versions of Docker do.
 	image, err := tarball.ImageFromPath(archive, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -74,7 +74,7 @@ func TestImagesAreReadByOthers(t *testing.T) {
 	}
 }
 
-// What is unpacked runs, and says which release it is.
+// The unpacked program must run, and report the release's version.
 func TestArchivesHaveTheProgramsOfTheRelease(t *testing.T) {
 	t.Parallel()
 	r, dir := made(t), t.TempDir()
@@ -134,7 +134,7 @@ func TestVersionsAndPlatformsAreChecked(t *testing.T) {
 	}
 }
 
-// digests stand in for those of images.
+// digests returns fake image digests.
 func digests() map[string]string {
 	d := make(map[string]string)
 	for _, name := range onCluster {

@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// The script runs as in Argo CD: in this interpreter, and without most of its libraries.
+// The test runs the script as Argo CD does: in the same Lua interpreter, without most standard libraries.
 func TestTheHealthCheckForArgoCDFollowsReady(t *testing.T) {
 	page, err := os.ReadFile("../../docs/gitops.md")
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Helm 4 applies on the server, and refuses to change a field that another program has written. So this test types
-// the manual's commands, with the real Helm and API server, and wants each next upgrade to work.
+// Helm 4 uses server-side apply, and refuses to change a field that another program has written. This test runs the manual's
+// commands with the real Helm and API server, and checks that upgrades still work after each.
 func TestHelm4CanFollowTheManual(t *testing.T) {
 	if os.Getenv("SIDESTEP_CLUSTER") == "" {
 		t.Skip(`needs an empty API server and Helm 4: run "make test-helm"`)
@@ -57,7 +57,7 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 	} {
 		t.Log("install", name)
 		sh(install[0])
-		// These are the controller's writes to objects of the chart.
+		// Simulate the controller's writes to the chart's objects.
 		sh(kubectl + `patch secret sidestep-signing --field-manager=controller -p '{"stringData": {"key": "k"}}'`)
 		sh(kubectl + `patch configmap sidestep-state --field-manager=controller -p '{"data": {"config": "c"}}'`)
 		sh(kubectl + "scale deployment sidestep-dispatcher --replicas=5")
@@ -87,7 +87,7 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 		refused(upgrade+" --set store.replicas=3", "--replicas=0")
 		sh(documented("store.md", "kubectl .*--replicas=0"))
 		sh(documented("store.md", "helm .*store.replicas=3"))
-		sh(upgrade + " --set store.replicas=3,store.size=10240Mi") // the API server makes 10Gi of it
+		sh(upgrade + " --set store.replicas=3,store.size=10240Mi") // the API server normalizes this size to 10Gi
 		refused(upgrade+" --set store.replicas=1", "has 3 members")
 		refused(upgrade+" --set history.storageClass=fast", "history.storageClass is")
 		refused(larger, "--cascade=orphan")
@@ -95,6 +95,6 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 		sh(larger)
 		want("statefulset/sidestep-store", ".spec.volumeClaimTemplates[0].spec.resources.requests.storage", "50Gi")
 		sh("helm uninstall sidestep --namespace knative-eventing --wait")
-		sh(kubectl + "delete pvc --all") // they outlive the release, and the chart would refuse the next growth
+		sh(kubectl + "delete pvc --all") // PVCs outlive the release, and would make the chart refuse the next scale-up
 	}
 }

@@ -20,16 +20,14 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// An archive is read in three ways: containerd (ctr, kind, newer Docker) names images by an
-// annotation in index.json, skopeo by another, and older versions of Docker read manifest.json,
-// which knows no architectures.
+// Tools find an image's name in different places. containerd (ctr, kind, newer Docker) and skopeo each read their own annotation
+// in index.json. Older Docker reads manifest.json, which cannot express architectures.
 const (
 	containerdName = "io.containerd.image.name"
 	skopeoName     = "org.opencontainers.image.ref.name"
 )
 
-// images packs the programs that run on a cluster, each for all platforms in one archive, and
-// returns the images' digests by the programs' names.
+// images writes one multi-platform image archive for each cluster program. It returns the digests, keyed by program name.
 func (r *release) images(built []program) (map[string]string, error) {
 	base, err := r.base()
 	if err != nil {
@@ -68,7 +66,7 @@ func (r *release) images(built []program) (map[string]string, error) {
 	return digests, nil
 }
 
-// image is one program on the base.
+// image builds the container image of one program on top of the base layer.
 func (r *release) image(p program, base v1.Layer) (v1.Image, error) {
 	content, err := os.ReadFile(p.path)
 	if err != nil {
@@ -110,10 +108,10 @@ func (r *release) image(p program, base v1.Layer) (v1.Image, error) {
 	return mutate.ConfigFile(image, config)
 }
 
-// base is what a static program needs of a system: users, certificate authorities and /tmp.
+// base returns a layer with what a static binary needs: users, CA certificates and /tmp.
 func (r *release) base() (v1.Layer, error) {
 	var roots bytes.Buffer
-	for root := range bundle.Roots() { // as Mozilla has them, at the version in go.mod
+	for root := range bundle.Roots() { // Mozilla's root certificates, at the version pinned in go.mod
 		if err := pem.Encode(&roots, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}); err != nil {
 			return nil, err
 		}
@@ -129,7 +127,7 @@ func (r *release) base() (v1.Layer, error) {
 	})
 }
 
-// layer has files, and folders, whose names end with a slash.
+// layer builds an image layer from files. Names that end with a slash are directories.
 func (r *release) layer(files []file) (v1.Layer, error) {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
@@ -173,8 +171,8 @@ func (r *release) pack(name string, index v1.ImageIndex, parts []v1.Image) error
 		return err
 	}
 	repository := r.registry + "/" + name
-	// By its version, and by its digest, by which the install file asks for it: a node that was
-	// given the archive then needs no registry.
+	// Name the image by both version and digest. The install file refers to the digest, so a node that has imported the archive
+	// needs no registry.
 	for _, names := range []map[string]string{
 		{containerdName: repository + ":" + r.version, skopeoName: r.version},
 		{containerdName: repository + "@" + digest.String()},
@@ -193,7 +191,7 @@ func (r *release) pack(name string, index v1.ImageIndex, parts []v1.Image) error
 	return r.tarFolder(fmt.Sprintf("sidestep-%s-%s-image.tar", r.version, name), dir)
 }
 
-// forDocker lists images as "docker save" does. Each architecture has a tag of its own there.
+// forDocker returns a manifest.json in the format of "docker save", with a separate tag for each architecture.
 func forDocker(tag string, parts []v1.Image) ([]byte, error) {
 	type entry struct {
 		Config   string

@@ -24,7 +24,7 @@ func (r *release) install(ctx context.Context, digests map[string]string) error 
 	return r.write("sidestep-"+r.version+".yaml", []byte(r.byDigest(text, digests)))
 }
 
-// byDigest has a text name the images by their digests as well.
+// byDigest appends the digest to each image reference in text.
 func (r *release) byDigest(text string, digests map[string]string) string {
 	for name, digest := range digests {
 		tagged := r.registry + "/" + name + ":" + r.version
@@ -33,13 +33,12 @@ func (r *release) byDigest(text string, digests map[string]string) string {
 	return text
 }
 
-// template is the chart but for the objects, which it has from config/.
+// template is the Helm chart without its Kubernetes objects, which come from config/.
 //
 //go:embed all:chart
 var template embed.FS
 
-// chart packs the template with the files of config/ as they are. What of them depends on
-// values is said in templates/_change.tpl.
+// chart packs the template together with the unmodified files of config/. templates/_change.tpl applies the Helm values to them.
 func (r *release) chart(digests map[string]string) error {
 	files, err := r.chartFiles(digests)
 	if err != nil {
@@ -93,7 +92,7 @@ func (r *release) chartFiles(digests map[string]string) ([]file, error) {
 			files = append(files, file{filepath.ToSlash(name), 0o644, text})
 		}
 	}
-	// Helm wants to read Chart.yaml first.
+	// Helm expects Chart.yaml to come first in the archive.
 	slices.SortStableFunc(files, func(a, b file) int {
 		switch {
 		case a.name == "Chart.yaml":
@@ -106,7 +105,7 @@ func (r *release) chartFiles(digests map[string]string) ([]file, error) {
 	return files, nil
 }
 
-// fill puts in what is of this release.
+// fill replaces the placeholders in text with this release's version, registry and digests.
 func (r *release) fill(text []byte, digests map[string]string) []byte {
 	pairs := []string{"VERSION", strings.TrimPrefix(r.version, "v"), "REGISTRY", r.registry}
 	for _, name := range onCluster {

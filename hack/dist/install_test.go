@@ -12,8 +12,7 @@ import (
 
 const path = "github.com/sidestep-dev/sidestep"
 
-// fetched is the environment of somebody whose git has the repository at another URL, as
-// docs/installing.md says. Here that is this checkout.
+// fetched returns an environment in which git redirects the repository's URL, as docs/installing.md describes, to this checkout.
 func fetched(t *testing.T) (env []string, commit string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")
@@ -40,7 +39,7 @@ func command(t *testing.T, dir string, env []string, name string, args ...string
 	return string(out)
 }
 
-// The program of "go install" runs a flow in a folder that has nothing else.
+// The binary from "go install" must run a flow in an otherwise empty directory.
 func TestGoInstallGivesAProgramThatRuns(t *testing.T) {
 	t.Parallel()
 	env, commit := fetched(t)
@@ -88,7 +87,7 @@ spec:
 	}
 }
 
-// The example of package channel builds and runs as a module of somebody else's.
+// The example of package channel must build and run in a third-party module.
 func TestPackagesCanBeImported(t *testing.T) {
 	t.Parallel()
 	env, commit := fetched(t)

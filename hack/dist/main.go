@@ -1,4 +1,4 @@
-// Command dist makes a release: all that people install Sidestep from, in one folder.
+// Command dist builds all artifacts of a Sidestep release into one directory.
 //
 //	go run . -version v0.1.0 [-out ../../dist] [-platforms linux/amd64,...] [-allow-unchecked]
 //
@@ -7,8 +7,7 @@
 //	config/ ----------------------------------------+--> Helm chart
 //	CHANGELOG.md --> release notes; and an SBOM and checksums of it all
 //
-// It needs Go and git, no registry and no container engine. One commit, one version and one Go
-// release give the same bytes.
+// It needs Go and git, but no registry or container engine. The same commit, version and Go release give identical bytes.
 package main
 
 import (
@@ -36,18 +35,18 @@ func main() {
 	}
 }
 
-// release is what is made.
+// release describes the release being built.
 type release struct {
-	version  string // v0.1.0
-	registry string // where the images will be
+	version  string // such as v0.1.0
+	registry string // registry to which the images will be pushed
 	commit   string
-	date     time.Time // of the commit: what is made has no other
-	root     string    // of the checkout
+	date     time.Time // the commit's time, used for all timestamps in the artifacts
+	root     string    // root directory of the checkout
 	out      string
 	log      io.Writer
 }
 
-// versions are semantic ones, as Go and Helm want them.
+// versions matches semantic versions that both Go and Helm accept.
 var versions = regexp.MustCompile(`^v(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z][0-9A-Za-z.-]*)?$`)
 
 func run(ctx context.Context, args []string, log io.Writer) error {
@@ -91,7 +90,7 @@ func (r *release) checkVulnerabilities(ctx context.Context, allowUnchecked bool)
 	return nil
 }
 
-// find looks at the checkout.
+// find resolves the directories, and reads the commit and its date from the checkout.
 func (r *release) find(ctx context.Context) (err error) {
 	if r.root, err = filepath.Abs(r.root); err != nil {
 		return err
@@ -171,7 +170,7 @@ func (r *release) make(ctx context.Context, chosen []platform) error {
 	} else {
 		fmt.Fprintln(r.log, "no install file and no chart: they need all images, which are for Linux")
 	}
-	for _, step := range append(steps, r.checksums) { // the last one is of all others' files
+	for _, step := range append(steps, r.checksums) { // checksums must run last, to cover all other files
 		if err := step(); err != nil {
 			return err
 		}
@@ -193,7 +192,7 @@ func (r *release) schemas() error {
 	return nil
 }
 
-// renew makes the folder anew. One that has something else in it is left alone.
+// renew recreates dir as an empty directory. It refuses a non-empty dir that lacks the checksums of an earlier release.
 func renew(dir string) error {
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -207,10 +206,10 @@ func renew(dir string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	return os.MkdirAll(dir, 0o755) // everybody may read it
+	return os.MkdirAll(dir, 0o755) // release artifacts are world-readable
 }
 
-// write makes a file of the release.
+// write writes a file to the output directory.
 func (r *release) write(name string, content []byte) error {
 	return os.WriteFile(filepath.Join(r.out, name), content, 0o644)
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The ports and addresses are those in the manuals of Istio and Linkerd.
+// The expected ports and addresses come from the Istio and Linkerd manuals.
 func TestTheChartLetsAMeshInOnRequest(t *testing.T) {
 	t.Parallel()
 	c, _, _ := charted(t)
@@ -51,7 +51,7 @@ func TestTheStoresPortsAreOpaqueToLinkerd(t *testing.T) {
 	}
 }
 
-// A selector cannot be changed, so the label must be on the pods alone.
+// Selectors are immutable, so Istio's label must be added only to the pods.
 func TestOneValuePutsAllPodsIntoIstio(t *testing.T) {
 	t.Parallel()
 	const label = "sidecar.istio.io/inject"

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// within lists the modules that a program has in it, as Go has noted there.
+// within returns the modules that are linked into a program, from its build info.
 func within(p program) ([]*debug.Module, string, error) {
 	info, err := buildinfo.ReadFile(p.path)
 	if err != nil {
@@ -32,7 +32,7 @@ func within(p program) ([]*debug.Module, string, error) {
 	return modules, info.GoVersion, nil
 }
 
-// terms are the files that have to be with programs wherever they go.
+// terms returns the license files that must be distributed with the programs.
 func (r *release) terms(programs []program) ([]file, error) {
 	ours, err := os.ReadFile(filepath.Join(r.root, "LICENSE"))
 	if err != nil {
@@ -45,7 +45,7 @@ func (r *release) terms(programs []program) ([]file, error) {
 	return []file{{"LICENSE", 0o644, ours}, {"LICENSES-OF-OTHERS", 0o644, others}}, nil
 }
 
-// licenses are the texts that come with the modules in programs.
+// licenses concatenates the license texts of all modules in the programs.
 func licenses(programs []program) ([]byte, error) {
 	cache, err := exec.Command("go", "env", "GOMODCACHE", "GOROOT").Output()
 	if err != nil {
@@ -85,7 +85,7 @@ func licenses(programs []program) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// quote adds the files beneath a module's name that say its terms.
+// quote appends a module's license files to out, under a heading with its name.
 func quote(out *bytes.Buffer, name, pattern string) error {
 	files, err := filepath.Glob(pattern)
 	if err != nil {
@@ -113,7 +113,7 @@ func quote(out *bytes.Buffer, name, pattern string) error {
 	return nil
 }
 
-// What of CycloneDX 1.6 says which modules are in which program.
+// The subset of CycloneDX 1.6 that is needed to list each program's modules.
 type (
 	bom struct {
 		Format       string       `json:"bomFormat"`
@@ -140,7 +140,7 @@ type (
 	}
 )
 
-// bom lists the modules in each program.
+// bom writes the SBOM, which lists the modules in each program.
 func (r *release) bom(built []program) error {
 	whole := component{Type: "application", Ref: "sidestep", Name: "sidestep", Version: r.version}
 	b := bom{

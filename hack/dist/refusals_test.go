@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/dynamic"
 )
 
-// GetClientFor lets the chart look the objects up.
+// GetClientFor serves these objects to the chart's lookup function.
 func (all objects) GetClientFor(_, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
 	return ofKind{all: all, kind: kind}, false, nil
 }

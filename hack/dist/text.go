@@ -29,7 +29,7 @@ func (r *release) checksums() error {
 	return r.write(sums, out.Bytes())
 }
 
-// notes are what the changelog says of this version.
+// notes writes the release notes from this version's section of the changelog.
 func (r *release) notes() error {
 	changes, err := os.ReadFile(filepath.Join(r.root, "CHANGELOG.md"))
 	if err != nil {
@@ -39,13 +39,13 @@ func (r *release) notes() error {
 	if err != nil {
 		return err
 	}
-	// The changelog's links lead to files beside it.
+	// Turn the changelog's relative links into absolute ones.
 	links := regexp.MustCompile(`\]\(([^):#]+)(#[^)]*)?\)`)
 	text = links.ReplaceAllString(text, "](https://github.com/sidestep-dev/sidestep/blob/"+r.version+"/$1$2)")
 	return r.write("release-notes.md", []byte("# Sidestep "+r.version+"\n\n"+text+"\n"))
 }
 
-// section is what stands beneath a version's heading, or else beneath that of what is unreleased.
+// section returns the changelog's section for a version, or else its Unreleased section.
 func section(changes, version string) (string, error) {
 	for _, name := range []string{version, "Unreleased"} {
 		_, rest, found := strings.Cut(changes, "\n## ["+name+"]")

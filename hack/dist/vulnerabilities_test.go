@@ -10,7 +10,7 @@ import (
 
 func TestAReleaseNeedsTheDatabaseOfVulnerabilities(t *testing.T) {
 	t.Setenv("GOVULNDB", "file://"+filepath.Join(t.TempDir(), "missing"))
-	// The folder has a file of somebody else, so a release that gets past the check ends there, and builds nothing.
+	// An unrelated file in the output directory stops a release right after the vulnerability check, so nothing is built.
 	out := t.TempDir()
 	if err := os.WriteFile(filepath.Join(out, "mine.txt"), nil, 0o600); err != nil {
 		t.Fatal(err)

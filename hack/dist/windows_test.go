@@ -20,7 +20,7 @@ import (
 // windows runs the programs for Windows in Wine, in a folder of its own.
 type windows struct {
 	t        *testing.T
-	dir      string // where commands are typed
+	dir      string // working directory of the commands
 	programs string
 	env      []string
 }
@@ -37,7 +37,7 @@ func newWindows(t *testing.T) *windows {
 	if err := os.Mkdir(w.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { // what Wine has started goes on for a while
+	t.Cleanup(func() { // Wine's background processes would linger otherwise
 		end := exec.Command("wineserver", "-k")
 		end.Env = w.env
 		_ = end.Run()
@@ -59,8 +59,8 @@ func newWindows(t *testing.T) *windows {
 	return w
 }
 
-// addRandomness gives an older Wine the library where Go's programs get random bytes. It leads to the
-// function that Wine has for that.
+// addRandomness installs the DLL from which Go programs get random bytes, which older Wine lacks. The DLL forwards to Wine's own
+// function.
 func (w *windows) addRandomness(library string) {
 	if _, err := os.Stat(library); err == nil {
 		return
@@ -82,21 +82,21 @@ func (w *windows) command(program string, args ...string) *exec.Cmd {
 
 func (w *windows) write(name, text string) {
 	w.t.Helper()
-	// As Windows' editors end lines.
+	// Use CRLF line endings, as Windows editors do.
 	if err := os.WriteFile(filepath.Join(w.dir, name), []byte(strings.ReplaceAll(text, "\n", "\r\n")), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// dispatcher is one that runs.
+// dispatcher is a running dispatcher process.
 type dispatcher struct {
 	*exec.Cmd
 	t    *testing.T
-	flow string // its address
+	flow string // the flow's URL
 	log  *book
 }
 
-// book is what a process has written.
+// book collects a process's output.
 type book struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -139,7 +139,7 @@ func (w *windows) start() *dispatcher {
 	return d
 }
 
-// path is what a file of w.dir is called on Windows.
+// path returns the Windows path of a file in w.dir.
 func (w *windows) path(name string) string {
 	return "Z:" + strings.ReplaceAll(filepath.Join(w.dir, name), "/", `\`)
 }
@@ -164,7 +164,7 @@ func (d *dispatcher) post(id string, size int) {
 	}
 }
 
-// interrupt is Ctrl+C.
+// interrupt sends Ctrl+C to the dispatcher.
 func (d *dispatcher) interrupt() {
 	d.t.Helper()
 	if err := d.Process.Signal(os.Interrupt); err != nil {
@@ -175,7 +175,7 @@ func (d *dispatcher) interrupt() {
 	}
 }
 
-// step is where events go: it answers 500 until it is mended.
+// step is the flow's subscriber. It responds with 500 until the test marks it as healthy.
 type step struct {
 	url    string
 	mended atomic.Bool
@@ -221,8 +221,7 @@ spec:
 `
 }
 
-// The main job on Windows: events go through a flow, and wait on the disk while the step is away
-// and the process is stopped.
+// On Windows, events must pass through a flow, and survive on disk while the step is down and the dispatcher is stopped.
 func TestTheProgramsRunOnWindows(t *testing.T) {
 	t.Parallel()
 	w := newWindows(t)
@@ -271,7 +270,7 @@ func TestTheProgramsRunOnWindows(t *testing.T) {
 	d.interrupt()
 }
 
-// logs waits until the log has a match, and returns what is in its parentheses.
+// logs waits until the log matches the expression, and returns the first capture group.
 func (d *dispatcher) logs(match *regexp.Regexp) string {
 	d.t.Helper()
 	for range 600 {

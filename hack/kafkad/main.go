@@ -1,5 +1,4 @@
-// Kafkad starts and ends the Kafka broker that developers share on their
-// machine; see package kafkabroker. hack/kafka calls it.
+// Command kafkad starts and stops a shared Kafka broker on a developer's machine (see package kafkabroker). hack/kafka calls it.
 //
 //	kafkad up        start it, unless it runs, and print its address
 //	kafkad address   print its address
@@ -48,12 +47,12 @@ func run(args []string) error {
 	return errors.New("usage: hack/kafka up | down | address | which")
 }
 
-// state is the folder with the broker's data and a file that says where it is.
+// state is the directory that holds the broker's data, and a file with its address and process ID.
 type state string
 
 func (s state) file() string { return filepath.Join(string(s), "running") }
 
-// running returns the broker's address and process.
+// running returns the broker's address and process ID.
 func (s state) running() (address string, pid int, err error) {
 	text, err := os.ReadFile(s.file())
 	if err != nil {
@@ -108,7 +107,7 @@ func (s state) down() error {
 	return os.RemoveAll(string(s))
 }
 
-// which broker do tests use? As package kafkatest decides it.
+// which describes the broker that tests use, by the same rules as the tests.
 func which() string {
 	if address := os.Getenv("SIDESTEP_KAFKA"); address != "" {
 		return "ran on the broker at " + address + " (SIDESTEP_KAFKA), and on kfake"

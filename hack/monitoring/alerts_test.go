@@ -9,8 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Each alert fires, with words that are true, and not too early. PROMTOOL is the program of
-// Prometheus that tests rules, if it is not in PATH.
+// Each alert must fire with the right message, and not too early. Set PROMTOOL if promtool is not on PATH.
 func TestAlertsFire(t *testing.T) {
 	promtool := os.Getenv("PROMTOOL")
 	if promtool == "" {

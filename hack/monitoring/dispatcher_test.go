@@ -35,14 +35,14 @@ spec:
   steps: [{uri: "%[1]s/well"}, {uri: "%[1]s/ill", delivery: {retry: 1, backoffPolicy: linear, backoffDelay: PT0.05S}}]
 `
 
-// series is what Prometheus would have of a dispatcher: two scrapes, a minute apart.
+// series holds a dispatcher's metrics as Prometheus would store them after two scrapes, a minute apart.
 type series struct {
 	now    time.Time
 	all    []storage.Series
-	labels map[string]map[string]bool // of each metric
+	labels map[string]map[string]bool // label names, by metric
 }
 
-// observe runs the real program with a flow, of which one step fails.
+// observe runs a real dispatcher with a flow in which one step fails, and scrapes its metrics.
 func observe(t *testing.T) *series {
 	t.Helper()
 	steps := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -175,10 +175,10 @@ func scrape(t *testing.T, admin string) map[string]*dto.MetricFamily {
 	return families
 }
 
-// join makes series of two scrapes, with the labels that a PodMonitor adds.
+// join combines two scrapes into time series, with the labels that a PodMonitor adds.
 func join(first, second map[string]*dto.MetricFamily) *series {
 	s := &series{now: time.Now(), labels: map[string]map[string]bool{
-		// These are there only while something is wrong.
+		// These metrics exist only during failures, so the scrapes lack them.
 		"sidestep_quota_exceeded":       {model.MetricNameLabel: true, "namespace": true, "quota": true},
 		"sidestep_claim_failures_total": {model.MetricNameLabel: true, "op": true, "reason": true},
 	}}
@@ -194,7 +194,7 @@ func join(first, second map[string]*dto.MetricFamily) *series {
 			panic(err)
 		}
 		for _, one := range vector {
-			// The job is that of a scrape by annotations: queries must not go by its name.
+			// Use the job name of annotation-based scraping, to check that no query depends on the job name.
 			own := map[string]string{"namespace": "knative-eventing", "pod": "sidestep-dispatcher-0", "job": "kubernetes-pods"}
 			for name, value := range one.Metric {
 				own[string(name)] = string(value)

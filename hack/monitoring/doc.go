@@ -1,3 +1,3 @@
-// Package monitoring tests what is in config/monitoring with Prometheus itself: its packages
-// would be too much for the main module.
+// Package monitoring tests config/monitoring with Prometheus's own packages. It is a separate module, because those dependencies
+// are too heavy for the main one.
 package monitoring

@@ -20,10 +20,10 @@ import (
 
 const files = "../../config/monitoring"
 
-// query is an expression of a rule or of a panel.
+// query is a PromQL expression from an alert rule or a dashboard panel.
 type query struct {
 	where, expr string
-	// shows: it has a result when all is well; alerts have none.
+	// shows means that the query must return data on a healthy system. It is false for alerts.
 	shows bool
 }
 
@@ -36,7 +36,7 @@ func read(t *testing.T, name string) []byte {
 	return text
 }
 
-// alerts are the rules, which Prometheus has to understand.
+// alerts parses the alert rules as Prometheus does, and returns their queries.
 func alerts(t *testing.T) (all []query) {
 	t.Helper()
 	var object struct{ Spec yaml.Node }
@@ -65,7 +65,7 @@ func alerts(t *testing.T) (all []query) {
 	return all
 }
 
-// panels are the queries of the dashboard, with its variables as they are at first.
+// panels returns the dashboard's queries, with its variables set to their defaults.
 func panels(t *testing.T) (all []query) {
 	t.Helper()
 	var dashboard struct {
@@ -86,7 +86,7 @@ func panels(t *testing.T) (all []query) {
 	return all
 }
 
-// scalers are the queries of the ScaledObject, for a step of the test's own flow.
+// scalers returns the ScaledObject's queries, adapted to a step of the test's flow.
 func scalers(t *testing.T) []query {
 	t.Helper()
 	var object struct {
@@ -106,10 +106,10 @@ func scalers(t *testing.T) []query {
 	return all
 }
 
-// Each metric and each label that is named exists, and each panel has something to show.
+// Every metric and label in a query must exist, and every panel must have data.
 func TestQueriesFitWhatADispatcherTells(t *testing.T) {
 	s := observe(t)
-	s.labels["sidestep_unowned_records"] = map[string]bool{"__name__": true, "namespace": true, "channel": true} // the controller's: kube/reconcile tests it
+	s.labels["sidestep_unowned_records"] = map[string]bool{"__name__": true, "namespace": true, "channel": true} // a controller metric, tested in kube/reconcile
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 1e6, Timeout: time.Minute, EnableAtModifier: true, Parser: parser.NewParser(parser.Options{})})
 	defer engine.Close()
 	for _, q := range append(append(alerts(t), panels(t)...), scalers(t)...) {
@@ -134,7 +134,7 @@ func TestQueriesFitWhatADispatcherTells(t *testing.T) {
 	}
 }
 
-// unknown are the metrics and labels of an expression that no dispatcher has.
+// unknown returns the metrics and labels in expr that the dispatcher does not export.
 func (s *series) unknown(expr parser.Expr) (problems []string) {
 	parser.Inspect(expr, func(n parser.Node, path []parser.Node) error {
 		switch n := n.(type) {
@@ -173,7 +173,7 @@ func selectors(expr parser.Expr) (names []string) {
 	return names
 }
 
-// The commands that alerts name are typed as they are there.
+// The commands that alerts recommend must exist exactly as written.
 func TestActionsNameCommandsThatExist(t *testing.T) {
 	known := regexp.MustCompile(`^(flows|events|why|dead (list|show|redrive|drop)|pause|resume|removed)\b`)
 	for _, m := range regexp.MustCompile(`kubectl sidestep ([^"]*)"`).FindAllStringSubmatch(string(read(t, "rules.yaml")), -1) {

@@ -1,10 +1,9 @@
-// Command nats210 is a JetStream server of a version that forgets no message by its
-// TTL, for tests: 2.10, the last before 2.11.
+// Command nats210 runs a JetStream server of version 2.10 for tests. That is the last version without per-message TTLs.
 //
 //	test --> go build --> nats210 -dir D -addr 127.0.0.1:4222
 //	  '---- stdin: closed when the test is over, however it ends --> exit
 //
-// It is a module of its own: the main one has the newest version.
+// It is a separate module, because the main one uses the newest nats-server.
 package main
 
 import (

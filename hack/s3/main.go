@@ -4,10 +4,8 @@
 //	test --> go build --> s3 -dir D --> {"url":"http://127.0.0.1:41234"} on stdout
 //	  '---- stdin: closed when the test is over, however it ends --> exit
 //
-// It is a module of its own, so that what it needs stays out of the main one.
-// Credentials are those of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Beside that user,
-// who may do everything, there is "guest", with the same secret, who may do what a bucket's
-// policy says.
+// It is a separate module, to keep its dependencies out of the main one. AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY define the
+// admin user. A second user, "guest", has the same secret, and only the rights that a bucket policy grants.
 package main
 
 import (
@@ -46,7 +44,7 @@ func run(dir, addr, bucket string) error {
 	if err != nil {
 		return err
 	}
-	// The gateway goes to the folder of its buckets: paths must be absolute.
+	// The gateway changes into its bucket directory, so paths must be absolute.
 	dir, err = filepath.Abs(dir)
 	if err != nil {
 		return err
@@ -57,7 +55,7 @@ func run(dir, addr, bucket string) error {
 			return err
 		}
 	}
-	// Attributes in files of their own: not every file system of a test machine has xattrs.
+	// Store attributes in separate files, because not every test machine's file system supports xattrs.
 	attributes, err := meta.NewSideCar(sidecar)
 	if err != nil {
 		return err
@@ -88,7 +86,7 @@ func run(dir, addr, bucket string) error {
 	})
 }
 
-// users are those of the server, kept in a folder.
+// users creates the server's user accounts, which are stored in dir.
 func users(dir, access, secret string) (auth.IAMService, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -98,13 +96,13 @@ func users(dir, access, secret string) (auth.IAMService, error) {
 		return nil, err
 	}
 	err = s.CreateAccount(auth.Account{Access: "guest", Secret: secret, Role: auth.RoleUser})
-	if err != nil && !errors.Is(err, auth.ErrUserExists) { // it does after a restart
+	if err != nil && !errors.Is(err, auth.ErrUserExists) { // the user already exists after a restart
 		return nil, err
 	}
 	return s, nil
 }
 
-// freePort replaces port 0: the gateway does not tell which one it got.
+// freePort replaces port 0 with a free port, because the gateway does not report which port it bound.
 func freePort(addr string) (string, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -114,7 +112,7 @@ func freePort(addr string) (string, error) {
 	return l.Addr().String(), nil
 }
 
-// announce prints the line that a test waits for once the port answers.
+// announce waits until the port accepts connections, and then prints the URL for the test.
 func announce(ctx context.Context, addr string) {
 	for ctx.Err() == nil {
 		conn, err := net.DialTimeout("tcp", addr, time.Second)

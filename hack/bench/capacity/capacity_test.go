@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 )
 
-// TestMain lets the test binary be the NATS server that it starts.
+// TestMain lets the test binary also run as the child NATS server.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		exit(serveStore(os.Args[2:]))

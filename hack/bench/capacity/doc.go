@@ -1,12 +1,11 @@
-// Command capacity measures what an event costs the dispatcher and, apart from it, the broker: by
-// broker, mode, number of steps and size. docs/capacity.md and the command "sidestep capacity" are
-// made from it.
+// Command capacity measures the CPU time per event, separately for the dispatcher and the broker. It varies the broker, the mode,
+// the number of steps and the event size. docs/capacity.md and "sidestep capacity" are based on its results.
 //
 //	clients --POST--> [ dispatcher standalone ] --POST--> steps, each of which answers with the event
 //	                            |
 //	                            v
 //	                  [ broker ]: the dispatcher itself, a NATS server, or Kafka
 //
-// The clients and the steps are this process. What counts is the processor time of the others, which
-// /proc has, and not the time that passes: the machine is shared.
+// The clients and the steps run in this process. It reads the other processes' CPU time from /proc, because wall-clock time is
+// unreliable on a shared machine.
 package main

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 )
 
-// The steps' paths: one answers with the event that it gets, the other ends the flow.
+// URL paths of the steps. The first echoes the event, and the second ends the flow.
 const (
 	answering = "/answer"
 	lastStep  = "/last"
@@ -26,29 +26,29 @@ const (
 
 const (
 	clients = 64
-	// So many events are between their POST and their arrival, and so many bytes of them at most.
+	// Limits on the number and total size of the events in flight.
 	underWay      = 256
 	underWayBytes = 16 << 20
-	// patience is how long events may take that are under way at the end.
+	// patience is how long to wait for the events in flight to arrive.
 	patience = 2 * time.Minute
 )
 
-// cost is what an event takes, in microseconds of processor time.
+// cost is the CPU time per event, in microseconds.
 type cost struct {
 	dispatcher, broker float64
-	rate               float64 // events a second meanwhile
+	rate               float64 // events per second during the measurement
 }
 
 func (c cost) String() string {
 	return fmt.Sprintf("dispatcher %.1f µs, broker %.1f µs, %.0f events/s", c.dispatcher, c.broker, c.rate)
 }
 
-// steps are all steps of all flows.
+// steps is the HTTP server that plays every step of every flow.
 type steps struct {
 	url     string
 	server  *fasthttp.Server
 	arrived atomic.Int64
-	places  atomic.Pointer[chan struct{}] // of the load that goes on: an event has one until it arrives
+	places  atomic.Pointer[chan struct{}] // semaphore of the current load: each event in flight holds one slot
 	nextID  atomic.Int64
 }
 
@@ -80,12 +80,12 @@ func (s *steps) take(c *fasthttp.RequestCtx) {
 	s.arrived.Add(1)
 	select {
 	case <-*s.places.Load():
-	default: // it came twice
+	default: // a duplicate delivery has no slot to release
 	}
 	c.SetStatusCode(http.StatusAccepted)
 }
 
-// load has events of a size flow, and tells what each of them cost the two processes.
+// load sends events of the given size, and returns the CPU time per event of the dispatcher and broker processes.
 func (s *steps) load(ctx context.Context, o options, url string, size, dispatcher, broker int) (c cost, err error) {
 	places := make(chan struct{}, max(8, min(underWay, underWayBytes/size)))
 	s.places.Store(&places)
@@ -107,7 +107,7 @@ func (s *steps) load(ctx context.Context, o options, url string, size, dispatche
 	return c, errors.Join(err, failed)
 }
 
-// watch measures for a while, and until enough events have arrived, once the first ones have.
+// watch waits for the warm-up, and then measures for the configured time and at least leastEvents events.
 func (s *steps) watch(ctx context.Context, o options, dispatcher, broker int) (cost, error) {
 	if err := s.await(ctx, o.warm, 1); err != nil {
 		return cost{}, err
@@ -138,10 +138,10 @@ func (s *steps) watch(ctx context.Context, o options, dispatcher, broker int) (c
 	return cost{micros(0), micros(1), n / time.Since(began).Seconds()}, nil
 }
 
-// leastEvents are measured of each kind, however long that takes.
+// leastEvents is the minimum number of events per measurement, however long they take.
 const leastEvents = 50
 
-// await waits for a time, and until so many events have arrived.
+// await waits until the given time has passed and the given number of events has arrived.
 func (s *steps) await(ctx context.Context, least time.Duration, events int64) error {
 	began, before := time.Now(), s.arrived.Load()
 	for time.Since(began) < least || s.arrived.Load()-before < events {
@@ -157,7 +157,7 @@ func (s *steps) await(ctx context.Context, least time.Duration, events int64) er
 	return nil
 }
 
-// post has clients post events while there are places, until ctx ends.
+// post sends events from several clients until ctx ends. The semaphore places limits the events in flight.
 func (s *steps) post(ctx context.Context, url string, size int, places chan struct{}) error {
 	client := loop.NewFastClient(url)
 	defer client.CloseIdleConnections()

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/section"
 )
 
-// What is measured: each combination, on each broker.
+// Every combination of these parameters is measured.
 var (
 	brokers = []string{embedded, onNATS, onKafka}
 	modes   = []string{"Always", "Never"}
@@ -95,7 +95,7 @@ func run(ctx context.Context, o options) (err error) {
 	return section.Write(o.write, "bench-capacity", text)
 }
 
-// measure has events of all kinds flow through a new dispatcher on a new broker.
+// measure starts a new broker and dispatcher, and measures every combination of mode, step count and size on them.
 func measure(ctx context.Context, o options, on, dir string, m measured) (err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

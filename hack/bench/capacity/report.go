@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
 )
 
-// kind of events.
+// kind is one combination of benchmark parameters.
 type kind struct {
 	on, mode string
 	steps    int
@@ -27,10 +27,10 @@ func (k kind) compare(with kind) int {
 		cmp.Compare(k.steps, with.steps), cmp.Compare(k.size, with.size))
 }
 
-// measured has a cost for each round.
+// measured holds one cost per round for each combination of parameters.
 type measured map[kind][]cost
 
-// report is the table that internal/admin/capacity reads: the columns are known there.
+// report formats the results as a Markdown table. hack/capacity parses that table, and depends on its columns.
 func (m measured) report(o options, on machine.Machine, others float64) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "`make bench-capacity` writes this section. Do not edit it.\n\n"+

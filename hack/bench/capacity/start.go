@@ -12,21 +12,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// The brokers. The embedded one is a part of the dispatcher, and its cost is in the dispatcher's.
+// The broker types. The embedded broker runs inside the dispatcher, so its cost counts as the dispatcher's.
 const (
 	embedded = "embedded"
 	onNATS   = "nats"
 	onKafka  = "kafka"
 )
 
-// broker is what the dispatcher keeps its logs in.
+// broker is a running broker that stores the dispatcher's logs.
 type broker struct {
-	pid    int    // 0: it is the dispatcher
-	config string // of config-sidestep
+	pid    int    // 0 for the embedded broker
+	config string // data of the ConfigMap config-sidestep
 	stop   func()
 }
 
-// childArg has this program run a NATS server, so that the server's cost is nobody else's.
+// childArg makes this program run as a NATS server. A separate process lets us measure the server's CPU time alone.
 const childArg = "nats-server"
 
 func serveStore(args []string) error {
@@ -62,12 +62,12 @@ func startBroker(ctx context.Context, on, dir string) (*broker, error) {
 	}
 }
 
-// flowName of events that go through so many steps.
+// flowName returns the name of the flow with the given mode and number of steps.
 func flowName(mode string, steps int) string {
 	return fmt.Sprintf("%s-%d", strings.ToLower(mode), steps)
 }
 
-// startDispatcher starts one with a flow for each mode and number of steps.
+// startDispatcher starts a dispatcher with one flow for each mode and number of steps.
 func startDispatcher(ctx context.Context, program, dir, config, steps string) (*process.Child, error) {
 	var y strings.Builder
 	fmt.Fprintf(&y, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: %s\n", config)
@@ -106,7 +106,7 @@ spec:
 	})
 }
 
-// flowURL is where events of a kind are posted, if url is where those of any flow are.
+// flowURL derives the URL of k's flow from the URL of any other flow.
 func flowURL(url string, k kind) string {
 	head, name, _ := cutLast(url, "/")
 	_, rest, _ := strings.Cut(name, "-kn-")

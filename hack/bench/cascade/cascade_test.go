@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A Broker of a few lines: it sends each event, and what is answered, to the step that its type says.
+// The test uses a minimal fake Broker, which routes each event and reply to a step by its type.
 func TestARoundTellsHowLongEachEventTook(t *testing.T) {
 	s := &steps{came: make(map[string]*[length]time.Time), last: make(chan string, 16)}
 	mux := http.NewServeMux()

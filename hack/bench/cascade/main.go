@@ -1,5 +1,5 @@
-// Command cascade compares Brokers on a real cluster: five Triggers that follow one another, on a
-// Broker of the class Sidestep and on one of MTChannelBasedBroker with InMemoryChannel, in turns.
+// Command cascade compares two Brokers on a real cluster: one of class Sidestep, and an MTChannelBasedBroker with
+// InMemoryChannel. It sends events through a chain of five Triggers, alternating between the Brokers.
 //
 //	this process --> kubectl: the objects below, and "send a round" to the pod
 //
@@ -7,8 +7,8 @@
 //	                     ^------------ its answer --------'
 //	                     '----------> Trigger 5 --> /step/5
 //
-// All steps are one pod of this program, so that one clock tells when an event came where. It is
-// loaded into the cluster of hack/cluster, where Knative Eventing and Sidestep must be installed.
+// One pod of this program plays all steps, so that all timestamps come from one clock. The image is loaded into the cluster of
+// hack/cluster, where Knative Eventing and Sidestep must be installed.
 package main
 
 import (

@@ -15,16 +15,16 @@ import (
 
 const image = "registry.local/sidestep/bench-cascade:dev"
 
-// The Brokers, by their names in the namespace.
+// Names of the two Broker objects.
 const (
 	ours   = "sidestep"
 	theirs = "in-memory"
 )
 
-// results has a value for each round, by Broker.
+// results holds one value per round, keyed by Broker name.
 type results struct {
 	options
-	hop, way, worst map[string][]float64 // medians, and the 99th percentile of the way; µs
+	hop, way, worst map[string][]float64 // in µs: median hop, median end-to-end time, and p99 end-to-end time
 }
 
 func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, err error) {
@@ -77,7 +77,7 @@ func (r *results) round(ctx context.Context, n cluster.Namespace, broker string)
 	return nil
 }
 
-// objects are all that is made.
+// objects returns the YAML of all Kubernetes objects that the benchmark creates.
 func (o *options) objects() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `

@@ -15,27 +15,27 @@ import (
 )
 
 const (
-	// length is how many Triggers follow one another.
+	// length is the number of Triggers in the chain.
 	length = 5
-	// dataBytes is what each event has.
+	// dataBytes is the size of each event's data.
 	dataBytes = 1 << 10
-	// patience is for one event to arrive.
+	// patience is the timeout for one event to arrive.
 	patience = 30 * time.Second
-	// warmUp is how many events are sent before those that count.
+	// warmUp is how many unmeasured events are sent first.
 	warmUp = 20
 )
 
-// sample is the way of one event, in microseconds.
+// sample holds the latencies of one event, in microseconds.
 type sample struct {
-	Hop float64 `json:"hop"` // from one step's handler to that of the next, on average
+	Hop float64 `json:"hop"` // mean time from one step's handler to the next
 	Way float64 `json:"way"` // from the POST to the last step
 }
 
-// steps are those of both cascades, and the client.
+// steps plays the steps of both Brokers, and also the client.
 type steps struct {
 	mu   sync.Mutex
-	came map[string]*[length]time.Time // by event, while it is on its way
-	last chan string                   // the event that has come to the last step
+	came map[string]*[length]time.Time // arrival time at each step, by ID of the event in flight
+	last chan string                   // IDs of events that have reached the last step
 }
 
 func serve(ctx context.Context, address string) error {
@@ -53,7 +53,7 @@ func serve(ctx context.Context, address string) error {
 	return nil
 }
 
-// typeOf is the type of the events that step n gets, from 1 on.
+// typeOf returns the event type that step n receives, counting from 1.
 func typeOf(n int) string { return fmt.Sprint("step", n) }
 
 // step answers with the event that the next step gets.
@@ -78,7 +78,7 @@ func (s *steps) step(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		select {
 		case s.last <- id:
-		default: // nobody waits for it any more
+		default: // the client has stopped waiting for this event
 		}
 		return
 	}
@@ -90,7 +90,7 @@ func (s *steps) step(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body)
 }
 
-// round sends events to a Broker, one after the other, and tells how long each took.
+// round sends events to a Broker one at a time, and responds with their latencies.
 func (s *steps) round(w http.ResponseWriter, r *http.Request) {
 	to, err := url.Parse(r.FormValue("to"))
 	n, wrong := strconv.Atoi(r.FormValue("events"))
@@ -117,13 +117,12 @@ func (s *steps) round(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(all) // who asked sees what is missing
+	_ = json.NewEncoder(w).Encode(all) // the caller notices a truncated response
 }
 
 var errRefused = errors.New("the Broker refused an event")
 
-// sendAgain is send for an event that is not measured: a Broker that was just made may have to be
-// asked again.
+// sendAgain sends an unmeasured event and retries if it is refused, because a new Broker may not be ready yet.
 func (s *steps) sendAgain(ctx context.Context, to, id string) error {
 	for end := time.Now().Add(patience); ; {
 		_, err := s.send(ctx, to, id)
@@ -169,7 +168,7 @@ func (s *steps) send(ctx context.Context, to, id string) (sample, error) {
 		select {
 		case is := <-s.last:
 			if is != id {
-				continue // a repetition of one before
+				continue // a duplicate of an earlier event
 			}
 		case <-ctx.Done():
 			return sample{}, fmt.Errorf("event %s has not come to the last step: %w", id, ctx.Err())

@@ -1,4 +1,4 @@
-// Command charts draws the charts of a document anew, out of its tables: see internal/charts.
+// Command charts redraws the charts of a document from its tables. See internal/charts.
 //
 //	go run ./charts RESULTS.md
 package main

@@ -29,8 +29,8 @@ func main() {
 	}
 }
 
-// mostTopics is how many logs there are on Kafka at most: it keeps a file open for each topic, and machines
-// often allow 20,000 to a process.
+// mostTopics limits the number of logs on Kafka. The broker keeps a file open per topic, and a process is often limited to 20,000
+// files.
 const mostTopics = 10_000
 
 type options struct {
@@ -89,7 +89,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return nil
 }
 
-// onBroker measures on a broker of its own.
+// onBroker starts a broker of the given kind, and runs the measurement on it.
 func onBroker(ctx context.Context, o options, kind, dir string, progress io.Writer) (result, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return result{}, err
@@ -110,7 +110,7 @@ func onBroker(ctx context.Context, o options, kind, dir string, progress io.Writ
 		if err != nil {
 			return result{}, err
 		}
-		s.Start() // it ends with this program: to stop it would take 10 ms for each group
+		s.Start() // never shut down, because that would take 10 ms per group
 		if !s.ReadyForConnections(patience) {
 			return result{}, errors.New("the NATS server does not start")
 		}

@@ -18,31 +18,30 @@ import (
 
 const (
 	patience = 5 * time.Minute
-	// rest is how long the members are left alone before their cost is read: they
-	// give back what they no longer need.
+	// rest is how long the members get to release unused resources before they are measured.
 	rest = 15 * time.Second
-	// idle is how long their processor time is measured.
+	// idle is how long the members' CPU time is measured.
 	idle = 20 * time.Second
 )
 
 // result is what was measured on one broker.
 type result struct {
 	logs     int
-	ready    time.Duration // the members' start, one after the other
-	failover time.Duration // until every log's record has come
-	half     time.Duration // until half of those have that came later than usual
-	late     int           // logs whose record came later than usual
+	ready    time.Duration // time to start all members, one after another
+	failover time.Duration // time from the kill until every log's record has arrived
+	half     time.Duration // median arrival time of the delayed records
+	late     int           // number of logs whose record was delayed
 	members  []cost
 }
 
-// cost of a process while all logs are idle.
+// cost is a process's resource use while all logs are idle.
 type cost struct {
-	memory      int64 // resident
+	memory      int64 // resident bytes
 	connections int
-	cpu         float64 // of a core
+	cpu         float64 // fraction of one core
 }
 
-// usual is how long a record takes at most if nobody died.
+// usual is the longest that a delivery takes without a failure. Slower records count as delayed.
 const usual = time.Second
 
 func measure(ctx context.Context, o options, kind, target string, progress io.Writer) (r result, err error) {
@@ -95,7 +94,7 @@ func measure(ctx context.Context, o options, kind, target string, progress io.Wr
 	return r, nil
 }
 
-// fleet is the members.
+// fleet is the set of member processes.
 type fleet struct {
 	members []*process.Child
 	reading sync.WaitGroup
@@ -134,14 +133,14 @@ func (f *fleet) stop() {
 		m.Stop()
 	}
 	go func() {
-		for range f.came { // drop what came late
+		for range f.came { // discard late arrivals
 		}
 	}()
 	f.reading.Wait()
 	close(f.came)
 }
 
-// round publishes a record to each log, and calls each for every one that came.
+// round publishes one record to each log, and calls came for each record that arrives.
 func (f *fleet) round(ctx context.Context, b backend.Backend, name string, n int, came func()) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, errors.New("in vain"))
 	defer cancel()
@@ -168,7 +167,7 @@ func (f *fleet) round(ctx context.Context, b backend.Backend, name string, n int
 	return <-published
 }
 
-// costs are those of all members.
+// costs measures the idle resource use of each member.
 func (f *fleet) costs(ctx context.Context) ([]cost, error) {
 	if err := pause(ctx, rest); err != nil {
 		return nil, err

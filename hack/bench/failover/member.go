@@ -18,7 +18,7 @@ const group = "g"
 
 func logName(i int) string { return fmt.Sprintf("failover/log-%d", i) }
 
-// connect is as a dispatcher does.
+// connect opens a backend as a dispatcher does.
 func connect(ctx context.Context, kind, target string) (backend.Backend, error) {
 	if kind == "kafka" {
 		return kafkabackend.Connect(ctx, kafkabackend.Config{Brokers: []string{target}, RequestTimeout: time.Minute})
@@ -26,7 +26,7 @@ func connect(ctx context.Context, kind, target string) (backend.Backend, error) 
 	return natsbackend.Connect(ctx, natsbackend.Config{URL: target})
 }
 
-// each calls do for all numbers below n at once, as a process that starts does with its channels.
+// each calls do concurrently for all numbers below n, just as a starting dispatcher opens all its channels at once.
 func each(n int, do func(i int) error) error {
 	var working sync.WaitGroup
 	failed := make([]error, n)
@@ -41,8 +41,8 @@ func each(n int, do func(i int) error) error {
 	return errors.Join(failed...)
 }
 
-// member says that it is ready when it has subscribed to all logs, and then what it
-// receives, until ctx ends or it is killed.
+// member is the main function of a member process. It subscribes to all logs, announces that it is ready, and prints the records
+// that it receives until ctx ends.
 func member(ctx context.Context, o options, stdout io.Writer) error {
 	ctx, end := process.WithParent(ctx)
 	defer end()

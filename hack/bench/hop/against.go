@@ -1,6 +1,6 @@
 package main
 
-// The report of -against, which compares two builds of Sidestep with each other.
+// Constants for the report of -against, which compares two builds of Sidestep.
 const (
 	againstSection = "bench-against"
 	againstCommand = "go run ./hop -against PROGRAM -write FILE"

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// The report of `make bench-broker`.
+// Constants for the report of `make bench-broker`.
 const (
 	brokerContenders = sidestepAlways + "," + sidestepNever + "," + brokerAlways + "," + brokerNever + "," +
 		sidestepIngress + "," + brokerIngress + "," + brokerQueries + "," + channelFanOut + "," + brokerFanOut
@@ -35,7 +35,7 @@ type trigger struct {
 	name, filter, uri string
 }
 
-// brokerYAML is a Broker as a user writes it.
+// brokerYAML returns the manifest of a Broker and its Triggers.
 func brokerYAML(shortCircuit string, triggers []trigger) string {
 	var y strings.Builder
 	fmt.Fprintf(&y, `apiVersion: eventing.knative.dev/v1
@@ -66,8 +66,7 @@ func startCascade(shortCircuit string) func(context.Context, *bench, string, str
 	}
 }
 
-// startManyTriggers starts Sidestep with a Broker of which one Trigger wants the events; its step
-// hangs, as that of startHanging does.
+// startManyTriggers starts Sidestep with a Broker and n Triggers, of which only one matches the events. Its step never responds.
 func startManyTriggers(n int, filter func(i int) string) func(context.Context, *bench, string, string) (*instance, error) {
 	return func(ctx context.Context, b *bench, base, dir string) (*instance, error) {
 		triggers := make([]trigger, n)
@@ -78,7 +77,7 @@ func startManyTriggers(n int, filter func(i int) string) func(context.Context, *
 	}
 }
 
-// typeOf the events is wanted by the Trigger in the middle alone.
+// typeOf returns the event type that Trigger i of n filters on. Only the middle Trigger matches the benchmark's events.
 func typeOf(i, n int) string {
 	if i == n/2 {
 		return workload.Type(0)
@@ -94,7 +93,7 @@ func byExpression(i int) string {
 	return fmt.Sprintf(`{cesql: "type = '%s' AND source LIKE '%s%%'"}`, typeOf(i, manyQueries), workload.Source)
 }
 
-// startFanOut starts Sidestep with a Broker, or a channel, and ten that get each event.
+// startFanOut starts Sidestep with a Broker or a channel that delivers each event to ten subscribers.
 func startFanOut(broker bool) func(context.Context, *bench, string, string) (*instance, error) {
 	return func(ctx context.Context, b *bench, base, dir string) (*instance, error) {
 		to := steps.EachURL(base, fanOut)

@@ -14,11 +14,11 @@ const (
 	binaryDispatcher binary = "dispatcher"
 	binaryInMemory   binary = "inmemory"
 	binarySidecar    binary = "sidecar"
-	// binaryOther is another build of the dispatcher, which is there already.
+	// binaryOther is the prebuilt dispatcher passed with -against.
 	binaryOther binary = "other dispatcher"
 )
 
-// path is where a binary is once it is built.
+// path returns the location of a built binary.
 func (b *bench) path(name binary) string {
 	if name == binaryOther {
 		return b.against
@@ -26,7 +26,7 @@ func (b *bench) path(name binary) string {
 	return filepath.Join(b.dir, "bin", string(name))
 }
 
-// build makes the binaries that some contenders need.
+// build compiles the binaries that the wanted contenders need.
 func (b *bench) build(ctx context.Context, wanted []contender) error {
 	built := map[binary]bool{"": true, binaryOther: true}
 	for _, c := range wanted {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// The report of `make bench-colocate`.
+// Constants for the report of `make bench-colocate`.
 const (
 	colocateBeside  = netHTTP + "," + fastHTTP + "," + direct + "," + inMemory + "," + sidestepAlways
 	colocateSection = "bench-colocate"
@@ -56,11 +56,10 @@ var (
 	errNotLocal  = errors.New("the hops were not made within the pod")
 )
 
-// leastLocal is the part of the hops that must be made within the pod: all, but for a
-// few before the sidecar was known.
+// leastLocal is the minimum fraction of hops that must stay within the pod. A few happen before the sidecar is discovered.
 const leastLocal = 0.99
 
-// wasLocal reports whether the hops were made within the pod.
+// wasLocal returns an error unless the metrics show that the hops stayed within the pod.
 func (i *instance) wasLocal(ctx context.Context) error {
 	body, err := fetch(ctx, "http://"+i.admin+"/metrics")
 	if err != nil {
@@ -81,7 +80,7 @@ func (i *instance) wasLocal(ctx context.Context) error {
 			local += n
 		}
 	}
-	// The first step of a chain is not a hop from another one.
+	// The call of the first step comes from outside the pod, so it cannot be local.
 	if want := all * (workload.Steps - 1) / workload.Steps; local < leastLocal*want {
 		return fmt.Errorf("%w: %.0f of %.0f", errNotLocal, local, want)
 	}

@@ -26,7 +26,7 @@ const (
 	storeIngress    = "store-ingress"
 	sidestepIngress = "sidestep-ingress"
 
-	// Brokers, and the channel that one is compared with.
+	// Brokers, and a channel to compare their fan-out with.
 	brokerAlways  = "broker-always"
 	brokerNever   = "broker-never"
 	brokerIngress = "broker-ingress"
@@ -34,17 +34,17 @@ const (
 	brokerFanOut  = "broker-fan-out"
 	channelFanOut = "channel-fan-out"
 
-	// Sidestep whose store syncs each write.
+	// Sidestep with a store that syncs each write to disk.
 	syncedAlways = "synced-always"
 	syncedNever  = "synced-never"
 
-	// Another build of Sidestep: that of -against.
+	// The other build of Sidestep, passed with -against.
 	otherAlways  = "other-always"
 	otherNever   = "other-never"
 	otherIngress = "other-ingress"
 )
 
-// What is compared with each other.
+// Contenders of the same class are compared with each other.
 const (
 	classAlways  = "always"
 	classNever   = "never"
@@ -52,7 +52,7 @@ const (
 	classFanOut  = "fan-out"
 )
 
-// measure names one number of a sample.
+// measure names one metric of a sample.
 type measure string
 
 const (
@@ -61,48 +61,47 @@ const (
 	perSecond measure = "per second"    // sequences, or events at ingress
 	answerP50 measure = "answer p50"    // microseconds, at ingress
 	answerP99 measure = "answer p99"    // microseconds, at ingress
-	cpu       measure = "cpu"           // microseconds of the contender's processes, per sequence or event
-	cpuAll    measure = "cpu and steps" // the same and that of the steps
+	cpu       measure = "cpu"           // the contender's CPU time per sequence or event, in microseconds
+	cpuAll    measure = "cpu and steps" // like cpu, but including the steps' process
 	peakRSS   measure = "peak rss"      // MiB
 	allocs    measure = "allocations"   // per sequence or event
 	syncs     measure = "syncs"         // per sequence
 
-	rate    measure = "rate"      // of a schedule, per second
-	wayP50  measure = "way p50"   // milliseconds, from when an event was due until its last step
+	rate    measure = "rate"      // scheduled events per second
+	wayP50  measure = "way p50"   // milliseconds from an event's scheduled time until it reaches the last step
 	wayP99  measure = "way p99"   // milliseconds
 	wayP999 measure = "way p99.9" // milliseconds
 	wayMax  measure = "way max"   // milliseconds
-	pause   measure = "pause"     // milliseconds without an arrival, in a burst
+	pause   measure = "pause"     // longest gap between arrivals in a burst, in milliseconds
 	bursts  measure = "bursts"
 	stalls  measure = "stalls" // bursts with a long pause
 )
 
-// sample is what one contender showed in one round. What is not known of it
-// is absent.
+// sample holds one contender's metrics from one round. Metrics that were not measured are absent.
 type sample map[measure]float64
 
-// contender is one way to do it.
+// contender is one of the implementations that the benchmark compares.
 type contender struct {
 	name  string
 	title string
-	// ingress tells that only what happens up to the 202 is measured.
+	// ingress limits the measurement to accepting events, up to the 202 response.
 	ingress bool
-	// binary is what it needs built, "" for this program; sidecar: that, too.
+	// binary is the program to build, or "" for this one. If sidecar is set, the sidecar is built too.
 	binary  binary
 	sidecar bool
-	// apart: it is measured only where it is asked for.
+	// apart excludes the contender unless it is requested explicitly.
 	apart bool
-	// class: with -against and -broker, contenders of one class take turns.
+	// class groups the contenders that are measured in alternation with -against and -broker.
 	class string
-	// arrivals: events go to one step alone, or to several at once, so there are no hops.
+	// arrivals means that there are no hops to time: events go to a single step, or to several in parallel.
 	arrivals bool
-	// start runs it in front of the steps; dir is an empty folder of its own.
+	// start starts the contender. steps is the base URL of the steps, and dir is an empty directory for its files.
 	start func(ctx context.Context, b *bench, steps, dir string) (*instance, error)
-	// measure replaces how it is measured, for one that is no HTTP server.
+	// measure replaces the standard measurement, for a contender that is not an HTTP server.
 	measure func(ctx context.Context, b *bench, dir string) (sample, error)
 }
 
-// contenders are all, in the order of the report.
+// contenders returns all contenders, in the order of the report.
 func contenders() []contender {
 	return slices.Concat(hopContenders(), diskContenders(), tailContenders())
 }
@@ -142,7 +141,7 @@ func hopContenders() []contender {
 	}
 }
 
-// storeTransport is how the contenders that embed a raw store reach it.
+// storeTransport is how the raw JetStream contenders connect to their embedded server.
 const storeTransport = store.InProcess
 
 func names(all []contender) []string {
@@ -153,8 +152,7 @@ func names(all []contender) []string {
 	return out
 }
 
-// choose picks contenders by a list of names separated by commas, in their own
-// order; "" are all.
+// choose returns the contenders in a comma-separated list of names, in report order. An empty list selects the default set.
 func choose(list string) ([]contender, error) {
 	all := contenders()
 	if list == "" {

@@ -15,9 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
-// The report of `make bench-disk`.
+// Constants for the report of `make bench-disk`.
 const (
-	diskPrefix  = "disk-" // of its contenders' names
+	diskPrefix  = "disk-" // prefix of the contenders' names
 	diskSection = "bench-disk"
 	diskCommand = "make bench-disk"
 )
@@ -29,7 +29,7 @@ longer. The server follows each write with O_SYNC by a sync of the folder, so th
 event. *Alone* is the time until the 202 at 200 events a second. *The other build* is that of AGAINST.
 `
 
-// disk is what a contender's store writes to.
+// disk is the kind of storage that a contender writes to.
 type disk int
 
 const (
@@ -42,11 +42,11 @@ const (
 
 const (
 	manyFlows = 32
-	// alonePerSecond leaves time for an event's whole way before the next.
+	// alonePerSecond is a rate so low that each event finishes before the next one starts.
 	alonePerSecond = 200
 )
 
-// diskCase is a contender of the report.
+// diskCase describes one contender of `make bench-disk`.
 type diskCase struct {
 	name, title, shortCircuit string
 	flows                     int
@@ -96,7 +96,7 @@ func diskColumns() []column {
 	}
 }
 
-// timeAlone sends one of n parts of the events that come alone, if the contender is measured so.
+// timeAlone measures the time to the 202 without concurrent events, if p.alone is set. Each call sends 1/n of those events.
 func (p *pair) timeAlone(ctx context.Context, l loads, n int) error {
 	if !p.alone {
 		return nil
@@ -106,7 +106,7 @@ func (p *pair) timeAlone(ctx context.Context, l loads, n int) error {
 	return err
 }
 
-// flowName names the flows of a contender; the first is the one that is awaited.
+// flowName returns the name of a contender's flow i. Flow 0 has the plain sequenceName, which startup waits for.
 func flowName(i int) string { return sequenceName + strings.TrimPrefix(fmt.Sprint(i), "0") }
 
 func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*instance, error) {
@@ -124,7 +124,7 @@ func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*insta
 		}
 	case countedDisk, slowDisk:
 		trace = filepath.Join(dir, "syncs")
-		// With -D the dispatcher is the child, and strace ends with it.
+		// With -D, the dispatcher remains our direct child, and strace exits when it does.
 		under = []string{"strace", "-D", "-f", "--seccomp-bpf", "-qq", "-y", "-o", trace, "-e", "signal=none", "-e", "trace=fsync,fdatasync"}
 		if d.disk == slowDisk {
 			under = append(under, "-e", "inject=fsync,fdatasync:delay_exit=1000")
@@ -148,7 +148,7 @@ func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*insta
 	return i, nil
 }
 
-// startStore starts sidestep-store, and returns the settings that lead a dispatcher to it.
+// startStore starts sidestep-store, and returns the settings that connect a dispatcher to it.
 func startStore(ctx context.Context, b *bench, dir string) (*process.Child, string, error) {
 	password := filepath.Join(dir, "password")
 	if err := os.WriteFile(password, []byte(time.Now().String()), 0o600); err != nil {
@@ -161,7 +161,7 @@ func startStore(ctx context.Context, b *bench, dir string) (*process.Child, stri
 			return nil, "", err
 		}
 	}
-	// The store prints no URL, which Start waits for.
+	// process.Start waits for a URL on stdout. The store prints none, so the shell prints a dummy.
 	child, err := process.Start(ctx, process.Command{Name: "the store", Path: "sh", Args: []string{
 		"-c", `echo http://store; exec "$@"`, "sh", b.path(binaryDispatcher), "store", "--data", filepath.Join(dir, "store"), "--name", "store",
 		"--listen", addresses[0], "--cluster", addresses[1], "--monitor", addresses[2], "--certificates", "", "--password-file", password,
@@ -181,9 +181,9 @@ func startStore(ctx context.Context, b *bench, dir string) (*process.Child, stri
 	return child, fmt.Sprintf(`backend: nats, nats: "{url: 'nats://%s', user: sidestep, passwordFile: '%s'}"`, addresses[0], password), nil
 }
 
-// countSyncs counts the syncs in the output of strace. That of a folder stands for a write with O_SYNC as well.
+// countSyncs counts the syncs in strace's output. A directory sync counts twice, because it implies a write with O_SYNC.
 func countSyncs(trace string) (n int) {
-	text, _ := os.ReadFile(trace) // there is none without strace
+	text, _ := os.ReadFile(trace) // the file does not exist without strace
 	for line := range bytes.Lines(text) {
 		switch {
 		case !bytes.Contains(line, []byte("sync(")):

@@ -1,5 +1,5 @@
-// Command hop measures what a hop through Sidestep costs, side by side with
-// what others need for the same: `make bench-hop`.
+// Command hop compares the cost of a hop from step to step through Sidestep with that of other implementations, called
+// contenders. Run it with `make bench-hop`.
 //
 //	+-------------------- this process --------------------+
 //	|  rounds: every contender once, in a shuffled order   |
@@ -12,13 +12,10 @@
 //	| for every round | <---------------- | new as well  |
 //	+-----------------+    five times     +--------------+
 //
-// Contenders of the flow: a bare net/http loop and a bare fasthttp loop (both
-// answer 202 first and keep nothing), a direct chain (each step posts to the
-// next), the data plane of eventing's in-memory channel, a minimal
-// store-and-forward loop on raw JetStream, and Sidestep with shortCircuit
-// Always and Never: the real binary in standalone mode with its embedded
-// JetStream server and files on disk. Each is warmed up with the load of the
-// throughput measurement; then measured are
+// The flow benchmark has these contenders: bare net/http and fasthttp loops (both answer 202 first and store nothing), a direct
+// chain (each step posts to the next), the data plane of Knative's in-memory channel, a minimal store-and-forward loop on raw
+// JetStream, and Sidestep with shortCircuit Always and Never. Sidestep is the real binary in standalone mode, with its embedded
+// JetStream server and files on disk. After a warm-up under the throughput load, the benchmark measures:
 //
 //   - hops: one event at a time; from just before a step writes its answer until
 //     the next step's handler is entered, by the clock of the steps' process;
@@ -27,33 +24,22 @@
 //   - the peak of resident memory (VmHWM), and of Sidestep the number of
 //     allocations (its own runtime's count, embedded store included).
 //
-// Contenders of ingress: 64 clients post 1 KiB events to a channel whose only
-// step hangs. The yardstick is JetStream without HTTP: 64 goroutines that
-// publish asynchronously on one connection and wait for their acks, once in the
-// server's own process (the least there is: one process, no socket), once from
-// this process over loopback (as many processes and sockets as an ingress has).
-// Since HTTP has its price whatever is behind it, two more are measured with
-// the same generator: a server that answers 202 and does nothing else, and one
-// that publishes to raw JetStream first.
+// In the ingress benchmark, 64 clients post 1 KiB events to a channel whose only step hangs. The baseline is JetStream without
+// HTTP: 64 goroutines publish asynchronously on one connection and wait for their acks. They run once in the server's own process
+// (no socket), and once over loopback (as many processes and sockets as an ingress has). Two more contenders show the cost of
+// HTTP itself: a server that only answers 202, and one that publishes to raw JetStream first.
 //
 // -disk (disk.go) and -tails (tails.go) have contenders and tables of their own.
 //
-// What makes it fair: one steps' process, one generator, one payload, one
-// machine, no contender with settings of the Go runtime that the others lack
-// (GOMAXPROCS, GOGC and the like are taken out of the environment; a program
-// may set them itself, as it would in production). Every step checks what it
-// gets, and every event must arrive once, or the measurement does not count.
-// Ratios divide what was measured in the same round.
+// For fairness, all contenders use the same steps, generator, payload and machine. GOMAXPROCS, GOGC and the like are removed from
+// the environment, although a program may set them itself, as it would in production. Every step validates its input, and a
+// measurement counts only if every event arrives exactly once. Ratios compare values from the same round.
 //
-// What to keep in mind: generator, contender and steps share the machine's
-// processors. A contender that needs little leaves more to the other two, so
-// throughput says what the whole costs, not what one process can do. Processor
-// time that others used meanwhile is printed; where it is much, the processor
-// time per sequence is the number that suffers least.
+// The generator, the contender and the steps share the machine's CPUs, so throughput reflects the cost of all three, not the
+// limit of one process. The report shows how much CPU time other programs used. If that is high, CPU time per sequence is the
+// most reliable figure.
 //
-// Goroutines: those of the generator (see its package), of signal.NotifyContext
-// and of os/exec; profile starts one that fetches, which ends with the child at the
-// latest. Files are
-// under a temporary folder that is removed at the end; children are killed one
-// by one, and die with this process whatever happens to it.
+// Goroutines are started by the generator (see its package), signal.NotifyContext and os/exec. profile starts one to fetch the
+// profile, which ends with the child at the latest. All files are in a temporary directory that is removed at the end. Child
+// processes are killed one by one, and never outlive this process.
 package main

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestMain lets the test binary be the children that it starts.
+// TestMain lets the test binary also run as the benchmark's child processes.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == childArg {
 		exit(runRole(os.Args[2:]))
@@ -40,7 +40,7 @@ func smoke(t *testing.T, list string) results {
 	return r
 }
 
-// wantMeasured fails if a measure of a contender is absent or no sound number.
+// wantMeasured fails the test if one of a contender's metrics is missing or invalid.
 func wantMeasured(t *testing.T, r results, name string, measures ...measure) {
 	t.Helper()
 	for _, m := range measures {
@@ -56,7 +56,7 @@ func TestEveryHandWrittenContenderCarriesEveryEventUnaltered(t *testing.T) {
 	flow := []string{netHTTP, fastHTTP, direct, storeLoop}
 	ingress := []string{accept, storePublish, storeRemote, storeIngress}
 	r := smoke(t, strings.Join(slices.Concat(flow, ingress), ","))
-	// Processor time is not asked for: so few events may cost less than a tick.
+	// CPU time is not checked, because so few events may take less than one clock tick.
 	for _, name := range flow {
 		wantMeasured(t, r, name, hopP50, hopP99, perSecond)
 	}

@@ -19,10 +19,10 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/section"
 )
 
-// childArg is the first argument of this program as a child.
+// childArg is the first argument when this program runs as its own child process.
 const childArg = "child"
 
-// options are the command line.
+// options holds the command-line flags.
 type options struct {
 	rounds      int
 	seed        uint64
@@ -112,8 +112,7 @@ func parse(args []string, help io.Writer) (options, error) {
 
 // run builds, measures and reports.
 func (o options) run(ctx context.Context) (err error) {
-	// Children inherit the environment: the runtime's settings would be some
-	// contender's advantage.
+	// Children inherit the environment, and Go runtime settings could favor one contender.
 	for _, name := range []string{"GOMAXPROCS", "GOGC", "GOMEMLIMIT", "GODEBUG"} {
 		if err := os.Unsetenv(name); err != nil {
 			return fmt.Errorf("clear %s: %w", name, err)
@@ -135,7 +134,7 @@ func (o options) run(ctx context.Context) (err error) {
 	if o.quick {
 		b.loads, o.rounds = quickLoads(), 1
 	}
-	if o.disk { // with few turns: a store goes on syncing for a moment after its turn
+	if o.disk { // few turns, because a store keeps syncing briefly into the next contender's turn
 		b.loads.flow, b.loads.turns = b.loads.brief, 5
 	}
 	if err := b.build(ctx, wanted); err != nil {
@@ -151,7 +150,7 @@ func (o options) run(ctx context.Context) (err error) {
 	return o.report(r, dir)
 }
 
-// contenders are those that were asked for.
+// contenders returns the contenders that the flags select.
 func (o options) contenders() ([]contender, error) {
 	if o.profile != "" {
 		return choose(o.profile)
@@ -176,8 +175,7 @@ func (o options) contenders() ([]contender, error) {
 	return choose(o.only)
 }
 
-// report prints the results, and writes them to the file if there is one. The
-// error tells that something could not be measured.
+// report prints the results, and writes them to the -write file, if any. It returns an error if a measurement failed.
 func (o options) report(r results, dir string) error {
 	on := machine.Describe(dir)
 	if err := r.text(os.Stdout, on); err != nil {
@@ -208,19 +206,19 @@ func (o options) report(r results, dir string) error {
 	return nil
 }
 
-// loads are how hard and how long everything is measured.
+// loads holds the concurrency and duration of each measurement.
 type loads struct {
 	warm, hops, flow        generate.Load
 	ingressWarm, ingressFor generate.Load
-	// turns is how many parts each load is cut into where contenders take turns.
+	// turns is the number of slices into which each load is split when contenders alternate.
 	turns int
-	// brief is the closed load of -disk and -tails.
+	// brief is the short closed-loop load for -disk and -tails.
 	brief generate.Load
-	// Events that come alone, at a fixed rate, and in each of so many bursts.
+	// The numbers of events sent one at a time, at a fixed rate, and per burst; and the number of bursts.
 	alone, scheduled, burst, bursts int
 }
 
-// most bounds events by their number where time is meant to bound them.
+// most is a generous cap on the number of events, for loads that should end by time.
 const most = 1 << 20
 
 func fullLoads() loads {
@@ -236,7 +234,7 @@ func fullLoads() loads {
 	}
 }
 
-// quickLoads end by their number of events.
+// quickLoads returns small loads that end after a fixed number of events.
 func quickLoads() loads {
 	return loads{
 		warm:        generate.Load{Clients: 8, For: time.Minute, Most: 40},

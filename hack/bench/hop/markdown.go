@@ -7,14 +7,13 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/machine"
 )
 
-// sectionName is that of the report in a document.
+// sectionName names the document section that holds the report.
 const sectionName = "bench-hop"
 
-// command is how the report is made.
+// command is the command that generates the report.
 const command = "make bench-hop"
 
-// method is what a reader of the report must know of how it was made; doc.go
-// tells more.
+// method explains the methodology to readers of the report. doc.go has more detail.
 const method = `Each contender carries the same 1 KiB CloudEvent through the same five steps, which run in
 another process and answer with an event of their own. Every measurement has new processes; the
 generator, the contender and the steps share the cores. A hop is the time from just before a step
@@ -31,7 +30,7 @@ from another one over loopback. *HTTP 202* with nothing behind it, and with a ra
 show what of the difference is HTTP's own; they have the same generator as Sidestep.
 `
 
-// markdown is the report as a section of a document.
+// markdown formats the report as a section of a document.
 func (r *results) markdown(m machine.Machine) string { return r.markdownAs(m, command, method) }
 
 func (r *results) markdownAs(m machine.Machine, command, method string) string {

@@ -22,15 +22,15 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/store"
 )
 
-// bench measures.
+// bench holds the settings and state of one benchmark run.
 type bench struct {
-	dir     string // for all files
+	dir     string // temporary directory for all files
 	against string // the other build of the dispatcher, "" for none
-	// takeTurns: contenders of one class are measured at the same time, in turns.
+	// takeTurns starts the contenders of one class together, and alternates the load between them.
 	takeTurns bool
 	loads     loads
 	progress  io.Writer
-	// inOrder: rounds are not shuffled, as a contender goes by inMemoryRate.
+	// inOrder disables shuffling, because a later contender uses the inMemoryRate that an earlier one measured.
 	inOrder      bool
 	inMemoryRate float64
 }
@@ -39,10 +39,10 @@ func (b *bench) say(format string, args ...any) {
 	fmt.Fprintf(b.progress, format+"\n", args...)
 }
 
-// errFaulty: what arrived at the steps was not what should have arrived.
+// errFaulty means that the steps received altered or duplicate events.
 var errFaulty = errors.New("events were altered or repeated")
 
-// sample measures contenders in processes of their own. Several take turns.
+// sample measures a group of contenders, each in fresh processes. The load alternates between them.
 func (b *bench) sample(ctx context.Context, group []contender) (out []sample, err error) {
 	dir, err := os.MkdirTemp(b.dir, group[0].name+"-")
 	if err != nil {
@@ -73,16 +73,16 @@ func (b *bench) sample(ctx context.Context, group []contender) (out []sample, er
 	return inTurns(ctx, pairs, b.loads)
 }
 
-// pair is a contender in front of the steps, and the generator.
+// pair is a running contender with its own steps process and load generator.
 type pair struct {
 	*instance
 	contender contender
 	steps     *process.Child
 	gen       *generate.Generator
 
-	hops          int             // events whose hops were timed
-	load          generate.Result // of all parts of the load
-	before, after used            // when the load began and ended
+	hops          int             // number of events whose hops were timed
+	load          generate.Result // summed over all turns
+	before, after used            // resource counters at the start and end of the load
 }
 
 func (b *bench) startPair(ctx context.Context, c contender, dir string) (*pair, error) {
@@ -100,13 +100,13 @@ func (b *bench) startPair(ctx context.Context, c contender, dir string) (*pair, 
 	return &pair{instance: i, contender: c, steps: s, gen: gen}, nil
 }
 
-// stop ends the contender first: it could not but complain without the steps.
+// stop stops the contender before the steps, so that it logs no delivery errors.
 func (p *pair) stop() {
 	p.instance.stop()
 	p.steps.Stop()
 }
 
-// explain adds what the contender said to an error.
+// explain appends the contender's recent stderr output to err.
 func (p *pair) explain(err error) error {
 	if p.child != nil {
 		return p.child.Explain(err)
@@ -114,7 +114,7 @@ func (p *pair) explain(err error) error {
 	return p.steps.Explain(err)
 }
 
-// sample is what was measured of the pair.
+// sample collects the contender's metrics.
 func (p *pair) sample(ctx context.Context) (sample, error) {
 	s, err := p.cost()
 	if err != nil || p.hops == 0 {
@@ -141,7 +141,7 @@ func (p *pair) sample(ctx context.Context) (sample, error) {
 	return s, nil
 }
 
-// cost is the rate of the load, and what it took.
+// cost returns the throughput of the load and the resources used per event.
 func (p *pair) cost() (sample, error) {
 	each := func(v float64) float64 { return v / float64(p.load.Total) }
 	s := sample{
@@ -173,7 +173,7 @@ func (p *pair) cost() (sample, error) {
 	return s, nil
 }
 
-// answers adds how long answers took, if that is known.
+// answers adds the p50 and p99 response times to the sample, if any were recorded.
 func (s sample) answers(micros []float64) {
 	if len(micros) > 0 {
 		slices.Sort(micros)
@@ -183,7 +183,7 @@ func (s sample) answers(micros []float64) {
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
-// used is what the processes have used since they started.
+// used holds the processes' cumulative resource use since their start.
 type used struct {
 	own, steps time.Duration
 	mallocs    float64
@@ -215,7 +215,7 @@ func (p *pair) used(ctx context.Context) (u used, err error) {
 
 var mallocsLine = regexp.MustCompile(`(?m)^# Mallocs = (\d+)$`)
 
-// mallocs asks a process with /debug/pprof how many objects it has allocated.
+// mallocs reads a process's total number of allocations from its /debug/pprof endpoint.
 func mallocs(ctx context.Context, admin string) (float64, error) {
 	body, err := fetch(ctx, "http://"+admin+"/debug/pprof/heap?debug=1")
 	if err != nil {

@@ -34,8 +34,7 @@ func (b *bench) profile(ctx context.Context, c contender, o options) (err error)
 	}
 	defer p.stop()
 
-	// The load lasts longer than the profile, so that all of the profile is
-	// of it.
+	// The load outlasts the profile, so that the profile contains no idle time.
 	b.say("profiling %s for %v …", c.name, o.profileFor)
 	type fetched struct {
 		body []byte
@@ -70,8 +69,7 @@ func (b *bench) profile(ctx context.Context, c contender, o options) (err error)
 	return nil
 }
 
-// underLoad warms the contender up, then runs begin beside a load that lasts a
-// second longer than the profile.
+// underLoad warms the contender up, and then runs begin during a load that lasts one second longer than the profile.
 func (p *pair) underLoad(ctx context.Context, l loads, c contender, o options, begin func()) error {
 	warm, load, run := l.warm, l.flow, p.gen.Closed
 	switch {

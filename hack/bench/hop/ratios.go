@@ -79,7 +79,7 @@ type outcome struct {
 	ratio stats.Summary
 }
 
-// outcomes are those of all comparisons whose contenders were both measured.
+// outcomes returns the ratio for each comparison whose two contenders were both measured.
 func (r *results) outcomes() []outcome {
 	var out []outcome
 	for _, c := range slices.Concat(comparisons(), diskComparisons(), tailComparisons()) {

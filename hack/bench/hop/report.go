@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
 )
 
-// column is a measure as it is shown.
+// column describes how a metric is displayed in a table.
 type column struct {
 	head     string
 	measure  measure
@@ -40,14 +40,14 @@ func ingressColumns() []column {
 	}
 }
 
-// table is rows under a head, and what they are about.
+// table is one table of the report.
 type table struct {
 	title string
 	head  []string
 	rows  [][]string
 }
 
-// tables are the report; those with nothing in them are left out.
+// tables returns the report's non-empty tables.
 func (r *results) tables() []table {
 	all := []table{
 		r.measured("Five steps: one client for hops, 32 in flight for throughput; median (min–max) of the rounds", false, flowColumns()),
@@ -102,11 +102,10 @@ func (r *results) compared() table {
 	return t
 }
 
-// maxForeign is the percentage of the machine that others may use before the
-// report warns.
+// maxForeign is the percentage of CPU time that other programs may use before the report warns.
 const maxForeign = 10
 
-// notes are what a reader must know besides the numbers.
+// notes returns the report's footnotes, such as the machine and its background load.
 func (r *results) notes(m machine.Machine) []string {
 	others := stats.Summarize(percent(r.foreign))
 	notes := []string{

@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/machine"
 )
 
-// twoRounds are results in which Always took 100 and 130 µs a hop where the
-// net/http loop took 100 and 100.
+// twoRounds returns results in which a hop took 100 and 130 µs with shortCircuit Always, and 100 µs twice with net/http.
 func twoRounds(t *testing.T) results {
 	t.Helper()
 	wanted, err := choose("nethttp,sidestep-always")

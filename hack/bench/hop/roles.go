@@ -28,7 +28,7 @@ const (
 	roleStoreServe   = "store-serve"
 )
 
-// role is what a child is told.
+// role holds the command-line flags of a child process.
 type role struct {
 	steps     string
 	dir       string
@@ -39,7 +39,7 @@ type role struct {
 
 var errRole = errors.New("unknown role")
 
-// runRole is a child's main.
+// runRole is the main function of a child process.
 func runRole(args []string) error {
 	var r role
 	flags := flag.NewFlagSet("child", flag.ContinueOnError)
@@ -69,8 +69,7 @@ func runRole(args []string) error {
 	}
 }
 
-// serve runs the roles that are HTTP servers. The listener takes connections
-// before anything serves them: who connects early waits.
+// serve runs the roles that are HTTP servers. It announces the address before it serves; early connections wait in the backlog.
 func (r role) serve(ctx context.Context, name string) error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -97,7 +96,7 @@ func (r role) serve(ctx context.Context, name string) error {
 	}
 }
 
-// publish prints what came of it as one line of JSON.
+// publish runs the in-process publish benchmark, and prints the result as one line of JSON.
 func (r role) publish(ctx context.Context) error {
 	if err := process.Announce(process.Ready{URL: "none"}); err != nil {
 		return err

@@ -12,12 +12,12 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/machine"
 )
 
-// results are what all rounds showed.
+// results holds the measurements of all rounds.
 type results struct {
 	rounds  int
 	wanted  []contender
-	values  map[key][]float64 // by round; NaN where it could not be measured
-	foreign []float64         // by round: processor time that others used, as a part of all there is
+	values  map[key][]float64 // one value per round; NaN if the measurement failed
+	foreign []float64         // per round, the fraction of CPU time that other programs used
 
 	failures []error
 }
@@ -31,12 +31,12 @@ func newResults(wanted []contender, rounds int) results {
 	return results{rounds: rounds, wanted: wanted, values: make(map[key][]float64)}
 }
 
-// has reports whether a contender was to be measured.
+// has reports whether a contender was selected for this run.
 func (r *results) has(name string) bool {
 	return slices.ContainsFunc(r.wanted, func(c contender) bool { return c.name == name })
 }
 
-// add notes what a contender showed in a round.
+// add records a contender's sample for a round.
 func (r *results) add(round int, name string, s sample) {
 	for m, v := range s {
 		k := key{name, m}
@@ -47,9 +47,8 @@ func (r *results) add(round int, name string, s sample) {
 	}
 }
 
-// rounds measures every contender once in each round, in an order that the
-// seed decides. A contender that fails lacks that round, and so do those that took turns with it;
-// the others go on.
+// rounds measures every contender once per round, in an order shuffled by seed. If a contender fails, it and those that alternate
+// with it get no values for that round, and the benchmark continues.
 func (b *bench) rounds(ctx context.Context, wanted []contender, rounds int, seed uint64) (results, error) {
 	r := newResults(wanted, rounds)
 	order := groups(wanted, b.takeTurns)
@@ -84,7 +83,7 @@ func (b *bench) rounds(ctx context.Context, wanted []contender, rounds int, seed
 	return r, nil
 }
 
-// String is the sample in a line of the progress.
+// String summarizes the sample for the progress output.
 func (s sample) String() string {
 	rate := fmt.Sprintf("%.0f/s", s[perSecond])
 	if v, ok := s[hopP50]; ok {

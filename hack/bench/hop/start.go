@@ -18,20 +18,20 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// instance is a contender that runs.
+// instance is a running contender.
 type instance struct {
 	url string // where events are posted
-	// child is its process, nil if the steps' process is all there is.
+	// child is the contender's process, or nil if the steps call each other directly.
 	child *process.Child
-	// beside is another process of it, nil if there is none.
+	// beside is an optional second process, such as a sidecar or a store.
 	beside *process.Child
-	// check reports whether it has done what it was started for; nil: it has.
+	// check, if set, verifies afterwards that the contender really worked in the intended mode.
 	check func(ctx context.Context) error
-	// admin is the address that has /debug/pprof, if any.
+	// admin is the address that serves /debug/pprof, if any.
 	admin string
-	// trace is the file in which strace notes its syncs, if any.
+	// trace is the strace output file that records the contender's syncs, if any.
 	trace string
-	// alone: the time until the 202 is measured, with events that come alone.
+	// alone enables measuring the time to the 202 without concurrent events.
 	alone   bool
 	variety generate.Variety
 }
@@ -56,7 +56,7 @@ func startRole(ctx context.Context, name string, args ...string) (*process.Child
 	})
 }
 
-// roleBefore starts a role of this program in front of the steps.
+// roleBefore returns a start function that runs this program as the contender, in the named role.
 func roleBefore(name string) func(context.Context, *bench, string, string) (*instance, error) {
 	return func(ctx context.Context, _ *bench, steps, dir string) (*instance, error) {
 		child, err := startRole(ctx, name, "-steps", steps, "-dir", dir, "-transport", string(storeTransport))
@@ -86,7 +86,7 @@ func startSequence(build binary, shortCircuit string) func(context.Context, *ben
 	}
 }
 
-// syncedStore has each write reach the disk before it is confirmed.
+// syncedStore is the setting that syncs each write to disk before it is confirmed.
 const syncedStore = `nats: "sync: always"`
 
 // startConfigured starts a Sequence of Sidestep with one setting in config-sidestep.
@@ -101,16 +101,15 @@ data: {%s}
 	}
 }
 
-// startHanging starts a build of Sidestep with a Sequence whose only step never answers:
-// what is accepted stays stored, and next to nothing is delivered meanwhile.
+// startHanging starts Sidestep with a Sequence whose only step never responds. Accepted events stay in the log, so delivery adds
+// almost no load.
 func startHanging(build binary) func(context.Context, *bench, string, string) (*instance, error) {
 	return func(ctx context.Context, b *bench, base, dir string) (*instance, error) {
 		return startSidestep(ctx, b, build, dir, "Always", noAnswer(base))
 	}
 }
 
-// allSteps and noAnswer are the steps of a Sequence: those that are measured, or one that keeps
-// what it gets.
+// allSteps returns the URLs of all measured steps.
 func allSteps(base string) (uris []string) {
 	for step := 1; step <= workload.Steps; step++ {
 		uris = append(uris, workload.StepURL(base, step))
@@ -122,7 +121,7 @@ func noAnswer(base string) []string { return []string{base + "/hang"} }
 
 const sequenceName = "bench"
 
-// sequenceYAML is a Sequence as a user writes it.
+// sequenceYAML returns the manifest of a Sequence with the given steps.
 func sequenceYAML(shortCircuit string, uris []string) string {
 	var y strings.Builder
 	fmt.Fprintf(&y, `apiVersion: flows.knative.dev/v1
@@ -141,18 +140,17 @@ spec:
 	return y.String()
 }
 
-// startSidestep runs the real binary, with nothing set but where it listens and
-// keeps its files.
+// startSidestep runs the real binary with default settings, except for its addresses and data directory.
 func startSidestep(ctx context.Context, b *bench, build binary, dir, shortCircuit string, uris []string) (*instance, error) {
 	return startFlow(ctx, b, build, dir, sequenceYAML(shortCircuit, uris))
 }
 
-// startFlow runs the real binary on a file, with more arguments.
+// startFlow runs the real binary with the given YAML and extra arguments.
 func startFlow(ctx context.Context, b *bench, build binary, dir, yaml string, more ...string) (*instance, error) {
 	return startCommand(ctx, []string{b.path(build)}, dir, yaml, more...)
 }
 
-// startCommand is startFlow for a command line that ends with the binary.
+// startCommand is like startFlow, but command may put a wrapper such as strace before the binary.
 func startCommand(ctx context.Context, command []string, dir, yaml string, more ...string) (*instance, error) {
 	file := filepath.Join(dir, "sequence.yaml")
 	if err := os.WriteFile(file, []byte(yaml), 0o600); err != nil {
@@ -181,7 +179,7 @@ func startCommand(ctx context.Context, command []string, dir, yaml string, more 
 
 var errNoAdmin = errors.New("the dispatcher did not log its admin address")
 
-// awaitLog waits until a process has logged something. missing is the error if it does not.
+// awaitLog waits until the function has returns true for the child's log. On timeout it returns the error missing.
 func awaitLog(ctx context.Context, child *process.Child, missing error, has func(log string) bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Second, missing)
 	defer cancel()

@@ -12,9 +12,9 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// The report of `make bench-tails`.
+// Constants for the report of `make bench-tails`.
 const (
-	tailsPrefix  = "tails-" // of its contenders' names
+	tailsPrefix  = "tails-" // prefix of the contenders' names
 	tailsSection = "bench-tails"
 	tailsCommand = "make bench-tails"
 )
@@ -28,17 +28,17 @@ waits for the flow's answer.
 
 const (
 	tailsInMemory = "tails-inmemory"
-	// stalled is the pause, in milliseconds, from which a burst counts as stalled.
+	// A burst counts as stalled if no event arrives for this many milliseconds.
 	stalled = 300
-	// openClients is more than the requests that are open at half of any capacity.
+	// openClients exceeds the number of concurrent requests that any contender has at half its capacity.
 	openClients, burstClients = 256, 64
 )
 
-// tailCase is a contender of the report.
+// tailCase describes one contender of `make bench-tails`.
 type tailCase struct {
 	contender
 	variety generate.Variety
-	// moreBursts is for the contender whose stalls are rare. atInMemory: its rate is the in-memory channel's.
+	// moreBursts runs extra bursts to catch rare stalls. atInMemory uses the in-memory channel's event rate.
 	moreBursts, atInMemory bool
 }
 
@@ -120,7 +120,7 @@ func (t tailCase) atHalf(ctx context.Context, b *bench, p *pair) (sample, error)
 	return s, err
 }
 
-// throughput measures one closed load.
+// throughput runs one closed-loop load, and measures its rate and cost.
 func (p *pair) throughput(ctx context.Context, l generate.Load) (s sample, err error) {
 	if p.before, err = p.used(ctx); err == nil {
 		p.load, err = p.gen.Closed(ctx, l)
@@ -155,7 +155,7 @@ func (t tailCase) inBursts(ctx context.Context, b *bench, p *pair, s sample) err
 	return nil
 }
 
-// ways adds the quantiles of times in microseconds, as milliseconds.
+// ways adds quantiles of the end-to-end latencies to the sample, converted from microseconds to milliseconds.
 func (s sample) ways(prefix measure, micros []float64) {
 	slices.Sort(micros)
 	for m, q := range map[measure]float64{wayP50: 0.5, wayP99: 0.99, wayP999: 0.999, wayMax: 1} {

@@ -7,8 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/generate"
 )
 
-// groups are the contenders that are measured together: with inTurns those of one class, else each
-// by itself.
+// groups splits the contenders into sets that are measured together: one per class if inTurns is set, else one per contender.
 func groups(wanted []contender, inTurns bool) [][]contender {
 	var out [][]contender
 	for _, c := range wanted {
@@ -22,8 +21,8 @@ func groups(wanted []contender, inTurns bool) [][]contender {
 	return out
 }
 
-// inTurns measures contenders that run at the same time, each for a moment while the others rest:
-// what slows the machine for some seconds slows all of them, so it does not show in their ratio.
+// inTurns measures running contenders in short alternating turns. A slowdown of the machine then affects all of them alike, and
+// cancels out in their ratio.
 func inTurns(ctx context.Context, pairs []*pair, l loads) ([]sample, error) {
 	n := 1
 	if len(pairs) > 1 {
@@ -43,7 +42,7 @@ func inTurns(ctx context.Context, pairs []*pair, l loads) ([]sample, error) {
 		for part := range phase.parts {
 			order := slices.Clone(pairs)
 			if part%2 == 1 {
-				slices.Reverse(order) // so that none always comes after the same one
+				slices.Reverse(order) // so that no contender always follows the same one
 			}
 			for _, p := range order {
 				if err := phase.do(p); err != nil {
@@ -72,7 +71,7 @@ func (p *pair) warm(ctx context.Context, l loads) error {
 	return err
 }
 
-// timeHops sends events one at a time through all the steps, if that is what there is to measure.
+// timeHops sends events through all steps one at a time. It does nothing for contenders without hops.
 func (p *pair) timeHops(ctx context.Context, l generate.Load) error {
 	if p.contender.ingress || p.contender.arrivals {
 		return nil
@@ -82,7 +81,7 @@ func (p *pair) timeHops(ctx context.Context, l generate.Load) error {
 	return err
 }
 
-// carry is one of n parts of the load whose rate and cost are measured.
+// carry runs 1/n of the load that measures throughput and CPU time.
 func (p *pair) carry(ctx context.Context, l loads, n int) error {
 	load, run := l.flow, p.gen.Closed
 	if p.contender.ingress {

@@ -1,20 +1,14 @@
-// Command inmemory is the data plane of eventing's in-memory channel in one
-// process: its own packages, put together as
-// knative.dev/eventing/pkg/reconciler/inmemorychannel/dispatcher puts them
-// together, with five channels wired as a Sequence. It takes the address of
-// the steps as its argument. It is a program of its own so that the other
-// contenders do not carry what its packages bring along.
+// Command inmemory runs the data plane of Knative's in-memory channel in one process, with five channels wired as a Sequence. It
+// assembles Knative's own packages as knative.dev/eventing/pkg/reconciler/inmemorychannel/dispatcher does. Its argument is the
+// address of the steps. It is a separate program, so that the other contenders do not link Knative's dependencies.
 //
 //	POST /bench/bench-kn-sequence-0 -> fanout handler -> step 1
 //	POST /bench/bench-kn-sequence-1 <----- its answer ------+
 //	...
 //
-// As shipped: synchronous (no async-handler annotation), so the 202 is written
-// when the whole chain has run; 1000 idle connections per host; metrics and
-// tracing at their default, off; logging at info; no delivery spec, so no
-// retries. Two things differ from a cluster: it listens on loopback only, and
-// channels are told apart by path rather than by host, so that their URLs need
-// no DNS (the shipped dispatcher serves both).
+// It uses the shipped defaults: synchronous delivery (the 202 is sent after the whole chain has run), 1000 idle connections per
+// host, no metrics or tracing, logging at info, and no retries. Unlike in a cluster, it listens on loopback only, and routes by
+// path rather than by host to avoid DNS (the shipped dispatcher supports both).
 package main
 
 import (
@@ -68,7 +62,7 @@ func run(steps string) error {
 	if err != nil {
 		return err
 	}
-	// What HTTPEventReceiver.StartListen serves, on our listener.
+	// Build the same server as HTTPEventReceiver.StartListen, but on our own listener.
 	s := &http.Server{
 		ReadTimeout: 15 * time.Minute,
 		Handler:     &handlers.Drainer{Inner: kncloudevents.CreateHandler(channels)},
@@ -118,7 +112,7 @@ func newChannels(ctx context.Context, base, steps string) (http.Handler, error) 
 			nil, nil, nil, // no automatic event types: the feature is off by default
 			dispatcher, mp, tp,
 			channel.ResolveChannelFromPath(channel.ParseChannelFromPath),
-			channel.OIDCTokenVerification(nil, ""), // never asked: the feature is off by default
+			channel.OIDCTokenVerification(nil, ""), // unused: OIDC is off by default
 			channel.ReceiverWithContextFunc(func(ctx context.Context) context.Context {
 				return feature.ToContext(ctx, features)
 			}),
@@ -135,8 +129,7 @@ func newChannels(ctx context.Context, base, steps string) (http.Handler, error) 
 	return all, nil
 }
 
-// subscription of step i+1 to channel i, which replies to channel i+1; the last
-// one has no reply.
+// subscription subscribes step i+1 to channel i. Replies go to channel i+1, except those of the last step.
 func subscription(i int, base, steps string) (*fanout.Subscription, error) {
 	step, err := apis.ParseURL(workload.StepURL(steps, i+1))
 	if err != nil {
@@ -164,7 +157,7 @@ func subscription(i int, base, steps string) (*fanout.Subscription, error) {
 
 func newLogger() (*zap.Logger, error) {
 	config := zap.NewProductionConfig()
-	config.OutputPaths = []string{"stderr"} // stdout is the parent's
+	config.OutputPaths = []string{"stderr"} // stdout is reserved for messages to the parent process
 	logger, err := config.Build()
 	if err != nil {
 		return nil, fmt.Errorf("make the logger: %w", err)

@@ -19,7 +19,7 @@ const (
 	mib = 1 << 20
 )
 
-// sizes of payloads: one that travels in the log, and those of the talk's experiment.
+// sizes returns the payload sizes: 1 KiB, which fits in the log, and then 500 KiB to 512 MiB.
 func sizes() []int64 {
 	all := []int64{kib, 500 * kib}
 	for s := int64(mib); s <= 512*mib; s *= 2 {
@@ -43,19 +43,18 @@ func chooseSizes(only string) ([]int64, error) {
 	return chosen, nil
 }
 
-// contender carries payloads.
+// contender is one of the compared methods of transferring payloads.
 type contender struct {
 	name string
-	// reference: what is measured is the hop from step to step.
+	// reference passes the payload by reference, and measures the hops between steps.
 	reference bool
-	// s3: payloads are kept on an S3 server, rather than in files.
+	// s3 stores payloads on an S3 server instead of in files.
 	s3 bool
-	// made: the payload is the first step's answer to a small event, and what is
-	// measured is the hop to the second one.
+	// made means that the first step produces the payload in reply to a small event. The hop to the second step is measured.
 	made bool
-	// pod: there is a sidecar beside the steps.
+	// pod runs a sidecar next to the steps.
 	pod bool
-	// direct: the first step posts the payload to the second one itself.
+	// direct makes the first step post the payload to the second step itself.
 	direct bool
 }
 
@@ -84,7 +83,7 @@ func contenders() []contender {
 	}
 }
 
-// inPod are those of bench-colocate.
+// inPod returns the contenders of `make bench-colocate`.
 func inPod() []contender {
 	return []contender{
 		{name: direct, made: true, direct: true},
@@ -109,17 +108,17 @@ func choose(all []contender, only string) ([]contender, error) {
 	return chosen, nil
 }
 
-// running is a contender in processes of its own.
+// running holds the processes of a started contender.
 type running struct {
 	*process.Child                // nil if the steps call each other
 	store          *process.Child // the S3 server, or nil
-	pod            *pod.Pod       // nil if there is none
+	pod            *pod.Pod       // the sidecar, or nil
 	dir            string
-	// shared is the pod's folder in memory, "" if there is none.
+	// shared is the pod's in-memory directory, or "" if there is none.
 	shared string
 }
 
-// explain adds to an error what the contender's process has said.
+// explain appends the contender's recent stderr output to err.
 func (r *running) explain(err error) error {
 	if r.Child == nil {
 		return err
@@ -127,8 +126,7 @@ func (r *running) explain(err error) error {
 	return r.Explain(err)
 }
 
-// measured is the process whose memory counts: in a pod the sidecar's, as the
-// steps' room is its own.
+// measured returns the process whose memory is reported. In a pod that is the sidecar, which stores the steps' payloads.
 func (r *running) measured() *process.Child {
 	if r.pod != nil {
 		return r.pod.Child
@@ -213,8 +211,7 @@ func (r *running) dispatch(ctx context.Context, b *bench, file string, more ...s
 	return err
 }
 
-// startPod starts a sidecar with a folder for claims, and a dispatcher that knows
-// it.
+// startPod starts a sidecar with a directory for payloads, and a dispatcher that is configured to use that sidecar.
 func (r *running) startPod(ctx context.Context, b *bench, c contender) (err error) {
 	annotations := ""
 	if c.reference {
@@ -235,8 +232,7 @@ func (r *running) startPod(ctx context.Context, b *bench, c contender) (err erro
 	return err
 }
 
-// memoryVolume is where a folder in memory can be, as pods share one; the one given if
-// there is none here.
+// memoryVolume returns /dev/shm, which stands in for a pod's memory volume, or the given fallback if it is missing or too small.
 func memoryVolume(otherwise string) string {
 	const shm = "/dev/shm"
 	var fs syscall.Statfs_t
@@ -246,11 +242,10 @@ func memoryVolume(otherwise string) string {
 	return shm
 }
 
-// claimBytes has room for the payloads that are measured at once, as they come and as
-// they go.
+// claimBytes is enough space for all concurrent payloads twice: as a step's input and as its output.
 const claimBytes = 2 * atOnce * 512 * mib
 
-// podConfig has no chain stored since it takes long: what is measured is the pod.
+// podConfig keeps slow transfers from triggering a checkpoint to the log, so that only the pod is measured.
 const podConfig = `apiVersion: v1
 kind: ConfigMap
 metadata: {name: config-sidestep}
@@ -274,7 +269,7 @@ func (r *running) startS3(ctx context.Context, b *bench) (store string, err erro
 	return "s3://claims?region=us-east-1&endpoint=" + r.store.URL, nil
 }
 
-// flow is what a user would write.
+// flow returns the YAML manifests for a contender.
 func (b *bench) flow(c contender, store string) string {
 	var y strings.Builder
 	if store != "" {
@@ -294,7 +289,7 @@ spec: {ports: [{port: 80}]}
 	return y.String()
 }
 
-// sequence is the Sequence that a contender runs.
+// sequence returns the YAML of a contender's Sequence.
 func sequence(c contender, shortCircuit string) string {
 	names := []string{"sink"}
 	switch {

@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/section"
 )
 
-// childArg is the first argument of this program as the relay.
+// childArg is the first argument when this program runs as the relay.
 const childArg = "relay"
 
-// sectionName is that of the part of the document that is written.
+// sectionName names the document section that holds the report.
 const sectionName = "bench-payload"
 
-// options are the command line.
+// options holds the command-line flags.
 type options struct {
 	rounds int
 	seed   uint64
@@ -126,7 +126,7 @@ func (o options) report(r *results, on machine.Machine) error {
 	return charts.Draw(o.write, name)
 }
 
-// build makes the programs.
+// build compiles the binaries that the benchmark runs.
 func (b *bench) build(ctx context.Context) error {
 	b.say("building")
 	if err := process.BuildDispatcher(ctx, b.path("dispatcher")); err != nil {

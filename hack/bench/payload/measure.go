@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	atOnce      = 4         // payloads, where memory is measured
-	memoryOnly  = 3         // rounds in which it is
-	perSize     = 128 * mib // bytes that each size is measured with, about
+	atOnce      = 4         // concurrent payloads while memory is measured
+	memoryOnly  = 3         // number of rounds that measure memory
+	perSize     = 128 * mib // approximate total bytes to send for each payload size
 	mostPerSize = 20
-	leastMade   = 5 // payloads that a step makes: the first one meets cold caches
+	leastMade   = 5 // minimum number of step-produced payloads, since the first hits cold caches
 	warmUp      = 20
-	leastPairs  = 4                      // of a payload by reference and an event of the smallest size
-	rest        = 100 * time.Millisecond // before a chain, and within it before its hops
-	patience    = 2 * time.Minute        // for one payload
+	leastPairs  = 4                      // minimum pairs of one payload by reference and one smallest event
+	rest        = 100 * time.Millisecond // pause before each event, and again before its first hop
+	patience    = 2 * time.Minute        // timeout for one payload
 )
 
-// bench measures.
+// bench holds the settings and state of one benchmark run.
 type bench struct {
 	dir      string
 	sizes    []int64
@@ -37,14 +37,14 @@ type bench struct {
 	client   http.Client
 }
 
-// results are what all rounds showed.
+// results holds the measurements of all rounds.
 type results struct {
 	rounds  int
 	wanted  []contender
 	sizes   []int64
-	times   map[key][]float64 // microseconds by round: of a payload, or of a hop by reference
-	beside  map[key][]float64 // those of a hop of the smallest size, measured in turn with these
-	memory  map[key][]float64 // MiB: the peak of a process that carried four at once
+	times   map[key][]float64 // per round, the microseconds for a transfer, or for a hop by reference
+	beside  map[key][]float64 // baseline hop times with the smallest size, measured in alternation
+	memory  map[key][]float64 // peak MiB of a process that transferred four payloads at once
 	foreign []float64
 }
 
@@ -114,9 +114,8 @@ func (b *bench) times(ctx context.Context, c contender, r *results) error {
 	return nil
 }
 
-// hopTimes measures hops by reference in turn with those of the smallest size. Both
-// begin after a rest, and so do the hops of both (see steps.pass): a process that has
-// just had much to do, or nothing, hops at another pace than one in the midst of many hops.
+// hopTimes measures hops by reference, alternating with the smallest size as a baseline. Each event and its first hop (see
+// steps.pass) start after the same pause, because hop latency depends on how busy the process has just been.
 func (b *bench) hopTimes(ctx context.Context, p *running, c contender, r *results) error {
 	least := b.sizes[0]
 	var all []float64
@@ -147,8 +146,7 @@ func median(all []float64) float64 {
 	return stats.Quantile(all, 0.5)
 }
 
-// memory measures the peak of a process that carries several at once, of the
-// smallest and of the largest size.
+// memory measures a contender's peak memory with several concurrent payloads, for the smallest and the largest size.
 func (b *bench) memory(ctx context.Context, c contender, r *results) error {
 	for _, size := range []int64{b.sizes[0], b.sizes[len(b.sizes)-1]} {
 		p, err := b.start(ctx, c)
@@ -188,8 +186,7 @@ func (b *bench) id() string {
 	return strconv.Itoa(b.ids)
 }
 
-// send posts one payload and waits until it has arrived. It returns how long that
-// took, or the hops, in microseconds.
+// send posts one payload and waits for its arrival. It returns the transfer time or, by reference, the hop times, in microseconds.
 func (b *bench) send(ctx context.Context, p *running, c contender, size int64) ([]float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

@@ -18,7 +18,7 @@ on the path that they get; a *hop* is the time from just before a step writes it
 sidecar's peak with four at once. checkpointAfter is 10m, so that no chain is stored for taking long.
 `
 
-// podMarkdown is the report of what goes from step to step within a pod.
+// podMarkdown formats the report on transfers between steps within a pod.
 func (r *results) podMarkdown(on machine.Machine) string {
 	var out strings.Builder
 	out.WriteString(podMethod + "\n")

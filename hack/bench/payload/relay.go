@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 )
 
-// relay is the bare relay: what comes in is copied to a file, answered, and copied
-// from the file to the step. It checks nothing, hashes nothing, and loses what it has when it dies.
+// relay is the baseline. It copies each request to a file, responds, and then sends the file to the step. It validates nothing,
+// hashes nothing, and loses its data in a crash.
 func relay(args []string) error {
 	f := flag.NewFlagSet(childArg, flag.ContinueOnError)
 	to, dir := f.String("to", "", "URL of the step"), f.String("dir", "", "folder for the files")
@@ -68,7 +68,7 @@ func keep(name string, from io.Reader) error {
 	return f.Close()
 }
 
-// relayed passes a file to a step, or its answer from a step before, if there is one.
+// relayed sends a file to the URL to. If from is set, it sends the file there first, and forwards that step's reply instead.
 func relayed(client *http.Client, from, to, name string, header http.Header) (err error) {
 	defer func() { err = errors.Join(err, os.Remove(name)) }()
 	if from == "" {
@@ -82,13 +82,13 @@ func relayed(client *http.Client, from, to, name string, header http.Header) (er
 	return pass(client, to, answer, header, nothing)
 }
 
-// nothing is done with an answer.
+// nothing discards a response body.
 func nothing(answer io.Reader) error {
 	_, err := io.Copy(io.Discard, answer)
 	return err
 }
 
-// pass sends a file to a step, and takes its answer.
+// pass sends a file to a step, and calls take with the response body.
 func pass(client *http.Client, to, name string, header http.Header, take func(io.Reader) error) error {
 	f, err := os.Open(name)
 	if err != nil {

@@ -16,7 +16,7 @@ all of it. For a hop by value a step answers with the payload, or posts it to th
 answer until the next step's handler is entered; a payload takes turns with one of 1 KiB, which travels in the log, and the hops of both begin after 100 ms of rest. Memory is the peak of a fresh process that carries four at once. All parts share the cores.
 `
 
-// markdown is the report as a section of a document.
+// markdown formats the report as a section of a document.
 func (r *results) markdown(on machine.Machine) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s\n![time by size of the payload](perf-payload.svg)\n\n", method)
@@ -50,7 +50,7 @@ func size(n int64) string {
 	return fmt.Sprintf("%d MiB", n/mib)
 }
 
-// rate is MiB per second.
+// rate returns a contender's throughput in MiB per second.
 func (r *results) rate(name string, size int64) stats.Summary {
 	var rates []float64
 	for _, t := range r.times[key{name, size}] {
@@ -59,7 +59,7 @@ func (r *results) rate(name string, size int64) stats.Summary {
 	return stats.Summarize(rates)
 }
 
-// ratio of a's times to b's, round by round.
+// ratio summarizes the per-round ratios of a's times to b's.
 func (r *results) ratio(a, b key) stats.Summary { return stats.Summarize(r.ratios(a, b)) }
 
 func (r *results) ratios(a, b key) []float64 { return stats.Ratios(r.times[a], r.times[b]) }
@@ -129,11 +129,10 @@ func (r *results) hops(out *strings.Builder) {
 	out.WriteByte('\n')
 }
 
-// besides is the ratio of hops of a size to those of the smallest one beside them,
-// round by round.
+// besides returns the per-round ratios of k's hop time to the baseline with the smallest size.
 func (r *results) besides(k key) []float64 { return stats.Ratios(r.times[k], r.beside[k]) }
 
-// peakMemory says what a large payload costs in memory.
+// peakMemory writes the table of the extra memory that large payloads need.
 func (r *results) peakMemory(out *strings.Builder) {
 	most, least := r.sizes[len(r.sizes)-1], r.sizes[0]
 	row(out, "contender", fmt.Sprintf("peak memory with %d × %s less that with %d × %s, MiB", atOnce, size(most), atOnce, size(least)))

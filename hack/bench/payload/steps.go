@@ -13,11 +13,11 @@ import (
 	"time"
 )
 
-// hopSteps are the steps of the flow that passes on by reference.
+// hopSteps is the number of steps in the flow that passes payloads by reference.
 const hopSteps = 32
 
-// steps are the receivers: /sink takes a payload by value, /make answers with one, /call posts one to /sink, /1
-// to /32 pass on what they get as they get it.
+// steps serves all steps. /sink reads a payload by value, /make replies with one, and /call posts one to /sink. The steps /1 to
+// /32 echo their event.
 type steps struct {
 	url    string
 	server http.Server
@@ -29,7 +29,7 @@ type steps struct {
 	last  map[string]time.Time // when a step began to answer
 }
 
-// arrival is what came of an event.
+// arrival describes an event's arrival at the last step.
 type arrival struct {
 	at    time.Time
 	bytes int64
@@ -52,7 +52,7 @@ func startSteps() (*steps, error) {
 
 func (s *steps) stop() { _ = s.server.Close() }
 
-// expect returns where the arrival of an event will be told.
+// expect returns a channel that reports the arrival of the given event.
 func (s *steps) expect(id string) <-chan arrival {
 	c := make(chan arrival, 1)
 	s.mu.Lock()
@@ -94,7 +94,7 @@ func (s *steps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.pass(w, r, step, id, entered)
 }
 
-// make answers with a payload as large as the event asks for, or posts it to the sink.
+// make produces a payload of the size in Ce-Size, and either replies with it or posts it to the sink.
 func (s *steps) make(w http.ResponseWriter, r *http.Request, id string) {
 	size, err := strconv.ParseInt(r.Header.Get("Ce-Size"), 10, 64)
 	if _, readErr := io.Copy(io.Discard, r.Body); err != nil || readErr != nil {
@@ -111,7 +111,7 @@ func (s *steps) make(w http.ResponseWriter, r *http.Request, id string) {
 	s.last[id] = time.Now()
 	s.mu.Unlock()
 	if r.URL.Path == "/make" {
-		_, _ = io.Copy(w, newPattern(size)) // a receiver that does not get all of it says so
+		_, _ = io.Copy(w, newPattern(size)) // the receiver reports a truncated payload
 		return
 	}
 	header := w.Header().Clone()
@@ -137,7 +137,7 @@ func (s *steps) post(ctx context.Context, header http.Header, size int64) error 
 	return answer.Body.Close()
 }
 
-// made is when the payload of an event began to be written, and is forgotten.
+// made returns when a step began to write the event's payload, and forgets that time.
 func (s *steps) made(id string) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +146,7 @@ func (s *steps) made(id string) time.Time {
 	return at
 }
 
-// pass answers with the event that came, and notes the hop that ended here.
+// pass echoes the event, and records the duration of the hop that led to this step.
 func (s *steps) pass(w http.ResponseWriter, r *http.Request, step int, id string, entered time.Time) {
 	data, err := io.ReadAll(io.LimitReader(r.Body, 1<<20))
 	s.mu.Lock()
@@ -160,8 +160,7 @@ func (s *steps) pass(w http.ResponseWriter, r *http.Request, step int, id string
 		return
 	}
 	if step == 1 {
-		// Until the payload has come both processors had much to do, and for some tens of
-		// milliseconds the kernel puts what it wakes elsewhere than it does at rest.
+		// The upload kept the CPUs busy, which changes the kernel's scheduling for some tens of milliseconds. Wait for that to pass.
 		time.Sleep(rest)
 	}
 	for name, values := range r.Header {
@@ -176,7 +175,7 @@ func (s *steps) pass(w http.ResponseWriter, r *http.Request, step int, id string
 	_, _ = w.Write(data)
 }
 
-// referred reports whether a step got what is due to it: data, or a reference.
+// referred returns an error unless the request has data or a reference to it.
 func referred(r *http.Request, data int) error {
 	if data == 0 && r.Header.Get("Ce-Dataref") == "" {
 		return errors.New("neither data nor a reference")

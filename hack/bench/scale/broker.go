@@ -15,17 +15,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// broker is what dispatchers keep their logs in.
+// broker is a running broker that stores the dispatchers' logs.
 type broker struct {
-	address string // "": each has its own
-	config  string // of config-sidestep
+	address string // empty if each dispatcher embeds its own broker
+	config  string // data of the ConfigMap config-sidestep
 	stop    func()
 }
 
-// brokerPatience bounds the start of an empty broker.
+// brokerPatience is the timeout for starting an empty broker.
 const brokerPatience = time.Minute
 
-// startBroker starts an empty one in a folder.
+// startBroker starts an empty broker with its data under dir.
 func startBroker(ctx context.Context, kind, dir string) (*broker, error) {
 	dir = filepath.Join(dir, "broker")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -63,12 +63,11 @@ func startBroker(ctx context.Context, kind, dir string) (*broker, error) {
 	}
 }
 
-// topicsAtOnce are made by one request of the other client.
+// topicsAtOnce is the number of topics per request in makeTopics.
 const topicsAtOnce = 500
 
-// makeTopics has another client make so many topics on an empty broker of its own, and
-// tells how long that takes the broker: until it takes requests for all of them, which
-// is long after it has said that they are made.
+// makeTopics measures a baseline: how long a third-party client takes to create n topics on a fresh broker. It waits until all
+// topics serve requests, which is long after the broker confirms their creation.
 func makeTopics(ctx context.Context, dir string, n int) (time.Duration, error) {
 	b, err := startBroker(ctx, onKafka, dir)
 	if err != nil {

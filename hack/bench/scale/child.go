@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
-// How long a start and a stop may take before they are given up.
+// Timeouts for starting and stopping a dispatcher, and the readiness poll interval.
 const (
 	startLimit = 20 * time.Minute
 	stopLimit  = 2 * time.Minute
@@ -30,15 +30,15 @@ type child struct {
 	cmd     *exec.Cmd
 	admin   string // URL of the admin server
 	started time.Time
-	base    string        // of URLs; to be read once it is ready
-	printed chan struct{} // closed when all addresses are
-	said    *bytes.Buffer // stderr; to be read when ended is closed
+	base    string        // base URL of the channels; valid once the child is ready
+	printed chan struct{} // closed once the child has printed all addresses
+	said    *bytes.Buffer // stderr; safe to read once ended is closed
 	ended   chan struct{}
-	err     error // of the process, when ended is closed
+	err     error // the process's exit error; valid once ended is closed
 }
 
-// startChild returns when the dispatcher is ready, and how long that took. Its folder
-// is within dir, where the manifests and the key are.
+// startChild starts a dispatcher, waits until it is ready, and returns how long that took. dir holds the manifests, the key, and
+// the dispatcher's data folder.
 func startChild(ctx context.Context, path, dir, folder string, channels int) (c *child, took time.Duration, err error) {
 	admin, err := freeport.Address()
 	if err != nil {
@@ -74,7 +74,7 @@ func startChild(ctx context.Context, path, dir, folder string, channels int) (c 
 	return c, took, nil
 }
 
-// readURLs reads what the child prints until it ends: the addresses of n Sequences.
+// readURLs reads the addresses of n Sequences from the child's stdout, and continues until EOF.
 func (c *child) readURLs(r io.Reader, n int) {
 	lines := bufio.NewScanner(r)
 	read := 0
@@ -94,7 +94,7 @@ func (c *child) readURLs(r io.Reader, n int) {
 	}
 }
 
-// awaitReady returns how long after its start the child said that it is ready.
+// awaitReady waits until the child is ready, and returns its startup time.
 func (c *child) awaitReady(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, errors.New("not ready in time"))
 	defer cancel()
@@ -113,7 +113,7 @@ func (c *child) awaitReady(ctx context.Context) (time.Duration, error) {
 		}
 	}
 	took := time.Since(c.started)
-	select { // the addresses come next
+	select { // also wait until the child has printed its addresses
 	case <-c.printed:
 		return took, nil
 	case <-c.ended:
@@ -123,7 +123,7 @@ func (c *child) awaitReady(ctx context.Context) (time.Duration, error) {
 	}
 }
 
-// stop asks the child to end and returns how long that took.
+// stop sends SIGTERM, and returns how long the child took to exit.
 func (c *child) stop() (time.Duration, error) {
 	began := time.Now()
 	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
@@ -138,7 +138,7 @@ func (c *child) stop() (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-// kill ends the child if it has not ended, and waits for that.
+// kill kills the child if it still runs, and waits for it to exit.
 func (c *child) kill() {
 	_ = c.cmd.Process.Kill()
 	<-c.ended
@@ -146,7 +146,7 @@ func (c *child) kill() {
 
 func (c *child) pid() int { return c.cmd.Process.Pid }
 
-// get asks the admin server.
+// get sends a GET request to the child's admin server.
 func (c *child) get(ctx context.Context, path string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.admin+path, nil)
 	if err != nil {

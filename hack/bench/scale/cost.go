@@ -15,15 +15,14 @@ import (
 
 var errProfile = errors.New("not in the known format")
 
-// Memory has come to rest when it has not changed by more than restShare for a
-// while: longer than the dispatcher waits after a start before it gives back what
-// it no longer needs (10 s). After restLimit what it is then is taken.
+// Memory counts as stable once it has changed by at most the fraction restShare for longer than 10 s, the delay after which a new
+// dispatcher releases unused memory. After restLimit, the current value is used anyway.
 const (
 	restShare = 0.01
 	restLimit = time.Minute
 )
 
-// idleCost is that of dispatchers that have nothing to do.
+// idleCost measures the resource use of idle dispatchers.
 func (m *meter) idleCost(ctx context.Context, s *start) (err error) {
 	if s.idle, err = m.atRest(ctx); err != nil {
 		return err
@@ -55,7 +54,7 @@ func (m *meter) idleCost(ctx context.Context, s *start) (err error) {
 	return nil
 }
 
-// usedCost is theirs once they have delivered events.
+// usedCost measures the dispatchers' resource use after they have delivered events.
 func (m *meter) usedCost(ctx context.Context, s *start) (err error) {
 	if s.used, err = m.atRest(ctx); err != nil {
 		return err
@@ -78,7 +77,7 @@ func (m *meter) usedCost(ctx context.Context, s *start) (err error) {
 	return nil
 }
 
-// atRest is the most resident memory once that of none changes any more.
+// atRest waits until every dispatcher's resident memory is stable, and returns the largest value.
 func (m *meter) atRest(ctx context.Context) (most int64, err error) {
 	deadline := time.Now().Add(restLimit)
 	last, since := make([]int64, len(m.children)), time.Now()
@@ -106,7 +105,7 @@ func (m *meter) atRest(ctx context.Context) (most int64, err error) {
 
 func abs(n int64) int64 { return max(n, -n) }
 
-// goroutines reads "goroutine profile: total 123".
+// goroutines returns the child's goroutine count, parsed from "goroutine profile: total 123".
 func (c *child) goroutines(ctx context.Context) (int, error) {
 	body, err := c.get(ctx, "/debug/pprof/goroutine?debug=1")
 	if err != nil {
@@ -120,10 +119,10 @@ func (c *child) goroutines(ctx context.Context) (int, error) {
 	return n, nil
 }
 
-// connections counts those to a TCP address.
+// connections counts the child's TCP connections to an address.
 func (c *child) connections(to string) (int, error) { return process.Connections(c.pid(), to) }
 
-// profile keeps profiles of the first dispatcher, if they are wanted.
+// profile saves profiles of the first dispatcher, if they were requested.
 func (m *meter) profile(ctx context.Context) error {
 	if m.profiles == "" {
 		return nil

@@ -1,5 +1,4 @@
-// Command scale measures what many channels cost dispatchers while they are idle,
-// and how fast these start with them.
+// Command scale measures the startup time and idle resource use of dispatchers with many channels.
 //
 //	go -C hack/bench run ./scale [-backend embedded|nats|kafka] [-replicas 1,3] [-channels 5000]
 //	                             [-dispatcher PATH] [-write FILE]
@@ -13,17 +12,14 @@
 //	  |                   [broker]  nats: in scale; kafka: a process
 //	  +-- /readyz, /proc/PID, /debug/pprof
 //
-// It starts the dispatchers twice, all at once. The first start makes all logs and
-// groups; the second finds them, which is what a restart costs. Each time it measures
-// the time until /readyz says ok, and then, with nothing to do: goroutines, resident
-// memory once that has come to rest, and processor time over 30 s. An event to
-// every channel proves that all of them work. Of several dispatchers the dearest counts.
-// At last one of several is killed, and every channel gets an event at once.
+// It starts all dispatchers twice. The first start creates the logs and groups; the second finds them, and shows the cost of a
+// restart. Each time it measures how long /readyz takes to succeed, and then the idle cost: goroutines, stable resident memory,
+// and CPU time over 30 s. One event per channel proves that all channels work. With several dispatchers it reports the worst
+// value, and finally kills one and immediately sends an event to every channel.
 //
 // With -quiet it only measures starts with 5,000 and 20,000 Sequences.
 //
-// An external broker is first used by a dispatcher with few channels: those are
-// the connections that 5,000 are to need no more of.
+// On an external broker, a dispatcher with few channels runs first. With 5,000 channels, no more connections should be needed.
 //
 // Goroutines: the step's HTTP server; one that waits for each child; one that
 // reads its stdout. All end with run.

@@ -41,7 +41,7 @@ const (
 	onKafka  = "kafka"
 )
 
-// options are what the flags say.
+// options holds the command-line flags.
 type options struct {
 	backend    string
 	replicas   []int
@@ -122,7 +122,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return section.Write(o.write, r.section(), r.markdown())
 }
 
-// report is what was measured.
+// report formats the results of a run.
 type report interface {
 	text() string
 	markdown() string

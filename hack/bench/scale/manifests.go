@@ -7,18 +7,16 @@ import (
 	"os"
 )
 
-// The namespaces of the channels that are measured, and of those few that they are
-// compared with.
+// The namespaces of the measured channels, and of the few channels of the baseline run.
 const (
 	namespace    = "scale"
 	fewNamespace = "few"
 )
 
-// steps of each Sequence: as many channels.
+// steps is the number of steps, and therefore of channels, in each Sequence.
 const steps = 5
 
-// writeManifests writes Sequences of a namespace with n channels together, all of whose
-// steps are one, and config-sidestep.
+// writeManifests writes config-sidestep, and Sequences with n channels in total. All steps call the same URL.
 func writeManifests(path, namespace string, n int, step, config string) error {
 	f, err := os.Create(path)
 	if err != nil {
@@ -27,7 +25,7 @@ func writeManifests(path, namespace string, n int, step, config string) error {
 	w := bufio.NewWriter(f)
 	fmt.Fprintf(w, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata:\n%s", config)
 	manifests(w, namespace, n, step)
-	if err := w.Flush(); err != nil { // it keeps the first error
+	if err := w.Flush(); err != nil { // also reports any earlier write error
 		f.Close()
 		return fmt.Errorf("write manifests: %w", err)
 	}
@@ -50,7 +48,7 @@ spec:
 	}
 }
 
-// channelURLs are those of all channels, at the dispatchers with these addresses by turns.
+// channelURLs returns the URLs of all channels, spread round-robin over the dispatchers at bases.
 func channelURLs(namespace string, n int, bases ...string) []string {
 	urls := make([]string, n)
 	for i := range urls {

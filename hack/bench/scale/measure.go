@@ -14,34 +14,33 @@ import (
 
 const manifestsFile = "channels.yaml"
 
-// fewChannels are those of the dispatcher that many are compared with.
+// fewChannels is the number of channels in the baseline run.
 const fewChannels = 50
 
-// start of dispatchers, measured until they have stopped; of several the most.
+// start holds the measurements from one start of the dispatchers until their stop. Each is the maximum over all dispatchers.
 type start struct {
 	ready       time.Duration
-	spent       time.Duration // processor time until then
+	spent       time.Duration // CPU time used until ready
 	goroutines  int
-	idle        int64   // resident bytes with nothing done yet
-	cpu         float64 // of one core, while idle
+	idle        int64   // resident bytes before any event
+	cpu         float64 // fraction of one core used while idle
 	used        int64   // resident bytes after an event to every channel
-	peak        int64   // most bytes resident at any time
-	connections int     // to the broker, after that
+	peak        int64   // peak resident bytes
+	connections int     // connections to the broker, after the events
 	events      time.Duration
 	delivered   time.Duration
 	stop        time.Duration
 }
 
-// variant is so many dispatchers, started twice on the same data.
+// variant holds the results for one number of dispatchers, started twice on the same data.
 type variant struct {
 	replicas int
 	starts   [2]start
-	// Of several: from the death of one until every channel's next event has come, and
-	// until all of these were accepted.
+	// Time from killing one of several dispatchers until a new event for every channel was delivered, and until it was accepted.
 	failover, accepted time.Duration
 }
 
-// measureAll measures each number of dispatchers, on a broker of its own.
+// measureAll measures each number of dispatchers on a fresh broker.
 func measureAll(ctx context.Context, o options, dir string, progress io.Writer) (*result, error) {
 	r := &result{backend: o.backend, channels: o.channels, machine: machine()}
 	if o.backend == onKafka {
@@ -64,8 +63,7 @@ func measureAll(ctx context.Context, o options, dir string, progress io.Writer) 
 	return r, nil
 }
 
-// measure also tells how many connections to the broker a dispatcher with few
-// channels has.
+// measure measures one number of dispatchers. few is the number of broker connections in the baseline run with few channels.
 func measure(ctx context.Context, o options, replicas int, dir string, say func(string, ...any)) (v variant, few int, err error) {
 	v.replicas = replicas
 	b, err := startBroker(ctx, o.backend, dir)
@@ -101,8 +99,7 @@ func measure(ctx context.Context, o options, replicas int, dir string, say func(
 	return v, few, nil
 }
 
-// connectionsOfFew starts a dispatcher whose channels are others than those that are
-// measured, in name and key.
+// connectionsOfFew counts the broker connections of a dispatcher with few channels. It uses a separate namespace and key.
 func connectionsOfFew(ctx context.Context, o options, b *broker, s *step, dir string) (int, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return 0, err
@@ -126,7 +123,7 @@ func connectionsOfFew(ctx context.Context, o options, b *broker, s *step, dir st
 	return n, err
 }
 
-// meter measures one start.
+// meter measures one start of the dispatchers.
 type meter struct {
 	options
 	dir      string
@@ -206,7 +203,7 @@ func (m *meter) start(ctx context.Context, n int) (time.Duration, error) {
 	return last, errors.Join(errs...)
 }
 
-// urls of all channels.
+// urls returns the URLs of all channels.
 func (m *meter) urls() []string {
 	bases := make([]string, len(m.children))
 	for i, c := range m.children {
@@ -215,8 +212,7 @@ func (m *meter) urls() []string {
 	return channelURLs(namespace, m.channels, bases...)
 }
 
-// failover kills one of the dispatchers, and has the others take an event for every
-// channel at once.
+// failover kills one dispatcher, and immediately sends an event for every channel to the others.
 func (m *meter) failover(ctx context.Context, v *variant) error {
 	m.say("killing one")
 	began := time.Now()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// posters send at once.
+// posters is the number of concurrent senders.
 const posters = 64
 
 // post sends an event to each URL, and returns how long it took until all were

@@ -15,14 +15,14 @@ import (
 // quietCounts are the numbers of Sequences that are measured.
 var quietCounts = []int{5_000, 20_000}
 
-// quietResult has two starts for each of quietCounts.
+// quietResult holds the measurements of a first start and a restart for each entry of quietCounts.
 type quietResult struct {
 	backend string
 	machine string
 	starts  [][2]start
 }
 
-// measureQuiet starts a dispatcher with Sequences that get no events, twice for each number of them.
+// measureQuiet measures a dispatcher whose Sequences get no events. It starts it twice for each entry of quietCounts.
 func measureQuiet(ctx context.Context, o options, dir string, progress io.Writer) (*quietResult, error) {
 	r := &quietResult{backend: o.backend, machine: machine()}
 	say := func(format string, v ...any) { fmt.Fprintf(progress, format+"\n", v...) }
@@ -100,7 +100,7 @@ func (r *quietResult) markdown() string {
 	return s.String()
 }
 
-// section is the report's in a document.
+// section returns the name of the report's section in the document.
 func (r *quietResult) section() string {
 	if r.backend == embedded {
 		return "scale-quiet"

@@ -8,23 +8,23 @@ import (
 	"time"
 )
 
-// result of the whole measurement on one backend.
+// result holds all measurements on one backend.
 type result struct {
 	backend  string
 	channels int
 	machine  string
 	few      int           // connections to the broker with few channels
-	topics   time.Duration // on Kafka: another client's, for as many topics
+	topics   time.Duration // Kafka only: time for a third-party client to create as many topics
 	variants []variant
 }
 
-// row of the table, with a cell for each start of each variant.
+// row is a table row, with one cell for each start of each variant.
 type row struct {
 	what  string
 	cells []string
 }
 
-// each is a row of what is measured of every start.
+// each builds a row by applying the given function to every start.
 func (r *result) each(what string, of func(*start) string) row {
 	x := row{what: what}
 	for i := range r.variants {
@@ -56,7 +56,7 @@ func (r *result) rows() []row {
 	)
 }
 
-// yardsticks are the figures to compare the table with, on an external broker.
+// yardsticks formats the baseline figures for an external broker.
 func (r *result) yardsticks() string {
 	if r.backend == embedded {
 		return ""
@@ -68,7 +68,7 @@ func (r *result) yardsticks() string {
 	return text
 }
 
-// failover are rows of the variants with several dispatchers, if there are any.
+// failover returns the rows with failover times, if any variant has several dispatchers.
 func (r *result) failover() []row {
 	over := row{what: "from the death of one until every channel's next event was delivered"}
 	accepted := row{what: "of that, until all of these events were accepted"}
@@ -90,7 +90,7 @@ func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds())
 func mebibytes(n int64) string       { return fmt.Sprintf("%.0f MiB", float64(n)/(1<<20)) }
 func percent(share float64) string   { return fmt.Sprintf("%.1f%%", 100*share) }
 
-// columns are the heads of the cells.
+// columns returns the column headings.
 func (r *result) columns() (all []string) {
 	for _, v := range r.variants {
 		who := ""
@@ -116,7 +116,7 @@ func (r *result) title() string {
 	return text
 }
 
-// machine says what it was measured on.
+// machine describes this machine for the report.
 func machine() string {
 	return fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version())
 }
@@ -143,7 +143,7 @@ func (r *result) markdown() string {
 	return s.String() + r.yardsticks()
 }
 
-// section is the report's in a document.
+// section returns the name of the report's section in the document.
 func (r *result) section() string {
 	if r.backend == embedded {
 		return "scale"

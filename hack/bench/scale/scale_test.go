@@ -35,7 +35,7 @@ func TestFlagsDoNotTakeWhatMakesNoSense(t *testing.T) {
 	}
 }
 
-// The real dispatcher, with few channels and little patience.
+// This test runs the real dispatcher, with few channels and short waits.
 func TestMeasureDoesNotLeaveAnythingOut(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and starts dispatchers")

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// step is the subscriber of all channels. It remembers which events came.
+// step is the subscriber of all channels. It records which events have arrived.
 type step struct {
 	url    string
 	server *http.Server
@@ -19,7 +19,7 @@ type step struct {
 
 	mu   sync.Mutex
 	seen map[string]bool
-	more chan struct{} // one place
+	more chan struct{} // signals an arrival; capacity 1
 }
 
 func startStep() (*step, error) {
@@ -29,7 +29,7 @@ func startStep() (*step, error) {
 	}
 	s := &step{url: "http://" + l.Addr().String() + "/", seen: make(map[string]bool), more: make(chan struct{}, 1)}
 	s.server = &http.Server{Handler: s, ReadHeaderTimeout: time.Minute}
-	s.served.Go(func() { _ = s.server.Serve(l) }) // until it is closed
+	s.served.Go(func() { _ = s.server.Serve(l) }) // returns when the server is closed
 	return s, nil
 }
 
@@ -51,8 +51,7 @@ func (s *step) count() int {
 	return len(s.seen)
 }
 
-// through posts an event to each URL, and returns how long it took until all were
-// accepted, and until all had come.
+// through posts an event to each URL. It returns the time until all were accepted, and the time until all were delivered.
 func (s *step) through(ctx context.Context, urls []string, prefix string) (accepted, delivered time.Duration, err error) {
 	before, began := s.count(), time.Now()
 	if accepted, err = post(ctx, urls, prefix); err != nil {
@@ -64,10 +63,10 @@ func (s *step) through(ctx context.Context, urls []string, prefix string) (accep
 	return accepted, time.Since(began), nil
 }
 
-// deliveryLimit is how long events may take before they are given up.
+// deliveryLimit is the timeout for all events to arrive.
 const deliveryLimit = 5 * time.Minute
 
-// wait returns when n different events have come.
+// wait blocks until n distinct events have arrived.
 func (s *step) wait(ctx context.Context, n int) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, deliveryLimit, errors.New("in vain"))
 	defer cancel()

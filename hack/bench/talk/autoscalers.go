@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/cluster"
 )
 
-// With config/serving/autoscalers.yaml the figures get a section of their own, so that they cannot pass for the default's.
+// autoscalersSection holds the results with config/serving/autoscalers.yaml, so that nobody mistakes them for the defaults.
 
 const autoscalersSection = "bench-talk-autoscalers"
 
@@ -17,10 +17,10 @@ as they do not notice it at once.
 
 `
 
-// readsAutoscalers reports whether dispatchers have that right, from the file or from the chart.
+// readsAutoscalers reports whether dispatchers may watch PodAutoscalers, a right that autoscalers.yaml or the Helm chart grants.
 func readsAutoscalers(ctx context.Context) bool {
 	var out bytes.Buffer
-	// kubectl also fails when its answer is no.
+	// Ignore the error: kubectl also exits with a failure when the answer is "no".
 	_ = cluster.Run(ctx, nil, &out, "kubectl", "auth", "can-i", "watch", "podautoscalers.autoscaling.internal.knative.dev",
 		"--all-namespaces", "--as=system:serviceaccount:knative-eventing:sidestep-dispatcher")
 	return bytes.HasPrefix(out.Bytes(), []byte("yes"))

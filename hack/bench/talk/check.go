@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/cluster"
 )
 
-// howto makes what is needed, from the folder of the project.
+// howto tells the user how to set up the cluster, from the project's root.
 const howto = `make a cluster with all that is needed (as root; minutes the first time):
   hack/cluster up && hack/cluster knative && hack/cluster serving
   eval "$(hack/cluster env)"
@@ -15,7 +15,7 @@ const howto = `make a cluster with all that is needed (as root; minutes the firs
   hack/release registry.local/sidestep dev | kubectl apply -f -
   kubectl -n knative-eventing rollout status statefulset/sidestep-store deployment/sidestep-controller deployment/sidestep-dispatcher`
 
-// needs are what has to run, as arguments of "kubectl get".
+// needs lists the Deployments that must be running.
 var needs = []struct{ what, namespace, deployment string }{
 	{"Knative Eventing", "knative-eventing", "eventing-controller"},
 	{"InMemoryChannel", "knative-eventing", "imc-dispatcher"},
@@ -23,7 +23,7 @@ var needs = []struct{ what, namespace, deployment string }{
 	{"Sidestep", "knative-eventing", "sidestep-dispatcher"},
 }
 
-// check returns an error that says what to do unless all that is needed runs.
+// check verifies that all required components are running. Its error explains how to install them.
 func check(ctx context.Context, mesh bool) error {
 	if err := cluster.Run(ctx, nil, nil, "kubectl", "get", "--raw", "/readyz", "--request-timeout=10s"); err != nil {
 		return fmt.Errorf("no cluster answers: %w\n%s", err, howto)

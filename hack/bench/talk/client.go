@@ -12,31 +12,31 @@ import (
 	"time"
 )
 
-// sample is the way of one event, in ms.
+// sample holds the latencies of one event, in ms.
 type sample struct {
-	Hops     []float64 `json:"hops"`     // each from when a step sends it until the next one has read it
-	Way      float64   `json:"way"`      // from the beginning of the POST until the last step has read it
-	First    float64   `json:"first"`    // the same until the first step has
-	Accepted float64   `json:"accepted"` // the same until the POST is answered
+	Hops     []float64 `json:"hops"`     // per hop, from one step's send until the next step has read the event
+	Way      float64   `json:"way"`      // from the start of the POST until the last step has read the event
+	First    float64   `json:"first"`    // from the start of the POST until the first step has read the event
+	Accepted float64   `json:"accepted"` // from the start of the POST until its response
 }
 
-// outcome is what the client tells of a round.
+// outcome is the client's report of one round.
 type outcome struct {
 	Samples []sample `json:"samples"`
 	Failed  int      `json:"failed"` // events that did not get through
-	Error   string   `json:"error"`  // that of the last one
+	Error   string   `json:"error"`  // error of the last failed event
 }
 
-// order is what the client is told to send, one event after the other.
+// order describes a round of events, which the client sends one at a time.
 type order struct {
 	to           string
 	calls        bool // each step calls the next one
 	bytes        int64
-	warm, events int // warm ones come first and are not told of; for one that fails another is sent, up to as many
+	warm, events int // numbers of warm-up and measured events; a limited number of failed events is replaced
 	patience     time.Duration
 }
 
-// client sends events, and hears from the last step of each.
+// client sends events, and waits for the last step to report each arrival.
 type client struct {
 	mu    sync.Mutex
 	waits map[string]chan http.Header // by the id of an event
@@ -48,7 +48,7 @@ func (c *client) arrived(w http.ResponseWriter, r *http.Request) {
 	id := r.Header.Get("Ce-Id")
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if wait := c.waits[id]; wait != nil { // or it came again
+	if wait := c.waits[id]; wait != nil { // nil for a duplicate
 		delete(c.waits, id)
 		wait <- r.Header
 	}
@@ -67,14 +67,14 @@ func (c *client) round(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			out.Failed, out.Error = out.Failed+1, err.Error()
 			if o.bytes > mib && errors.Is(err, errLate) {
-				break // the next one would take as long
+				break // stop, because further events would take just as long
 			}
 		} else if n >= o.warm {
 			out.Samples = append(out.Samples, s)
 		}
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(out) // who asked sees what is missing
+	_ = json.NewEncoder(w).Encode(out) // the caller notices a truncated response
 }
 
 func readOrder(r *http.Request) (order, error) {
@@ -126,7 +126,7 @@ func (c *client) send(ctx context.Context, o *order) (sample, error) {
 
 var errLate = errors.New("accepted, and not at the last step")
 
-// read makes a sample of the times that steps have noted.
+// read builds a sample from the timestamps that the steps have added.
 func read(began time.Time, accepted time.Duration, times string) (sample, error) {
 	all := strings.Split(strings.TrimPrefix(times, "."), ".")
 	if len(all) != 2*length-1 {

@@ -1,17 +1,15 @@
-// Command talk compares the ways to run five steps on a cluster: Services that call each other, Knative
-// Services that do, and a Sequence over either, with InMemoryChannel and with Sidestep, for payloads of
-// 1 KiB to 512 MiB. It writes a section of hack/bench/RESULTS.md, and its charts. Where Sidestep is in Istio it
-// measures within the mesh, and writes another section: see mesh.go. It writes a third with
-// config/serving/autoscalers.yaml: see autoscalers.go.
+// Command talk compares ways to run five steps on a cluster, with payloads of 1 KiB to 512 MiB. The steps are plain Services or
+// Knative Services. They call each other directly, or form a Sequence over InMemoryChannel or Sidestep. The command writes a
+// section of hack/bench/RESULTS.md, and its charts. It writes a different section if Sidestep runs in Istio (mesh.go), or if
+// config/serving/autoscalers.yaml is applied (autoscalers.go).
 //
 //	this process --> kubectl: makes the objects, and has the client send a round
 //
 //	client --> step 1 --> step 2 --> step 3 --> step 4 --> step 5 --> client    one calls the next
 //	client --> channel --> step 1 --> channel --> step 2 ... step 5 --> client  a Sequence
 //
-// Each step is a pod of this program, and so is the client. A step reads all of an event, and then
-// sends or answers one as large, with the times when it did so. The node's clock is one for all of
-// them: there has to be one node.
+// Each step and the client are pods that run this program. A step reads the whole event, and then sends or replies with one of
+// the same size, adding its timestamps. The cluster must have a single node, so that all pods share one clock.
 //
-// Goroutines: those of HTTP servers.
+// The only goroutines are those of the HTTP servers.
 package main

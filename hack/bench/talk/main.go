@@ -29,7 +29,7 @@ type options struct {
 	rounds, largest        int
 	namespace, load, write string
 	keep                   bool
-	mesh                   bool // Sidestep is in Istio
+	mesh                   bool // Sidestep runs in an Istio mesh
 	autoscalers            bool // dispatchers skip the activator
 	most                   time.Duration
 	part                   part
@@ -72,7 +72,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	} else if o.autoscalers = readsAutoscalers(ctx); o.autoscalers {
 		name = autoscalersSection
 	}
-	if o.write != "" { // an error now, and not after all has been measured
+	if o.write != "" { // check the output file now, rather than fail after the whole benchmark
 		document, err := os.ReadFile(o.write)
 		if err == nil {
 			_, err = section.Text(document, name)
@@ -90,7 +90,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.write == "" {
 		return nil
 	}
-	if err := section.Write(o.write, name, text); err != nil || name != sectionName { // only the default has charts
+	if err := section.Write(o.write, name, text); err != nil || name != sectionName { // only the default section has charts
 		return err
 	}
 	return charts.Draw(o.write, sectionName)

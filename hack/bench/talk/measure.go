@@ -15,11 +15,11 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
 )
 
-// size is that of payloads, and how often they are sent.
+// size is a payload size, with how often it is measured.
 type size struct {
 	bytes        int64
-	part         int // of the rounds: one in so many
-	warm, events int // in a round, by each way
+	part         int // divides the number of rounds for this size
+	warm, events int // warm-up and measured events per round and setup
 }
 
 var sizes = []size{
@@ -38,25 +38,24 @@ func (s size) String() string {
 	return fmt.Sprintf("%d MiB", s.bytes/mib)
 }
 
-// mostInMemory is what InMemoryChannel gets at most: it has copies of a payload, and may take all the
-// memory of a machine.
+// mostInMemory is the largest payload sent to InMemoryChannel, which copies payloads and could exhaust the machine's memory.
 const mostInMemory = 128 * mib
 
-// rounds is how many there are with this size.
+// rounds returns how many of the total rounds use this size.
 func (s size) rounds(of int) int { return (of + s.part - 1) / s.part }
 
-// patience is for one event.
+// patience returns the timeout for one event of this size.
 func (s size) patience() time.Duration {
 	return 10*time.Second + min(time.Duration(s.bytes/mib)*time.Second, 3*time.Minute)
 }
 
-// key is what a column of results is of.
+// key identifies a series of results by setup and payload size.
 type key struct {
 	way   way
 	bytes int64
 }
 
-// results has the median of each round, in ms.
+// results holds the median of each round, in ms.
 type results struct {
 	options
 	sizes    []size
@@ -64,14 +63,14 @@ type results struct {
 	whole    map[key][]float64
 	first    map[key][]float64
 	accepted map[key][]float64
-	refused  map[way]refusal // the first size that did not pass
-	failed   map[key]failure // of a size that did
-	made     map[int64]int   // rounds, by size
+	refused  map[way]refusal // the smallest size that each setup could not deliver
+	failed   map[key]failure // failed events at sizes that otherwise worked
+	made     map[int64]int   // number of completed rounds, by size
 }
 
 type failure struct {
 	events int
-	why    string // of the last
+	why    string // error of the last failed event
 }
 
 type refusal struct {
@@ -96,13 +95,13 @@ func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, e
 		}
 	}()
 	if !o.keep {
-		if err := n.Delete(ctx, true); err != nil { // an earlier run may have left it
+		if err := n.Delete(ctx, true); err != nil { // an earlier run may have left the namespace behind
 			return nil, err
 		}
 	}
 	fmt.Fprintln(progress, "make the steps, and Sequences over them")
 	ready := []string{"deployment --all --for=condition=Available", "sequence --all --for=condition=Ready"}
-	if o.mesh { // without it the pod's steps would be called by their Services
+	if o.mesh { // until sidestep-sidecars exists, the pod's steps would be called through their Services
 		ready = append(ready, "service/sidestep-sidecars --for=create")
 	} else {
 		ready = append(ready, "ksvc --all --for=condition=Ready")
@@ -135,7 +134,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, e
 	return r, nil
 }
 
-// measure measures all ways with payloads of one size. A way that does not take it is left out.
+// measure measures all setups with payloads of one size. It skips setups that cannot deliver that size.
 func (r *results) measure(ctx context.Context, b *bench, s size, progress io.Writer) error {
 	began := time.Now()
 	for round := range s.rounds(r.rounds) {
@@ -196,7 +195,7 @@ type bench struct {
 	to        map[way]string
 }
 
-// entrance is where the events of a way are posted to.
+// entrance returns the URL to which the client posts this setup's events.
 func (w way) entrance(ctx context.Context, n cluster.Namespace) (string, error) {
 	if w.by == calls {
 		return w.address(string(n), 1), nil
@@ -204,8 +203,7 @@ func (w way) entrance(ctx context.Context, n cluster.Namespace) (string, error) 
 	return n.Address(ctx, "sequence", w.sequence())
 }
 
-// wake sends events until one has come to the end: it takes a moment until all parts know of a channel
-// that was just made.
+// wake sends events until one reaches the last step, because a new channel takes a moment to become usable.
 func (b *bench) wake(ctx context.Context, w way) error {
 	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Second) {
 		out, err := b.round(ctx, w, sizes[0], 0, 1)

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/cluster"
 )
 
-// With Sidestep in Istio, all steps are in the mesh too, under STRICT. Knative Services are left out, as they would need
-// Istio as their ingress; a plain pod has all steps in one instead.
+// When Sidestep runs in Istio, all steps are in the mesh too, with STRICT mutual TLS. Knative Services are left out, because they
+// would need Istio as their ingress. The all-in-one setup uses a plain pod instead.
 
 const meshSection = "bench-talk-mesh"
 
@@ -39,8 +39,8 @@ func meshWays() []way {
 	return []way{{services, calls}, {services, inMemory}, {services, sidestep}, {services, inOne}}
 }
 
-// meshObjects is objects for a mesh. Istio's init container needs NET_ADMIN, and the API server, which asks the client
-// for rounds, has no proxy.
+// meshObjects returns the benchmark's YAML for a mesh. The namespace is privileged, because Istio's init container needs
+// NET_ADMIN. The client must accept plain HTTP, because the API server that calls it has no proxy.
 func meshObjects(namespace string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `
@@ -64,7 +64,7 @@ spec: {selector: {matchLabels: {app: client}}, mtls: {mode: PERMISSIVE}}
 	return b.String()
 }
 
-// onePod is a Deployment with all steps in it, which gets Sidestep's sidecar, and a Service for each step.
+// onePod writes a Deployment that holds all steps and gets Sidestep's sidecar, and a Service for each step.
 func onePod(b *strings.Builder, namespace, report string) {
 	var containers strings.Builder
 	for n := 1; n <= length; n++ {

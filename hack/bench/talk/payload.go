@@ -12,7 +12,7 @@ const (
 	mib = 1 << 20
 )
 
-// payload is so many bytes that look like chance. What two steps send differs.
+// payload is a reader of pseudo-random bytes, which differ from step to step.
 type payload struct {
 	step int
 	left int64
@@ -36,7 +36,7 @@ func (p *payload) Read(to []byte) (int, error) {
 
 var buffers = sync.Pool{New: func() any { b := make([]byte, 256*kib); return &b }}
 
-// count reads all, and returns how much it was, and how it begins.
+// count reads r to the end, and returns its length and its first bytes.
 func count(r io.Reader) (n int64, head string, err error) {
 	b := buffers.Get().(*[]byte)
 	defer buffers.Put(b)

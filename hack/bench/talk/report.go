@@ -24,7 +24,7 @@ Service, beside Sidestep's sidecar.
 
 `
 
-// confidence is that of the intervals.
+// confidence is the level of the reported confidence intervals.
 const confidence = 0.95
 
 func (r *results) report(on string) string {
@@ -69,7 +69,7 @@ func (r *results) tables(b *strings.Builder) {
 	r.entrances(b)
 }
 
-// entrances shows what the hops leave out of the whole way, and how long the sender waits: steps may run before the 202.
+// entrances writes the table of times from the POST to the first step and to the 202. Steps may run before the 202 is sent.
 func (r *results) entrances(b *strings.Builder) {
 	b.WriteString("| Sidestep, from the POST |")
 	for _, steps := range r.kinds() {
@@ -87,7 +87,7 @@ func (r *results) entrances(b *strings.Builder) {
 	b.WriteByte('\n')
 }
 
-// escape keeps what somebody else has said from being Markdown.
+// escape wraps external text in a code span, so that it is not rendered as Markdown.
 func escape(text string) string {
 	return "`" + strings.NewReplacer("`", "'", "\n", " ").Replace(text) + "`"
 }
@@ -121,13 +121,13 @@ func spread(all []float64) string {
 	return fmt.Sprintf("%s (%s–%s)", milliseconds(s.Median), milliseconds(s.Min), milliseconds(s.Max))
 }
 
-// milliseconds has three digits that count.
+// milliseconds formats v with three significant digits.
 func milliseconds(v float64) string {
 	decimals := 2 - int(math.Floor(math.Log10(v)))
 	return stats.Number(v, min(max(decimals, 0), 3))
 }
 
-// ratio is that of two ways, round by round.
+// ratio formats the per-round ratio of a to b, with its confidence interval.
 func ratio(a, b []float64) string {
 	ratios := stats.Ratios(a, b)
 	if len(ratios) == 0 {

@@ -16,16 +16,16 @@ const length = 5
 
 // Headers of an event.
 const (
-	timesHeader = "Ce-Times" // when steps had read it, and when they sent it on, in turn
-	callsHeader = "Ce-Calls" // it is there if each step calls the next one
-	bytesHeader = "Ce-Bytes" // how much the last step has read
-	shortHeader = "Ce-Short" // how an event begins of which hardly anything came to some step
+	timesHeader = "Ce-Times" // each step appends when it read the event and when it sent the next
+	callsHeader = "Ce-Calls" // present if each step calls the next one directly
+	bytesHeader = "Ce-Bytes" // number of bytes that the last step read
+	shortHeader = "Ce-Short" // the first bytes of an event that reached a step almost empty
 )
 
-// part is what a pod of this program is: a step, or the client.
+// part is the role of a pod that runs this program: a step or the client.
 type part struct {
 	listen, next string
-	step         int // 0: the client
+	step         int // step number, or 0 for the client
 }
 
 func (p part) serve(ctx context.Context) error {
@@ -46,11 +46,11 @@ func (p part) serve(ctx context.Context) error {
 	return nil
 }
 
-// take reads an event, and sends one as large to where it belongs.
+// take reads an event, and forwards or replies with one of the same size.
 func (p part) take(w http.ResponseWriter, r *http.Request) {
 	n, head, err := count(r.Body)
 	if err != nil {
-		return // who sent it has hung up
+		return // the sender has disconnected
 	}
 	read := time.Now()
 	h := http.Header{"Content-Type": r.Header["Content-Type"]}
@@ -77,7 +77,7 @@ func (p part) take(w http.ResponseWriter, r *http.Request) {
 		}
 		w.Header().Set("Content-Length", strconv.FormatInt(n, 10))
 		w.Header().Set(timesHeader, times+noted(time.Now()))
-		_, _ = io.Copy(w, &payload{p.step, n}) // who does not get all of it says so
+		_, _ = io.Copy(w, &payload{p.step, n}) // the receiver reports a truncated payload
 		return
 	}
 	if err != nil {
@@ -87,10 +87,10 @@ func (p part) take(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// noted is a time as events carry it: a space would be encoded.
+// noted formats a timestamp for Ce-Times. The separator is a dot, because a space would be percent-encoded.
 func noted(at time.Time) string { return "." + strconv.FormatInt(at.UnixNano(), 10) }
 
-// plain has dashes for what might be encoded.
+// plain replaces everything but letters and digits with dashes, to avoid percent-encoding.
 func plain(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
@@ -105,7 +105,7 @@ var httpClient = &http.Client{
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
 
-// post sends an event of so many bytes.
+// post sends an event with a body of the given length.
 func post(ctx context.Context, to string, h http.Header, body io.Reader, bytes int64) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, to, body)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/charts"
 )
 
-// world has the client and the steps, each on a server of its own.
+// world starts the client and the steps, each on its own server.
 func world(t *testing.T) (client string, steps [length + 1]string) {
 	t.Helper()
 	c := newClient()
@@ -62,7 +62,7 @@ func TestEachStepCallsTheNext(t *testing.T) {
 	}
 }
 
-// A Sequence of a few lines, whose channels may lose or cut what they pass on.
+// The test uses a minimal fake Sequence, whose channels can drop or truncate events.
 func TestAChannelCarriesAnswersOn(t *testing.T) {
 	t.Parallel()
 	client, steps := world(t)

@@ -7,13 +7,13 @@ import (
 
 const image = "registry.local/sidestep/bench-talk:dev"
 
-// Whose steps a way has, as tables have it.
+// The kinds of steps, as labeled in the report.
 const (
 	services = "Services"
 	knative  = "Knative Services"
 )
 
-// How events get from one step to the next, as tables have it.
+// The methods of delivery from step to step, as labeled in the report.
 const (
 	calls    = "each calls the next"
 	inMemory = "InMemoryChannel"
@@ -21,12 +21,12 @@ const (
 	inOne    = "Sidestep, all in one" // the steps are containers of one Knative Service, or of one pod
 )
 
-// way is one by which events go through the steps.
+// way is one benchmark setup: a kind of step and a delivery method.
 type way struct{ steps, by string }
 
 func (w way) String() string { return w.steps + ", " + w.by }
 
-// ways are those that are compared.
+// ways returns the setups to compare.
 func (o *options) ways() (all []way) {
 	if o.mesh {
 		return meshWays()
@@ -42,7 +42,7 @@ func (o *options) ways() (all []way) {
 	return append(all, way{knative, inOne})
 }
 
-// kinds are the kinds of steps that are measured.
+// kinds returns the kinds of steps to measure.
 func (o *options) kinds() []string {
 	switch {
 	case o.mesh:
@@ -53,20 +53,20 @@ func (o *options) kinds() []string {
 	return []string{services, knative}
 }
 
-// named are the names of objects, by what tables call it.
+// named maps the report's labels to Kubernetes object names.
 var named = map[string]string{services: "service", knative: "knative", inMemory: "in-memory", sidestep: "sidestep", inOne: "in-one"}
 
-// sequence is the name of the Sequence of a way.
+// sequence returns the name of this setup's Sequence.
 func (w way) sequence() string { return named[w.steps] + "-" + named[w.by] }
 
-// address is where the step is that has this number, from 1 on, and whose this way has.
+// address returns the URL of one of this setup's steps, counting from 1.
 func (w way) address(namespace string, step int) string {
 	return fmt.Sprintf("http://%s-%d.%s.svc.cluster.local/", named[w.steps], step, namespace)
 }
 
 const secure = "{runAsNonRoot: true, runAsUser: 65532, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}"
 
-// objects are all that is made, in YAML.
+// objects returns the YAML of all Kubernetes objects that the benchmark creates.
 func (o *options) objects() string {
 	namespace := o.namespace
 	if o.mesh {
@@ -83,7 +83,7 @@ metadata: {name: %s, labels: {pod-security.kubernetes.io/enforce: restricted}}
 	return b.String()
 }
 
-// clientAndSteps writes the client and the steps of each kind, and returns where the last step reports to.
+// clientAndSteps writes the YAML of the client and the steps. It returns the URL to which the last step reports arrivals.
 func clientAndSteps(b *strings.Builder, namespace string, kinds ...string) (report string) {
 	deployment(b, namespace, "client", `["-listen", ":8080"]`)
 	report = fmt.Sprintf("http://client.%s.svc.cluster.local/arrived", namespace)
@@ -98,7 +98,7 @@ func clientAndSteps(b *strings.Builder, namespace string, kinds ...string) (repo
 				deployment(b, namespace, name, args)
 				continue
 			}
-			// One pod always runs: a cold start is not what is measured.
+			// Keep one pod running, so that cold starts do not affect the results.
 			fmt.Fprintf(b, `---
 apiVersion: serving.knative.dev/v1
 kind: Service
@@ -150,10 +150,10 @@ spec:
 	}
 }
 
-// roomInPod has room for the largest payload twice: as it enters a step, and as that answers.
+// roomInPod is enough space for the largest payload twice: as a step's input and as its reply.
 const roomInPod = 1100 * mib
 
-// together is a Knative Service with all steps in it, and Sidestep's sidecar.
+// together writes a Knative Service that holds all steps and Sidestep's sidecar.
 func together(b *strings.Builder, namespace, report string) {
 	var ports []string
 	var flags, containers strings.Builder

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// compareBuilds returns a table of this build's processor time for a run, as a share of each other build's.
+// compareBuilds returns a table of this build's CPU time per run, relative to each other build.
 func compareBuilds(ctx context.Context, o options, others []*contender) (string, error) {
 	text := "| this build beside | processor time of a run |\n|---|--:|\n"
 	for _, other := range others {
@@ -30,7 +30,7 @@ func compareBuilds(ctx context.Context, o options, others []*contender) (string,
 	return text, nil
 }
 
-// compareHistory compares the rates and processor times of two processes of one build, of which only the first keeps history.
+// compareHistory compares the throughput and CPU time of two dispatchers, one with history enabled and one without.
 func compareHistory(ctx context.Context, o options, dir, step string) (string, error) {
 	var all []*contender
 	for _, keep := range []string{"168h", "0s"} {
@@ -55,8 +55,8 @@ func compareHistory(ctx context.Context, o options, dir, step string) (string, e
 	return rates + "\n" + times, err
 }
 
-// compareRates gives the contenders of compareHistory turns. Each turn ends when history has all runs, so that the database takes
-// no time from the next one. The table says how long that took: a rate is only true if history keeps up with it.
+// compareRates measures the contenders of compareHistory in alternation. Each turn waits until history has stored all runs, so
+// that the database does not slow the next turn. The table shows that wait, since a rate is valid only if history keeps up.
 func compareRates(ctx context.Context, o options, all []*contender) (string, error) {
 	var behind time.Duration
 	for round := range 1 + o.rounds {
@@ -83,7 +83,7 @@ func compareRates(ctx context.Context, o options, all []*contender) (string, err
 	return text + fmt.Sprintf("\nHistory had every run at most %.2f s after the end of a turn.\n", behind.Seconds()), nil
 }
 
-// awaitHistory returns when history has so many completed runs.
+// awaitHistory waits until history holds the given number of completed runs.
 func (d *dispatcher) awaitHistory(ctx context.Context, runs int64) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -100,8 +100,8 @@ func (d *dispatcher) awaitHistory(ctx context.Context, runs int64) error {
 	return nil
 }
 
-// timeShare gives two builds the same number of runs at the same time, and divides the processor time of the first by that of the
-// second. In turns, the changing speed of a shared machine would hide a difference of a few percent.
+// timeShare runs the same load on two builds concurrently, and returns a's CPU time divided by b's. If they ran one after the
+// other, the varying speed of a shared machine would hide a difference of a few percent.
 func timeShare(ctx context.Context, a, b *contender, length time.Duration) (_ float64, err error) {
 	used := func(c *contender) time.Duration {
 		all, failed := c.on.CPU()

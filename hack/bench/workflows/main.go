@@ -1,12 +1,11 @@
-// Command workflows measures a workflow of five HTTP calls with 1 KiB, beside the same calls as a Sequence:
+// Command workflows compares a workflow of five HTTP calls, with 1 KiB each, against the same calls as a Sequence:
 //
 //	this process ---Prefer: wait---> dispatcher ---five calls---> a step in this process, which counts each
 //
-// The contenders take turns in each round, and every answer is checked. Another engine takes part with -peer NAME=URL, or
-// -syncing-peer: the URL gets the JSON {"n": 0, "pad": "..."}, and answers with it after five calls of the step, which -step gives a
-// known address. With -sleepers the program also reports the memory that so many sleeping runs take. With -against it compares
-// other builds of the dispatcher with this one, by the processor time of a run, and measures nothing else. With -history it
-// compares flows with history and without in that way.
+// The contenders alternate in each round, and every response is checked. -peer NAME=URL or -syncing-peer adds another engine: its
+// URL receives the JSON {"n": 0, "pad": "..."}, and must return the result of five calls of the step, whose address -step sets.
+// -sleepers N also reports the memory used by N sleeping runs. -against only compares the CPU time per run with other builds of
+// the dispatcher. -history does the same for flows with and without history.
 package main
 
 import (
@@ -44,7 +43,7 @@ type options struct {
 	rounds, sleepers        int
 	turn                    time.Duration
 	step, dispatcher, write string
-	peers                   map[bool][]*contender // by whether they sync each write
+	peers                   map[bool][]*contender // other engines, keyed by whether they sync each write
 	against                 []string              // other builds
 	history                 bool
 }
@@ -85,7 +84,7 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	return o, err
 }
 
-// settings are those of the variants of the workflow, by their names.
+// settings holds the settings of each workflow variant, by name.
 var settings = map[string]string{"unrecorded": "{history: {keep: 0s}}", "quick": "{durability: start, history: {keep: 0s}}"}
 
 // flows returns the workflow and some variants, the Sequence, and a workflow that sleeps.
@@ -152,7 +151,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	step := &http.Server{Handler: http.HandlerFunc(count), ReadHeaderTimeout: time.Minute}
-	go func() { _ = step.Serve(l) }() // ends with Close
+	go func() { _ = step.Serve(l) }() // returns when the server is closed
 	defer step.Close()
 	stepURL := "http://" + l.Addr().String() + "/"
 	text, err := compare(ctx, o, dir, stepURL, stderr)
@@ -160,7 +159,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	text += "\n" + machine.Describe(dir).String() + "\n"
-	fmt.Fprint(stdout, text) // the sleepers take minutes
+	fmt.Fprint(stdout, text) // print now, because measuring the sleeping runs takes minutes
 	if o.sleepers > 0 {
 		d, err := startDispatcher(ctx, o.dispatcher, filepath.Join(dir, "sleepers"), flows(stepURL, false))
 		if err != nil {
@@ -180,7 +179,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return nil
 }
 
-// compare gives all contenders their turns, and returns the tables.
+// compare measures all contenders in alternation, and returns the result tables.
 func compare(ctx context.Context, o options, dir, step string, stderr io.Writer) (string, error) {
 	if o.history {
 		return compareHistory(ctx, o, dir, step)

@@ -31,7 +31,7 @@ func TestAShortRunReportsEachContender(t *testing.T) {
 }
 
 func TestAPeerThatSkipsCallsIsNotMeasured(t *testing.T) {
-	peer := httptest.NewServer(http.HandlerFunc(count)) // one call in place of five
+	peer := httptest.NewServer(http.HandlerFunc(count)) // an engine that makes one call instead of five
 	defer peer.Close()
 	if err := (&contender{name: "lazy", url: peer.URL}).takeTurn(t.Context(), 0, true); err == nil || !strings.Contains(err.Error(), `{"n":1,`) {
 		t.Errorf("got %v, want the wrong answer", err)

@@ -36,7 +36,7 @@ var (
 	client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 2 * atOnce}}
 )
 
-// count is the step. It answers an event with an event.
+// count is the step's handler. It increments N, and replies with a CloudEvent if the request was one.
 func count(w http.ResponseWriter, r *http.Request) {
 	var d document
 	if err := json.NewDecoder(r.Body).Decode(&d); err != nil {
@@ -47,18 +47,18 @@ func count(w http.ResponseWriter, r *http.Request) {
 	for _, name := range []string{"Ce-Specversion", "Ce-Id", "Ce-Source", "Ce-Type", "Content-Type"} {
 		w.Header()[name] = r.Header[name]
 	}
-	_ = json.NewEncoder(w).Encode(d) // or else the caller has left
+	_ = json.NewEncoder(w).Encode(d) // fails only if the caller has disconnected
 }
 
 type contender struct {
 	name, url string
-	event     bool        // it wants a CloudEvent
-	on        *dispatcher // nil: it is a peer
-	beside    *contender  // that it is compared with; nil: it is this build's workflow
+	event     bool        // the input must be a CloudEvent
+	on        *dispatcher // nil for another engine
+	beside    *contender  // the baseline to compare with; nil for this build's workflow
 
 	runs        atomic.Int64
-	records     float64   // that its runs have taken
-	took, rates []float64 // of each round
+	records     float64   // total log records that the runs used
+	took, rates []float64 // latency and throughput per round
 }
 
 func (c *contender) post(ctx context.Context, prefer string) (status int, body []byte, err error) {
@@ -89,7 +89,7 @@ func (c *contender) runOnce(ctx context.Context) error {
 	return err
 }
 
-// together calls f from atOnce goroutines for as long as more says so.
+// together calls f repeatedly from atOnce goroutines while more returns true.
 func together(ctx context.Context, more func() bool, f func(context.Context) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for range atOnce {
@@ -123,13 +123,13 @@ func (c *contender) takeTurn(ctx context.Context, length time.Duration, counts b
 	if slices.Sort(took); counts {
 		c.took, c.rates = append(c.took, stats.Quantile(took, 0.5)), append(c.rates, float64(c.runs.Load()-runs)/time.Since(began).Seconds())
 	}
-	time.Sleep(length / 10) // a record is settled after its caller has the answer
+	time.Sleep(length / 10) // a record is acked only after the caller has its response
 	after, err := c.on.settled(ctx)
 	c.records += after - before
 	return err
 }
 
-// settled returns how many records the dispatcher is through with. d may be nil.
+// settled returns how many records the dispatcher has acked, or 0 if d is nil.
 func (d *dispatcher) settled(ctx context.Context) (n float64, err error) {
 	if d == nil {
 		return 0, nil
@@ -153,7 +153,7 @@ func (d *dispatcher) settled(ctx context.Context) (n float64, err error) {
 	return n, err
 }
 
-// memoryOfSleepers starts n runs that sleep, and describes the dispatcher's memory once all are stored as such.
+// memoryOfSleepers starts n runs that sleep, and reports the dispatcher's memory once all of them are suspended.
 func memoryOfSleepers(ctx context.Context, d *dispatcher, n int) (string, error) {
 	began := time.Now()
 	c := &contender{url: d.base + "sleeps"}
@@ -172,7 +172,7 @@ func memoryOfSleepers(ctx context.Context, d *dispatcher, n int) (string, error)
 		return "", err
 	}
 	took := time.Since(began)
-	const restAfterLoad = 30 * time.Second // for a million: the store frees its caches
+	const restAfterLoad = 30 * time.Second // time for the store to free its caches after a million runs
 	time.Sleep(restAfterLoad * time.Duration(min(n, 1e6)) / 1e6)
 	resident, err := process.Memory(d.PID(), process.Resident)
 	if err != nil {

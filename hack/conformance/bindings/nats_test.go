@@ -26,8 +26,7 @@ import (
 
 const patience = 30 * time.Second
 
-// broker is a log on a JetStream server, and what a foreign client needs to know
-// of it.
+// broker is a log on a JetStream server, with the details that a third-party client needs to reach it.
 type broker struct {
 	*natsbackend.Backend
 	url, log, subject, stream string
@@ -83,8 +82,7 @@ func newBroker(t *testing.T, ordered bool) *broker {
 	return b
 }
 
-// events are legal, each in its own way. Their values are such that binary mode
-// has nothing to encode, unless encoded says so.
+// events returns a variety of valid events. Their attributes need percent-encoding only if encoded is true.
 func events(t *testing.T, encoded bool) map[string]ceevent.Event {
 	t.Helper()
 	all := make([]byte, 256)
@@ -125,7 +123,7 @@ func events(t *testing.T, encoded bool) map[string]ceevent.Event {
 	return out
 }
 
-// ours is the same event as the engine has it.
+// ours converts an SDK event to the engine's type.
 func ours(e ceevent.Event) *event.Event {
 	out := &event.Event{
 		SpecVersion: e.SpecVersion(), ID: e.ID(), Source: e.Source(), Type: e.Type(),
@@ -147,7 +145,7 @@ func ours(e ceevent.Event) *event.Event {
 	return out
 }
 
-// attributes of an event, and its data, in a form that compares.
+// attributes returns an event's attributes and data as a map, for comparison.
 func attributes(e *event.Event) map[string]string {
 	m := map[string]string{
 		"specversion": e.SpecVersion, "id": e.ID, "source": e.Source, "type": e.Type,
@@ -191,8 +189,7 @@ func TestTheSDKReadsWhatWeStore(t *testing.T) {
 			return
 		}
 		if got.ID() == "odd" {
-			// Percent-encoded, as the binding says. The SDK leaves the decoding
-			// to others.
+			// The binding requires percent-encoding, but the SDK does not decode it.
 			subject, err := url.PathUnescape(got.Subject())
 			if err != nil {
 				t.Errorf("subject %q: %v", got.Subject(), err)

@@ -1,5 +1,5 @@
-// Package openapi_test has kin-openapi, a validator that servers use, judge the requests of call: openapi. Each schema admits only
-// the value that the call gives, so a request passes only if the validator reads that value back.
+// Package openapi_test validates the requests of "call: openapi" tasks with kin-openapi, a validator that servers use. Each
+// schema allows only the value that the call sends, so a request passes only if the validator decodes exactly that value.
 package openapi_test
 
 import (
@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Each value has the word "lamp", which check replaces to see that the validator objects.
+// Each value contains the word "lamp". check replaces that word to verify that the validator rejects wrong values.
 var values = map[string]string{"text": `"lamp/é&=+"`, "list": `["lamp","b/c"]`, "object": `{"k":"lamp","count":7}`}
 
 const schemas = `{
@@ -52,7 +52,7 @@ do: [a: {call: openapi, with: {document: {endpoint: 'http://shop.example/api'}, 
 	return received
 }
 
-// check calls the POST with these fields.
+// check calls a POST operation with the given definition and parameters, and validates the request.
 func check(t *testing.T, version, operation, parameters string) {
 	t.Helper()
 	head, path := "openapi: "+version+"\ncomponents: {schemas: "+schemas+"}", "/p"
@@ -97,7 +97,7 @@ func TestParameters(t *testing.T) {
 		}
 		kinds["in: query, style: spaceDelimited"+explode], kinds["in: query, style: pipeDelimited"+explode] = "list", "list"
 	}
-	kinds["in: cookie, explode: false"] = "object" // the validator unescapes no cookies
+	kinds["in: cookie, explode: false"] = "object" // the validator does not unescape cookies
 	for _, version := range versions3 {
 		for fields, names := range kinds {
 			for kind := range strings.FieldsSeq(names) {

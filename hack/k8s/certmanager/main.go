@@ -1,7 +1,6 @@
-// Program certmanager runs the controllers of cert-manager that issue certificates
-// signed by themselves or by a CA of the cluster, all that Knative's tests ask for. It
-// is put together from cert-manager's module, whose own command is a module that is not
-// published; its webhook, which refuses bad objects, is not here.
+// Command certmanager runs the cert-manager controllers for self-signed and CA issuers, which are all that Knative's tests need.
+// It is assembled from cert-manager's library, because the module of the real command is not published. It has no validating
+// webhook.
 //
 //	certmanager --kubeconfig FILE
 package main

@@ -1,4 +1,4 @@
-// Package charts draws the charts of a document out of its tables, so that both say the same.
+// Package charts draws a document's charts from its tables, so that the two always agree.
 //
 //	hack/bench/RESULTS.md -- section, table --> lines -- lines.go --> perf-NAME.svg beside it
 package charts
@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/section"
 )
 
-// chart is one that is drawn: of a section of the document, and into a file beside it.
+// chart describes one SVG file, and the document section that it is drawn from.
 type chart struct {
 	section, file string
 	draw          func(text string) (*lines, error)
@@ -24,7 +24,7 @@ var all = []chart{
 	{"bench-talk", "perf-talk-way.svg", ways("Time from the POST to the last of five steps, by size of the payload", "whole way")},
 }
 
-// Draw draws the charts of sections of a Markdown file, or of all that it has.
+// Draw draws the charts for the given sections of a Markdown file, or for all its sections if none is given.
 func Draw(document string, sections ...string) error {
 	text, err := os.ReadFile(document)
 	if err != nil {
@@ -52,7 +52,7 @@ func Draw(document string, sections ...string) error {
 	return nil
 }
 
-// payloads draws how long a payload takes by value, and a hop by reference.
+// payloads charts the transfer time by value and the hop time by reference against the payload size.
 func payloads(text string) (*lines, error) {
 	value, err := tableOf(text, "relay")
 	if err != nil {
@@ -81,7 +81,7 @@ func payloads(text string) (*lines, error) {
 	return l, nil
 }
 
-// ways draws a time by the size of payloads, for steps of two kinds that are called in several ways.
+// ways charts a latency against the payload size, with one line per kind of step and delivery method.
 func ways(title, what string) func(string) (*lines, error) {
 	return func(text string) (*lines, error) {
 		l := &lines{
@@ -94,7 +94,7 @@ func ways(title, what string) func(string) (*lines, error) {
 			if err != nil {
 				return nil, err
 			}
-			for _, by := range t.header[1 : len(t.header)-2] { // the last two are ratios
+			for _, by := range t.header[1 : len(t.header)-2] { // the last two columns are ratios
 				if err := l.add(steps+", "+by, t, by, func(_, ms float64) float64 { return ms }); err != nil {
 					return nil, err
 				}
@@ -104,8 +104,7 @@ func ways(title, what string) func(string) (*lines, error) {
 	}
 }
 
-// add adds a column of a table as a line, if it has values. of makes a value out of that of the
-// first column and its own.
+// add plots a table column as a line, unless it is empty. The function of computes y from the row's x and the cell's value.
 func (l *lines) add(name string, t *table, column string, of func(x, value float64) float64) error {
 	i := slices.Index(t.header, column)
 	if i < 0 {
@@ -132,7 +131,7 @@ func (l *lines) add(name string, t *table, column string, of func(x, value float
 	return nil
 }
 
-// duration is a time in ms, for an axis.
+// duration formats milliseconds as an axis label.
 func duration(ms float64) string {
 	switch {
 	case ms < 1:
@@ -143,7 +142,7 @@ func duration(ms float64) string {
 	return fmt.Sprintf("%.3g s", ms/1000)
 }
 
-// size is a number of KiB, for an axis.
+// size formats a number of KiB as an axis label.
 func size(kib float64) string {
 	if kib < 1024 {
 		return fmt.Sprintf("%.3g KiB", kib)

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/section"
 )
 
-// Who edits a table draws the charts anew: go run ./charts RESULTS.md.
+// After editing a table, redraw the charts with: go run ./charts RESULTS.md.
 func TestChartsSayWhatTheTablesSay(t *testing.T) {
 	t.Parallel()
 	const results = "../.."
@@ -29,7 +29,7 @@ func TestChartsSayWhatTheTablesSay(t *testing.T) {
 	for _, c := range all {
 		want, err := os.ReadFile(filepath.Join(folder, c.file))
 		if os.IsNotExist(err) && !section.Has(text, c.section) {
-			continue // it was never measured
+			continue // this section has no results yet
 		}
 		if err != nil {
 			t.Fatal(err)

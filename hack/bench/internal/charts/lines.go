@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// lines is a chart of lines, whose names stand above it and cover nothing.
+// lines is a line chart. Its legend is above the plot, where it covers nothing.
 type lines struct {
 	title string
 	x, y  axis
@@ -22,21 +22,21 @@ type line struct {
 
 type point struct{ x, y float64 }
 
-// axis says how values are placed and called. Without ticks they are 1, 2 and 5 and their tens.
+// axis defines how values are scaled and labeled. By default, ticks are at 1, 2 and 5 times the powers of ten.
 type axis struct {
 	log   bool
 	text  func(float64) string
 	ticks []float64
 }
 
-// The picture, in pixels.
+// Layout of the chart, in pixels.
 const (
 	width, height     = 860, 460
 	left, right       = 72, 24
 	bottom            = 40
 	titleAt, legendAt = 28, 54
 	legendLine        = 20
-	letter            = 6.4 // width of one, at most on the average
+	letter            = 6.4 // generous estimate of the average character width
 )
 
 const style = `
@@ -51,7 +51,7 @@ text{fill:#9aa5ae}.title{fill:#e6edf3}.ground{fill:#0d1117}.grid{stroke:#2a313a}
 .c0{--c:#3fc7b8}.c1{--c:#f2994a}.c2{--c:#b68cff}.c3{--c:#7ea6ff}.c4{--c:#f07aa9}.c5{--c:#d9b93b}.c6{--c:#c3ccd4}}
 `
 
-// svg draws l.
+// svg renders the chart as SVG.
 func (l *lines) svg() []byte {
 	var out bytes.Buffer
 	fmt.Fprintf(&out, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%d" height="%d" role="img" aria-label="%s">`+"\n",
@@ -83,7 +83,7 @@ func (l *lines) svg() []byte {
 	return out.Bytes()
 }
 
-// legend names the lines, and returns where it ends.
+// legend draws the legend, and returns the y coordinate at which it ends.
 func (l *lines) legend(out *bytes.Buffer) int {
 	x, y := float64(left), legendAt
 	for colour, line := range l.lines {
@@ -115,7 +115,7 @@ func (l *lines) ys() (all []float64) {
 	return all
 }
 
-// scale places values between two pixels.
+// scale maps values to pixel coordinates.
 type scale struct {
 	at    func(float64) float64
 	ticks []float64
@@ -139,7 +139,7 @@ func (a axis) scale(values []float64, from, to float64) scale {
 	return s
 }
 
-// round are round values around those from least to most: tens alone, if these are enough.
+// round returns tick values that span the range from least to most. It uses only powers of ten if they give five or more ticks.
 func round(least, most float64) []float64 {
 	for _, steps := range [][]float64{{1}, {1, 2, 5}} {
 		var all []float64

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// table is one of a Markdown text.
+// table is a parsed Markdown table.
 type table struct {
 	header []string
 	rows   [][]string
 }
 
-// tableOf is the first table that has a column.
+// tableOf returns the first table in text that has the given column.
 func tableOf(text, column string) (*table, error) {
 	var t *table
 	for line := range strings.Lines(text) {
@@ -35,7 +35,7 @@ func tableOf(text, column string) (*table, error) {
 	return nil, fmt.Errorf("there is no table with a column %q", column)
 }
 
-// cells are those of a line of a table.
+// cells splits a Markdown table row into its cells.
 func cells(line string) ([]string, bool) {
 	line = strings.TrimSpace(line)
 	if len(line) < 2 || line[0] != '|' || line[len(line)-1] != '|' {
@@ -48,7 +48,7 @@ func cells(line string) ([]string, bool) {
 	return all, true
 }
 
-// number is what a cell begins with; a size is one of KiB.
+// number parses the number at the start of a cell. Sizes are converted to KiB.
 func number(cell string) (float64, error) {
 	first, rest, _ := strings.Cut(cell, " ")
 	n, err := strconv.ParseFloat(strings.ReplaceAll(first, ",", ""), 64)

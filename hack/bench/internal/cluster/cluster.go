@@ -1,5 +1,5 @@
-// Package cluster runs kubectl for what is measured on a cluster. Each measurement has a namespace of
-// its own there, and pods of its own program.
+// Package cluster wraps kubectl for benchmarks that run on a cluster. Each benchmark has its own namespace, with pods that run
+// the benchmark's own binary.
 package cluster
 
 import (
@@ -13,15 +13,15 @@ import (
 	"strings"
 )
 
-// Namespace is the name of one.
+// Namespace is the name of a Kubernetes namespace.
 type Namespace string
 
-// Kubectl runs kubectl in the namespace. What it prints goes to out, which may be nil.
+// Kubectl runs kubectl in the namespace. Its output goes to out, which may be nil.
 func (n Namespace) Kubectl(ctx context.Context, out io.Writer, args ...string) error {
 	return Run(ctx, nil, out, "kubectl", append([]string{"--namespace", string(n)}, args...)...)
 }
 
-// Apply applies objects in YAML, and waits for what is named, each with kubectl's arguments for it.
+// Apply applies YAML objects, and then runs "kubectl wait" once with each argument list in waitFor.
 func (n Namespace) Apply(ctx context.Context, objects string, waitFor ...string) error {
 	if err := Run(ctx, strings.NewReader(objects), nil, "kubectl", "apply", "-f", "-"); err != nil {
 		return err
@@ -34,12 +34,12 @@ func (n Namespace) Apply(ctx context.Context, objects string, waitFor ...string)
 	return nil
 }
 
-// Delete deletes the namespace, if it is there. wait: until it is gone.
+// Delete deletes the namespace if it exists. If wait is true, it blocks until the namespace is gone.
 func (n Namespace) Delete(ctx context.Context, wait bool) error {
 	return Run(ctx, nil, nil, "kubectl", "delete", "namespace", string(n), "--ignore-not-found", fmt.Sprintf("--wait=%t", wait))
 }
 
-// Address is that of an object which has one, such as a Broker.
+// Address returns the URL of an addressable object, such as a Broker.
 func (n Namespace) Address(ctx context.Context, kind, name string) (string, error) {
 	var out bytes.Buffer
 	err := n.Kubectl(ctx, &out, "get", kind, name, "-o", "jsonpath={.status.address.url}")
@@ -59,8 +59,7 @@ func (n Namespace) Ask(ctx context.Context, service, path string, into any) erro
 	return nil
 }
 
-// Load puts the program that runs now into the cluster, as an image. load is the command that can,
-// given NAME=PROGRAM.
+// Load loads the running binary into the cluster as an image. It runs the command load with the argument NAME=PROGRAM.
 func Load(ctx context.Context, load, image string) error {
 	program, err := os.Executable()
 	if err != nil {
@@ -70,7 +69,7 @@ func Load(ctx context.Context, load, image string) error {
 	return Run(ctx, nil, nil, command[0], append(command[1:], image+"="+program)...)
 }
 
-// Run runs a command. An error has what it said.
+// Run runs a command. On failure, the error includes the command's stderr.
 func Run(ctx context.Context, in io.Reader, out io.Writer, name string, args ...string) error {
 	c := exec.CommandContext(ctx, name, args...)
 	var said bytes.Buffer

@@ -12,9 +12,7 @@
 //	     ^                                                                    |
 //	     +------------------------------ token ------------------------------+
 //
-// It posts with fasthttp's client, so that it takes as little as possible of
-// the processors that it shares with what it measures.
+// It uses fasthttp's client to minimize its own CPU use, because it shares the machine with the system under test.
 //
-// Goroutines: NewGenerator starts a reader of arrivals, which ends with the
-// steps' process; Closed, Accept and Open start workers and await them.
+// New starts a goroutine that reads arrivals until the steps' process exits. Closed, Accept and Open start workers and wait for them.
 package generate

@@ -20,13 +20,13 @@ import (
 
 // Errors of a load.
 var (
-	// ErrStuck: an event did not arrive although time enough has passed.
+	// ErrStuck means that an event did not arrive in time.
 	ErrStuck = errors.New("an event did not arrive")
-	// ErrRefused: an event was not answered with a 2xx.
+	// ErrRefused means that an event got a response other than 2xx.
 	ErrRefused = errors.New("an event was refused")
 )
 
-// patience is how long nothing may arrive before a load is given up.
+// patience is how long a load waits for the next arrival before it fails.
 const patience = 30 * time.Second
 
 // Generator posts to one ingress. It runs one load at a time.
@@ -34,22 +34,22 @@ type Generator struct {
 	client   *fasthttp.HostClient
 	url      string
 	arrivals chan uint32
-	next     atomic.Uint32 // the next id of all loads but Sequential
-	recorded uint32        // the next id of Sequential
+	next     atomic.Uint32 // next event ID for all loads except Sequential
+	recorded uint32        // next event ID for Sequential
 	variety  Variety
 }
 
-// Variety makes events differ from the plain ones, which all go to one URL.
+// Variety customizes the generated events. By default, all events are alike and go to one URL.
 type Variety struct {
-	// URLs get the events in turn. They are of the Generator's host.
+	// URLs receive the events round-robin. They must be on the Generator's host.
 	URLs []string
-	// Keys is how many values the attribute partitionkey takes; 0: events have none.
+	// Keys is the number of distinct partitionkey values. With 0, events have no key.
 	Keys uint32
-	// Prefer is the header of that name.
+	// Prefer is the value of the Prefer header.
 	Prefer string
 }
 
-// Vary applies to the loads that follow.
+// Vary sets the Variety for later loads.
 func (g *Generator) Vary(v Variety) { g.variety = v }
 
 // New makes a Generator that posts to url. The ids of events that reached the
@@ -58,7 +58,7 @@ func New(url string, arrivals io.Reader) *Generator {
 	g := &Generator{
 		client:   loop.NewFastClient(url),
 		url:      url,
-		arrivals: make(chan uint32, 1<<16), // more than can be in flight
+		arrivals: make(chan uint32, 1<<16), // larger than any number of events in flight
 	}
 	g.client.ReadTimeout = 2 * patience
 	g.next.Store(steps.Recorded)
@@ -104,7 +104,7 @@ func (g *Generator) arrival(ctx context.Context) (uint32, error) {
 	}
 }
 
-// poster posts one event after another. It is one goroutine's.
+// poster posts events one at a time. It is not safe for concurrent use.
 type poster struct {
 	g        *Generator
 	request  *fasthttp.Request

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// Load says how long a load lasts: For, or until Most events were posted,
-// whichever comes first.
+// Load describes a load. It ends after the duration For or after Most events, whichever comes first.
 type Load struct {
 	// Clients is how many events are in flight.
 	Clients int
@@ -16,27 +15,25 @@ type Load struct {
 	Most    int
 }
 
-// Result is what came of a load.
+// Result is the outcome of a load.
 type Result struct {
-	// Events is how many came through while the load lasted.
+	// Events counts the events that completed within Elapsed.
 	Events  int
 	Elapsed time.Duration
-	// Total is how many came through in all: those too that were under way
-	// when the load ended.
+	// Total counts all events, including those still in flight when the load ended.
 	Total int
-	// Micros are the times from POST to answer, in microseconds; of Accept
-	// only.
+	// Micros holds the response times in microseconds. Only Accept sets it.
 	Micros []float64
 }
 
-// Part is one of n equal parts of the load, with more events than are in flight.
+// Part returns 1/n of the load, but allows at least two events per client.
 func (l Load) Part(n int) Load {
 	l.For /= time.Duration(n)
 	l.Most = max(2*l.Clients, l.Most/n)
 	return l
 }
 
-// Add puts the result of another part of the same load to this one.
+// Add adds the result of another part of the same load to r.
 func (r *Result) Add(more Result) {
 	r.Events += more.Events
 	r.Elapsed += more.Elapsed
@@ -47,8 +44,8 @@ func (r *Result) Add(more Result) {
 // PerSecond is the rate of events.
 func (r Result) PerSecond() float64 { return float64(r.Events) / r.Elapsed.Seconds() }
 
-// Sequential posts one event at a time, with the ids 0, 1, … whose times the
-// steps note: at most steps.Recorded events in all calls together.
+// Sequential posts one event at a time. It uses the IDs 0, 1, …, for which the steps record timestamps, so all calls together may
+// post at most steps.Recorded events.
 func (g *Generator) Sequential(ctx context.Context, l Load) (Result, error) {
 	p := g.poster()
 	defer p.close()
@@ -75,9 +72,8 @@ func (g *Generator) Sequential(ctx context.Context, l Load) (Result, error) {
 	return r, nil
 }
 
-// Closed keeps l.Clients events between their POST and their arrival at the
-// last step. A contender that answers only after the last step has answered
-// too is not waited for: there are workers enough to post meanwhile.
+// Closed runs a closed loop that keeps l.Clients events in flight between their POST and the last step. It has spare workers, so
+// a contender that responds only after the last step does not delay the next POST.
 func (g *Generator) Closed(ctx context.Context, l Load) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -102,8 +98,7 @@ func (g *Generator) Closed(ctx context.Context, l Load) (Result, error) {
 	return g.count(ctx, l, tokens)
 }
 
-// count turns arrivals into new tokens until the load has lasted long enough,
-// then waits for what is under way. It closes tokens.
+// count issues one new token per arrival until the load ends, and then waits for the events in flight. It closes tokens.
 func (g *Generator) count(ctx context.Context, l Load, tokens chan<- struct{}) (Result, error) {
 	var r Result
 	began := time.Now()
@@ -127,8 +122,7 @@ func (g *Generator) count(ctx context.Context, l Load, tokens chan<- struct{}) (
 	return r, nil
 }
 
-// Accept has l.Clients clients post, each its next event when its last was
-// answered.
+// Accept runs l.Clients clients. Each posts its next event as soon as it has the response to the previous one.
 func (g *Generator) Accept(ctx context.Context, l Load) (Result, error) {
 	var (
 		clients sync.WaitGroup

@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// Schedule says when events are posted, whatever comes back.
+// Schedule describes an open-loop load: events are posted at fixed times, regardless of responses.
 type Schedule struct {
 	Events int
-	// PerSecond is their rate. 0: all are due at once.
+	// PerSecond is the event rate. With 0, all events are due at once.
 	PerSecond float64
-	// Clients bounds the open requests. An event that has to wait for a client is late.
+	// Clients limits the concurrent requests. Time spent waiting for a free client counts as latency.
 	Clients int
 }
 
 // Timings are the times of a Schedule's events, in microseconds.
 type Timings struct {
-	// Accepted is from a POST until its answer. Way is from when an event was due until the last step had it.
+	// Accepted holds the response times. Way holds the times from when an event was due until it reached the last step.
 	Accepted, Way []float64
 	// Pause is the longest time without an arrival.
 	Pause float64
@@ -67,7 +67,7 @@ func (g *Generator) Open(ctx context.Context, s Schedule) (Timings, error) {
 		i, now := int(id-first), time.Now()
 		t.Way[i], t.Pause, last = micros(now.Sub(due(i))), max(t.Pause, micros(now.Sub(last))), now
 	}
-	running.Wait() // the last answers
+	running.Wait() // wait for the last responses
 	return t, context.Cause(ctx)
 }
 

@@ -27,8 +27,7 @@ func FastHTTP(ctx context.Context, l net.Listener, base string) error {
 	return nil
 }
 
-// NewFastClient makes a client of the one host at base that keeps as many
-// connections as any load here needs, and never sends an event twice.
+// NewFastClient returns a client for the host at base. It keeps enough connections for any load here, and never retries.
 func NewFastClient(base string) *fasthttp.HostClient {
 	return &fasthttp.HostClient{
 		Addr:                     hostOf(base),
@@ -41,7 +40,7 @@ func NewFastClient(base string) *fasthttp.HostClient {
 func hostOf(base string) string {
 	var u fasthttp.URI
 	if err := u.Parse(nil, []byte(base)); err != nil {
-		return base // dialling it fails, and says why
+		return base // dialing this address will report the error
 	}
 	return string(u.Host())
 }
@@ -51,8 +50,7 @@ type fastForwarder struct {
 	steps  []string
 }
 
-// take copies the event into a request to step 1, since what ctx holds is
-// reused once the 202 is written.
+// take copies the event into a request to step 1, because fasthttp reuses ctx once the 202 is written.
 func (f *fastForwarder) take(ctx *fasthttp.RequestCtx) {
 	request := fasthttp.AcquireRequest()
 	for name, value := range ctx.Request.Header.All() {
@@ -93,7 +91,7 @@ func (f *fastForwarder) forward(request *fasthttp.Request) error {
 	return nil
 }
 
-// carry copies a header that belongs to an event.
+// carry copies a header to the request if it is part of the CloudEvent.
 func carry(to *fasthttp.Request, name, value []byte) {
 	if bytes.HasPrefix(name, []byte("Ce-")) || string(name) == "Content-Type" {
 		to.Header.SetBytesKV(name, value)

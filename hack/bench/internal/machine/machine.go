@@ -1,5 +1,4 @@
-// Package machine tells what a benchmark ran on, and how much of it others used
-// meanwhile.
+// Package machine describes the machine that a benchmark runs on, and measures the CPU use of other programs during the run.
 package machine
 
 import (
@@ -14,13 +13,13 @@ import (
 	"time"
 )
 
-// Machine is what numbers were measured on.
+// Machine describes the machine that a benchmark ran on.
 type Machine struct {
 	Cores                  int
 	Model, Kernel, Go, Dir string
 }
 
-// Describe is this machine, with stores in the folder dir.
+// Describe describes this machine, including the file system of dir.
 func Describe(dir string) Machine {
 	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), Model: "unknown", Kernel: "unknown", Dir: "unknown"}
 	if info, err := os.ReadFile("/proc/cpuinfo"); err == nil {
@@ -45,7 +44,7 @@ func modelName(cpuinfo []byte) string {
 	return runtime.GOARCH
 }
 
-// fileSystem names those that temporary folders are usually on (statfs(2)).
+// fileSystem returns the name for a statfs(2) magic number. It knows the usual file systems of temporary directories.
 func fileSystem(magic int64) string {
 	switch magic {
 	case 0xEF53:
@@ -67,21 +66,21 @@ func (m Machine) String() string {
 	return fmt.Sprintf("%d cores (%s), Linux %s, %s, stores on %s", m.Cores, m.Model, m.Kernel, m.Go, m.Dir)
 }
 
-// Foreign watches how much processor time goes to who is not part of this.
+// Foreign measures the CPU time used by programs other than the benchmark.
 type Foreign struct {
 	at        time.Time
 	busy, own time.Duration
 }
 
-// WatchForeign begins to.
+// WatchForeign starts measuring the CPU time of other programs.
 func WatchForeign() Foreign {
 	f := Foreign{at: time.Now()}
 	f.busy, f.own = busyTime(), ownTime()
 	return f
 }
 
-// Part tells how much of all processor time others have used since f was made:
-// 0 to 1, NaN if it is not known. All children must have ended.
+// Part returns the fraction of all CPU time that other programs have used since WatchForeign, or NaN if it is unknown. All child
+// processes must have exited.
 func (f Foreign) Part() float64 {
 	all := time.Since(f.at) * time.Duration(runtime.NumCPU())
 	now := busyTime()
@@ -92,7 +91,7 @@ func (f Foreign) Part() float64 {
 	return math.Max(0, float64(others)/float64(all))
 }
 
-// ownTime is what this process and its children that ended have used.
+// ownTime returns the CPU time of this process and its exited children.
 func ownTime() time.Duration {
 	var total time.Duration
 	for _, who := range []int{syscall.RUSAGE_SELF, syscall.RUSAGE_CHILDREN} {
@@ -104,7 +103,7 @@ func ownTime() time.Duration {
 	return total
 }
 
-// busyTime is what all processors have spent on work, 0 if it is not known.
+// busyTime returns the total non-idle time of all CPUs, or 0 if it is unknown.
 func busyTime() time.Duration {
 	stat, err := os.ReadFile("/proc/stat")
 	if err != nil {

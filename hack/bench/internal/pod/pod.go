@@ -1,4 +1,4 @@
-// Package pod puts a sidecar beside steps, as a process of its own.
+// Package pod simulates a pod by running a sidecar process next to the steps.
 package pod
 
 import (
@@ -15,17 +15,17 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 )
 
-// Pod is a sidecar, and what a dispatcher must know of it.
+// Pod is a running sidecar, with the configuration that a dispatcher needs to use it.
 type Pod struct {
 	*process.Child
-	// Key is the file of the key that signs slips: --slip-key of the dispatcher.
+	// Key is the path of the key that signs routing slips. Pass it to the dispatcher as --slip-key.
 	Key string
-	// Documents declare the Service "steps" and the pod.
+	// Documents is the YAML that declares the Service "steps" and the LocalPod.
 	Documents string
 }
 
-// Start starts the sidecar binary beside the steps at base, a URL. dir is for its keys;
-// args are more of its arguments, and annotations of the Service more of those.
+// Start starts the sidecar binary for the steps at the URL base, and writes its keys to dir. annotations is appended to the
+// Service's annotations, and args to the sidecar's arguments.
 func Start(ctx context.Context, binary, dir, base, annotations string, args ...string) (*Pod, error) {
 	u, err := url.Parse(base)
 	if err != nil {
@@ -58,7 +58,7 @@ spec:
 	return p, nil
 }
 
-// writeKeys makes what the dispatcher signs with, and what the sidecar trusts.
+// writeKeys generates a key pair: the dispatcher signs with the private key, and the sidecar trusts the public one.
 func writeKeys(file string) error {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {

@@ -8,8 +8,7 @@ import (
 	"os"
 )
 
-// WithParent returns a context that ends when the parent closes this process's
-// stdin, which its death does as well.
+// WithParent returns a context that ends when stdin is closed, which also happens when the parent process dies.
 func WithParent(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {

@@ -12,7 +12,7 @@ import (
 
 var errModule = errors.New("not inside the benchmarks' module")
 
-// Build makes a program of the benchmarks' module. It never edits the module.
+// Build compiles a program of the benchmark module. It never modifies go.mod.
 func Build(ctx context.Context, pkg, to string) error {
 	module, err := moduleDir(ctx)
 	if err != nil {
@@ -21,7 +21,7 @@ func Build(ctx context.Context, pkg, to string) error {
 	return build(ctx, module, pkg, to)
 }
 
-// BuildDispatcher makes the dispatcher, of the main module.
+// BuildDispatcher compiles the main module's dispatcher.
 func BuildDispatcher(ctx context.Context, to string) error {
 	module, err := moduleDir(ctx)
 	if err != nil {
@@ -30,7 +30,7 @@ func BuildDispatcher(ctx context.Context, to string) error {
 	return build(ctx, filepath.Join(module, "..", ".."), "./cmd/dispatcher", to)
 }
 
-// BuildSidecar makes the sidecar, of the main module.
+// BuildSidecar compiles the main module's sidecar.
 func BuildSidecar(ctx context.Context, to string) error {
 	module, err := moduleDir(ctx)
 	if err != nil {
@@ -39,7 +39,7 @@ func BuildSidecar(ctx context.Context, to string) error {
 	return build(ctx, filepath.Join(module, "..", ".."), "./cmd/sidecar", to)
 }
 
-// BuildS3 makes the S3 server, of a module beside this one.
+// BuildS3 compiles the S3 server in hack/s3.
 func BuildS3(ctx context.Context, to string) error {
 	module, err := moduleDir(ctx)
 	if err != nil {
@@ -57,7 +57,7 @@ func build(ctx context.Context, dir, pkg, to string) error {
 	return nil
 }
 
-// moduleDir is the folder of the module that the working directory is in.
+// moduleDir returns the root of the module that contains the working directory.
 func moduleDir(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
 	if err != nil {

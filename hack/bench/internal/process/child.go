@@ -14,34 +14,32 @@ import (
 	"time"
 )
 
-// Ready is what a child says of itself when it can be used.
+// Ready is the message that a child process prints once it is ready.
 type Ready struct {
-	// URL is where it takes events, or its address if it has no URL.
+	// URL is where the child accepts events, or its address if it has no URL.
 	URL string `json:"url"`
-	// Kind and Name are those of the object that has the URL, if any.
+	// Kind and Name identify the object that the URL belongs to, if any.
 	Kind string `json:"kind,omitempty"`
 	Name string `json:"name,omitempty"`
 }
 
-// Command is a child to be.
+// Command describes a child process to start.
 type Command struct {
-	// Name is what it is called in errors.
+	// Name identifies the child in error messages.
 	Name string
 	Path string
 	Args []string
-	// Accept reports whether a line is the one that is waited for; nil
-	// accepts any.
+	// Accept selects the Ready message that Start waits for. If it is nil, Start takes the first one.
 	Accept func(Ready) bool
 }
 
 // StartTimeout bounds the time from Start until the child is ready.
 const StartTimeout = 60 * time.Second
 
-// Child is a process that is ready. Its methods may be called from any
-// goroutine, except that Stdout is one reader's.
+// Child is a running child process. Its methods are safe for concurrent use, but only one goroutine may read Stdout.
 type Child struct {
 	Ready
-	// Stdout is what it prints after it became ready.
+	// Stdout is the child's output after the Ready message.
 	Stdout *bufio.Reader
 
 	name   string
@@ -94,7 +92,7 @@ func (c *Child) awaitReady(accept func(Ready) bool) error {
 	}
 }
 
-// readyOf reads a line of JSON, or one that is a URL and nothing else.
+// readyOf parses a line that holds either JSON or a bare URL.
 func readyOf(line []byte) (r Ready) {
 	if line = bytes.TrimSpace(line); bytes.HasPrefix(line, []byte("http://")) {
 		return Ready{URL: string(line)}
@@ -105,17 +103,16 @@ func readyOf(line []byte) (r Ready) {
 	return r
 }
 
-// Stop kills the process and waits for its end. What it held is thrown away:
-// a benchmark's data is of no use afterwards. A second Stop is nothing.
+// Stop kills the process and waits for it to exit. Benchmark data needs no graceful shutdown. A second Stop does nothing.
 func (c *Child) Stop() {
 	c.stop.Do(func() {
 		_ = c.cmd.Process.Kill()
 		_ = c.stdin.Close()
-		_ = c.cmd.Wait() // it was killed: its status says nothing
+		_ = c.cmd.Wait() // the exit status of a killed process is meaningless
 	})
 }
 
-// Explain adds to an error what the child last wrote to stderr.
+// Explain appends the child's recent stderr output to err.
 func (c *Child) Explain(err error) error {
 	if err == nil {
 		return nil
@@ -123,7 +120,7 @@ func (c *Child) Explain(err error) error {
 	return fmt.Errorf("%w\n%s said:%s", err, c.name, c.stderr)
 }
 
-// Said is the end of what the child has written to stderr so far.
+// Said returns the child's recent stderr output.
 func (c *Child) Said() string { return c.stderr.String() }
 
 // Wait waits until the process ends by itself and returns all it printed
@@ -140,7 +137,7 @@ func (c *Child) Wait() ([]byte, error) {
 	return out, nil
 }
 
-// tail keeps the end of what is written to it.
+// tail is a writer that keeps only the last maxTail bytes.
 type tail struct {
 	mu  sync.Mutex
 	buf []byte

@@ -1,5 +1,4 @@
-// Package process runs the parts of a benchmark, each in a process of its own,
-// and reads what they cost.
+// Package process runs the parts of a benchmark as child processes, and reads their resource use.
 //
 //	parent                                child
 //	Start ------------ exec ------------> Announce: one JSON line on stdout
@@ -9,6 +8,5 @@
 //	(parent dies) --- stdin closes -----> WithParent's context ends
 //	              --- Pdeathsig --------> gone, whatever it does
 //
-// Goroutines: Start starts none that outlives it but those of os/exec, which
-// Stop awaits; WithParent starts one that reads stdin until it closes.
+// Start leaves only the goroutines of os/exec running, and Stop waits for them. WithParent starts one that reads stdin until EOF.
 package process

@@ -17,8 +17,7 @@ const tick = time.Second / 100
 
 var errFormat = errors.New("not in the known format")
 
-// The fields of proc_pid_status(5) that Memory knows: what is resident now, and
-// the most that ever was.
+// Fields of proc_pid_status(5) to pass to Memory: the current and the peak resident set size.
 const (
 	Resident = "VmRSS"
 	Peak     = "VmHWM"
@@ -38,7 +37,7 @@ func CPU(pid int) (time.Duration, error) {
 	return d, nil
 }
 
-// Memory is what a process has in memory, in bytes.
+// Memory returns a process's Resident or Peak memory, in bytes.
 func Memory(pid int, field string) (int64, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -51,10 +50,10 @@ func Memory(pid int, field string) (int64, error) {
 	return n, nil
 }
 
-// PID is the process's.
+// PID returns the child's process ID.
 func (c *Child) PID() int { return c.cmd.Process.Pid }
 
-// CPU is CPU of the child.
+// CPU returns the CPU time that the child has used so far.
 func (c *Child) CPU() (time.Duration, error) {
 	d, err := CPU(c.cmd.Process.Pid)
 	if err != nil {
@@ -63,7 +62,7 @@ func (c *Child) CPU() (time.Duration, error) {
 	return d, nil
 }
 
-// PeakRSS is the most memory that the child has had resident, in bytes.
+// PeakRSS returns the child's peak resident memory, in bytes.
 func (c *Child) PeakRSS() (int64, error) {
 	n, err := Memory(c.cmd.Process.Pid, Peak)
 	if err != nil {
@@ -92,7 +91,7 @@ func Connections(pid int, to string) (n int, err error) {
 	return n, nil
 }
 
-// socketsOf are the inodes of a process's sockets.
+// socketsOf returns the inodes of a process's sockets.
 func socketsOf(pid int) (map[string]bool, error) {
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
 	files, err := os.ReadDir(dir)
@@ -109,8 +108,8 @@ func socketsOf(pid int) (map[string]bool, error) {
 	return sockets, nil
 }
 
-// countConnections reads the fields rem_address, st and inode of proc_net_tcp(5). An
-// address is in the machine's byte order: that of all that this runs on.
+// countConnections reads the fields rem_address, st and inode of proc_net_tcp(5). Addresses there are in host byte order, which
+// it assumes to be little-endian.
 func countConnections(table []byte, to netip.AddrPort, sockets map[string]bool) (n int) {
 	ip := to.Addr().As4()
 	remote := fmt.Sprintf("%02X%02X%02X%02X:%04X", ip[3], ip[2], ip[1], ip[0], to.Port())
@@ -124,8 +123,8 @@ func countConnections(table []byte, to netip.AddrPort, sockets map[string]bool) 
 	return n
 }
 
-// parseCPU reads utime and stime, the 14th and 15th field of proc_pid_stat(5).
-// The second is a name in parentheses that may hold anything.
+// parseCPU reads utime and stime, fields 14 and 15 of proc_pid_stat(5). It counts from the last ')', because field 2 is a
+// parenthesized name that may contain any character.
 func parseCPU(stat []byte) (time.Duration, error) {
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 13 {

@@ -1,4 +1,4 @@
-// Package section replaces what stands between two markers of a Markdown file.
+// Package section replaces the text between two markers in a Markdown file.
 //
 //	<!-- NAME:begin -->
 //	text
@@ -11,8 +11,7 @@ import (
 	"os"
 )
 
-// Write puts text between the markers of name, which must stand once each in
-// the file. An error leaves the file as it was.
+// Write replaces the named section of a file with text. Each marker must occur exactly once. On error, the file is unchanged.
 func Write(path, name, text string) error {
 	doc, err := os.ReadFile(path)
 	if err != nil {
@@ -36,16 +35,16 @@ func Replace(doc []byte, name, text string) ([]byte, error) {
 	return fmt.Appendf(nil, "%s\n%s%s", doc[:from], text, doc[to:]), nil
 }
 
-// Text is what stands between the markers of name.
+// Text returns the content of the named section.
 func Text(doc []byte, name string) (string, error) {
 	from, to, err := find(doc, name)
 	return string(doc[from:to]), err
 }
 
-// Has reports whether a document has a marker of name.
+// Has reports whether a document contains the named section.
 func Has(doc []byte, name string) bool { return bytes.Contains(doc, []byte("<!-- "+name+":begin -->")) }
 
-// find returns where the text of name begins, after its marker, and where it ends.
+// find returns the byte range of the named section, excluding its markers.
 func find(doc []byte, name string) (from, to int, err error) {
 	begin, end := "<!-- "+name+":begin -->", "<!-- "+name+":end -->"
 	i, j := bytes.Index(doc, []byte(begin)), bytes.Index(doc, []byte(end))

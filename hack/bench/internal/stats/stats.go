@@ -1,5 +1,4 @@
-// Package stats is the little statistics that a benchmark needs: quantiles,
-// and ratios pair by pair. Nothing here starts a goroutine or keeps state.
+// Package stats provides the statistics that the benchmarks need: quantiles, pairwise ratios and confidence intervals.
 package stats
 
 import (
@@ -28,13 +27,13 @@ func Quantile(sorted []float64, q float64) float64 {
 	return sorted[below]*(1-part) + sorted[below+1]*part
 }
 
-// Summary is how values are spread.
+// Summary describes the spread of a set of values.
 type Summary struct {
 	N                int
 	Min, Median, Max float64
 }
 
-// Summarize leaves values as they are. Those that are NaN are not counted.
+// Summarize returns the Summary of values, ignoring NaNs. It does not modify values.
 func Summarize(values []float64) Summary {
 	sorted := make([]float64, 0, len(values))
 	for _, v := range values {
@@ -51,8 +50,7 @@ func Summarize(values []float64) Summary {
 	}
 }
 
-// Format prints the summary as "median (min–max)", each number with so many
-// decimals, and thousands set apart.
+// Format returns "median (min–max)", with the given number of decimals and thousands separators.
 func (s Summary) Format(decimals int) string {
 	if s.N == 0 {
 		return "–"
@@ -60,7 +58,7 @@ func (s Summary) Format(decimals int) string {
 	return fmt.Sprintf("%s (%s–%s)", Number(s.Median, decimals), Number(s.Min, decimals), Number(s.Max, decimals))
 }
 
-// Number prints v with so many decimals, and commas between thousands.
+// Number formats v with the given number of decimals, and commas as thousands separators.
 func Number(v float64, decimals int) string {
 	text := strconv.FormatFloat(math.Abs(v), 'f', decimals, 64)
 	whole, rest, _ := strings.Cut(text, ".")
@@ -76,9 +74,8 @@ func Number(v float64, decimals int) string {
 	return whole
 }
 
-// Ratios divides a by b, place by place: what was measured in the same round
-// is compared with each other, so that what slows a whole round cancels out. A
-// place that either lacks (NaN, or beyond the end) is left out.
+// Ratios divides a by b element by element. That compares values from the same round, so a slowdown of a whole round cancels out.
+// Rounds that are missing or NaN in either slice are skipped.
 func Ratios(a, b []float64) []float64 {
 	var ratios []float64
 	for i := range min(len(a), len(b)) {
@@ -89,9 +86,8 @@ func Ratios(a, b []float64) []float64 {
 	return ratios
 }
 
-// Confidence returns the bounds between which the geometric mean of ratios is with
-// this confidence (0 to 1), if their logarithms are spread normally (Student's t).
-// Of fewer than two nothing can be said: 0 and infinity.
+// Confidence returns the confidence interval for the geometric mean of ratios, at a level from 0 to 1. It assumes normally
+// distributed logarithms (Student's t). For fewer than two ratios, it returns 0 and infinity.
 func Confidence(ratios []float64, confidence float64) (low, high float64) {
 	if len(ratios) < 2 {
 		return 0, math.Inf(1)
@@ -101,7 +97,7 @@ func Confidence(ratios []float64, confidence float64) (low, high float64) {
 	return math.Exp(mean - half), math.Exp(mean + half)
 }
 
-// logarithms are the mean and the standard deviation of those of ratios.
+// logarithms returns the mean and standard deviation of the logarithms of ratios.
 func logarithms(ratios []float64) (mean, deviation float64) {
 	logs := make([]float64, len(ratios))
 	for i, r := range ratios {
@@ -110,7 +106,7 @@ func logarithms(ratios []float64) (mean, deviation float64) {
 	return stat.MeanStdDev(logs, nil)
 }
 
-// halfWidth is that of the confidence interval of the mean of n values.
+// halfWidth returns half the width of the confidence interval for the mean of n values.
 func halfWidth(deviation float64, n int, confidence float64) float64 {
 	t := distuv.StudentsT{Mu: 0, Sigma: 1, Nu: float64(n - 1)}.Quantile((1 + confidence) / 2)
 	return t * stat.StdErr(deviation, float64(n))

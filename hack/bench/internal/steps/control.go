@@ -9,16 +9,15 @@ import (
 	"strconv"
 )
 
-// Faults are what was not as it should be.
+// Faults counts the delivery errors that the steps detected.
 type Faults struct {
-	// Unexpected events were not what the step before had answered.
+	// Unexpected counts events that differed from the previous step's reply.
 	Unexpected int64 `json:"unexpected"`
-	// Repeated events reached the last step more than once.
+	// Repeated counts events that reached the last step more than once.
 	Repeated int64 `json:"repeated"`
 }
 
-// FetchHops asks the steps at base for the hops of the events with ids
-// 0 … n-1, in microseconds.
+// FetchHops fetches the hop times of events 0 … n-1, in microseconds, from the steps server at base.
 func FetchHops(ctx context.Context, base string, n int) ([]float64, error) {
 	body, err := get(ctx, base+"/hops?n="+strconv.Itoa(n))
 	if err != nil {
@@ -27,7 +26,7 @@ func FetchHops(ctx context.Context, base string, n int) ([]float64, error) {
 	return Hops(body)
 }
 
-// FetchFaults asks the steps at base what was not as it should be.
+// FetchFaults fetches the counts of delivery errors from the steps server at base.
 func FetchFaults(ctx context.Context, base string) (Faults, error) {
 	var f Faults
 	body, err := get(ctx, base+"/faults")

@@ -1,6 +1,4 @@
-// Package steps is the process that all contenders deliver to: five steps on
-// one net/http server (the honest choice: it is what steps are written with),
-// the same for every contender.
+// Package steps is the server that all contenders deliver to. It serves five steps with net/http, as real steps would.
 //
 //	POST /1 … /5         a step: notes the time, checks the event, notes the
 //	                     time again, answers 200 with an event of its own
@@ -14,11 +12,9 @@
 //
 //	contender --POST--> [ step 1 … 5 ] --first arrival at 5--> arrivals --> stdout
 //
-// A hop is the time from just before step i writes its answer until step i+1's
-// handler is entered, so it contains the writing of an answer and the reading
-// of a request's head by net/http's server: the same for all. Events' ids are
-// decimal numbers; times are noted for those below Recorded.
+// A hop is the time from just before step i writes its response until the handler of step i+1 is entered. It includes net/http's
+// time to write the response and read the request header, which is the same for all contenders. Event IDs are decimal numbers,
+// and timestamps are recorded for IDs below Recorded.
 //
-// Goroutines: those of net/http's server, and one started by Serve that writes
-// arrivals to stdout, as many at a time as have gathered; Serve awaits them.
+// Besides those of net/http, Serve runs one goroutine that writes arrivals to stdout in batches. Serve waits for all of them.
 package steps

@@ -10,22 +10,21 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// Recorded is how many events' times are noted: those with ids below it.
+// Timestamps are recorded only for events whose ID is below Recorded.
 const Recorded = 8192
 
-// MaxEvents bounds ids: arrivals at the last step are counted once for each.
+// MaxEvents is the limit on event IDs. It sizes the tables that detect duplicate arrivals.
 const MaxEvents = 1 << 22
 
-// visit is one event at one step, in nanoseconds since the process started; 0
-// is never.
+// visit holds the timestamps of one event at one step, in nanoseconds since the process started. 0 means not yet.
 type visit struct{ arrived, answered atomic.Int64 }
 
-// record keeps what happened. Its methods may be called from any goroutine.
+// record stores the timestamps and arrivals of events. It is safe for concurrent use.
 type record struct {
 	epoch  time.Time
 	visits [][workload.Steps]visit
 	seen   []atomic.Uint64 // a bit for each id that reached the last step
-	copies []atomic.Uint32 // how often an id came to /each
+	copies []atomic.Uint32 // number of deliveries to /each, by event ID
 
 	unexpected, repeated atomic.Int64
 }
@@ -63,8 +62,7 @@ func (r *record) first(id uint32) bool {
 	return true
 }
 
-// write sends the times of the events 0 … n-1: for each and for each of its
-// steps the arrival and the answer, as little-endian 64-bit numbers.
+// write encodes the timestamps of events 0 … n-1: the arrival and reply time at each step, as little-endian 64-bit numbers.
 func (r *record) write(w io.Writer, n int) error {
 	buf := make([]byte, 0, n*workload.Steps*16)
 	for id := range n {
@@ -78,8 +76,7 @@ func (r *record) write(w io.Writer, n int) error {
 	return err
 }
 
-// Hops computes from what write sent how long each hop took, in microseconds:
-// from a step's answer to the next step's request.
+// Hops decodes the output of record.write into hop times: the microseconds from one step's reply to the next step's request.
 func Hops(times []byte) ([]float64, error) {
 	const event = workload.Steps * 16
 	if len(times)%event != 0 {

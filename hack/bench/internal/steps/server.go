@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// server answers for all steps.
+// server handles the requests of all steps.
 type server struct {
 	record   *record
 	arrivals chan uint32
@@ -25,7 +25,7 @@ type server struct {
 	buffers  sync.Pool
 
 	client *http.Client
-	next   [workload.Steps + 1]workload.Target // of the direct chain, by step
+	next   [workload.Steps + 1]workload.Target // where each step of the direct chain posts to
 }
 
 // Values of response headers that never vary; net/http does not change them.
@@ -41,7 +41,7 @@ var (
 func Serve(ctx context.Context, l net.Listener, arrivals io.Writer) error {
 	s := &server{
 		record: newRecord(),
-		// More than can be in flight: a step never waits for the writer.
+		// The buffer exceeds any number of events in flight, so a step never blocks on it.
 		arrivals: make(chan uint32, 1<<16),
 		client:   workload.NewClient(),
 	}
@@ -69,13 +69,13 @@ func Serve(ctx context.Context, l net.Listener, arrivals io.Writer) error {
 	return fmt.Errorf("serve the steps: %w", err)
 }
 
-// DirectURL is where a step of the direct chain is.
+// DirectURL returns the URL of a step that calls the next step itself.
 func DirectURL(base string, step int) string { return base + "/direct/" + strconv.Itoa(step) }
 
-// EachURL is where an event arrives n times before it counts as arrived.
+// EachURL returns the URL of a fan-out target, where an event counts as arrived after n deliveries.
 func EachURL(base string, n int) string { return base + "/each/" + strconv.Itoa(n) }
 
-// JoinedURL is where a joined event arrives.
+// JoinedURL returns the URL that receives the output of a join.
 func JoinedURL(base string) string { return base + "/joined" }
 
 // ServeHTTP implements http.Handler.
@@ -111,7 +111,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// stepOf reads "/1" … "/5"; 0 for any other path.
+// stepOf returns the step number for the paths "/1" … "/5", and 0 for any other path.
 func stepOf(path string) int {
 	if len(path) == 2 && path[0] == '/' && path[1] >= '1' && path[1] <= '0'+workload.Steps {
 		return int(path[1] - '0')
@@ -131,7 +131,7 @@ func (s *server) serveStep(w http.ResponseWriter, r *http.Request, step int, arr
 	_, _ = w.Write(s.data[step])
 }
 
-// serveEach takes an event as the generator made it, from the nth time on as arrived.
+// serveEach accepts an unmodified event from the generator. The event counts as arrived at its nth delivery.
 func (s *server) serveEach(w http.ResponseWriter, r *http.Request, n int) {
 	id, err := s.read(r, 1)
 	if err != nil {
@@ -144,7 +144,7 @@ func (s *server) serveEach(w http.ResponseWriter, r *http.Request, n int) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// serveJoined takes a joined event, whose subject is the id of the event that entered.
+// serveJoined accepts the output of a join, whose subject is the ID of the original event.
 func (s *server) serveJoined(w http.ResponseWriter, r *http.Request) {
 	id, err := strconv.ParseUint(r.Header.Get("Ce-Subject"), 10, 32)
 	if err != nil || id >= MaxEvents {
@@ -157,8 +157,7 @@ func (s *server) serveJoined(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// serveDirect answers when the next step has: what a user would write by hand
-// who does not want to lose an event.
+// serveDirect calls the next step, and responds only after that step has. Hand-written code must do the same to lose no event.
 func (s *server) serveDirect(w http.ResponseWriter, r *http.Request, step int, arrived int64) {
 	id, err := s.take(r, step, arrived)
 	if err != nil {
@@ -198,7 +197,7 @@ func (s *server) take(r *http.Request, step int, arrived int64) (uint32, error) 
 	return id, nil
 }
 
-// read reads a request's event, which must be what the step before has made.
+// read reads a request's event, and checks that it is the previous step's reply.
 func (s *server) read(r *http.Request, step int) (uint32, error) {
 	parsed, err := strconv.ParseUint(r.Header.Get("Ce-Id"), 10, 32)
 	if err != nil || parsed >= MaxEvents {
@@ -241,7 +240,7 @@ func (s *server) writeArrivals(ctx context.Context, w io.Writer) {
 			buf = binary.LittleEndian.AppendUint32(buf, <-s.arrivals)
 		}
 		if _, err := w.Write(buf); err != nil {
-			return // the harness has gone, and this process goes with it
+			return // the parent process is gone, so this one is about to exit
 		}
 	}
 }

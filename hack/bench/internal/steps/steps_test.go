@@ -69,7 +69,7 @@ func serve(t *testing.T) (base string, arrivals io.Reader) {
 	return "http://" + l.Addr().String(), r
 }
 
-// post sends what step made to url.
+// post sends the given step's reply event to url.
 func post(t *testing.T, url string, id, step int) (workload.Event, error) {
 	t.Helper()
 	to, err := workload.ParseTarget(url)

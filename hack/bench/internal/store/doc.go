@@ -1,5 +1,4 @@
-// Package store is JetStream with nothing around it: a server embedded in this
-// process with file storage, and the least that one would write on top of it.
+// Package store provides raw JetStream baselines: an embedded server with file storage, and minimal code on top of it.
 //
 //	Loop      POST / -> publish step.1 -> 202
 //	          consume step.i -> POST step i -> publish its answer to step.i+1 -> ack
@@ -7,9 +6,8 @@
 //	Publish   64 goroutines: publish asynchronously, wait for the ack, again
 //	Serve     the server alone, on loopback TCP
 //
-// Storage is as JetStream comes: files, synced every two minutes.
+// Storage uses JetStream's defaults: files, synced every two minutes.
 //
-// Goroutines: the server's and the client's own; in Loop one per record that
-// is being delivered, bounded by the window; in Publish one per client, which
-// it awaits.
+// Besides the goroutines of the server and client, Loop runs one per record in flight (at most window), and Publish runs one per
+// client and waits for them.
 package store

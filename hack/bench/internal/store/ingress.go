@@ -14,8 +14,7 @@ import (
 
 const ingressSubject = "ingress"
 
-// makeUnread makes a stream that keeps what is published for a consumer that
-// never fetches: what a channel is whose only step hangs.
+// makeUnread creates a stream with a consumer that never fetches. That is the equivalent of a channel whose only step hangs.
 func makeUnread(ctx context.Context, js jetstream.JetStream) error {
 	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{
 		Name:      streamName,

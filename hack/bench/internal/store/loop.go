@@ -17,8 +17,7 @@ import (
 
 const (
 	streamName = "BENCH"
-	// window is how many records of a step may be in delivery at once: more
-	// than are ever in flight here.
+	// window limits the unacked records per step. It is high enough that no benchmark reaches it.
 	window = 256
 )
 
@@ -29,9 +28,8 @@ type storeLoop struct {
 	steps  []workload.Target
 }
 
-// Loop serves the store-and-forward loop on l until ctx ends; the steps are at
-// base. One stream, one durable consumer per step; a record is acknowledged
-// when what the step answered is stored.
+// Loop serves the store-and-forward loop on l until ctx ends; the steps are at base. It uses one stream, with a durable consumer
+// per step. A record is acked once the step's reply is stored.
 func Loop(ctx context.Context, l net.Listener, base, dir string, t Transport) error {
 	js, closeAll, err := open(dir, t)
 	if err != nil {
@@ -75,7 +73,7 @@ func (s *storeLoop) consume(ctx context.Context, stream jetstream.Stream, step i
 	if err != nil {
 		return nil, err
 	}
-	// The window bounds the goroutines: what is not acknowledged counts.
+	// The limit on unacked records also limits the number of goroutines.
 	return consumer.Consume(func(m jetstream.Msg) {
 		go func() {
 			if err := s.deliver(ctx, m, step); err != nil {

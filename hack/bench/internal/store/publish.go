@@ -14,15 +14,14 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// Load is how many clients publish, each with one event under way, and for how
-// long or how many events, whichever ends first.
+// Load describes a load in which each client has one event in flight. It ends after For or Most events, whichever comes first.
 type Load struct {
 	Clients int
 	For     time.Duration
 	Most    int
 }
 
-// Published is what came of a Load.
+// Published is the result of a Load.
 type Published struct {
 	Events  int           `json:"events"`
 	Elapsed time.Duration `json:"elapsed"`
@@ -56,8 +55,7 @@ func PublishHere(ctx context.Context, dir string, t Transport, warm, l Load) (Pu
 	return p, err
 }
 
-// PublishTo publishes to a server that another process runs. CPU is not told:
-// it is the other process's that counts.
+// PublishTo publishes to a server in another process. It leaves Published.CPU unset, because only the server's CPU time matters.
 func PublishTo(ctx context.Context, url string, l Load) (Published, error) {
 	nc, js, err := connect(url)
 	if err != nil {
@@ -67,7 +65,7 @@ func PublishTo(ctx context.Context, url string, l Load) (Published, error) {
 	return publishAll(ctx, js, l)
 }
 
-// processCPU is what this process has used so far, user and system.
+// processCPU returns the user and system CPU time of this process so far.
 func processCPU() (time.Duration, error) {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -76,8 +74,7 @@ func processCPU() (time.Duration, error) {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano()), nil
 }
 
-// publishAll runs the clients over one connection, so that what they publish
-// at the same time travels together.
+// publishAll runs all clients over one connection, so that concurrent publishes share writes.
 func publishAll(ctx context.Context, js jetstream.JetStream, l Load) (Published, error) {
 	if err := makeUnread(ctx, js); err != nil {
 		return Published{}, err

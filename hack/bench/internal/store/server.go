@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// ErrStart: the embedded server did not come up.
+// ErrStart means that the embedded server did not start.
 var ErrStart = errors.New("the embedded server did not start")
 
 // start runs a server that keeps its files under dir, and listens on a free
@@ -38,7 +38,7 @@ func start(dir string, listen bool) (*server.Server, error) {
 	return s, nil
 }
 
-// Transport is how a client in the server's own process reaches it.
+// Transport selects how a client connects to a server in the same process.
 type Transport string
 
 // The transports. InProcess is a net.Pipe; TCP is the loopback interface.
@@ -47,7 +47,7 @@ const (
 	TCP       Transport = "tcp"
 )
 
-// open starts a server and connects to it. What close returns frees both.
+// open starts a server and connects to it. closeAll shuts down both the connection and the server.
 func open(dir string, t Transport) (js jetstream.JetStream, closeAll func(), err error) {
 	s, err := start(dir, t == TCP)
 	if err != nil {

@@ -1,6 +1,5 @@
-// Package workload is what all contenders have to carry: a 1 KiB CloudEvent in
-// binary mode through five steps, each of which answers with a 1 KiB
-// CloudEvent of its own.
+// Package workload defines the work that all contenders do: pass a 1 KiB CloudEvent in binary mode through five steps, each of
+// which replies with a new 1 KiB CloudEvent.
 //
 //	generator --step0--> contender --step0--> step 1
 //	                               <--step1--

@@ -6,10 +6,10 @@ import (
 	"strconv"
 )
 
-// Target is a URL that was parsed once.
+// Target is a pre-parsed URL.
 type Target struct{ url *url.URL }
 
-// ParseTarget makes a Target.
+// ParseTarget parses a URL into a Target.
 func ParseTarget(raw string) (Target, error) {
 	u, err := url.Parse(raw)
 	if err != nil {
@@ -18,10 +18,10 @@ func ParseTarget(raw string) (Target, error) {
 	return Target{url: u}, nil
 }
 
-// StepURL is where a step is, 1 to Steps, of the steps server at base.
+// StepURL returns the URL of a step, numbered 1 to Steps, on the server at base.
 func StepURL(base string, step int) string { return base + "/" + strconv.Itoa(step) }
 
-// StepTargets are all the steps of the server at base, in order.
+// StepTargets returns the URLs of all steps on the server at base, in order.
 func StepTargets(base string) ([]Target, error) {
 	targets := make([]Target, 0, Steps)
 	for step := 1; step <= Steps; step++ {

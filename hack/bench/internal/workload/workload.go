@@ -12,8 +12,7 @@ import (
 // Steps is how many steps the Sequence has.
 const Steps = 5
 
-// DataBytes is the size of each event's data: those posted at ingress, and
-// those that steps answer.
+// DataBytes is the data size of every event, including the steps' replies.
 const DataBytes = 1024
 
 // The parts of an event that never vary.
@@ -23,22 +22,21 @@ const (
 	ContentType = "application/json"
 )
 
-// stepDigit is where in the data the digit of the step stands that made it.
+// stepDigit is the index in an event's data of the digit that identifies the producing step.
 const stepDigit = len(`{"step":"`)
 
-// Type is the CloudEvents type of what a step answers; step 0 is the generator.
+// Type returns the CloudEvents type of a step's reply. Step 0 is the generator.
 func Type(step int) string { return "dev.sidestep.bench.step" + strconv.Itoa(step) }
 
-// Data is what a step answers: a JSON object of DataBytes bytes. Step 0 is the
-// generator.
+// Data returns the data of a step's reply, a JSON object of DataBytes bytes. Step 0 is the generator.
 func Data(step int) []byte {
 	head, tail := fmt.Sprintf(`{"step":"%d","pad":"`, step), `"}`
 	pad := strings.Repeat("x", DataBytes-len(head)-len(tail))
 	return []byte(head + pad + tail)
 }
 
-// Check reports whether an event is the one that step made. Every step checks
-// what it gets, so that no contender wins by forwarding the wrong thing.
+// Check returns an error unless an event is the given step's reply. Every step checks its input, so that no contender wins by
+// forwarding the wrong thing.
 func Check(step int, eventType string, data []byte) error {
 	switch {
 	case eventType != Type(step):
@@ -59,7 +57,7 @@ func Carried(header string) bool {
 
 // Event is an event in binary mode as the hand-written loops pass it on.
 type Event struct {
-	Header http.Header // only those Carried
+	Header http.Header // only headers for which Carried is true
 	Data   []byte
 }
 
@@ -81,9 +79,8 @@ func Read(header http.Header, body io.Reader, length int64) (Event, error) {
 	return e, err
 }
 
-// NewClient is the net/http client of every contender that has one: connections
-// are kept, enough of them for any load here, and nothing is asked of the
-// transport that a forwarder does not need.
+// NewClient returns the net/http client that the contenders use. It keeps enough idle connections for any load here, and disables
+// compression.
 func NewClient() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 1024,
